@@ -79,7 +79,10 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "roadstead-outgoing",
         ],
     ),
-    ("roadstead-events", &["roadstead-oci", "roadstead-outgoing"]),
+    (
+        "roadstead-events",
+        &["roadstead-config", "roadstead-oci", "roadstead-outgoing"],
+    ),
     (
         "roadstead-garbage",
         &["roadstead-machine", "roadstead-oci", "roadstead-storage"],

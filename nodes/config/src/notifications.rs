@@ -21,6 +21,8 @@ pub struct NotificationSettings {
     pub include_references: bool,
     /// `endpoints`, without disabled ones and those without a valid URL.
     pub endpoints: Vec<Endpoint>,
+    /// The names of disabled endpoints, which keep their undelivered events.
+    pub disabled: Vec<String>,
 }
 
 /// An item of `notifications.endpoints`.
@@ -66,13 +68,21 @@ const ACTIONS: &[(&str, EventAction)] = &[
     ("delete", EventAction::Delete),
 ];
 
+impl EventAction {
+    /// The name in the configuration.
+    pub fn as_str(self) -> &'static str {
+        let named = ACTIONS.iter().find(|(_, action)| *action == self);
+        named.map_or("", |(name, _)| name)
+    }
+}
+
 impl NotificationSettings {
     pub(crate) fn read(reader: &mut SettingReader<'_>) -> Self {
         let notifications = &mut reader.below("notifications");
         let include_references = notifications.read("events.includereferences", scalar::boolean);
-        let mut names = HashSet::new();
+        let (mut names, mut disabled) = (HashSet::new(), Vec::new());
         let endpoints = notifications.each("endpoints", |endpoint| {
-            let mut read = Endpoint::read(endpoint)?;
+            let mut read = Endpoint::read(endpoint, &mut disabled)?;
             if !names.insert(read.name.clone()) {
                 read.name = unused(&read.name, &names);
                 names.insert(read.name.clone());
@@ -87,6 +97,7 @@ impl NotificationSettings {
         Self {
             include_references: include_references.unwrap_or_default(),
             endpoints,
+            disabled,
         }
     }
 }
@@ -100,7 +111,7 @@ fn unused(name: &str, names: &HashSet<String>) -> String {
 
 impl Endpoint {
     /// `None` for a disabled endpoint, which may be incomplete, and for an endpoint without a valid URL.
-    fn read(endpoint: &mut SettingReader<'_>) -> Option<Self> {
+    fn read(endpoint: &mut SettingReader<'_>, disabled_names: &mut Vec<String>) -> Option<Self> {
         let disabled = endpoint.read("disabled", scalar::boolean) == Some(true);
         let url = endpoint.read_or_warn("url", "no events are sent there", url::parse);
         if !disabled && !endpoint.below("url").is_set() {
@@ -119,10 +130,14 @@ impl Endpoint {
         ignored_media_types.extend(endpoint.list("ignore.mediatypes", text));
         let action = |text: &str| scalar::one_of(text, ACTIONS);
         let ignored_actions = endpoint.list_or_warn("ignore.actions", "it is left out", action);
-        let url = url.filter(|_| !disabled)?;
+        let name = name.or_else(|| url.as_ref().map(HttpUrl::to_string))?;
+        if disabled {
+            disabled_names.push(name);
+            return None;
+        }
         Some(Self {
-            name: name.unwrap_or_else(|| url.to_string()),
-            url,
+            name,
+            url: url?,
             headers,
             timeout: timeout.unwrap_or(SECOND),
             threshold: threshold.unwrap_or(THRESHOLD),

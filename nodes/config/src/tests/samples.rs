@@ -117,6 +117,7 @@ fn the_v3_development_configuration_is_accepted() {
         notifications: NotificationSettings {
             include_references: true,
             endpoints: Vec::new(),
+            disabled: vec!["local".to_owned()],
         },
         ..plain()
     };

@@ -1,9 +1,8 @@
 //! The headers of every request to an endpoint.
 
-use std::collections::BTreeMap;
-
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, HOST, TRAILER, TRANSFER_ENCODING};
 use http::{HeaderMap, HeaderName, HeaderValue};
+use roadstead_config::Secret;
 
 /// Set by the connection. The CNCF registry ignores them in its configuration, too.
 const FRAMING: [HeaderName; 4] = [HOST, CONTENT_LENGTH, TRANSFER_ENCODING, TRAILER];
@@ -11,7 +10,7 @@ const FRAMING: [HeaderName; 4] = [HOST, CONTENT_LENGTH, TRANSFER_ENCODING, TRAIL
 /// The configured headers. Values are marked as sensitive: they print as `Sensitive`, and no redirect takes them to another
 /// host. An error comes with the header's name.
 pub(crate) fn compile(
-    configured: &BTreeMap<String, Vec<String>>,
+    configured: &[(String, Vec<Secret>)],
 ) -> Result<HeaderMap, (&str, &'static str)> {
     let mut headers = HeaderMap::new();
     for (name, values) in configured {
@@ -23,7 +22,7 @@ pub(crate) fn compile(
             continue;
         }
         for value in values {
-            let mut value = HeaderValue::try_from(value)
+            let mut value = HeaderValue::try_from(value.expose())
                 .map_err(|_detail| (name.as_str(), "has characters that a header cannot have"))?;
             // The type goes wherever the body goes.
             value.set_sensitive(parsed != CONTENT_TYPE);

@@ -16,9 +16,7 @@ mod stats;
 
 pub use envelope_type::EnvelopeType;
 pub use event::{Event, EventActor, EventKind, EventRequest, EventSource, EventTarget};
-pub use options::{
-    EndpointOptions, EventQueueLimits, NotificationBuildError, Options, QueueLocation, SettingError,
-};
+pub use options::{EventQueueLimits, NotificationBuildError, Options, QueueLocation, SettingError};
 pub use outbox::QueueOpenError;
 pub use service::{Events, NotificationService, RecordError};
 pub use stats::{DeliveryCounts, EndpointStats, Ignore};

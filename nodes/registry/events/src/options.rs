@@ -1,11 +1,10 @@
 //! Options of notifications, and their validation.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use http::HeaderMap;
+use roadstead_config::{Endpoint, NotificationSettings};
 use roadstead_outgoing::{NoSystemCertificates, ServerUrl};
 
 use crate::envelope_type::EnvelopeType;
@@ -14,14 +13,26 @@ use crate::header;
 use crate::outbox::QueueOpenError;
 
 /// The endpoints and their queues.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Options {
-    /// In the order of the configuration, disabled endpoints included.
-    pub endpoints: Vec<EndpointOptions>,
+    /// The section `notifications`.
+    pub settings: NotificationSettings,
+    /// The media type of the first attempt. If an endpoint refuses it, the other one is tried. A configured
+    /// `Content-Type` replaces both.
+    pub envelope_type: EnvelopeType,
     /// Where the queues are kept.
     pub home: QueueLocation,
     /// Of each queue.
     pub limits: EventQueueLimits,
+}
+
+/// Without the endpoints: a URL that is not validated yet may have a secret anywhere.
+impl fmt::Debug for Options {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Options")
+            .field("home", &self.home)
+            .finish_non_exhaustive()
+    }
 }
 
 /// Bytes of a queue in memory.
@@ -67,103 +78,33 @@ impl Default for EventQueueLimits {
     }
 }
 
-/// An entry of `notifications.endpoints`.
-#[derive(Clone, Default)]
-pub struct EndpointOptions {
-    /// Identifies the queue: an endpoint with another name gets another queue.
-    pub name: String,
-    /// Gets no events. Its queue is kept until it is enabled again.
-    pub disabled: bool,
-    /// `http` or `https`. A user and password in it are sent as Basic credentials.
-    pub url: String,
-    /// Headers of each request. They may contain secrets, and are never logged.
-    pub headers: BTreeMap<String, Vec<String>>,
-    /// The media type of the first attempt. If the endpoint refuses it, the other one is tried. A `Content-Type` in
-    /// `headers` replaces both.
-    pub envelope_type: EnvelopeType,
-    /// Time limit for an attempt, redirects included; zero means a second.
-    pub timeout: Duration,
-    /// Failures in a row before a pause; zero means ten.
-    pub threshold: u32,
-    /// The length of that pause; zero means a second.
-    pub backoff: Duration,
-    /// Media types of targets without events.
-    pub ignored_media_types: Vec<String>,
-    /// Actions without events. Unknown actions are ignored.
-    pub ignored_actions: Vec<String>,
+pub(crate) fn wants(endpoint: &Endpoint, action: EventKind, media_type: &str) -> bool {
+    let (media_types, actions) = (&endpoint.ignored_media_types, &endpoint.ignored_actions);
+    !media_types.iter().any(|ignored| ignored == media_type)
+        && !actions
+            .iter()
+            .any(|ignored| ignored.as_str() == action.as_str())
 }
 
-impl EndpointOptions {
-    pub(crate) fn timeout(&self) -> Duration {
-        positive(self.timeout)
-    }
-
-    pub(crate) fn threshold(&self) -> u32 {
-        if self.threshold == 0 {
-            10
-        } else {
-            self.threshold
-        }
-    }
-
-    pub(crate) fn backoff(&self) -> Duration {
-        positive(self.backoff)
-    }
-
-    pub(crate) fn wants(&self, action: EventKind, media_type: &str) -> bool {
-        !self.disabled
-            && !self
-                .ignored_media_types
-                .iter()
-                .any(|ignored| ignored == media_type)
-            && !self
-                .ignored_actions
-                .iter()
-                .any(|ignored| ignored == action.as_str())
-    }
-
-    /// The URL without credentials and query, which may be secret.
-    pub(crate) fn safe_url(&self) -> String {
-        ServerUrl::parse(&self.url)
-            .map_or_else(|_mistake| "[invalid]".to_owned(), |url| url.to_string())
-    }
-
-    /// The validated URL and headers.
-    pub(crate) fn destination(&self, index: usize) -> Result<(ServerUrl, HeaderMap), SettingError> {
-        let wrong = |key: &str, reason| SettingError {
-            key: format!("notifications.endpoints[{index}].{key}"),
-            reason,
-        };
-        let url = ServerUrl::parse(&self.url).map_err(|reason| wrong("url", reason))?;
-        let headers = header::compile(&self.headers)
-            .map_err(|(name, reason)| wrong(&format!("headers.{name}"), reason))?;
-        Ok((url, headers))
-    }
+/// The URL without credentials and query, which may be secret.
+pub(crate) fn safe_url(endpoint: &Endpoint) -> String {
+    ServerUrl::parse(endpoint.url.as_str())
+        .map_or_else(|_mistake| "[invalid]".to_owned(), |url| url.to_string())
 }
 
-fn positive(time: Duration) -> Duration {
-    if time.is_zero() {
-        Duration::from_secs(1)
-    } else {
-        time
-    }
-}
-
-impl fmt::Debug for EndpointOptions {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("EndpointOptions")
-            .field("name", &self.name)
-            .field("disabled", &self.disabled)
-            .field("url", &self.safe_url())
-            .field("headers", &self.headers.keys())
-            .field("envelope_type", &self.envelope_type)
-            .field("timeout", &self.timeout)
-            .field("threshold", &self.threshold)
-            .field("backoff", &self.backoff)
-            .field("ignored_media_types", &self.ignored_media_types)
-            .field("ignored_actions", &self.ignored_actions)
-            .finish()
-    }
+/// The validated URL and headers.
+pub(crate) fn destination(
+    endpoint: &Endpoint,
+    index: usize,
+) -> Result<(ServerUrl, HeaderMap), SettingError> {
+    let wrong = |key: &str, reason| SettingError {
+        key: format!("notifications.endpoints[{index}].{key}"),
+        reason,
+    };
+    let url = ServerUrl::parse(endpoint.url.as_str()).map_err(|reason| wrong("url", reason))?;
+    let headers = header::compile(&endpoint.headers)
+        .map_err(|(name, reason)| wrong(&format!("headers.{name}"), reason))?;
+    Ok((url, headers))
 }
 
 /// A mistake in a setting. Contains no values, which may be secret.
@@ -209,13 +150,5 @@ mod tests {
         assert_eq!(limits.at(&QueueLocation::Memory).bytes, 32 << 20);
         let lower = EventQueueLimits { bytes: 7, ..limits };
         assert_eq!(lower.at(&QueueLocation::Memory), lower);
-    }
-
-    #[test]
-    fn zero_means_the_default_of_the_reference() {
-        let unset = EndpointOptions::default();
-        assert_eq!(unset.timeout(), Duration::from_secs(1));
-        assert_eq!(unset.threshold(), 10);
-        assert_eq!(unset.backoff(), Duration::from_secs(1));
     }
 }

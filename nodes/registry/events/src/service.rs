@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::HeaderMap;
+use roadstead_config::Endpoint;
 use roadstead_outgoing::{ServerUrl, TlsTrust};
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
@@ -16,7 +17,7 @@ use crate::delivery::{Deliverer, RetrySchedule};
 use crate::endpoint::{self, HttpEndpoint};
 use crate::envelope_type::ContentType;
 use crate::event::{Event, EventKind};
-use crate::options::{EndpointOptions, NotificationBuildError, Options, QueueLocation};
+use crate::options::{NotificationBuildError, Options, QueueLocation, destination, wants};
 use crate::outbox::{MAX_ENVELOPE, Outbox, QueueKey, Thread};
 use crate::stats::{EndpointCounters, EndpointStats};
 
@@ -38,21 +39,23 @@ pub enum RecordError {
 }
 
 /// Records events. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct Events(Arc<Shared>);
 
+#[derive(Default)]
 struct Shared {
-    /// All endpoints, disabled ones included. The index is that of the queue.
-    endpoints: Vec<EndpointOptions>,
+    /// The index is that of the queue. The queues of disabled endpoints follow.
+    endpoints: Vec<Endpoint>,
     tallies: Vec<Arc<EndpointCounters>>,
-    outbox: Outbox,
+    /// `None` without endpoints and without a file: a thread and a database less at the start.
+    outbox: Option<Outbox>,
 }
 
 impl Events {
     /// Whether any endpoint receives such events. If not, the caller need not create one.
     pub fn is_wanted(&self, action: EventKind, media_type: &str) -> bool {
         let mut endpoints = self.0.endpoints.iter();
-        endpoints.any(|endpoint| endpoint.wants(action, media_type))
+        endpoints.any(|endpoint| wants(endpoint, action, media_type))
     }
 
     /// Stores an event for each endpoint that receives it. After `Ok`, the event is on the disk: it survives a crash and a
@@ -60,20 +63,22 @@ impl Events {
     ///
     /// Waits for one sync, shared with concurrent events, and never for an endpoint.
     pub async fn record(&self, event: &Event) -> Result<(), RecordError> {
-        let Some((queues, envelope)) = self.prepare(event)? else {
+        let (Some(outbox), Some((queues, envelope))) = (&self.0.outbox, self.prepare(event)?)
+        else {
             return Ok(());
         };
-        let added = self.0.outbox.add(queues, envelope).await;
+        let added = outbox.add(queues, envelope).await;
         added.map_err(|_failed| RecordError::Unavailable)
     }
 
     /// Stores an event without waiting: it is on the disk within about a second, and a crash before loses it. If the disk is too
     /// slow to accept it, the event is lost, which is counted and logged.
     pub fn note(&self, event: &Event) {
-        let Ok(Some((queues, envelope))) = self.prepare(event) else {
+        let (Some(outbox), Ok(Some((queues, envelope)))) = (&self.0.outbox, self.prepare(event))
+        else {
             return;
         };
-        if self.0.outbox.try_add(queues.clone(), envelope).is_err() {
+        if outbox.try_add(queues.clone(), envelope).is_err() {
             self.lose(&queues, "the disk is behind");
         }
     }
@@ -82,7 +87,6 @@ impl Events {
     pub fn stats(&self) -> Vec<EndpointStats> {
         let endpoints = self.0.endpoints.iter().zip(&self.0.tallies);
         endpoints
-            .filter(|(endpoint, _)| !endpoint.disabled)
             .map(|(endpoint, tally)| tally.snapshot(endpoint))
             .collect()
     }
@@ -91,7 +95,7 @@ impl Events {
     fn prepare(&self, event: &Event) -> Result<Option<(Vec<usize>, Bytes)>, RecordError> {
         let endpoints = self.0.endpoints.iter().enumerate();
         let queues: Vec<usize> = endpoints
-            .filter(|(_, endpoint)| endpoint.wants(event.action, &event.target.media_type))
+            .filter(|(_, endpoint)| wants(endpoint, event.action, &event.target.media_type))
             .map(|(queue, _)| queue)
             .collect();
         if queues.is_empty() {
@@ -134,38 +138,42 @@ impl fmt::Debug for Events {
 }
 
 /// Delivers events. Those recorded before it runs wait in the queues.
+#[derive(Default)]
 pub struct NotificationService {
     deliverers: Vec<Deliverer>,
-    outbox: Outbox,
-    thread: Thread,
+    queues: Option<(Outbox, Thread)>,
 }
 
 impl Options {
     /// Validates all settings, opens the queues, and creates the clients. Blocks.
     pub fn build(self) -> Result<(NotificationService, Events), NotificationBuildError> {
         let Self {
-            endpoints,
+            settings,
+            envelope_type,
             home,
             limits,
         } = self;
+        let endpoints = settings.endpoints;
         let destinations = destinations(&endpoints)?;
-        let mut needed = destinations.iter().flatten();
+        let mut needed = destinations.iter();
         let trust = TlsTrust::system();
         if needed.any(|(url, _)| url.is_https()) {
             trust.load()?;
         }
         let named = endpoints.iter().map(|endpoint| endpoint.name.clone());
-        let tallies: Vec<Arc<EndpointCounters>> = named
+        let names: Vec<String> = named.chain(settings.disabled).collect();
+        let tallies: Vec<Arc<EndpointCounters>> = names
+            .iter()
+            .cloned()
             .map(|name| Arc::new(EndpointCounters::new(name)))
             .collect();
-        let home = unless_needless(home, &endpoints);
+        if endpoints.is_empty() && !has_file(&home) {
+            return Ok(Default::default());
+        }
         let limits = limits.at(&home);
-        let (outbox, thread) = Outbox::open(home, keys(&endpoints), limits, tallies.clone())?;
+        let (outbox, thread) = Outbox::open(home, keys(&names), limits, tallies.clone())?;
         let mut deliverers = Vec::new();
-        for (queue, destination) in destinations.into_iter().enumerate() {
-            let Some((url, headers)) = destination else {
-                continue;
-            };
+        for (queue, (url, headers)) in destinations.into_iter().enumerate() {
             let options = &endpoints[queue];
             deliverers.push(Deliverer {
                 queue,
@@ -173,37 +181,36 @@ impl Options {
                 endpoint: Arc::new(HttpEndpoint {
                     client: endpoint::client(&trust),
                     url,
-                    content_type: ContentType::new(options.envelope_type, &headers),
+                    content_type: ContentType::new(envelope_type, &headers),
                     headers,
-                    timeout: options.timeout(),
+                    timeout: options.timeout,
                 }),
                 tally: Arc::clone(&tallies[queue]),
-                retries: RetrySchedule::new(options.threshold(), options.backoff()),
+                retries: RetrySchedule::new(options.threshold, options.backoff),
                 grace: GRACE,
             });
         }
         let events = Events(Arc::new(Shared {
             endpoints,
             tallies,
-            outbox: outbox.clone(),
+            outbox: Some(outbox.clone()),
         }));
         let service = NotificationService {
             deliverers,
-            outbox,
-            thread,
+            queues: Some((outbox, thread)),
         };
         Ok((service, events))
     }
 }
 
-/// URL and headers of each endpoint; `None` for disabled ones, whose settings must be valid, too.
+/// URL and headers of each endpoint.
 fn destinations(
-    endpoints: &[EndpointOptions],
-) -> Result<Vec<Option<(ServerUrl, HeaderMap)>>, NotificationBuildError> {
+    endpoints: &[Endpoint],
+) -> Result<Vec<(ServerUrl, HeaderMap)>, NotificationBuildError> {
     let (mut mistakes, mut found) = (Vec::new(), Vec::new());
     for (index, endpoint) in endpoints.iter().enumerate() {
-        match endpoint.destination(index) {
-            Ok(destination) => found.push(Some(destination).filter(|_| !endpoint.disabled)),
+        match destination(endpoint, index) {
+            Ok(destination) => found.push(destination),
             Err(mistake) => mistakes.push(mistake),
         }
     }
@@ -215,22 +222,17 @@ fn destinations(
 }
 
 /// Without endpoints, no file is created. An existing one is opened, to log and drop its events.
-fn unless_needless(home: QueueLocation, endpoints: &[EndpointOptions]) -> QueueLocation {
-    match home {
-        QueueLocation::File(path) if endpoints.is_empty() && !path.try_exists().unwrap_or(true) => {
-            QueueLocation::Memory
-        }
-        other => other,
-    }
+fn has_file(home: &QueueLocation) -> bool {
+    matches!(home, QueueLocation::File(path) if path.try_exists().unwrap_or(true))
 }
 
 /// The queue keys. The CNCF registry allows equal names; a number distinguishes their queues.
-fn keys(endpoints: &[EndpointOptions]) -> Vec<QueueKey> {
+fn keys(names: &[String]) -> Vec<QueueKey> {
     let mut seen: HashMap<&str, u32> = HashMap::new();
-    let named = endpoints.iter().map(|endpoint| {
-        let which = seen.entry(&endpoint.name).or_default();
+    let named = names.iter().map(|name| {
+        let which = seen.entry(name).or_default();
         *which += 1;
-        (endpoint.name.clone(), *which - 1)
+        (name.clone(), *which - 1)
     });
     named.collect()
 }
@@ -239,13 +241,11 @@ impl NotificationService {
     /// Delivers until the drain. Then no delivery begins, running ones have five seconds, and the rest stays on the disk. Events
     /// are accepted and stored until `run` returns: begin the drain after the last request.
     pub async fn run(self, drain: CancellationToken) {
-        let Self {
-            deliverers,
-            outbox,
-            thread,
-        } = self;
+        let Some((outbox, thread)) = self.queues else {
+            return drain.cancelled().await;
+        };
         let mut running = JoinSet::new();
-        for deliverer in deliverers {
+        for deliverer in self.deliverers {
             running.spawn(deliverer.run(drain.clone()));
         }
         let mut ticks = tokio::time::interval(TICK);

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use http::StatusCode;
+use roadstead_config::Endpoint;
 use serde::Serialize;
 
-use crate::options::EndpointOptions;
+use crate::options::safe_url;
 
 /// An endpoint and its metrics, with the CNCF registry's names at `/debug/vars`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -102,23 +103,27 @@ impl EndpointCounters {
         taken
     }
 
-    pub(crate) fn snapshot(&self, endpoint: &EndpointOptions) -> EndpointStats {
+    pub(crate) fn snapshot(&self, endpoint: &Endpoint) -> EndpointStats {
         let nanoseconds =
             |time: std::time::Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
         let headers = endpoint.headers.iter();
         EndpointStats {
             name: endpoint.name.clone(),
-            url: endpoint.safe_url(),
+            url: safe_url(endpoint),
             headers: headers
                 .map(|(name, values)| (name.clone(), vec!["[redacted]"; values.len()]))
                 .collect(),
-            timeout: nanoseconds(endpoint.timeout()),
-            threshold: endpoint.threshold(),
-            backoff: nanoseconds(endpoint.backoff()),
+            timeout: nanoseconds(endpoint.timeout),
+            threshold: endpoint.threshold,
+            backoff: nanoseconds(endpoint.backoff),
             ignored_media_types: Vec::new(),
             ignore: Ignore {
                 media_types: endpoint.ignored_media_types.clone(),
-                actions: endpoint.ignored_actions.clone(),
+                actions: endpoint
+                    .ignored_actions
+                    .iter()
+                    .map(|action| action.as_str().to_owned())
+                    .collect(),
             },
             metrics: self.lock().clone(),
         }

@@ -1,14 +1,13 @@
 //! The section `notifications`.
 
-use std::collections::BTreeMap;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
-use roadstead_config::{Config, Endpoint, EventAction, is_release_2_path};
+use roadstead_config::{Config, is_release_2_path};
 use roadstead_events::{
-    EndpointOptions, EnvelopeType, EventKind, EventQueueLimits, EventSource, Events,
-    NotificationService, Options, QueueLocation,
+    EnvelopeType, EventQueueLimits, EventSource, Events, NotificationService, Options,
+    QueueLocation,
 };
 use roadstead_listen::Listener;
 use roadstead_registry::http::Notifier;
@@ -23,14 +22,9 @@ pub(crate) fn build(
     file: Option<PathBuf>,
 ) -> Result<(NotificationService, Events)> {
     let home = file.map_or(QueueLocation::Memory, QueueLocation::File);
-    let envelope_type = envelope_type(configuration);
     let options = Options {
-        endpoints: config
-            .notifications
-            .endpoints
-            .iter()
-            .map(|it| endpoint(it, envelope_type))
-            .collect(),
+        settings: config.notifications.clone(),
+        envelope_type: envelope_type(configuration),
         home,
         limits: EventQueueLimits::default(),
     };
@@ -107,38 +101,6 @@ fn envelope_type(configuration: Option<&Path>) -> EnvelopeType {
         EnvelopeType::V1
     } else {
         EnvelopeType::V2
-    }
-}
-
-fn endpoint(endpoint: &Endpoint, envelope_type: EnvelopeType) -> EndpointOptions {
-    let exposed = |(name, values): &(String, Vec<roadstead_config::Secret>)| {
-        let values = values.iter().map(|value| value.expose().to_owned());
-        (name.clone(), values.collect())
-    };
-    let action = |action: &EventAction| {
-        let action = match action {
-            EventAction::Pull => EventKind::Pull,
-            EventAction::Push => EventKind::Push,
-            EventAction::Mount => EventKind::Mount,
-            EventAction::Delete => EventKind::Delete,
-        };
-        action.as_str().to_owned()
-    };
-    EndpointOptions {
-        name: endpoint.name.clone(),
-        disabled: false,
-        url: endpoint.url.as_str().to_owned(),
-        headers: endpoint
-            .headers
-            .iter()
-            .map(exposed)
-            .collect::<BTreeMap<_, _>>(),
-        envelope_type,
-        timeout: endpoint.timeout,
-        threshold: endpoint.threshold,
-        backoff: endpoint.backoff,
-        ignored_media_types: endpoint.ignored_media_types.clone(),
-        ignored_actions: endpoint.ignored_actions.iter().map(action).collect(),
     }
 }
 

@@ -58,6 +58,7 @@ fn notifications() {
     expected.notifications = NotificationSettings {
         include_references: true,
         endpoints: vec![first, second],
+        disabled: vec!["gone".to_owned()],
     };
     assert_eq!(config, expected);
 }

@@ -2,11 +2,11 @@
 
 use super::*;
 
-fn configured(pairs: &[(&str, &[&str])]) -> BTreeMap<String, Vec<String>> {
+fn configured(pairs: &[(&str, &[&str])]) -> Vec<(String, Vec<Secret>)> {
     pairs
         .iter()
         .map(|(name, values)| {
-            let values = values.iter().map(|&value| value.to_owned());
+            let values = values.iter().map(|&value| value.to_owned().into());
             ((*name).to_owned(), values.collect())
         })
         .collect()

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use roadstead_config::EventAction;
 use roadstead_events::{EnvelopeType, NotificationBuildError, RecordError};
 
 use super::*;
@@ -11,10 +12,10 @@ use crate::receiver::Reply;
 async fn events_arrive_one_by_one_in_order() {
     let mut receiver = Receiver::always(Reply::Status(202)).await;
     let mut told = endpoint("a", receiver.url());
-    told.headers = BTreeMap::from([
-        ("Authorization".to_owned(), vec!["Bearer s3cret".to_owned()]),
-        ("X-Two".to_owned(), vec!["1".to_owned(), "2".to_owned()]),
-    ]);
+    told.headers = vec![
+        header("Authorization", &["Bearer s3cret"]),
+        header("X-Two", &["1", "2"]),
+    ];
     let running = Running::start(options(QueueLocation::Memory, [told]));
     running.record([0]).await;
     let first = receiver.next().await;
@@ -69,9 +70,9 @@ async fn the_client_adapts_to_the_content_type_of_an_endpoint() {
                 Reply::Status(if is_known { 200 } else { refusal })
             })
             .await;
-            let mut told = endpoint("a", receiver.url());
-            told.envelope_type = first;
-            let running = Running::start(options(QueueLocation::Memory, [told]));
+            let mut options = options(QueueLocation::Memory, [endpoint("a", receiver.url())]);
+            options.envelope_type = first;
+            let running = Running::start(options);
             running.record([0, 1]).await;
             if known != first {
                 assert_eq!(receiver.numbers(1).await, [0], "it may know this one");
@@ -90,8 +91,7 @@ async fn the_client_adapts_to_the_content_type_of_an_endpoint() {
 async fn a_configured_content_type_replaces_ours() {
     let mut receiver = Receiver::first([Reply::Status(415)]).await;
     let mut told = endpoint("a", receiver.url());
-    let json = vec!["application/json".to_owned()];
-    told.headers = BTreeMap::from([("content-type".to_owned(), json)]);
+    told.headers = vec![header("content-type", &["application/json"])];
     let running = Running::start(options(QueueLocation::Memory, [told]));
     running.record([0]).await;
     for _refused_then_taken in 0..2 {
@@ -203,16 +203,11 @@ async fn filters_apply_to_each_endpoint() {
     let mut all = Receiver::always(Reply::Status(200)).await;
     let mut some = Receiver::always(Reply::Status(200)).await;
     let mut choosy = endpoint("some", some.url());
-    choosy.ignored_actions = vec!["pull".to_owned(), "unknown".to_owned()];
+    choosy.ignored_actions = vec![EventAction::Pull];
     choosy.ignored_media_types = vec!["application/octet-stream".to_owned()];
-    let disabled = EndpointOptions {
-        disabled: true,
-        ..endpoint("off", "http://127.0.0.1:1")
-    };
-    let running = Running::start(options(
-        QueueLocation::Memory,
-        [endpoint("all", all.url()), choosy, disabled],
-    ));
+    let mut options = options(QueueLocation::Memory, [endpoint("all", all.url()), choosy]);
+    options.settings.disabled.push("off".to_owned());
+    let running = Running::start(options);
     let manifest = "application/vnd.oci.image.manifest.v1+json";
     for (number, action, media_type) in [
         (0, EventKind::Push, "application/octet-stream"),
@@ -240,7 +235,7 @@ async fn filters_apply_to_each_endpoint() {
 #[tokio::test]
 async fn events_without_a_receiver_are_not_needed() {
     let mut choosy = endpoint("a", "http://127.0.0.1:1");
-    choosy.ignored_actions = vec!["pull".to_owned()];
+    choosy.ignored_actions = vec![EventAction::Pull];
     let directory = tempfile::tempdir().unwrap();
     let (_service, events) = options(QueueLocation::Memory, [choosy]).build().unwrap();
     assert!(events.is_wanted(EventKind::Push, ""));
@@ -277,13 +272,11 @@ async fn invalid_events_are_counted() {
 #[tokio::test]
 async fn secrets_are_never_printed() {
     let mut told = endpoint("a", "http://user:s3cret@127.0.0.1:1/hook?token=s3cret");
-    told.headers = BTreeMap::from([("X-Token".to_owned(), vec!["s3cret".to_owned()])]);
+    told.headers = vec![header("X-Token", &["s3cret"])];
     let mut mistaken = told.clone();
-    mistaken
-        .headers
-        .insert("X-Key".to_owned(), vec!["s3cret\n".to_owned()]);
+    mistaken.headers.push(header("X-Key", &["s3cret\n"]));
     let mut misplaced = told.clone();
-    misplaced.url = "http//user:s3cret@127.0.0.1".to_owned();
+    misplaced.url = "http://user:s3cret@127.0.0.1/<s3cret>".parse().unwrap();
     let wrong = options(QueueLocation::Memory, [told.clone(), mistaken, misplaced]);
     assert!(!format!("{wrong:?}").contains("s3cret"));
     let error = wrong.build().map(|_built| ()).unwrap_err();
@@ -307,9 +300,10 @@ async fn secrets_are_never_printed() {
 #[tokio::test]
 async fn metrics_have_the_cncf_registry_s_names() {
     let mut told = endpoint("a", "http://127.0.0.1:1/hook");
-    told.headers = BTreeMap::from([("X-Token".to_owned(), vec!["x".to_owned()])]);
-    told.ignored_actions = vec!["pull".to_owned()];
-    (told.timeout, told.threshold, told.backoff) = (Duration::ZERO, 0, Duration::ZERO);
+    told.headers = vec![header("X-Token", &["x"])];
+    told.ignored_actions = vec![EventAction::Pull];
+    (told.timeout, told.threshold, told.backoff) =
+        (Duration::from_secs(1), 10, Duration::from_secs(1));
     let (_service, events) = options(QueueLocation::Memory, [told]).build().unwrap();
     let second = 1_000_000_000;
     let expected = serde_json::json!([{

@@ -15,8 +15,9 @@ mod restarts;
 use std::path::Path;
 use std::time::Duration;
 
+use roadstead_config::{Endpoint, NotificationSettings, Secret};
 use roadstead_events::{
-    EndpointOptions, EndpointStats, Event, EventActor, EventKind, EventQueueLimits, EventRequest,
+    EndpointStats, EnvelopeType, Event, EventActor, EventKind, EventQueueLimits, EventRequest,
     EventSource, EventTarget, Events, NotificationService, Options, QueueLocation,
 };
 use time::macros::datetime;
@@ -45,23 +46,39 @@ fn event(number: u64) -> Event {
 }
 
 /// With fast retries, and a long timeout for busy machines.
-fn endpoint(name: &str, url: impl Into<String>) -> EndpointOptions {
-    EndpointOptions {
+fn endpoint(name: &str, url: impl Into<String>) -> Endpoint {
+    Endpoint {
         name: name.to_owned(),
-        url: url.into(),
+        url: url.into().parse().unwrap(),
         timeout: Duration::from_secs(30),
         threshold: 1,
         backoff: Duration::from_millis(1),
-        ..EndpointOptions::default()
+        headers: Vec::new(),
+        ignored_media_types: Vec::new(),
+        ignored_actions: Vec::new(),
     }
 }
 
-fn options(home: QueueLocation, endpoints: impl Into<Vec<EndpointOptions>>) -> Options {
+fn options(home: QueueLocation, endpoints: impl Into<Vec<Endpoint>>) -> Options {
     Options {
-        endpoints: endpoints.into(),
+        settings: NotificationSettings {
+            endpoints: endpoints.into(),
+            ..NotificationSettings::default()
+        },
+        envelope_type: EnvelopeType::default(),
         home,
         limits: EventQueueLimits::default(),
     }
+}
+
+fn header(name: &str, values: &[&str]) -> (String, Vec<Secret>) {
+    (
+        name.to_owned(),
+        values
+            .iter()
+            .map(|value| (*value).to_owned().into())
+            .collect(),
+    )
 }
 
 fn on_disk(directory: &Path) -> QueueLocation {

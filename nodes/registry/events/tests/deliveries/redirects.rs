@@ -1,14 +1,12 @@
 //! Endpoints that redirect.
 
-use std::collections::BTreeMap;
-
 use super::*;
 use crate::receiver::{Received, Reply};
 
 /// Delivers one event to a receiver. Returns all requests until it was accepted.
 async fn requests(mut receiver: Receiver) -> (Vec<Received>, EndpointStats) {
     let mut told = endpoint("a", receiver.url());
-    told.headers = BTreeMap::from([("Authorization".to_owned(), vec!["Bearer s3cret".to_owned()])]);
+    told.headers = vec![header("Authorization", &["Bearer s3cret"])];
     let running = Running::start(options(QueueLocation::Memory, [told]));
     running.record([7]).await;
     running

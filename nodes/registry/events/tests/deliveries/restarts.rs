@@ -65,7 +65,7 @@ async fn the_queue_of_a_removed_endpoint_is_dropped() {
     let drained = CancellationToken::new();
     drained.cancel();
     soon("the end", service.run(drained.clone())).await;
-    let pending = |endpoints: Vec<EndpointOptions>| {
+    let pending = |endpoints: Vec<Endpoint>| {
         let (home, drained) = (home.clone(), drained.clone());
         async move {
             let (service, events) = options(home, endpoints).build().unwrap();
@@ -91,11 +91,9 @@ async fn a_disabled_endpoint_keeps_its_queue_and_receives_nothing() {
     let running = Running::start(options(home.clone(), [endpoint("a", refusing.url())]));
     running.record([0]).await;
     running.stop().await;
-    let disabled = EndpointOptions {
-        disabled: true,
-        ..endpoint("a", refusing.url())
-    };
-    let running = Running::start(options(home.clone(), [disabled]));
+    let mut disabled = options(home.clone(), []);
+    disabled.settings.disabled.push("a".to_owned());
+    let running = Running::start(disabled);
     running.record([1]).await;
     running.stop().await;
     let mut taking = Receiver::always(Reply::Status(200)).await;
