@@ -1,15 +1,19 @@
-//! Downloads that resume after a broken connection.
+//! Downloads that resume after a broken connection, and use several connections while the client waits for the store.
+//!
+//! Stores limit each connection: Amazon recommends one for each 85 to 90 MB/s, with ranges of 8 or 16 MB.
 
+use std::collections::VecDeque;
 use std::fmt;
 use std::io;
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, stream};
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 
 use crate::{ByteStream, Error};
 
@@ -17,6 +21,18 @@ use crate::{ByteStream, Error};
 const PIECE: usize = 256 << 10;
 /// Pieces read ahead of the consumer: 2 MiB of each download.
 const AHEAD: usize = 8;
+/// The range of a request that is read at the pace of its consumer. Most layers are smaller.
+const PACED_PART: u64 = 32 << 20;
+/// The range of a request that is read into memory before its turn.
+const EARLY_PART: u64 = 8 << 20;
+/// Enough for an early part that arrives in pieces of 4 KiB.
+const EARLY_PIECES: usize = 2048;
+/// Requests of one download at a time.
+const PARTS: usize = 4;
+/// Bytes that a consumer takes before any early part. More than sockets hold for a client that reads nothing.
+const EARLY_AFTER: u64 = 16 << 20;
+/// Early parts of all downloads: 64 MiB. A download that gets none goes on with one connection.
+static EARLY_PARTS: Semaphore = Semaphore::const_new(8);
 /// Broken connections in a row without a byte, before the read fails.
 const BREAKS: u32 = 4;
 /// The pause after a broken connection; doubles with each in a row. The driver retries the request itself as well.
@@ -45,23 +61,92 @@ pub struct BrokenRead {
 
 /// The bytes of a range. A broken download is resumed where it broke.
 pub fn download(object: Box<dyn ObjectVersion>, range: Range<u64>) -> ByteStream {
-    // Starts with the first poll, which happens within a runtime.
-    stream::once(async move {
-        let (pieces, stream) = mpsc::channel(AHEAD);
-        tokio::spawn(pump(object, range, pieces));
-        stream::unfold(stream, |mut stream| async move {
-            stream.recv().await.map(|piece| (piece, stream))
-        })
-    })
-    .flatten()
-    .boxed()
+    PartedDownload::stream(object.into(), range, &EARLY_PARTS)
+}
+
+struct PartedDownload {
+    object: Arc<dyn ObjectVersion>,
+    /// Not requested yet.
+    rest: Range<u64>,
+    parts: VecDeque<DownloadPart>,
+    /// Bytes that the consumer has taken.
+    taken: u64,
+    early_parts: &'static Semaphore,
+}
+
+struct DownloadPart {
+    pieces: mpsc::Receiver<Result<Bytes, Error>>,
+    /// Bytes that the consumer has not taken.
+    left: u64,
+    _memory: Option<SemaphorePermit<'static>>,
+}
+
+impl PartedDownload {
+    fn stream(
+        object: Arc<dyn ObjectVersion>,
+        rest: Range<u64>,
+        early_parts: &'static Semaphore,
+    ) -> ByteStream {
+        let download = Self {
+            object,
+            rest,
+            parts: VecDeque::new(),
+            taken: 0,
+            early_parts,
+        };
+        stream::try_unfold(download, Self::next).boxed()
+    }
+
+    async fn next(mut self) -> Result<Option<(Bytes, Self)>, Error> {
+        self.request_more();
+        let Some(part) = self.parts.front_mut() else {
+            return Ok(None);
+        };
+        let piece = part.pieces.recv().await;
+        let piece = piece.ok_or_else(|| odd(&*self.object, "was cut off").error)??;
+        part.left -= piece.len() as u64;
+        self.taken += piece.len() as u64;
+        if part.left == 0 {
+            self.parts.pop_front();
+        }
+        Ok(Some((piece, self)))
+    }
+
+    /// Requests the next part if it is due, or if the consumer has to wait.
+    fn request_more(&mut self) {
+        if self.rest.is_empty() {
+            return;
+        }
+        let Some(current) = self.parts.front() else {
+            return self.request(PACED_PART, AHEAD, None);
+        };
+        if current.pieces.is_empty()
+            && self.taken >= EARLY_AFTER
+            && self.parts.len() < PARTS
+            && let Ok(memory) = self.early_parts.try_acquire()
+        {
+            self.request(EARLY_PART, EARLY_PIECES, Some(memory));
+        }
+    }
+
+    fn request(&mut self, most: u64, ahead: usize, memory: Option<SemaphorePermit<'static>>) {
+        let range = self.rest.start..self.rest.end.min(self.rest.start.saturating_add(most));
+        self.rest.start = range.end;
+        let (sender, pieces) = mpsc::channel(ahead);
+        self.parts.push_back(DownloadPart {
+            pieces,
+            left: range.end - range.start,
+            _memory: memory,
+        });
+        tokio::spawn(pump(Arc::clone(&self.object), range, sender));
+    }
 }
 
 /// Sends pieces to the consumer of a stream.
 type PieceSender = mpsc::Sender<Result<Bytes, Error>>;
 
 /// Reads until the range is complete, or the consumer is gone.
-async fn pump(object: Box<dyn ObjectVersion>, range: Range<u64>, pieces: PieceSender) {
+async fn pump(object: Arc<dyn ObjectVersion>, range: Range<u64>, pieces: PieceSender) {
     let (mut at, mut breaks) = (range.start, 0);
     while at < range.end {
         let before = at;
@@ -126,3 +211,7 @@ fn odd(object: &dyn ObjectVersion, message: &str) -> BrokenRead {
         is_gone: false,
     }
 }
+
+#[cfg(test)]
+#[path = "download_tests.rs"]
+mod tests;
