@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt as _};
 use http_body::{Frame, SizeHint};
@@ -32,7 +32,7 @@ pub struct Body {
     idle: Duration,
     /// Whether the client may be sending.
     is_sending: bool,
-    /// The first chunk, read by [`is_empty`](Self::is_empty) and not returned yet.
+    /// The first chunk, which was looked at and not returned yet.
     front: Option<Bytes>,
 }
 
@@ -45,7 +45,7 @@ impl Body {
         is_sending: bool,
     ) -> Self {
         Self {
-            pieces: pieces.boxed(),
+            pieces: pieces.fuse().boxed(),
             idle,
             is_sending,
             front: None,
@@ -58,6 +58,30 @@ impl Body {
             self.front = self.next().await?;
         }
         Ok(self.front.is_none())
+    }
+
+    /// All bytes, if there are at most `limit` and they arrive in this time. They stay in the body either way.
+    pub async fn peek_whole(
+        &mut self,
+        limit: usize,
+        within: Duration,
+    ) -> Result<Option<Bytes>, BodyError> {
+        let mut arrived = BytesMut::new();
+        let reading = async {
+            while arrived.len() <= limit {
+                match self.next().await? {
+                    Some(piece) => arrived.extend_from_slice(&piece),
+                    None => return Ok(true),
+                }
+            }
+            Ok(false)
+        };
+        let is_whole = tokio::time::timeout(within, reading)
+            .await
+            .unwrap_or(Ok(false))?;
+        let arrived = arrived.freeze();
+        self.front = (!arrived.is_empty()).then(|| arrived.clone());
+        Ok(is_whole.then_some(arrived))
     }
 
     /// The next chunk that is not empty.
@@ -182,5 +206,33 @@ mod tests {
         assert_eq!(body.is_empty().await, Ok(false));
         assert_eq!(body.next().await, Ok(Some("ab".into())));
         assert_eq!(body.is_empty().await, Ok(true));
+    }
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    #[tokio::test(start_paused = true)]
+    async fn peeking_loses_no_byte_of_a_short_a_long_or_a_slow_body() {
+        for (limit, seconds, is_whole) in [
+            (6, 9, true),
+            (5, 9, false),
+            (1, 9, false),
+            (6, 3, false),
+            (6, 1, false),
+        ] {
+            let pieces = futures::stream::iter(["ab", "cd", "ef"].map(Bytes::from)).then(
+                |piece| async move {
+                    tokio::time::sleep(2 * SECOND).await;
+                    Ok(piece)
+                },
+            );
+            let mut body = Body::new(pieces.boxed(), 60 * SECOND, true);
+            let peeked = body.peek_whole(limit, seconds * SECOND).await;
+            assert_eq!(peeked, Ok(is_whole.then(|| "abcdef".into())));
+            let mut read = Vec::new();
+            while let Some(piece) = body.next().await.expect("a piece") {
+                read.extend_from_slice(&piece);
+            }
+            assert_eq!(read, b"abcdef");
+        }
     }
 }

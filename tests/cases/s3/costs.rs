@@ -119,8 +119,7 @@ fn a_push_needs_few_requests_to_the_store() {
         let call = call.header("content-type", "application/octet-stream");
         call.body(bytes.as_slice()).send().expect_status(201);
     });
-    assert_eq!(whole.len(), 4, "put, head, copy, link: {whole:?}");
-    bench.given_up();
+    assert_eq!(whole.len(), 2, "put, link: {whole:?}");
 
     let again = bench.asked(|repository| docker_flow(repository, b"small"));
     assert_eq!(again.len(), 3, "put, head, link: {again:?}");
@@ -144,18 +143,18 @@ fn everything_else(bench: &Bench, digest: &Digest) {
     assert_eq!(get.len(), 3, "link, head, get: {get:?}");
 
     let image = Image::new(9).layers(2).build();
-    bench.asked(|repository| {
+    let closed = bench.asked(|repository| {
         for blob in image.blobs() {
             let pushed = repository.push_blob(&blob.bytes, &blob.digest);
             pushed.expect_status(201);
         }
     });
-    bench.given_up();
+    let blobs = image.blobs().len();
+    assert_eq!(closed.len(), 2 * blobs, "put and link of each: {closed:?}");
     let put = bench.asked(|repository| {
         let pushed = repository.push_manifest("v1", image.root());
         pushed.expect_status(201);
     });
-    let blobs = image.blobs().len();
     assert_eq!(
         put.len(),
         2 * blobs + 4,

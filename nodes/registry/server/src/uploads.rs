@@ -6,6 +6,7 @@
 
 mod seal;
 pub(crate) mod session;
+mod small;
 
 use std::time::Duration;
 
@@ -25,6 +26,7 @@ use crate::receive::{ReceivedBody, receive};
 use crate::token::UploadState;
 use seal::{OpenUpload, SealedUpload, check_digest};
 use session::{UploadPhase, UploadSession};
+use small::SmallBlob;
 
 /// Upload sessions: `/v2/<name>/blobs/uploads/` and everything below it.
 #[derive(Debug)]
@@ -154,10 +156,18 @@ impl Uploads {
         &self,
         upload: UploadSession,
         digest: &Digest,
-        chunk: Chunk,
+        mut chunk: Chunk,
     ) -> Result<(), Error> {
+        let phase = self.closing_phase(&upload, digest).await?;
+        if matches!(phase, UploadPhase::Receiving { offset: 0, .. })
+            && upload.state.offset == 0
+            && chunk.range.is_none()
+            && let Some(blob) = SmallBlob::in_body(&mut chunk.body, &upload.origin, digest).await?
+        {
+            return self.complete_small(&blob).await;
+        }
         let ignore = |_segments: &[Segment]| {};
-        self.complete_verified(upload, digest, chunk, ignore).await
+        self.close((upload, phase), digest, chunk, ignore).await
     }
 
     /// As [`complete`](Self::complete). `verified` gets all segments once they match the digest: publishing a large blob
@@ -169,14 +179,33 @@ impl Uploads {
         chunk: Chunk,
         verified: impl FnOnce(&[Segment]) + Send,
     ) -> Result<(), Error> {
-        let UploadSession { origin, state } = upload;
+        let phase = self.closing_phase(&upload, digest).await?;
+        self.close((upload, phase), digest, chunk, verified).await
+    }
+
+    async fn closing_phase(
+        &self,
+        upload: &UploadSession,
+        digest: &Digest,
+    ) -> Result<UploadPhase, Error> {
         // Without any bytes, the upload can still use the algorithm of the digest.
-        let algorithm = if state.offset == 0 {
+        let algorithm = if upload.state.offset == 0 {
             digest.algorithm()
         } else {
-            state.algorithm
+            upload.state.algorithm
         };
-        let sealed = match self.phase(&origin, algorithm).await? {
+        self.phase(&upload.origin, algorithm).await
+    }
+
+    async fn close(
+        &self,
+        (upload, phase): (UploadSession, UploadPhase),
+        digest: &Digest,
+        chunk: Chunk,
+        verified: impl FnOnce(&[Segment]) + Send,
+    ) -> Result<(), Error> {
+        let UploadSession { origin, state } = upload;
+        let sealed = match phase {
             UploadPhase::Completed { digest: done } | UploadPhase::Sealed { digest: done }
                 if done != *digest =>
             {
@@ -230,9 +259,12 @@ impl Uploads {
         &self,
         name: &Name,
         digest: &Digest,
-        body: Body,
+        mut body: Body,
     ) -> Result<(), Error> {
         let origin = self.keys.mint(name, self.backend.metadata.now().await?);
+        if let Some(blob) = SmallBlob::in_body(&mut body, &origin, digest).await? {
+            return self.publish_small(&blob, None).await;
+        }
         let hasher = Hasher::new(digest.algorithm());
         let taken = self
             .store_chunk(origin.session, hasher.clone(), Chunk { range: None, body })

@@ -212,8 +212,19 @@ impl Uploads {
             .store
             .publish(&staged, &layout::blob_data(digest), *attempt)
             .await?;
-        self.backend.link_blob(name, digest, admission).await?;
         let size = segments.iter().map(|segment| segment.length).sum();
+        self.link(name, digest, size, admission).await
+    }
+
+    /// Adds a stored, durable blob to the repository.
+    pub(super) async fn link(
+        &self,
+        name: &Name,
+        digest: &Digest,
+        size: u64,
+        admission: &Admission,
+    ) -> Result<(), Error> {
+        self.backend.link_blob(name, digest, admission).await?;
         self.backend.eviction.stored(name, size);
         let key = CacheKey::blob(name, digest);
         self.backend

@@ -7,6 +7,7 @@ use roadstead_oci::{Algorithm, Digest, Hasher, Name};
 use roadstead_storage::Driver;
 
 use super::Uploads;
+use super::small::UNSTAGED;
 use crate::error::Error;
 use crate::missing::Missing;
 use crate::token::{self, UploadState};
@@ -152,8 +153,11 @@ impl Uploads {
 }
 
 pub(super) async fn discard(store: &dyn Driver, segments: Vec<Segment>) {
-    let places: Vec<String> = segments.into_iter().map(|segment| segment.place).collect();
-    if let Err(error) = store.discard(&places).await {
+    let places = segments.into_iter().map(|segment| segment.place);
+    let places: Vec<String> = places.filter(|place| !place.ends_with(UNSTAGED)).collect();
+    if !places.is_empty()
+        && let Err(error) = store.discard(&places).await
+    {
         tracing::warn!(%error, "could not remove the bytes of an upload; the next purge removes them");
     }
 }

@@ -1,0 +1,142 @@
+//! Blobs that arrive whole in their closing request, as containerd, `BuildKit` and oras send them. A small one is verified
+//! in memory and written to its place without staging: two requests to a bucket instead of four.
+//!
+//! The session is sealed after that write, with a segment that has no file. That is the state of any upload whose staged
+//! file has moved to its place, so each node can finish it.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use roadstead_metadata::{Command, Outcome, Segment, SessionOrigin};
+use roadstead_oci::{Digest, Hasher};
+use roadstead_storage::{Error as StoreError, PublishAttempt, Put, StagedUpload, layout};
+
+use super::{Uploads, refusal};
+use crate::body::Body;
+use crate::collect::admission::{ADMISSION_ATTEMPTS, attempts_exhausted, blob_objects};
+use crate::error::Error;
+use crate::receive::hash;
+
+/// Within the memory that each upload may use.
+const LARGEST: usize = 256 << 10;
+
+/// A slower body is staged, which keeps its session alive.
+const ARRIVES_WITHIN: Duration = Duration::from_secs(1);
+
+/// The end of the name of a place that has no file.
+pub(super) const UNSTAGED: &str = ".unstaged";
+
+/// Bytes that match their digest.
+pub(super) struct SmallBlob<'a> {
+    origin: &'a SessionOrigin,
+    digest: &'a Digest,
+    bytes: Bytes,
+}
+
+impl<'a> SmallBlob<'a> {
+    /// `None` for a body that is empty, large, slow or wrong. The body keeps its bytes.
+    pub(super) async fn in_body(
+        body: &mut Body,
+        origin: &'a SessionOrigin,
+        digest: &'a Digest,
+    ) -> Result<Option<Self>, Error> {
+        let whole = body.peek_whole(LARGEST, ARRIVES_WITHIN).await?;
+        let Some(bytes) = whole.filter(|bytes| !bytes.is_empty()) else {
+            return Ok(None);
+        };
+        let hasher = hash(Hasher::new(digest.algorithm()), vec![bytes.clone()]).await?;
+        Ok((hasher.finish() == *digest).then_some(Self {
+            origin,
+            digest,
+            bytes,
+        }))
+    }
+
+    fn seal(&self) -> Command {
+        Command::Seal {
+            origin: self.origin.clone(),
+            at: 0,
+            tail: Some(self.segment()),
+            digest: self.digest.clone(),
+        }
+    }
+
+    fn segment(&self) -> Segment {
+        Segment {
+            place: format!("{}{UNSTAGED}", self.origin.session),
+            length: self.bytes.len() as u64,
+        }
+    }
+}
+
+impl Uploads {
+    pub(super) async fn complete_small(&self, blob: &SmallBlob<'_>) -> Result<(), Error> {
+        self.publish_small(blob, Some(blob.seal())).await?;
+        self.finish(blob.origin.session);
+        Ok(())
+    }
+
+    /// If the session refuses `seal`, the bytes stay without a link until a garbage collection.
+    pub(super) async fn publish_small(
+        &self,
+        blob: &SmallBlob<'_>,
+        mut seal: Option<Command>,
+    ) -> Result<(), Error> {
+        let (name, digest) = (&blob.origin.repository, blob.digest);
+        let mut admission = self.backend.promise(blob_objects(name, digest));
+        for _ in 0..ADMISSION_ATTEMPTS {
+            self.backend.admit_upload(&mut admission).await?;
+            self.store_small(blob).await?;
+            if let Some(seal) = seal.take() {
+                match self.backend.metadata.propose(seal).await? {
+                    Outcome::Sealed { .. } => {}
+                    Outcome::Completed { digest: done } if done == *digest => {
+                        return self.confirm_completed(blob.origin, digest).await;
+                    }
+                    outcome => return Err(refusal(outcome)),
+                }
+            }
+            self.link(name, digest, blob.bytes.len() as u64, &admission)
+                .await?;
+            if self.backend.is_valid(&admission)? {
+                return Ok(());
+            }
+        }
+        Err(attempts_exhausted())
+    }
+
+    /// Existing bytes are not replaced: a bucket would fail their readers.
+    async fn store_small(&self, blob: &SmallBlob<'_>) -> Result<(), Error> {
+        let (store, path) = (&self.backend.store, layout::blob_data(blob.digest));
+        let put = Put {
+            path: path.clone(),
+            content: blob.bytes.clone(),
+        };
+        if store.put_new(put).await? {
+            return Ok(());
+        }
+        let Segment { place, length } = blob.segment();
+        match store
+            .publish(
+                &[StagedUpload { place, length }],
+                &path,
+                PublishAttempt::First,
+            )
+            .await
+        {
+            // The existing file is torn, or another request is still writing it.
+            Err(StoreError::Damaged) => {}
+            settled => return Ok(settled.map(drop)?),
+        }
+        let hint = blob.origin.session.to_string();
+        let staged = [store.stage_whole(&hint, vec![blob.bytes.clone()]).await?];
+        let published = store.publish(&staged, &path, PublishAttempt::First).await;
+        let [StagedUpload { place, length }] = staged;
+        self.discard(vec![Segment { place, length }]);
+        Ok(published.map(drop)?)
+    }
+}
+
+#[cfg(test)]
+#[path = "small_tests.rs"]
+mod tests;

@@ -1,0 +1,115 @@
+use std::sync::Arc;
+
+use roadstead_config::Config;
+use roadstead_metadata::{LocalMetadata, LogLocation, system_clock};
+use roadstead_oci::Algorithm;
+use roadstead_storage::MemoryDriver;
+
+use super::*;
+use crate::Registry;
+use crate::uploads::Chunk;
+use crate::uploads::session::UploadSession;
+
+const BYTES: Bytes = Bytes::from_static(b"a small layer");
+
+async fn opened() -> (Registry, UploadSession, Digest) {
+    let metadata = Arc::new(LocalMetadata::open(LogLocation::Memory, system_clock()).unwrap());
+    let registry = Registry::build(Arc::new(MemoryDriver::new()), metadata, Config::default());
+    let registry = registry.await.unwrap();
+    let upload = registry
+        .uploads()
+        .open(&"app".parse().unwrap(), Algorithm::Sha256)
+        .await;
+    (
+        registry,
+        upload.unwrap(),
+        Digest::of(Algorithm::Sha256, &BYTES),
+    )
+}
+
+fn chunk() -> Chunk {
+    let body = Body::new(futures::stream::iter([Ok(BYTES)]), ARRIVES_WITHIN, false);
+    Chunk { range: None, body }
+}
+
+async fn served(registry: &Registry, digest: &Digest) -> Option<Bytes> {
+    registry
+        .blobs()
+        .find(&"app".parse().unwrap(), digest)
+        .await
+        .ok()?;
+    registry
+        .backend
+        .store
+        .get(&layout::blob_data(digest), 100)
+        .await
+        .ok()
+}
+
+#[tokio::test]
+async fn existing_bytes_are_linked_and_torn_ones_replaced() {
+    for content in [BYTES, BYTES.slice(..3), Bytes::new()] {
+        let (registry, upload, digest) = opened().await;
+        let path = layout::blob_data(&digest);
+        registry
+            .backend
+            .store
+            .put(vec![Put { path, content }])
+            .await
+            .unwrap();
+        registry
+            .uploads()
+            .complete(upload, &digest, chunk())
+            .await
+            .unwrap();
+        assert_eq!(served(&registry, &digest).await, Some(BYTES));
+    }
+}
+
+#[tokio::test]
+async fn a_repeated_request_finishes_an_upload_that_was_sealed_before_a_crash() {
+    let (registry, upload, digest) = opened().await;
+    let blob = SmallBlob {
+        origin: &upload.origin,
+        digest: &digest,
+        bytes: BYTES,
+    };
+    registry.uploads().store_small(&blob).await.unwrap();
+    registry
+        .backend
+        .metadata
+        .propose(blob.seal())
+        .await
+        .unwrap();
+    assert_eq!(served(&registry, &digest).await, None);
+    registry
+        .uploads()
+        .complete(upload, &digest, Chunk::empty())
+        .await
+        .unwrap();
+    assert_eq!(served(&registry, &digest).await, Some(BYTES));
+}
+
+#[tokio::test]
+async fn an_upload_that_is_cancelled_or_continued_meanwhile_publishes_nothing() {
+    for is_cancelled in [true, false] {
+        let (registry, upload, digest) = opened().await;
+        let uploads = registry.uploads();
+        if is_cancelled {
+            uploads.cancel(upload.clone()).await.unwrap();
+        } else {
+            uploads.append(upload.clone(), chunk()).await.unwrap();
+        }
+        let blob = SmallBlob {
+            origin: &upload.origin,
+            digest: &digest,
+            bytes: BYTES,
+        };
+        match uploads.complete_small(&blob).await {
+            Err(Error::UploadUnknown(_)) if is_cancelled => {}
+            Err(Error::RangeInvalid { offset: 13 }) if !is_cancelled => {}
+            other => panic!("{other:?}"),
+        }
+        assert_eq!(served(&registry, &digest).await, None);
+    }
+}
