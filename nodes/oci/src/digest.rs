@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::str::FromStr;
+use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -57,7 +58,8 @@ impl FromStr for Algorithm {
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Digest {
     algorithm: Algorithm,
-    hex: Box<str>,
+    /// `algorithm:hex`. Shared, since a request names a digest in many places.
+    text: Arc<str>,
 }
 
 /// Why a text is not a supported digest.
@@ -96,25 +98,18 @@ impl Digest {
         debug_assert_eq!(hex.len(), algorithm.hex_len());
         Self {
             algorithm,
-            hex: hex.into(),
+            text: [algorithm.as_str(), ":", &hex].concat().into(),
         }
     }
 
     /// A digest from its parts, as in a path of the storage layout.
     pub fn from_parts(algorithm: Algorithm, hex: &str) -> Result<Self, DigestError> {
-        if hex.len() != algorithm.hex_len() {
-            return Err(DigestError::WrongLength);
-        }
-        if !hex
-            .bytes()
-            .all(|b| b.is_ascii_digit() || (b'a'..=b'f').contains(&b))
-        {
-            return Err(DigestError::NotHex);
-        }
-        Ok(Self {
-            algorithm,
-            hex: hex.into(),
-        })
+        [algorithm.as_str(), ":", hex].concat().parse()
+    }
+
+    /// `algorithm:hex`.
+    pub fn as_str(&self) -> &str {
+        &self.text
     }
 
     pub fn algorithm(&self) -> Algorithm {
@@ -123,7 +118,7 @@ impl Digest {
 
     /// The hex digits after the colon.
     pub fn hex(&self) -> &str {
-        &self.hex
+        self.text.split_at(self.algorithm.as_str().len() + 1).1
     }
 }
 
@@ -132,13 +127,25 @@ impl FromStr for Digest {
 
     fn from_str(text: &str) -> Result<Self, DigestError> {
         let (algorithm, hex) = text.split_once(':').ok_or(DigestError::Malformed)?;
-        Self::from_parts(algorithm.parse()?, hex)
+        let algorithm: Algorithm = algorithm.parse()?;
+        if hex.len() != algorithm.hex_len() {
+            return Err(DigestError::WrongLength);
+        }
+        // Counted, not searched: digits and letters alternate at random, which defeats branch prediction.
+        let digits = hex
+            .bytes()
+            .filter(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
+        if digits.count() != hex.len() {
+            return Err(DigestError::NotHex);
+        }
+        let text = text.into();
+        Ok(Self { algorithm, text })
     }
 }
 
 impl fmt::Display for Digest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.algorithm, self.hex)
+        f.write_str(&self.text)
     }
 }
 

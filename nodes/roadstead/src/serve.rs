@@ -153,7 +153,7 @@ async fn serve_from(
     signals: Signals,
 ) -> Result<DrainOutcome> {
     let (drain, role, metrics) = (signals.drain.clone(), process.role, &telemetry.metrics);
-    let driver = telemetry.metered_storage(config, store.driver);
+    let driver = telemetry.metered_storage(store.driver);
     let lease = store.claim.as_ref().map(Claim::lease);
     let cache = wiring::cache::build(config, metrics.clone(), lease, role).await?;
     let shared = Arc::clone(&store.metadata);

@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use ipnet::IpNet;
 use roadstead_listen::{Listener, Peer, ServerTls, Stream};
 use roadstead_telemetry::metrics::Metrics;
@@ -28,6 +29,7 @@ use connection::Connection;
 use connection_limit::ConnectionLimiter;
 use http_connection::HttpBuilders;
 pub use http_service::HttpService;
+use http_service::SharedService;
 pub use response_body::FileBody;
 
 use crate::Readiness;
@@ -96,6 +98,27 @@ pub async fn serve(
     options: Options,
     drain: CancellationToken,
 ) -> DrainOutcome {
+    start(listeners, tls, SharedService::new(service), options, drain).await
+}
+
+/// An `async fn` is compiled in the crate that polls it, with that crate's optimization. The box keeps it here.
+fn start(
+    listeners: Vec<Listener>,
+    tls: Option<ServerTls>,
+    service: SharedService,
+    options: Options,
+    drain: CancellationToken,
+) -> BoxFuture<'static, DrainOutcome> {
+    Box::pin(run(listeners, tls, service, options, drain))
+}
+
+async fn run(
+    listeners: Vec<Listener>,
+    tls: Option<ServerTls>,
+    service: SharedService,
+    options: Options,
+    drain: CancellationToken,
+) -> DrainOutcome {
     let connections = TaskTracker::new();
     let limiter = ConnectionLimiter::new(options.connections);
     let shutdown = Shutdown {
@@ -155,18 +178,18 @@ impl DistrustLog {
 
 /// Everything that a connection needs of its server.
 #[derive(Clone)]
-struct ServerContext<A> {
+struct ServerContext {
     distrust_log: DistrustLog,
     tls: Option<ServerTls>,
     http_builders: HttpBuilders,
-    service: A,
+    service: SharedService,
     options: Options,
     shutdown: Shutdown,
 }
 
-async fn accept<A: HttpService>(
+async fn accept(
     listener: Listener,
-    context: ServerContext<A>,
+    context: ServerContext,
     limiter: ConnectionLimiter,
     connections: TaskTracker,
 ) {
@@ -221,9 +244,9 @@ async fn accept<A: HttpService>(
 }
 
 /// Serves a connection on this runtime, or on its worker's.
-fn spawn_connection<A: HttpService>(
+fn spawn_connection(
     slot: Option<WorkerSlot>,
-    connection: Connection<A>,
+    connection: Connection,
     stream: Stream,
     connections: &TaskTracker,
 ) {

@@ -46,7 +46,9 @@ impl ClientOrigin {
             client: address,
         };
         let is_trusted = |address: &IpAddr| trusted.iter().any(|range| range.contains(address));
-        if address.is_some_and(|address| !is_trusted(&address)) {
+        if !ForwardedHeaders::are_in(headers)
+            || address.is_some_and(|address| !is_trusted(&address))
+        {
             return own;
         }
         let forwarded_headers = ForwardedHeaders::of(headers);

@@ -1,8 +1,9 @@
 //! The clock, and times and durations in the CNCF registry's formats.
 
+use std::cell::Cell;
 use std::fmt::{self, Write as _};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use time::OffsetDateTime;
 
@@ -18,20 +19,51 @@ pub fn system_clock() -> Clock {
     Arc::new(SystemTime::now)
 }
 
+/// The texts of one second, which thousands of lines share.
+struct FormattedSecond {
+    since_epoch: Option<u64>,
+    rfc3339: String,
+    common_log: String,
+}
+
+thread_local! {
+    static LAST_SECOND: Cell<Option<FormattedSecond>> = const { Cell::new(None) };
+}
+
+impl FormattedSecond {
+    fn new(time: OffsetDateTime, since_epoch: Option<u64>) -> Self {
+        let (year, month, day) = time.to_calendar_date();
+        let (hour, minute, second) = time.to_hms();
+        let of_day = format!("{hour:02}:{minute:02}:{second:02}");
+        Self {
+            since_epoch,
+            rfc3339: format!("{year:04}-{:02}-{day:02}T{of_day}", u8::from(month)),
+            common_log: format!("{day:02}/{:.3}/{year:04}:{of_day} +0000", month.to_string()),
+        }
+    }
+
+    fn with(time: SystemTime, write: impl FnOnce(&Self)) {
+        let since_epoch = time
+            .duration_since(UNIX_EPOCH)
+            .ok()
+            .map(|since| since.as_secs());
+        let last = LAST_SECOND.try_with(Cell::take).ok().flatten();
+        let second = last
+            .filter(|last| since_epoch.is_some() && last.since_epoch == since_epoch)
+            .unwrap_or_else(|| Self::new(time.into(), since_epoch));
+        write(&second);
+        let _at_exit = LAST_SECOND.try_with(|last| last.set(Some(second)));
+    }
+}
+
 /// RFC 3339 in UTC with up to nine fractional digits and no trailing zeros: Go's `RFC3339Nano`.
 pub(crate) fn write_rfc3339(out: &mut String, time: SystemTime) {
-    let time = OffsetDateTime::from(time);
-    let (year, month, day) = (time.year(), u8::from(time.month()), time.day());
-    let (hour, minute, second) = time.to_hms();
-    let _infallible = write!(
-        out,
-        "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}"
-    );
-    if time.nanosecond() > 0 {
-        let fraction = format!("{:09}", time.nanosecond());
-        out.push('.');
-        out.push_str(fraction.trim_end_matches('0'));
-    }
+    FormattedSecond::with(time, |second| out.push_str(&second.rfc3339));
+    let nanos = match time.duration_since(UNIX_EPOCH) {
+        Ok(since) => since.subsec_nanos(),
+        Err(_earlier) => OffsetDateTime::from(time).nanosecond(),
+    };
+    let _infallible = write_fraction(out, nanos.into(), 1_000_000_000);
     out.push('Z');
 }
 
@@ -43,16 +75,7 @@ pub(crate) fn write_time_of_day(out: &mut String, time: SystemTime) {
 
 /// The time in the Common Log Format, `02/Jan/2006:15:04:05 +0000`, always in UTC.
 pub(crate) fn write_common_log(out: &mut String, time: SystemTime) {
-    let time = OffsetDateTime::from(time);
-    let (hour, minute, second) = time.to_hms();
-    let month = time.month().to_string();
-    let month = month.get(..3).unwrap_or(&month);
-    let _infallible = write!(
-        out,
-        "{:02}/{month}/{:04}:{hour:02}:{minute:02}:{second:02} +0000",
-        time.day(),
-        time.year()
-    );
+    FormattedSecond::with(time, |second| out.push_str(&second.common_log));
 }
 
 /// A duration in Go's format: `36.188µs`, `1.229103ms`, `1m0.5s`.
@@ -61,7 +84,7 @@ pub(crate) struct GoDuration(pub(crate) Duration);
 
 impl fmt::Display for GoDuration {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let nanos = self.0.as_nanos();
+        let nanos = u64::try_from(self.0.as_nanos()).unwrap_or(u64::MAX);
         match nanos {
             0 => out.write_str("0s"),
             1..1_000 => write!(out, "{nanos}ns"),
@@ -82,16 +105,23 @@ impl fmt::Display for GoDuration {
 }
 
 /// `nanos` in a unit of 10^`digits` ns, without trailing zeros.
-fn decimal(out: &mut fmt::Formatter<'_>, nanos: u128, digits: u32, unit: &str) -> fmt::Result {
-    let one = 10u128.pow(digits);
-    write!(out, "{}", nanos / one)?;
-    let width = usize::try_from(digits).unwrap_or(0);
-    let fraction = format!("{:0width$}", nanos % one);
-    let fraction = fraction.trim_end_matches('0');
-    if !fraction.is_empty() {
-        write!(out, ".{fraction}")?;
-    }
+fn decimal(out: &mut fmt::Formatter<'_>, nanos: u64, digits: u32, unit: &str) -> fmt::Result {
+    let one = 10u64.pow(digits);
+    out.write_str(itoa::Buffer::new().format(nanos / one))?;
+    write_fraction(out, nanos % one, one)?;
     out.write_str(unit)
+}
+
+/// The point and the digits of `part / one`, without trailing zeros. `one` is a power of ten.
+fn write_fraction(out: &mut impl fmt::Write, part: u64, one: u64) -> fmt::Result {
+    if part == 0 {
+        return Ok(());
+    }
+    let mut digits = itoa::Buffer::new();
+    // The added digit keeps the leading zeros.
+    let (_, digits) = digits.format(one + part).split_at(1);
+    out.write_char('.')?;
+    out.write_str(digits.trim_end_matches('0'))
 }
 
 #[cfg(test)]

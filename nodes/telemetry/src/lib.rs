@@ -4,6 +4,7 @@
 //! calls. Names and formats are those of the CNCF registry, so that existing dashboards, alerts and log pipelines work.
 
 pub mod access;
+mod byte_set;
 mod clock;
 mod line_writer;
 pub mod log;

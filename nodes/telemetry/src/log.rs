@@ -5,6 +5,7 @@
 //! error, requests and the shutdown do not wait: the queue is bounded, and a later line reports the number of dropped
 //! ones. A panic waits a moment, since the process may end with it.
 
+mod fields;
 mod json;
 mod layer;
 pub(crate) mod line;

@@ -4,6 +4,11 @@ use std::borrow::Cow;
 
 use percent_encoding::percent_decode_str;
 
+use crate::byte_set::ByteSet;
+
+/// A secret needs `=`, `@` or the `%` of their encodings. The targets of pulls have none, and are not searched.
+static HARMLESS: ByteSet = ByteSet::printable_except(b"=@%");
+
 /// Replaces a secret.
 const MASK: &str = "REDACTED";
 
@@ -39,6 +44,9 @@ const ROUNDS: usize = 5;
 
 /// The request target with masked secrets: values of secret parameters, and user information.
 pub fn uri(uri: &str) -> Cow<'_, str> {
+    if HARMLESS.contains_all(uri.as_bytes()) {
+        return Cow::Borrowed(uri);
+    }
     let (target, fragment) = split_before(uri, '#');
     let (path, query) = split_before(target, '?');
     let path = mask_path(path);

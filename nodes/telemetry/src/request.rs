@@ -1,7 +1,7 @@
 //! The log lines of a request, with the CNCF registry's fields and messages.
 //!
 //! Enter [`RequestFields::span`] while the request is handled: each line within it carries the request's fields. The
-//! route and the user are recorded on the span when they are known.
+//! user is recorded on the span once it is known.
 
 use std::time::Duration;
 
@@ -30,6 +30,7 @@ pub struct RequestFields<'a> {
     pub referer: Option<&'a str>,
     /// `Content-Type` of the request.
     pub content_type: Option<&'a str>,
+    pub route: RouteFields<'a>,
 }
 
 impl RequestFields<'_> {
@@ -51,10 +52,10 @@ impl RequestFields<'_> {
             http.request.contenttype = self.content_type.filter(|text| !text.is_empty()),
             auth.user.name = Empty,
             auth.token.name = Empty,
-            vars.name = Empty,
-            vars.reference = Empty,
-            vars.digest = Empty,
-            vars.uuid = Empty,
+            vars.name = self.route.name,
+            vars.reference = self.route.reference,
+            vars.digest = self.route.digest,
+            vars.uuid = self.route.uuid,
         )
     }
 }
@@ -83,23 +84,6 @@ pub struct RouteFields<'a> {
     pub digest: Option<&'a str>,
     /// The upload session.
     pub uuid: Option<&'a str>,
-}
-
-impl RouteFields<'_> {
-    /// Records the parameters on a span of [`RequestFields::span`].
-    pub fn record(&self, span: &Span) {
-        let vars = [
-            ("vars.name", self.name),
-            ("vars.reference", self.reference),
-            ("vars.digest", self.digest),
-            ("vars.uuid", self.uuid),
-        ];
-        for (name, value) in vars {
-            if let Some(value) = value {
-                span.record(name, value);
-            }
-        }
-    }
 }
 
 /// Called before the access check.

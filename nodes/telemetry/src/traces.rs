@@ -152,6 +152,9 @@ fn resource(collector: &TraceCollector, identity: &ProcessIdentity) -> Resource 
 /// Adds `span` to the client's trace, if the request has a `traceparent` header. Must be called before the span is
 /// entered; has no effect without [`Traces`].
 pub fn continue_from(span: &Span, headers: &HeaderMap) {
+    if !headers.contains_key(const { http::HeaderName::from_static("traceparent") }) {
+        return;
+    }
     let context = TraceContextPropagator::new().extract(&HeaderExtractor(headers));
     let _nothing_is_traced = span.set_parent(context);
 }

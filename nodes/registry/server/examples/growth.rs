@@ -8,14 +8,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use axum::Router;
 use axum::body::Body;
 use http::{Request, StatusCode};
 use roadstead_auth::{Authenticator, Options};
 use roadstead_config::{AccessAction, AccessRule, AccessSettings, Config};
 use roadstead_metadata::{LocalMetadata, LogLocation, system_clock};
 use roadstead_oci::{Algorithm, Digest};
-use roadstead_registry::http::{HttpOptions, RequestTelemetry, router};
+use roadstead_registry::http::{ApiService, HttpOptions, RequestTelemetry, router};
 use roadstead_registry::{Registry, health::Health};
 use roadstead_serve::Readiness;
 use roadstead_storage::{FilesystemDriver, layout};
@@ -60,7 +59,7 @@ async fn main() -> Outcome<()> {
     Ok(())
 }
 
-async fn serve(root: &Path, rules: usize) -> Outcome<Router> {
+async fn serve(root: &Path, rules: usize) -> Outcome<ApiService> {
     let store = Arc::new(FilesystemDriver::open(root)?);
     let metadata = Arc::new(LocalMetadata::open(LogLocation::Memory, system_clock())?);
     let registry = Registry::build(store, metadata, Config::default()).await?;
@@ -82,7 +81,10 @@ async fn serve(root: &Path, rules: usize) -> Outcome<Router> {
         health: Health::default(),
         readiness: Readiness::new(CancellationToken::new(), None),
         receipts: None,
-        telemetry: RequestTelemetry::new(Metrics::new("growth", SystemTime::UNIX_EPOCH), None),
+        telemetry: RequestTelemetry::new(
+            Some(Metrics::new("growth", SystemTime::UNIX_EPOCH)),
+            None,
+        ),
         notifier: None,
     };
     Ok(router(Arc::new(registry), options))
@@ -113,14 +115,14 @@ fn store(root: &Path, index: &str) -> Outcome<()> {
     Ok(())
 }
 
-async fn push(service: &Router, text: &str) -> Outcome<()> {
+async fn push(service: &ApiService, text: &str) -> Outcome<()> {
     let path = format!("/v2/{REPOSITORY}/manifests/latest");
     ask(service, "PUT", &path, Some(index(text))).await?;
     Ok(())
 }
 
 async fn ask(
-    service: &Router,
+    service: &ApiService,
     method: &str,
     path: &str,
     body: Option<String>,

@@ -7,14 +7,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use axum::Router;
 use axum::body::Body;
 use http::Request;
 use roadstead_auth::{Authenticator, Options};
 use roadstead_config::{AuthSettings, Config};
 use roadstead_metadata::{LocalMetadata, LogLocation, system_clock};
 use roadstead_oci::{Algorithm, Digest, Name};
-use roadstead_registry::http::{HttpOptions, RequestTelemetry, router};
+use roadstead_registry::http::{ApiService, HttpOptions, RequestTelemetry, router};
 use roadstead_registry::{Registry, health::Health};
 use roadstead_serve::Readiness;
 use roadstead_storage::{FilesystemDriver, StorePath, layout};
@@ -106,7 +105,7 @@ fn write(root: &Path, path: &StorePath, content: &str) -> Outcome<()> {
     Ok(std::fs::write(path, content)?)
 }
 
-async fn serve(root: &Path) -> Outcome<Router> {
+async fn serve(root: &Path) -> Outcome<ApiService> {
     let store = Arc::new(FilesystemDriver::open(root)?);
     let metadata = Arc::new(LocalMetadata::open(LogLocation::Memory, system_clock())?);
     let registry = Registry::build(store, metadata, Config::default()).await?;
@@ -116,14 +115,14 @@ async fn serve(root: &Path) -> Outcome<Router> {
         health: Health::default(),
         readiness: Readiness::new(CancellationToken::new(), None),
         receipts: None,
-        telemetry: RequestTelemetry::new(Metrics::new("page", SystemTime::UNIX_EPOCH), None),
+        telemetry: RequestTelemetry::new(Some(Metrics::new("page", SystemTime::UNIX_EPOCH)), None),
         notifier: None,
     };
     Ok(router(Arc::new(registry), options))
 }
 
 /// The time until the last byte of a page, and its rows.
-async fn view(service: &Router, path: &str) -> Outcome<(Duration, usize)> {
+async fn view(service: &ApiService, path: &str) -> Outcome<(Duration, usize)> {
     let request = Request::get(path)
         .header("host", "localhost")
         .body(Body::empty())?;

@@ -25,12 +25,13 @@ mod request;
 mod request_log;
 mod responses;
 mod route;
+mod service;
 mod uploads;
 
 use std::sync::Arc;
 
 use axum::body::Body;
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use http::{HeaderValue, Method, Response};
 
 use roadstead_auth::Authenticator;
@@ -56,8 +57,10 @@ use request::ApiRequest;
 use request_log::RequestLog;
 pub use request_log::RequestTelemetry;
 use route::{ApiEndpoint, PathMatch, RawName};
+pub use service::ApiService;
 
-const API_VERSION: &str = "docker-distribution-api-version";
+const API_VERSION: http::HeaderName =
+    http::HeaderName::from_static("docker-distribution-api-version");
 
 /// How the HTTP API of a registry behaves.
 #[derive(Debug)]
@@ -91,7 +94,7 @@ pub(crate) struct Api {
 type HandlerResult = Result<Response<Body>, ErrorResponse>;
 
 /// The registry as an HTTP service.
-pub fn router(registry: Arc<Registry>, options: HttpOptions) -> axum::Router {
+pub fn router(registry: Arc<Registry>, options: HttpOptions) -> ApiService {
     let manifest_bodies = ManifestBodies::for_manifests(registry.config().limits.manifest_size);
     let api = Arc::new(Api {
         registry,
@@ -100,11 +103,11 @@ pub fn router(registry: Arc<Registry>, options: HttpOptions) -> axum::Router {
         lists: ListResponses::new(),
         gateways: Gateways::default(),
     });
-    axum::Router::new().fallback(answer).with_state(api)
+    ApiService(api)
 }
 
 /// Parses a request, responds to it and logs it.
-async fn answer(State(api): State<Arc<Api>>, request: Request) -> Response<Body> {
+async fn answer(api: Arc<Api>, request: Request) -> Response<Body> {
     let has_host = roadstead_serve::names_its_host(&request);
     let (mut request, body) = ApiRequest::parse(&api, request);
     let path = match &request.clean_path {
@@ -113,9 +116,9 @@ async fn answer(State(api): State<Arc<Api>>, request: Request) -> Response<Body>
     };
     let path = mirror::route(&api, &mut request, path);
     let namespace = mirror::namespace(&request);
-    let request_log = RequestLog::open(&api.options.telemetry, &request, &path);
+    let request_log = RequestLog::open(&api, &request, &path);
     let mut response = if has_host {
-        let responding = respond(&api, request, path, body);
+        let responding = std::pin::pin!(respond(&api, request, path, body));
         tracing::Instrument::instrument(responding, request_log.span()).await
     } else {
         responses::no_host()
@@ -147,7 +150,7 @@ async fn respond(
         return responses::options(endpoint.methods());
     }
     if login::is_asked(api, &request) {
-        return login::answer(api, request, body).await;
+        return Box::pin(login::answer(api, request, body)).await;
     }
     if let Err(denied) = authorize::admit(api, &mut request, &path).await {
         return denied.into_response();
@@ -246,7 +249,7 @@ fn spawn_write(
     ))
 }
 
-/// The handler of each endpoint.
+/// The handler of each endpoint. They are boxed, or each request would copy the state of the largest.
 async fn handle(
     api: &Arc<Api>,
     request: ApiRequest,
@@ -257,19 +260,23 @@ async fn handle(
         ApiEndpoint::Root => Ok(probes::root(api)),
         ApiEndpoint::Live => Ok(probes::live()),
         ApiEndpoint::Ready => Ok(probes::ready(api).await),
-        ApiEndpoint::Page { path } => Ok(page::answer(api, request, &path, body).await),
+        ApiEndpoint::Page { path } => Ok(Box::pin(page::answer(api, request, &path, body)).await),
         ApiEndpoint::Base => Ok(probes::base()),
-        ApiEndpoint::Catalog => listings::catalog(api, &request).await,
-        ApiEndpoint::Tags { name } => listings::tags(api, &request, &name).await,
+        ApiEndpoint::Catalog => Box::pin(listings::catalog(api, &request)).await,
+        ApiEndpoint::Tags { name } => Box::pin(listings::tags(api, &request, &name)).await,
         ApiEndpoint::Referrers { name, digest } => {
-            referrers::list(api, &request, &name, &digest).await
+            Box::pin(referrers::list(api, &request, &name, &digest)).await
         }
         ApiEndpoint::Manifest { name, reference } => {
-            manifests::answer(api, &request, &name, &reference, body).await
+            Box::pin(manifests::answer(api, &request, &name, &reference, body)).await
         }
-        ApiEndpoint::Blob { name, digest } => blobs::answer(api, &request, &name, &digest).await,
-        ApiEndpoint::Uploads { name } => uploads::open(api, &request, &name, body).await,
-        ApiEndpoint::Upload { name, id } => uploads::answer(api, &request, &name, &id, body).await,
+        ApiEndpoint::Blob { name, digest } => {
+            Box::pin(blobs::answer(api, &request, &name, &digest)).await
+        }
+        ApiEndpoint::Uploads { name } => Box::pin(uploads::open(api, &request, &name, body)).await,
+        ApiEndpoint::Upload { name, id } => {
+            Box::pin(uploads::answer(api, &request, &name, &id, body)).await
+        }
     };
     answered.unwrap_or_else(ErrorResponse::into_response)
 }
@@ -277,7 +284,10 @@ async fn handle(
 /// Headers of every response.
 fn add_common_headers(api: &Api, response: &mut Response<Body>) {
     let headers = response.headers_mut();
-    headers.insert(API_VERSION, HeaderValue::from_static("registry/2.0"));
+    headers.insert(
+        API_VERSION,
+        const { HeaderValue::from_static("registry/2.0") },
+    );
     for (name, value) in &api.options.headers {
         headers.append(name, value.clone());
     }

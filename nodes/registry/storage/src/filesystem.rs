@@ -101,8 +101,8 @@ impl FileStore for FilesystemDriver {
     }
 
     async fn open(&self, path: &StorePath) -> Result<OpenFile, Error> {
-        if let Some(file) = self.tree.open_cached(path) {
-            return FileObject::opened(file);
+        if let Some((file, metadata)) = self.tree.open_cached(path) {
+            return Ok(FileObject::described(file, &metadata));
         }
         let path = path.clone();
         self.on_disk(move |tree| FileObject::opened(tree.open_file(&path)?))

@@ -17,6 +17,9 @@ use roadstead_oci::{Digest, Name, Tag};
 
 use crate::StorePath;
 
+const BLOBS: &str = "/docker/registry/v2/blobs";
+const REPOSITORIES: &str = "/docker/registry/v2/repositories";
+
 /// The longest valid link: links hold a digest.
 pub const LINK_LIMIT: usize = 256;
 
@@ -27,30 +30,27 @@ pub fn link_target(content: &[u8]) -> Option<Digest> {
 
 /// The content of a blob or a manifest.
 pub fn blob_data(digest: &Digest) -> StorePath {
-    StorePath::of(format_args!("{}/data", blob(digest)))
+    let (algorithm, hex) = (digest.algorithm().as_str(), digest.hex());
+    StorePath::of_parts(&[BLOBS, algorithm, hex.split_at(2).0, hex, "data"])
 }
 
 /// The parent of all blobs: one directory per algorithm, and below each one per first two hex digits.
 pub fn blobs() -> StorePath {
-    StorePath::of(format_args!("/docker/registry/v2/blobs"))
+    StorePath::of_parts(&[BLOBS])
 }
 
 /// The directory of a blob, which has only its data.
 pub fn blob(digest: &Digest) -> StorePath {
-    let hex = digest.hex();
-    let (shard, _) = hex.split_at(2);
-    StorePath::of(format_args!(
-        "/docker/registry/v2/blobs/{}/{shard}/{hex}",
-        digest.algorithm()
-    ))
+    let (algorithm, hex) = (digest.algorithm().as_str(), digest.hex());
+    StorePath::of_parts(&[BLOBS, algorithm, hex.split_at(2).0, hex])
 }
 
 pub fn repositories() -> StorePath {
-    StorePath::of(format_args!("/docker/registry/v2/repositories"))
+    StorePath::of_parts(&[REPOSITORIES])
 }
 
 pub fn repository(name: &Name) -> StorePath {
-    StorePath::of(format_args!("/docker/registry/v2/repositories/{name}"))
+    StorePath::of_parts(&[REPOSITORIES, name.as_str()])
 }
 
 /// Exists if the repository does.
@@ -74,12 +74,15 @@ pub fn layer(name: &Name, digest: &Digest) -> StorePath {
 }
 
 pub fn layer_link(name: &Name, digest: &Digest) -> StorePath {
-    StorePath::of(format_args!(
-        "{}/_layers/{}/{}/link",
-        repository(name),
-        digest.algorithm(),
-        digest.hex()
-    ))
+    let (algorithm, hex) = (digest.algorithm().as_str(), digest.hex());
+    StorePath::of_parts(&[
+        REPOSITORIES,
+        name.as_str(),
+        "_layers",
+        algorithm,
+        hex,
+        "link",
+    ])
 }
 
 /// The parent of the repository's revisions, one directory per algorithm.
@@ -103,12 +106,16 @@ pub fn revision(name: &Name, digest: &Digest) -> StorePath {
 }
 
 pub fn revision_link(name: &Name, digest: &Digest) -> StorePath {
-    StorePath::of(format_args!(
-        "{}/{}/{}/link",
-        revisions(name),
-        digest.algorithm(),
-        digest.hex()
-    ))
+    let (algorithm, hex) = (digest.algorithm().as_str(), digest.hex());
+    let revisions = "_manifests/revisions";
+    StorePath::of_parts(&[
+        REPOSITORIES,
+        name.as_str(),
+        revisions,
+        algorithm,
+        hex,
+        "link",
+    ])
 }
 
 pub fn tags(name: &Name) -> StorePath {
@@ -131,7 +138,8 @@ pub const CURRENT_LINK: &str = "current/link";
 pub const INDEXES: &str = "index";
 
 pub fn tag_current(name: &Name, tag: &Tag) -> StorePath {
-    StorePath::of(format_args!("{}/{tag}/{CURRENT_LINK}", tags(name)))
+    let (name, tag) = (name.as_str(), tag.as_str());
+    StorePath::of_parts(&[REPOSITORIES, name, "_manifests/tags", tag, CURRENT_LINK])
 }
 
 pub fn tag_index(name: &Name, tag: &Tag, digest: &Digest) -> StorePath {

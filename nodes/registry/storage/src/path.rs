@@ -41,7 +41,15 @@ impl StorePath {
 
     /// For parts that are valid by their types (names, digests, tags), and literals.
     pub(crate) fn of(parts: fmt::Arguments<'_>) -> Self {
-        let path = parts.to_string();
+        Self::valid(parts.to_string())
+    }
+
+    /// The same with one allocation, for the paths of each pull.
+    pub(crate) fn of_parts(parts: &[&str]) -> Self {
+        Self::valid(parts.join("/"))
+    }
+
+    fn valid(path: String) -> Self {
         debug_assert!(path.parse::<Self>().is_ok(), "{path}");
         Self(path)
     }

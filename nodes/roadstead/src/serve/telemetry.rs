@@ -15,6 +15,8 @@ use crate::log::LAST_LINES_WITHIN;
 /// Metrics and access log.
 pub(super) struct Telemetry {
     pub(super) metrics: Metrics,
+    /// Requests and calls to the storage are measured only if the metrics are served.
+    is_served: bool,
     access_log: Option<AccessLog>,
 }
 
@@ -31,28 +33,22 @@ impl Telemetry {
             metrics.watch_access_log(&log);
             Some(log)
         };
+        let debug = config.http.debug.as_ref();
         Ok(Self {
+            is_served: debug.is_some_and(|debug| debug.metrics_path.is_some()),
             metrics,
             access_log,
         })
     }
 
     pub(super) fn requests(&self) -> RequestTelemetry {
-        RequestTelemetry::new(self.metrics.clone(), self.access_log.clone())
+        let metrics = self.is_served.then(|| self.metrics.clone());
+        RequestTelemetry::new(metrics, self.access_log.clone())
     }
 
     /// The driver with metrics, if they are served.
-    pub(super) fn metered_storage(
-        &self,
-        config: &Config,
-        store: Arc<dyn Driver>,
-    ) -> Arc<dyn Driver> {
-        let is_seen = config
-            .http
-            .debug
-            .as_ref()
-            .is_some_and(|debug| debug.metrics_path.is_some());
-        if !is_seen {
+    pub(super) fn metered_storage(&self, store: Arc<dyn Driver>) -> Arc<dyn Driver> {
+        if !self.is_served {
             return store;
         }
         let metrics = self.metrics.clone();

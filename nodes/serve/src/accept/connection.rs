@@ -9,7 +9,6 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_io_timeout::TimeoutStream;
 
 use super::connection_limit::ConnectionPermit;
-use super::http_service::HttpService;
 use super::http_stream::HttpStream;
 use super::{ServerContext, proxy_protocol};
 use crate::sendfile::{FileParts, PendingWrites, SendfileStream};
@@ -24,18 +23,18 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The time for a request that the client sent before it noticed the drain.
 pub(super) const ARRIVAL_GRACE: Duration = Duration::from_secs(1);
 
-pub(super) struct Connection<A> {
+pub(super) struct Connection {
     pub(super) permit: ConnectionPermit,
     pub(super) peer: Peer,
-    pub(super) context: ServerContext<A>,
+    pub(super) context: ServerContext,
     /// Parts of files that are sent with `sendfile`; `None` with TLS.
     pub(super) files: Option<FileParts>,
     /// Whether the socket still has to take bytes that were written.
     pub(super) unwritten: PendingWrites,
 }
 
-impl<A: HttpService> Connection<A> {
-    pub(super) fn new(permit: ConnectionPermit, peer: Peer, context: ServerContext<A>) -> Self {
+impl Connection {
+    pub(super) fn new(permit: ConnectionPermit, peer: Peer, context: ServerContext) -> Self {
         Self {
             permit,
             peer,

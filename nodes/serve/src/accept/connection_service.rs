@@ -8,20 +8,18 @@ use http::{HeaderValue, Request, Response, Version, header};
 use hyper::body::Incoming;
 use roadstead_listen::Peer;
 use tokio_util::sync::CancellationToken;
-use tower::ServiceExt as _;
-use tower::util::Oneshot;
 
 use super::active_requests::{ActiveRequest, ActiveRequests, TrackedBody};
 use super::header_limit::{HEADER_BYTES, HeaderLimit, header_bytes};
-use super::http_service::HttpService;
+use super::http_service::{ServiceFuture, SharedService};
 use super::response_body::ResponseBody;
 use crate::ConnectionInfo;
 use crate::sendfile::FileParts;
 
 /// The service behind a connection, with the connection's details.
 #[derive(Debug, Clone)]
-pub(super) struct ConnectionService<A> {
-    pub(super) service: A,
+pub(super) struct ConnectionService {
+    pub(super) service: SharedService,
     pub(super) active_requests: ActiveRequests,
     pub(super) peer: Peer,
     pub(super) connection: ConnectionInfo,
@@ -30,12 +28,12 @@ pub(super) struct ConnectionService<A> {
     pub(super) drain: CancellationToken,
 }
 
-impl<A: HttpService> hyper::service::Service<Request<Incoming>> for ConnectionService<A> {
+impl hyper::service::Service<Request<Incoming>> for ConnectionService {
     type Response = Response<TrackedBody>;
     type Error = Infallible;
-    type Future = ResponseFuture<A>;
+    type Future = ResponseFuture;
 
-    fn call(&self, mut request: Request<Incoming>) -> ResponseFuture<A> {
+    fn call(&self, mut request: Request<Incoming>) -> ResponseFuture {
         let active_request = Some(self.active_requests.start());
         request.extensions_mut().insert(self.connection);
         let is_http1 = request.version() <= Version::HTTP_11;
@@ -44,7 +42,7 @@ impl<A: HttpService> hyper::service::Service<Request<Incoming>> for ConnectionSe
             HeaderLimit::Headers.log(self.peer);
             ResponseState::Refused(HeaderLimit::Headers)
         } else {
-            ResponseState::Awaited(self.service.clone().oneshot(request))
+            ResponseState::Awaited(self.service.call(request))
         };
         ResponseFuture {
             response,
@@ -58,29 +56,25 @@ impl<A: HttpService> hyper::service::Service<Request<Incoming>> for ConnectionSe
 
 /// The response to a request.
 #[derive(Debug)]
-pub(super) struct ResponseFuture<A: HttpService> {
-    response: ResponseState<A>,
+pub(super) struct ResponseFuture {
+    response: ResponseState,
     active_request: Option<ActiveRequest>,
     files: Option<FileParts>,
     drain: Option<CancellationToken>,
 }
 
-#[expect(
-    clippy::large_enum_variant,
-    reason = "nearly every response is the large variant"
-)]
-enum ResponseState<A: HttpService> {
-    Awaited(Oneshot<A, Request<Incoming>>),
+enum ResponseState {
+    Awaited(ServiceFuture),
     Refused(HeaderLimit),
 }
 
-impl<A: HttpService> std::fmt::Debug for ResponseState<A> {
+impl std::fmt::Debug for ResponseState {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("ResponseState")
     }
 }
 
-impl<A: HttpService> Future for ResponseFuture<A> {
+impl Future for ResponseFuture {
     type Output = Result<Response<TrackedBody>, Infallible>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {

@@ -15,7 +15,6 @@ use super::connection::{ARRIVAL_GRACE, Connection, HEADER_TIMEOUT};
 use super::connection_limit::ConnectionPermit;
 use super::connection_service::ConnectionService;
 use super::header_limit::HEADER_BYTES;
-use super::http_service::HttpService;
 use super::http_stream::HttpStream;
 use super::poll_on_wake::PollOnWake;
 use crate::ConnectionInfo;
@@ -89,7 +88,7 @@ enum RoundEnd<S> {
     Idle(HttpStream<S>),
 }
 
-impl<A: HttpService> Connection<A> {
+impl Connection {
     /// Serves requests, and releases buffers between them.
     pub(super) async fn serve_http1<S>(self, mut http_stream: HttpStream<S>)
     where
@@ -199,7 +198,7 @@ impl<A: HttpService> Connection<A> {
         }
     }
 
-    fn service(&self) -> ConnectionService<A> {
+    fn service(&self) -> ConnectionService {
         ConnectionService {
             service: self.context.service.clone(),
             active_requests: self.permit.active_requests.clone(),
@@ -209,7 +208,8 @@ impl<A: HttpService> Connection<A> {
                 is_tls: self.context.tls.is_some(),
             },
             files: self.files.clone(),
-            drain: self.context.shutdown.drain.clone(),
+            // A token has a lock, which all requests would share.
+            drain: self.context.shutdown.drain.child_token(),
         }
     }
 

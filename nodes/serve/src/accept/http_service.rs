@@ -1,11 +1,14 @@
 //! The service that answers a connection's requests.
 
 use std::convert::Infallible;
+use std::fmt;
+use std::sync::Arc;
 
 use axum::body::Body;
+use futures::future::BoxFuture;
 use http::{Request, Response};
 use hyper::body::Incoming;
-use tower::Service;
+use tower::{Service, ServiceExt as _};
 
 /// A router, or any other HTTP service.
 pub trait HttpService:
@@ -28,4 +31,28 @@ impl<S> HttpService for S where
         + Sync
         + 'static
 {
+}
+
+pub(super) type ServiceFuture = BoxFuture<'static, Result<Response<Body>, Infallible>>;
+
+/// A service of any type, so that the server is compiled once and not for each of them.
+#[derive(Clone)]
+pub(super) struct SharedService(Arc<dyn Fn(Request<Incoming>) -> ServiceFuture + Send + Sync>);
+
+impl SharedService {
+    pub(super) fn new(service: impl HttpService) -> Self {
+        Self(Arc::new(move |request| {
+            Box::pin(service.clone().oneshot(request))
+        }))
+    }
+
+    pub(super) fn call(&self, request: Request<Incoming>) -> ServiceFuture {
+        (self.0)(request)
+    }
+}
+
+impl fmt::Debug for SharedService {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("SharedService")
+    }
 }

@@ -27,6 +27,18 @@ pub(super) struct ForwardedHeaders {
 }
 
 impl ForwardedHeaders {
+    /// Whether a request has any of them: one pass over its few names costs less than five look-ups.
+    pub(super) fn are_in(headers: &HeaderMap) -> bool {
+        static ALL: [HeaderName; 5] = [
+            header::FORWARDED,
+            FORWARDED_PROTO,
+            FORWARDED_HOST,
+            FORWARDED_FOR,
+            REAL_IP,
+        ];
+        headers.keys().any(|name| ALL.contains(name))
+    }
+
     pub(super) fn of(headers: &HeaderMap) -> Self {
         let forwarded = all(headers, &header::FORWARDED);
         let mut parsed = if forwarded.is_empty() {

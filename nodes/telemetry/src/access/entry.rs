@@ -5,6 +5,7 @@ use std::time::SystemTime;
 
 use http::Version;
 
+use crate::byte_set::UNESCAPED;
 use crate::clock::write_common_log;
 use crate::redact;
 
@@ -92,7 +93,7 @@ fn escape(out: &mut String, bytes: &[u8]) {
     let (mut rest, after) = bytes.split_at(bytes.len().min(LONGEST));
     while !rest.is_empty() {
         // Most of almost every line.
-        let plain = rest.iter().take_while(|byte| is_plain(**byte)).count();
+        let plain = UNESCAPED.prefix(rest);
         let (text, others) = rest.split_at(plain);
         out.push_str(std::str::from_utf8(text).unwrap_or_default());
         let Some((&byte, further)) = others.split_first() else {
@@ -112,11 +113,6 @@ fn escape(out: &mut String, bytes: &[u8]) {
     if !after.is_empty() {
         out.push_str("...");
     }
-}
-
-/// Whether a byte needs no escape: ASCII only, so that a run of them is text.
-fn is_plain(byte: u8) -> bool {
-    matches!(byte, b' '..=b'~') && !matches!(byte, b'"' | b'\\')
 }
 
 /// The protocol, as the CNCF registry writes it.

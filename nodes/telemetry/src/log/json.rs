@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use super::line::{LogLine, Value};
-use super::quote::is_printable;
+use super::quote::{is_printable, write_unescaped};
 use crate::clock::write_rfc3339;
 
 /// The field names that differ between the formats.
@@ -39,20 +39,20 @@ pub(crate) fn write(
     write_rfc3339(&mut time, line.time);
     let place = line.caller.as_ref().map(super::line::Caller::place);
 
-    let mut members = BTreeMap::<&str, JsonValue<'_>>::new();
+    let mut members = BTreeMap::<&str, Value<'_>>::new();
     for (name, value) in &line.fields {
-        members.insert(name, JsonValue::Value(value));
+        members.insert(name, *value);
     }
     for (name, text) in more {
-        members.insert(name, JsonValue::Text(text));
+        members.insert(name, Value::Text(text));
     }
     if let (Some(caller), Some(place)) = (&line.caller, &place) {
-        members.insert("func", JsonValue::Text(caller.module));
-        members.insert("file", JsonValue::Text(place));
+        members.insert("func", Value::Text(caller.module));
+        members.insert("file", Value::Text(place));
     }
-    members.insert(names.time, JsonValue::Text(&time));
-    members.insert("level", JsonValue::Text(line.severity.name()));
-    members.insert(names.message, JsonValue::Text(line.message));
+    members.insert(names.time, Value::Text(&time));
+    members.insert("level", Value::Text(line.severity.name()));
+    members.insert(names.message, Value::Text(line.message));
 
     let mut separator = '{';
     for (name, member) in members {
@@ -61,9 +61,8 @@ pub(crate) fn write(
         write_string(out, name);
         out.push(':');
         match member {
-            JsonValue::Text(text) => write_string(out, text),
-            JsonValue::Value(Value::Text(text)) => write_string(out, text),
-            JsonValue::Value(plain) => {
+            Value::Text(text) => write_string(out, text),
+            plain => {
                 let _infallible = write!(out, "{plain}");
             }
         }
@@ -71,16 +70,11 @@ pub(crate) fn write(
     out.push_str("}\n");
 }
 
-/// The value of a JSON field.
-enum JsonValue<'a> {
-    Text(&'a str),
-    Value(&'a Value),
-}
-
 /// Writes a JSON string. All characters that are not printable are escaped, so that no reader finds a line end in it.
 fn write_string(out: &mut String, text: &str) {
     out.push('"');
-    for character in text.chars() {
+    let rest = write_unescaped(out, text);
+    for character in rest.chars() {
         let _infallible = match character {
             '"' | '\\' => write!(out, "\\{character}"),
             '\n' => out.write_str("\\n"),

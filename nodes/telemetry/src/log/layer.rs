@@ -11,9 +11,10 @@ use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
-use tracing_subscriber::registry::LookupSpan;
+use tracing_subscriber::registry::{LookupSpan, SpanRef};
 
-use super::line::{Caller, FieldVisitor, LogLine, Severity, Value, normalize_fields};
+use super::fields::RecordedFields;
+use super::line::{Caller, LogLine, Severity, Value, normalize_fields};
 use super::{Options, Output, json, terminal, text};
 use crate::clock::Clock;
 use crate::mail::LogMailer;
@@ -26,16 +27,13 @@ thread_local! {
     static BUFFER: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
-/// The fields of a span, for the lines within it.
-struct SpanFields(Vec<(&'static str, Value)>);
-
 /// Writes each event as a line.
 pub(crate) struct LogLayer {
     format: LogFormat,
     is_terminal: bool,
     report_caller: bool,
     /// The fields of the process, on each line.
-    own: Vec<(Arc<str>, Value)>,
+    own: Vec<(String, String)>,
     clock: Clock,
     output: Output,
     mailers: Arc<[LogMailer]>,
@@ -63,7 +61,7 @@ impl LogLayer {
         let own = identity
             .into_iter()
             .chain(configured)
-            .map(|(name, value)| (name.into(), Value::Text(value.into())))
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
             .collect();
         Self {
             format: options.settings.formatter,
@@ -129,45 +127,35 @@ impl fmt::Debug for LogLayer {
 impl<S: Subscriber + for<'span> LookupSpan<'span>> Layer<S> for LogLayer {
     fn on_new_span(&self, attributes: &Attributes<'_>, id: &Id, context: Context<'_, S>) {
         if let Some(span) = context.span(id) {
-            let mut fields = FieldVisitor::default();
+            let mut fields = RecordedFields::new();
             attributes.record(&mut fields);
-            span.extensions_mut().replace(SpanFields(fields.named));
+            span.extensions_mut().replace(fields);
         }
     }
 
     fn on_record(&self, id: &Id, values: &Record<'_>, context: Context<'_, S>) {
-        let mut fields = FieldVisitor::default();
-        values.record(&mut fields);
+        // Before the span is locked: formatting a value may log.
+        let mut more = RecordedFields::new();
+        values.record(&mut more);
         if let Some(span) = context.span(id)
-            && let Some(SpanFields(present)) = span.extensions_mut().get_mut::<SpanFields>()
+            && let Some(fields) = span.extensions_mut().get_mut::<RecordedFields>()
         {
-            let recorded = |name| fields.named.iter().any(|(again, _)| *again == name);
-            present.retain(|(name, _)| !recorded(*name));
-            present.append(&mut fields.named);
+            fields.inherit(&more);
         }
     }
 
     fn on_event(&self, event: &Event<'_>, context: Context<'_, S>) {
-        let mut own = FieldVisitor::default();
-        event.record(&mut own);
-
-        let mut fields = self
-            .own
-            .iter()
-            .map(|(name, value)| (Cow::Borrowed(&**name), value.clone()))
-            .collect::<Vec<_>>();
-        for span in context
-            .event_scope(event)
-            .into_iter()
-            .flat_map(tracing_subscriber::registry::Scope::from_root)
-        {
-            if let Some(SpanFields(present)) = span.extensions().get::<SpanFields>() {
-                let present = present.iter();
-                fields.extend(present.map(|(name, value)| (Cow::Borrowed(*name), value.clone())));
-            }
+        let mut recorded = RecordedFields::new();
+        if let Some(span) = context.event_span(event) {
+            inherit(&mut recorded, &span);
         }
-        let named = own.named.into_iter();
-        fields.extend(named.map(|(name, value)| (Cow::Borrowed(name), value)));
+        event.record(&mut recorded);
+        let own = self.own.iter();
+        let fields = own
+            .map(|(name, value)| (name.as_str(), Value::Text(value)))
+            .chain(recorded.named())
+            .map(|(name, value)| (Cow::Borrowed(name), value))
+            .collect();
 
         let metadata = event.metadata();
         let caller = self.report_caller.then(|| Caller {
@@ -178,7 +166,7 @@ impl<S: Subscriber + for<'span> LookupSpan<'span>> Layer<S> for LogLayer {
         let mut line = LogLine {
             time: (self.clock)(),
             severity: Severity::of(metadata),
-            message: &own.message,
+            message: recorded.message(),
             caller,
             fields,
             own: &self.own,
@@ -187,5 +175,15 @@ impl<S: Subscriber + for<'span> LookupSpan<'span>> Layer<S> for LogLayer {
         for mailer in &*self.mailers {
             mailer.offer(&line);
         }
+    }
+}
+
+/// Adds the fields of a span and of those around it, the outermost first.
+fn inherit<'a>(recorded: &mut RecordedFields, span: &SpanRef<'a, impl LookupSpan<'a>>) {
+    if let Some(parent) = span.parent() {
+        inherit(recorded, &parent);
+    }
+    if let Some(fields) = span.extensions().get::<RecordedFields>() {
+        recorded.inherit(fields);
     }
 }

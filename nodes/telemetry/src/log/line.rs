@@ -1,12 +1,10 @@
 //! A log line before it is formatted.
 
 use std::borrow::Cow;
-use std::fmt::{self, Display, Write as _};
-use std::sync::Arc;
+use std::fmt::{self, Display};
 use std::time::SystemTime;
 
 use tracing::Metadata;
-use tracing::field::{Field, Visit};
 
 use super::{FATAL, PANIC};
 
@@ -45,16 +43,16 @@ impl Severity {
     }
 }
 
-/// The value of a field. Cheap to clone, since each line of a request repeats its fields.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Value {
-    Text(Arc<str>),
+/// The value of a field.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Value<'a> {
+    Text(&'a str),
     Unsigned(u64),
     Signed(i64),
     Truth(bool),
 }
 
-impl Display for Value {
+impl Display for Value<'_> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Text(text) => out.write_str(text),
@@ -73,9 +71,9 @@ pub(crate) struct LogLine<'a> {
     /// The source location, if callers are reported.
     pub(crate) caller: Option<Caller<'a>>,
     /// Sorted by name, without duplicates.
-    pub(crate) fields: Vec<(Cow<'a, str>, Value)>,
+    pub(crate) fields: Vec<(Cow<'a, str>, Value<'a>)>,
     /// The fields of the process, which `fields` contains too.
-    pub(crate) own: &'a [(Arc<str>, Value)],
+    pub(crate) own: &'a [(String, String)],
 }
 
 /// The source location of a line.
@@ -93,63 +91,10 @@ impl Caller<'_> {
     }
 }
 
-/// Collects the fields of a span or an event, and the message separately.
-#[derive(Debug, Default)]
-pub(crate) struct FieldVisitor {
-    pub(crate) message: String,
-    pub(crate) named: Vec<(&'static str, Value)>,
-}
-
-impl FieldVisitor {
-    fn set(&mut self, field: &Field, value: Value) {
-        let name = field.name();
-        if name == "message" {
-            self.message = value.to_string();
-        } else if !name.starts_with("log.") && !name.starts_with("otel.") {
-            // `log.*` fields hold the origin of records of the `log` crate; `otel.*` fields are for traces only.
-            self.named.retain(|(present, _)| *present != name);
-            self.named.push((name, value));
-        }
-    }
-
-    fn text(&mut self, field: &Field, text: &str) {
-        self.set(field, Value::Text(text.into()));
-    }
-}
-
-impl Visit for FieldVisitor {
-    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        let mut text = String::new();
-        // If `Debug` fails, what it wrote so far is logged.
-        let _incomplete = write!(text, "{value:?}");
-        self.text(field, &text);
-    }
-
-    fn record_str(&mut self, field: &Field, value: &str) {
-        self.text(field, value);
-    }
-
-    fn record_error(&mut self, field: &Field, value: &(dyn std::error::Error + 'static)) {
-        self.text(field, &value.to_string());
-    }
-
-    fn record_u64(&mut self, field: &Field, value: u64) {
-        self.set(field, Value::Unsigned(value));
-    }
-
-    fn record_i64(&mut self, field: &Field, value: i64) {
-        self.set(field, Value::Signed(value));
-    }
-
-    fn record_bool(&mut self, field: &Field, value: bool) {
-        self.set(field, Value::Truth(value));
-    }
-}
-
 /// Sorts the fields for a [`LogLine`]. Names that the format reserves get the prefix `fields.`, and the last of several
 /// equal names stays.
 pub(crate) fn normalize_fields(
-    fields: &mut Vec<(Cow<'_, str>, Value)>,
+    fields: &mut Vec<(Cow<'_, str>, Value<'_>)>,
     reserved: impl Fn(&str) -> bool,
 ) {
     for (name, _) in fields.iter_mut() {
@@ -157,7 +102,12 @@ pub(crate) fn normalize_fields(
             *name = Cow::Owned(format!("fields.{name}"));
         }
     }
-    fields.reverse();
     fields.sort_by(|one, other| one.0.cmp(&other.0));
-    fields.dedup_by(|later, earlier| later.0 == earlier.0);
+    fields.dedup_by(|later, earlier| {
+        let is_repeated = later.0 == earlier.0;
+        if is_repeated {
+            earlier.1 = later.1;
+        }
+        is_repeated
+    });
 }

@@ -2,15 +2,17 @@
 
 use std::fmt::Write as _;
 
-/// Whether logrus writes `text` without quotes.
-fn is_plain(text: &str) -> bool {
-    text.bytes()
-        .all(|byte| byte.is_ascii_alphanumeric() || b"-._/@^+".contains(&byte))
-}
+use crate::byte_set::{ByteSet, UNESCAPED};
+
+/// Characters that logrus writes without quotes.
+static UNQUOTED: ByteSet = ByteSet::alphanumeric_and(b"-._/@^+");
+
+/// Characters that cannot end a name.
+static IN_NAMES: ByteSet = ByteSet::printable_except(b" =\"\\");
 
 /// Writes a value like logrus: without quotes where possible, else quoted like Go's strings.
 pub(crate) fn write_value(out: &mut String, text: &str) {
-    if is_plain(text) {
+    if UNQUOTED.prefix(text.as_bytes()) == text.len() {
         out.push_str(text);
     } else {
         write_quoted(out, text);
@@ -20,18 +22,18 @@ pub(crate) fn write_value(out: &mut String, text: &str) {
 /// Writes `text` like Go's `%q`: printable characters stay, the others are escaped.
 pub(crate) fn write_quoted(out: &mut String, text: &str) {
     out.push('"');
-    let (simple, rest) = text.split_at(simple(text));
-    out.push_str(simple);
+    let rest = write_unescaped(out, text);
     for character in rest.chars() {
         write_escaped(out, character);
     }
     out.push('"');
 }
 
-/// The length of the beginning that needs no escapes: almost always the whole text.
-fn simple(text: &str) -> usize {
-    let is_odd = |byte: u8| !matches!(byte, b' '..=b'~') || matches!(byte, b'"' | b'\\');
-    text.bytes().position(is_odd).unwrap_or(text.len())
+/// Writes the beginning that needs no escapes, and returns the rest.
+pub(crate) fn write_unescaped<'a>(out: &mut String, text: &'a str) -> &'a str {
+    let (unescaped, rest) = text.split_at(UNESCAPED.prefix(text.as_bytes()));
+    out.push_str(unescaped);
+    rest
 }
 
 /// Writes a message for a terminal: without quotes, and without control characters.
@@ -46,8 +48,7 @@ pub(crate) fn write_words(out: &mut String, text: &str) {
 
 /// Writes a name, with `_` in place of characters that could end it. Names come from the program and its configuration.
 pub(crate) fn write_name(out: &mut String, name: &str) {
-    let breaks = |byte: u8| !matches!(byte, b'!'..=b'~') || matches!(byte, b'=' | b'"' | b'\\');
-    if !name.bytes().any(breaks) {
+    if IN_NAMES.contains_all(name.as_bytes()) {
         out.push_str(name);
         return;
     }

@@ -1,7 +1,5 @@
 //! The short format for a terminal: time, level, message, and the fields that differ between lines.
 
-use std::sync::Arc;
-
 use super::line::{LogLine, Severity, Value};
 use super::quote::write_words;
 use super::text::pair;
@@ -29,7 +27,8 @@ pub(crate) fn write(out: &mut String, line: &LogLine<'_>) {
     out.push(' ');
     write_words(out, line.message);
     for (name, value) in &line.fields {
-        let same_on_all = |(own, same): &(Arc<str>, Value)| **own == **name && same == value;
+        let same_on_all =
+            |(own, same): &(String, String)| own == name && Value::Text(same) == *value;
         if !line.own.iter().any(same_on_all) {
             pair(out, name, &value.to_string());
         }

@@ -62,15 +62,14 @@ fn whole_request() {
         user_agent: Some("x\"y\\z\tt"),
         referer: Some("ref\"é"),
         content_type: None,
+        route: RouteFields {
+            name: Some("foo"),
+            reference: Some("latest"),
+            ..RouteFields::default()
+        },
     }
     .span();
     let _within = span.enter();
-    RouteFields {
-        name: Some("foo"),
-        reference: Some("latest"),
-        ..RouteFields::default()
-    }
-    .record(&span);
     authorizing();
     authorized(&span, "al ice");
     let response = ResponseFields {

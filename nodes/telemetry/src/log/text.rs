@@ -11,9 +11,9 @@ pub(crate) fn is_reserved(name: &str, report_caller: bool) -> bool {
 }
 
 pub(crate) fn write(out: &mut String, line: &LogLine<'_>) {
-    let mut time = String::with_capacity(30);
-    write_rfc3339(&mut time, line.time);
-    pair(out, "time", &time);
+    out.push_str("time=\"");
+    write_rfc3339(out, line.time);
+    out.push('"');
     pair(out, "level", line.severity.name());
     if !line.message.is_empty() {
         pair(out, "msg", line.message);
@@ -25,6 +25,7 @@ pub(crate) fn write(out: &mut String, line: &LogLine<'_>) {
     for (name, value) in &line.fields {
         match value {
             Value::Text(text) => pair(out, name, text),
+            Value::Unsigned(number) => pair(out, name, itoa::Buffer::new().format(*number)),
             other => pair(out, name, &other.to_string()),
         }
     }
@@ -32,9 +33,7 @@ pub(crate) fn write(out: &mut String, line: &LogLine<'_>) {
 }
 
 pub(crate) fn pair(out: &mut String, name: &str, value: &str) {
-    if !out.is_empty() {
-        out.push(' ');
-    }
+    out.push(' ');
     write_name(out, name);
     out.push('=');
     write_value(out, value);

@@ -59,7 +59,7 @@ mod tests {
     use crate::log::line::{Severity, Value};
 
     fn message(message: &str) -> MailMessage {
-        let field = |name, value: &str| (Cow::Borrowed(name), Value::Text(value.into()));
+        let field = |name, value| (Cow::Borrowed(name), Value::Text(value));
         let line = LogLine {
             time: UNIX_EPOCH,
             severity: Severity::Warning,

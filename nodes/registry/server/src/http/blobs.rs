@@ -9,7 +9,7 @@ use roadstead_storage::{OpenFile, UrlMethod};
 use super::error::ErrorResponse;
 use super::multipart_ranges::MultipartRanges;
 use super::request::ApiRequest;
-use super::responses::{empty, set};
+use super::responses::{empty, set, set_digest, with_content};
 use super::route::RawName;
 use super::{Api, CONTENT_DIGEST, HandlerResult, etag_matches, valid_digest, valid_name};
 use crate::blobs::FoundBlob;
@@ -17,6 +17,8 @@ use crate::error::Error;
 
 /// The content of a digest never changes: a year, as in the CNCF registry.
 const ONE_YEAR: &str = "max-age=31536000";
+
+const BLOB_TYPE: &str = "application/octet-stream";
 
 pub(super) async fn answer(
     api: &Api,
@@ -26,7 +28,7 @@ pub(super) async fn answer(
 ) -> HandlerResult {
     let (name, digest) = (valid_name(name)?, valid_digest(digest)?);
     if request.method == Method::DELETE {
-        api.registry.blobs().delete(name, &digest).await?;
+        Box::pin(api.registry.blobs().delete(name, &digest)).await?;
         api.notify_digest_deleted(request, name, &digest).await;
         return Ok(empty(StatusCode::ACCEPTED));
     }
@@ -39,9 +41,9 @@ async fn get(
     name: &Name,
     digest: &roadstead_oci::Digest,
 ) -> HandlerResult {
-    let text = digest.to_string();
+    let text = digest.as_str();
     let found = find(api, request, name, digest).await?;
-    let mut response = if etag_matches(request, &text) {
+    let mut response = if etag_matches(request, text) {
         empty(StatusCode::NOT_MODIFIED)
     } else {
         let size = found.size;
@@ -50,7 +52,7 @@ async fn get(
         } else {
             UrlMethod::Get
         };
-        let range = match requested_range(request, &text, size) {
+        let range = match requested_range(request, text, size) {
             // A blob that arrives has one reader for each client.
             ByteRange::Parts(_) if !found.is_stored() => ByteRange::Whole,
             range => range,
@@ -82,9 +84,8 @@ async fn get(
         api.notify_blob_pulled(request, name, digest, size);
         response
     };
-    set(&mut response, header::ETAG, format!("\"{text}\""));
     set(&mut response, header::CACHE_CONTROL, ONE_YEAR);
-    set(&mut response, CONTENT_DIGEST, text);
+    set_digest(&mut response, digest);
     Ok(response)
 }
 
@@ -95,15 +96,17 @@ async fn find(
     digest: &roadstead_oci::Digest,
 ) -> Result<FoundBlob, Error> {
     match &request.mirrored {
-        Some(mirrored) if request.is_head() => mirrored.repository.describe_blob(digest).await,
-        Some(mirrored) => mirrored.repository.blob(digest).await,
+        Some(mirrored) if request.is_head() => {
+            Box::pin(mirrored.repository.describe_blob(digest)).await
+        }
+        Some(mirrored) => Box::pin(mirrored.repository.blob(digest)).await,
         None if request.is_head() => api.registry.blobs().confirm(name, digest).await,
         None => api.registry.blobs().find(name, digest).await,
     }
 }
 
 /// Redirects to the store, also for ranges. The URL expires, so the response must not be cached.
-fn redirect(url: String, digest: String) -> Response<Body> {
+fn redirect(url: String, digest: &str) -> Response<Body> {
     let mut response = empty(StatusCode::TEMPORARY_REDIRECT);
     set(&mut response, header::LOCATION, url);
     set(&mut response, header::CACHE_CONTROL, "no-store");
@@ -126,7 +129,7 @@ fn content(range: ByteRange, size: u64, opened: Option<OpenFile>) -> HandlerResu
     let length = range.end - range.start;
     let mut response = match opened {
         Some(opened) if !range.is_empty() => streamed(opened, range.clone()),
-        _ => Response::new(Body::empty()),
+        _ => with_content(Body::empty(), BLOB_TYPE, length),
     };
     *response.status_mut() = status;
     if status == StatusCode::PARTIAL_CONTENT {
@@ -137,23 +140,18 @@ fn content(range: ByteRange, size: u64, opened: Option<OpenFile>) -> HandlerResu
             format!("bytes {}-{last}/{size}", range.start),
         );
     }
-    set(
-        &mut response,
-        header::CONTENT_TYPE,
-        "application/octet-stream",
-    );
-    set(&mut response, header::CONTENT_LENGTH, length.to_string());
     set(&mut response, header::ACCEPT_RANGES, "bytes");
     Ok(response)
 }
 
 /// Below this size, sending head and bytes in one call costs less than avoiding the copy.
-const SENDFILE_ABOVE: u64 = 64 * 1024;
+const SENDFILE_ABOVE: u64 = 32 * 1024;
 
 fn streamed(opened: OpenFile, range: std::ops::Range<u64>) -> Response<Body> {
     let file = opened.object.file();
     let file = file.filter(|_| range.end - range.start > SENDFILE_ABOVE);
-    let mut response = Response::new(Body::from_stream(opened.object.read(range.clone())));
+    let body = Body::from_stream(opened.object.read(range.clone()));
+    let mut response = with_content(body, BLOB_TYPE, range.end - range.start);
     if let Some(file) = file {
         response.extensions_mut().insert(FileBody::new(file, range));
     }

@@ -1,7 +1,7 @@
 //! `/v2/<name>/manifests/<reference>`.
 
 use axum::body::Body;
-use http::{HeaderName, Method, Response, StatusCode, header};
+use http::{HeaderName, Method, StatusCode, header};
 use roadstead_oci::{ErrorCode, Name, Reference, ReferenceError, Tag};
 use roadstead_storage::OpenFile;
 
@@ -9,7 +9,7 @@ use super::accept::{Substitute, substitute_for};
 use super::error::ErrorResponse;
 use super::notifier::ManifestEvent;
 use super::request::ApiRequest;
-use super::responses::{empty, set};
+use super::responses::{empty, set, set_digest, with_content};
 use super::route::RawName;
 use super::{Api, CONTENT_DIGEST, HandlerResult, etag_matches, location, quota, valid_name};
 use crate::body::Body as Incoming;
@@ -49,31 +49,38 @@ pub(super) async fn answer(
         }
     };
     match request.method {
-        Method::PUT => put(api, request, name, &reference, body).await,
-        Method::DELETE => {
-            let client = request.other_end.address;
-            api.registry.backend.refuse_abandoned(client).await?;
-            match &reference {
-                Reference::Digest(digest) => {
-                    let mut untagged = Vec::new();
-                    let removed = api.registry.manifests().delete(name, digest, &mut untagged);
-                    let removed = removed.await;
-                    if removed.is_ok() {
-                        api.notify_digest_deleted(request, name, digest).await;
-                    }
-                    api.notify_tags_deleted(request, name, untagged).await;
-                    removed?;
-                }
-                Reference::Tag(tag) => {
-                    api.registry.tags().delete(name, tag).await?;
-                    api.notify_tags_deleted(request, name, vec![tag.clone()])
-                        .await;
-                }
-            }
-            Ok(empty(StatusCode::ACCEPTED))
-        }
+        Method::PUT => Box::pin(put(api, request, name, &reference, body)).await,
+        Method::DELETE => Box::pin(delete(api, request, name, &reference)).await,
         _ => get(api, request, name, &reference).await,
     }
+}
+
+async fn delete(
+    api: &Api,
+    request: &ApiRequest,
+    name: &Name,
+    reference: &Reference,
+) -> HandlerResult {
+    let client = request.other_end.address;
+    api.registry.backend.refuse_abandoned(client).await?;
+    match reference {
+        Reference::Digest(digest) => {
+            let mut untagged = Vec::new();
+            let removed = api.registry.manifests().delete(name, digest, &mut untagged);
+            let removed = removed.await;
+            if removed.is_ok() {
+                api.notify_digest_deleted(request, name, digest).await;
+            }
+            api.notify_tags_deleted(request, name, untagged).await;
+            removed?;
+        }
+        Reference::Tag(tag) => {
+            api.registry.tags().delete(name, tag).await?;
+            api.notify_tags_deleted(request, name, vec![tag.clone()])
+                .await;
+        }
+    }
+    Ok(empty(StatusCode::ACCEPTED))
 }
 
 /// Serves the stored type, also to a client that accepts no type or only `*/*`. `Accept` matters only for docker's
@@ -82,8 +89,7 @@ async fn get(api: &Api, request: &ApiRequest, name: &Name, asked: &Reference) ->
     let (reference, stored) = resolve(api, request, name, asked).await?;
     let pulls = &api.registry.backend.pulls;
     pulls.record(request.granted.as_ref(), name, asked, &stored.digest);
-    let digest = stored.digest.to_string();
-    let mut response = if etag_matches(request, &digest) {
+    let mut response = if etag_matches(request, stored.digest.as_str()) {
         empty(StatusCode::NOT_MODIFIED)
     } else {
         let event = ManifestEvent {
@@ -108,13 +114,9 @@ async fn get(api: &Api, request: &ApiRequest, name: &Name, asked: &Reference) ->
                 }
             }
         };
-        let mut response = Response::new(body);
-        set(&mut response, header::CONTENT_TYPE, stored.media_type);
-        set(&mut response, header::CONTENT_LENGTH, length.to_string());
-        response
+        with_content(body, &stored.media_type, length)
     };
-    set(&mut response, header::ETAG, format!("\"{digest}\""));
-    set(&mut response, CONTENT_DIGEST, digest);
+    set_digest(&mut response, &stored.digest);
     Ok(response)
 }
 
@@ -146,7 +148,7 @@ async fn find(
     reference: &Reference,
 ) -> Result<StoredManifest, Error> {
     match &request.mirrored {
-        Some(mirrored) => mirrored.repository.manifest(reference).await,
+        Some(mirrored) => Box::pin(mirrored.repository.manifest(reference)).await,
         None => api.registry.manifests().find(name, reference).await,
     }
 }

@@ -192,7 +192,7 @@ impl Notifier {
             action,
             target,
             request: EventRequest {
-                id: request.id.clone(),
+                id: request.id.to_string(),
                 addr: request.remote(),
                 host: request.via.host.clone().unwrap_or_default(),
                 method: request.method.to_string(),

@@ -1,5 +1,6 @@
 //! A parsed request.
 
+use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -9,13 +10,13 @@ use axum::body::Body;
 use axum::extract::Request;
 use futures::TryStreamExt as _;
 use http::request::Parts;
-use http::{HeaderMap, HeaderName, Method, Version, header};
+use http::{HeaderMap, HeaderName, Method, Uri, Version, header};
 use percent_encoding::percent_decode_str;
 
 use roadstead_auth::{Granted, RequiredAccess, VisibleRepositories};
 use roadstead_oci::Name;
 use roadstead_serve::{ClientOrigin, ConnectionInfo, ReceiptRequest};
-use uuid::Builder;
+use uuid::{Builder, Uuid};
 
 use super::Api;
 use super::mirror::MirrorRequest;
@@ -29,10 +30,10 @@ use crate::body::{Body as Incoming, BodyError};
 pub(super) struct ApiRequest {
     pub(super) method: Method,
     /// The request target, not decoded.
-    pub(super) uri: String,
+    pub(super) uri: Uri,
     pub(super) version: Version,
     /// Also sent to the client.
-    pub(super) id: String,
+    pub(super) id: Uuid,
     pub(super) facts: Arc<RequestFacts>,
     /// The whole path without empty segments, `.` and `..`, if it has any.
     pub(super) clean_path: Option<String>,
@@ -83,14 +84,13 @@ impl ApiRequest {
         );
         let base = match (&config.http.host, &via.host) {
             (Some(configured), _) => configured.trim_end_matches('/').to_owned(),
-            (None, Some(host)) if !config.http.relative_urls => format!("{}://{host}", via.scheme),
+            (None, Some(host)) if !config.http.relative_urls => [via.scheme, "://", host].concat(),
             (None, _) => String::new(),
         };
         let received_at = received_at(api, &parts);
         let facts = Arc::<RequestFacts>::default();
         let request = Self {
             method: parts.method,
-            uri: parts.uri.to_string(),
             version: parts.version,
             id: id(),
             facts: Arc::clone(&facts),
@@ -98,6 +98,7 @@ impl ApiRequest {
             clean_path,
             query: Query::parse(parts.uri.query().unwrap_or_default()),
             query_text: parts.uri.query().map(str::to_owned),
+            uri: parts.uri,
             headers: parts.headers,
             base,
             prefix: config.http.prefix.clone(),
@@ -134,13 +135,16 @@ impl ApiRequest {
 
     /// The client's address, with its port if the client connected directly.
     pub(super) fn remote(&self) -> String {
-        match (self.other_end.address, self.via.client) {
+        // The longest IPv6 address with brackets and a port.
+        let mut text = String::with_capacity(47);
+        let _infallible = match (self.other_end.address, self.via.client) {
             (Some(address), Some(client)) if address.ip().to_canonical() == client => {
-                SocketAddr::new(client, address.port()).to_string()
+                write!(text, "{}", SocketAddr::new(client, address.port()))
             }
-            (_, Some(client)) => client.to_string(),
-            (_, None) => String::new(),
-        }
+            (_, Some(client)) => write!(text, "{client}"),
+            (_, None) => Ok(()),
+        };
+        text
     }
 
     /// The repositories that the catalog shows to the client.
@@ -177,9 +181,9 @@ impl ApiRequest {
 
 /// A random UUID to distinguish requests. It is no secret: the kernel's randomness would cost one of the nine system
 /// calls of a pulled manifest.
-fn id() -> String {
+fn id() -> Uuid {
     let random = fastrand::u128(..).to_le_bytes();
-    Builder::from_random_bytes(random).into_uuid().to_string()
+    Builder::from_random_bytes(random).into_uuid()
 }
 
 /// The time that a gateway of the cluster signed.
@@ -233,11 +237,10 @@ mod tests {
 
     #[test]
     fn request_ids_are_unique() {
-        let ids: BTreeSet<String> = (0..1000).map(|_| id()).collect();
+        let ids: BTreeSet<Uuid> = (0..1000).map(|_| id()).collect();
         assert_eq!(ids.len(), 1000);
         for id in ids {
-            let parsed: uuid::Uuid = id.parse().unwrap();
-            assert_eq!(parsed.get_version_num(), 4, "{id}");
+            assert_eq!(id.get_version_num(), 4, "{id}");
         }
     }
 

@@ -1,12 +1,13 @@
 //! Log line, access log and metrics of each request, written once the last byte of the response was sent or the client
 //! left.
 
+use std::borrow::Cow;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::SystemTime;
 
 use axum::body::Body;
-use http::{HeaderMap, HeaderName, HeaderValue, Response, Version, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, Uri, Version, header};
 use http_body::Body as _;
 use roadstead_serve::FileBody;
 use roadstead_serve::body::count_bytes;
@@ -16,7 +17,9 @@ use roadstead_telemetry::request::{self, ResponseError, RouteFields};
 use roadstead_telemetry::{Clock, system_clock, traces};
 use tokio::time::Instant;
 use tracing::Span;
+use uuid::Uuid;
 
+use super::Api;
 use super::error::LoggedError;
 use super::request::ApiRequest;
 use super::route::{ApiEndpoint, PathMatch};
@@ -27,7 +30,8 @@ const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 /// Where requests are logged and measured.
 #[derive(Clone)]
 pub struct RequestTelemetry {
-    pub metrics: Metrics,
+    /// `None` if metrics are not served.
+    pub metrics: Option<Metrics>,
     pub access_log: Option<AccessLog>,
     clock: Clock,
 }
@@ -39,7 +43,7 @@ impl std::fmt::Debug for RequestTelemetry {
 }
 
 impl RequestTelemetry {
-    pub fn new(metrics: Metrics, access_log: Option<AccessLog>) -> Self {
+    pub fn new(metrics: Option<Metrics>, access_log: Option<AccessLog>) -> Self {
         Self {
             metrics,
             access_log,
@@ -64,17 +68,18 @@ pub(super) struct RequestFacts {
 
 /// The log of one request. It is written when this is dropped.
 pub(super) struct RequestLog {
-    telemetry: RequestTelemetry,
+    api: Arc<Api>,
     span: Span,
     handler: Option<Handler>,
     facts: Arc<RequestFacts>,
     received_at: SystemTime,
     began: Instant,
-    method: String,
-    uri: String,
+    method: Method,
+    uri: Uri,
     version: Version,
     headers: LoggedHeaders,
-    id: String,
+    id: Uuid,
+    /// With the port, if the client connected directly.
     remote: String,
     _in_flight: Option<GaugeGuard>,
     /// Set once there is a response.
@@ -104,49 +109,45 @@ impl LoggedResponse {
 }
 
 impl RequestLog {
-    pub(super) fn open(
-        telemetry: &RequestTelemetry,
-        request: &ApiRequest,
-        path: &PathMatch,
-    ) -> Self {
-        let handler = handler(path);
+    pub(super) fn open(api: &Arc<Api>, request: &ApiRequest, path: &PathMatch) -> Self {
+        let (telemetry, handler) = (&api.options.telemetry, handler(path));
+        let measured = telemetry.metrics.as_ref().zip(handler);
         let header = |name: HeaderName| request.headers.get(name).cloned();
         let remote = request.remote();
         let request_log = Self {
             span: request::RequestFields {
                 host: request.via.host.as_deref().unwrap_or_default(),
-                id: &request.id,
+                id: request
+                    .id
+                    .hyphenated()
+                    .encode_lower(&mut Uuid::encode_buffer()),
                 method: request.method.as_str(),
                 remote_addr: &remote,
-                uri: &request.uri,
+                uri: &target(&request.uri),
                 user_agent: request.header(header::USER_AGENT),
                 referer: request.header(header::REFERER),
                 content_type: request.header(header::CONTENT_TYPE),
+                route: vars(path),
             }
             .span(),
-            telemetry: telemetry.clone(),
-            _in_flight: handler.map(|handler| telemetry.metrics.http_started(handler)),
+            api: Arc::clone(api),
+            _in_flight: measured.map(|(metrics, handler)| metrics.http_started(handler)),
             handler,
             facts: Arc::clone(&request.facts),
             received_at: (telemetry.clock)(),
             began: Instant::now(),
-            method: request.method.to_string(),
+            method: request.method.clone(),
             uri: request.uri.clone(),
             version: request.version,
             headers: LoggedHeaders {
                 referer: header(header::REFERER),
                 user_agent: header(header::USER_AGENT),
             },
-            id: request.id.clone(),
-            remote: request
-                .via
-                .client
-                .map(|client| client.to_string())
-                .unwrap_or_default(),
+            id: request.id,
+            remote,
             answer: None,
         };
         traces::continue_from(&request_log.span, &request.headers);
-        vars(path).record(&request_log.span);
         request_log
     }
 
@@ -156,7 +157,12 @@ impl RequestLog {
 
     /// Attaches the log to the body of the response, so that it is written at its end.
     pub(super) fn attach_to(mut self, mut answer: Response<Body>) -> Response<Body> {
-        if let Ok(id) = self.id.parse() {
+        if let Ok(id) = self
+            .id
+            .hyphenated()
+            .encode_lower(&mut Uuid::encode_buffer())
+            .parse()
+        {
             answer.headers_mut().insert(REQUEST_ID, id);
         }
         self.answer = Some(LoggedResponse {
@@ -179,15 +185,11 @@ impl RequestLog {
     }
 
     fn log(&self, answer: &LoggedResponse) {
-        let text = |value: &Option<HeaderValue>| {
-            let text = value.as_ref().and_then(|value| value.to_str().ok());
-            text.map(str::to_owned)
-        };
-        let content_type = text(&answer.content_type);
+        let content_type = answer.content_type.as_ref();
         let response = request::ResponseFields {
             status: answer.status,
             written: answer.written(),
-            content_type: content_type.as_deref(),
+            content_type: content_type.and_then(|value| value.to_str().ok()),
             duration: self.began.elapsed(),
         };
         self.span.in_scope(|| match &answer.error {
@@ -203,21 +205,24 @@ impl RequestLog {
     }
 
     fn log_access(&self, answer: &LoggedResponse) {
-        let Some(log) = &self.telemetry.access_log else {
+        let Some(log) = &self.api.options.telemetry.access_log else {
             return;
         };
-        let bytes = |value: &Option<HeaderValue>| value.as_ref().map(|v| v.as_bytes().to_vec());
+        let LoggedHeaders {
+            referer,
+            user_agent,
+        } = &self.headers;
         log.log(&AccessEntry {
-            remote: &self.remote,
+            remote: without_port(&self.remote),
             user: self.facts.user.get().map(String::as_str),
             time: self.received_at,
-            method: &self.method,
-            uri: &self.uri,
+            method: self.method.as_str(),
+            uri: &target(&self.uri),
             version: self.version,
             status: answer.status,
             written: answer.written(),
-            referer: &bytes(&self.headers.referer).unwrap_or_default(),
-            user_agent: &bytes(&self.headers.user_agent).unwrap_or_default(),
+            referer: referer.as_ref().map_or(&[], HeaderValue::as_bytes),
+            user_agent: user_agent.as_ref().map_or(&[], HeaderValue::as_bytes),
             more: "",
         });
     }
@@ -233,19 +238,34 @@ impl Drop for RequestLog {
             written: 0,
             in_file: None,
         });
-        if let Some(handler) = self.handler {
+        if let (Some(metrics), Some(handler)) = (&self.api.options.telemetry.metrics, self.handler)
+        {
             let finished = CompletedRequest {
                 status: answer.status,
                 took: self.began.elapsed(),
                 received: self.facts.received.load(Ordering::Relaxed),
                 sent: answer.written(),
             };
-            self.telemetry
-                .metrics
-                .http_finished(handler, &self.method, &finished);
+            metrics.http_finished(handler, self.method.as_str(), &finished);
         }
         self.log(&answer);
         self.log_access(&answer);
+    }
+}
+
+/// The request target as received.
+fn target(uri: &Uri) -> Cow<'_, str> {
+    match (uri.authority(), uri.path_and_query()) {
+        (None, Some(target)) => target.as_str().into(),
+        _ => uri.to_string().into(),
+    }
+}
+
+fn without_port(remote: &str) -> &str {
+    match remote.rsplit_once(':') {
+        Some((address, _)) if address.ends_with(']') => address.trim_matches(['[', ']']),
+        Some((address, _)) if !address.contains(':') => address,
+        _ => remote,
     }
 }
 
@@ -326,4 +346,20 @@ pub(super) fn user_agent(headers: &HeaderMap) -> String {
         .and_then(|agent| agent.to_str().ok())
         .unwrap_or_default()
         .to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_access_log_has_addresses_without_ports() {
+        for (remote, logged) in [
+            ("10.0.0.1:80", "10.0.0.1"),
+            ("10.0.0.1", "10.0.0.1"),
+            ("[::1]:80", "::1"),
+            ("::1", "::1"),
+            ("", ""),
+        ] {
+            assert_eq!(super::without_port(remote), logged);
+        }
+    }
 }

@@ -3,8 +3,10 @@
 use axum::body::Body;
 use http::{HeaderName, HeaderValue, Method, Response, StatusCode, header};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use roadstead_oci::Digest;
 use serde::Serialize;
 
+use super::CONTENT_DIGEST;
 use super::request::ApiRequest;
 
 /// Characters that must be encoded in the path of a URL.
@@ -59,6 +61,27 @@ pub(super) fn set(response: &mut Response<Body>, name: HeaderName, value: impl A
     if let Ok(value) = HeaderValue::from_str(value.as_ref()) {
         response.headers_mut().insert(name, value);
     }
+}
+
+/// A response with stored content, and with room for its headers, which would otherwise be moved as they grow.
+pub(super) fn with_content(body: Body, media_type: &str, length: u64) -> Response<Body> {
+    let mut response = Response::new(body);
+    response.headers_mut().reserve(9);
+    set(&mut response, header::CONTENT_TYPE, media_type);
+    response
+        .headers_mut()
+        .insert(header::CONTENT_LENGTH, length.into());
+    response
+}
+
+/// Sets the headers that identify content.
+pub(super) fn set_digest(response: &mut Response<Body>, digest: &Digest) {
+    set(
+        response,
+        header::ETAG,
+        ["\"", digest.as_str(), "\""].concat(),
+    );
+    set(response, CONTENT_DIGEST, digest.as_str());
 }
 
 /// For the log: the client closed the connection before the response.

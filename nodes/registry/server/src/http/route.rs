@@ -78,6 +78,9 @@ pub(super) type RawName = Result<Name, String>;
 /// Like the CNCF registry, clients are redirected to it before anything else of a request is checked. So access rules
 /// only see clean paths, with any proxy in front of the registry.
 pub(super) fn clean_path(path: &str) -> Option<String> {
+    if !path.contains("//") && !path.contains("/.") {
+        return None;
+    }
     let mut segments = Vec::new();
     for segment in path.strip_prefix('/')?.split('/') {
         match segment {

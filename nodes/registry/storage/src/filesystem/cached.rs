@@ -35,17 +35,15 @@ impl Cached {
     /// The content of a small file.
     pub(super) fn get(&self, root: &impl AsFd, name: &str, limit: usize) -> Option<Bytes> {
         let file = self.open(root, name)?;
-        let mut content = vec![0; SMALL.min(limit + 1)];
-        let read = self.noted(&file, read_at(&file, &mut content, 0))?;
+        let content = &mut [0; SMALL][..SMALL.min(limit + 1)];
+        let read = self.noted(&file, read_at(&file, content, 0))?;
         // Longer content is no small file. Content that fits lies in one page of the kernel's, which gives all of it or
         // none.
         let at_end = read < content.len();
         if !at_end || read > limit {
             return None;
         }
-        content.truncate(read);
-        content.shrink_to_fit();
-        Some(content.into())
+        Some(Bytes::copy_from_slice(&content[..read]))
     }
 
     /// Opens the name for reading; it may be a directory.
@@ -87,8 +85,6 @@ impl Cached {
 
 /// These bytes of a file, all or none.
 pub(super) fn read(file: &File, start: u64, length: usize) -> Option<Bytes> {
-    // Nothing is allocated for bytes that are not there.
-    read_at(file, &mut [0], start).ok()?;
     let mut bytes = vec![0; length];
     let mut filled = 0;
     while let Some(free) = bytes.get_mut(filled..).filter(|free| !free.is_empty()) {

@@ -1,6 +1,6 @@
 //! Reading a file in pieces, one piece ahead of the consumer.
 
-use std::fs::File;
+use std::fs::{File, Metadata};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -32,14 +32,18 @@ impl FileObject {
             what: "stat".to_owned(),
             source,
         })?;
+        Ok(Self::described(file, &metadata))
+    }
+
+    pub(super) fn described(file: File, metadata: &Metadata) -> OpenFile {
         let object = Box::new(Self {
             file: Arc::new(file),
         });
-        Ok(OpenFile {
+        OpenFile {
             size: metadata.len(),
             modified: metadata.modified().ok(),
             object,
-        })
+        }
     }
 }
 

@@ -17,7 +17,7 @@ mod uploads;
 mod volumes;
 mod write;
 
-use std::fs::File;
+use std::fs::{File, Metadata};
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
@@ -126,7 +126,7 @@ impl Tree {
     fn find_home(&mut self) {
         let makes = |home: &str| {
             self.make_directories(home)
-                .and_then(|()| self.write_in(home, b""))
+                .and_then(|()| Ok(self.create_in(home)?.0))
         };
         if self.home != home::USUAL || makes(home::USUAL).and_then(|it| self.unlink(&it)).is_ok() {
             return;
@@ -154,7 +154,7 @@ impl Tree {
             let directory = self.volume_of(relative(&place)).at(Staging::Temporary);
             self.make_staging(&directory)?;
             // On a read-only file system, creating an existing directory succeeds.
-            let probe = self.write_in(&directory, b"")?;
+            let probe = self.create_in(&directory)?.0;
             self.unlink(&probe)?;
         }
         Ok(())
@@ -209,10 +209,10 @@ impl Tree {
     }
 
     /// Like [`open_file`](Self::open_file), if it needs no disk.
-    pub(super) fn open_cached(&self, path: &StorePath) -> Option<File> {
+    pub(super) fn open_cached(&self, path: &StorePath) -> Option<(File, Metadata)> {
         let file = self.cached.open(&self.root, relative(path))?;
-        let is_file = file.metadata().is_ok_and(|metadata| metadata.is_file());
-        is_file.then_some(file)
+        let metadata = file.metadata().ok().filter(Metadata::is_file)?;
+        Some((file, metadata))
     }
 
     pub(super) fn open_file(&self, path: &StorePath) -> Result<File, Error> {

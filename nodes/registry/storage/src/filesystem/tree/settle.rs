@@ -24,7 +24,7 @@ impl Tree {
     /// Whether the file exists and is known to be durable, if that needs no disk.
     pub(in super::super) fn is_known_durable(&self, path: &StorePath) -> bool {
         let file = self.open_cached(path);
-        let identity = file.as_ref().and_then(InodeId::of);
+        let identity = file.and_then(|(file, _)| InodeId::of(file));
         identity.is_some_and(|identity| self.durable.contains(&identity))
     }
 
