@@ -13,9 +13,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::future::join_all;
 use roadstead_machine::{
-    AccessTokens, ClusterId, CollectionStamp, CollectionState, Command, InvalidationUpdate, NodeId,
-    Outcome, Segment, SessionId, SessionStatus, Timestamp, decode_nodes, decode_outcome,
-    decode_session_status, encode_command,
+    AccessTokens, ClusterId, CollectionStamp, CollectionState, Command, EMPTY_SESSION_LIFETIME,
+    InvalidationUpdate, NodeId, Outcome, Segment, SessionId, SessionStatus, Timestamp,
+    decode_nodes, decode_outcome, decode_session_status, encode_command,
 };
 use roadstead_proto::metadata::v1 as wire;
 
@@ -191,6 +191,11 @@ impl Metadata for RemoteMetadata {
     }
 
     async fn is_fresh(&self, opened: Timestamp) -> Result<bool, Unavailable> {
+        // Nearly every session is seconds old. The machine checks its age again with the first command.
+        let surely = opened..opened.plus(EMPTY_SESSION_LIFETIME / 2);
+        if self.clock.now().is_some_and(|now| surely.contains(&now)) {
+            return Ok(true);
+        }
         let ask = |mut member: MemberClient| async move {
             let opened = opened.0;
             let asked = member.is_fresh(wire::IsFreshRequest { opened }).await?;

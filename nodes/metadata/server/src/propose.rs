@@ -20,8 +20,8 @@ const QUEUE: usize = 1024;
 const BATCH: usize = 256;
 const BATCH_BYTES: usize = 128 << 10;
 
-/// Log entries in flight at most.
-const UNDER_WAY: usize = 4;
+/// Log entries in flight at most. openraft syncs one after the other, so more would only make batches smaller.
+const UNDER_WAY: usize = 1;
 
 /// Why this member cannot serve a request as the leader.
 #[derive(Debug, Clone, thiserror::Error)]

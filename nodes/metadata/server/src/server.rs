@@ -5,6 +5,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use roadstead_metadata::transport::{ClusterIdentity, incoming};
 use roadstead_metadata::{LogClock, boot_clock};
 use tokio::net::TcpListener;
@@ -84,8 +85,12 @@ impl fmt::Debug for Server {
 }
 
 impl Server {
-    /// Opens the disk and starts raft.
-    pub async fn build(options: Options) -> Result<Self, MemberStartError> {
+    /// Opens the disk and starts raft. Boxed, so that raft is compiled in this crate and with its optimization.
+    pub fn build(options: Options) -> BoxFuture<'static, Result<Self, MemberStartError>> {
+        Box::pin(Self::start(options))
+    }
+
+    async fn start(options: Options) -> Result<Self, MemberStartError> {
         if let Some(state) = options
             .import
             .as_ref()
@@ -125,7 +130,15 @@ impl Server {
     }
 
     /// Serves on `listener` until `drain` or until the disk fails.
-    pub async fn run(
+    pub fn run(
+        self,
+        listener: TcpListener,
+        drain: CancellationToken,
+    ) -> BoxFuture<'static, Result<(), MemberFailure>> {
+        Box::pin(self.serve(listener, drain))
+    }
+
+    async fn serve(
         self,
         listener: TcpListener,
         drain: CancellationToken,
