@@ -6,6 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use rustix::process::Signal;
 use serde_json::Value;
 use tokio::time::Instant;
 
@@ -16,18 +17,19 @@ use crate::registry::Client;
 use crate::server::{Server, ServerOptions, answers, home, local, ports, storage};
 use crate::work::{WorkDone, together};
 
-const NODES: usize = 3;
+pub(crate) const NODES: usize = 3;
 
 /// The deadline for a push after the loss of a leader.
 const GOES_ON_WITHIN: Duration = Duration::from_mins(1);
 /// The pause of a refused client before it retries.
 const AGAIN: Duration = Duration::from_millis(10);
 
-/// The nodes come first, because they must release their leases before the members stop.
-pub(crate) fn start(setting: ServerOptions<'_>) -> Result<Server> {
+/// `more` are further sections for the nodes. They come first among the processes, because they must release their
+/// leases before the members stop.
+pub(crate) fn start(setting: ServerOptions<'_>, more: &str) -> Result<Server> {
     let home = home()?;
-    let members: [u16; 3] = ports()?;
-    let nodes: [u16; NODES] = ports()?;
+    let [one, two, three, nodes @ ..] = ports::<{ 3 + NODES }>()?;
+    let members = [one, two, three];
     let begun = Instant::now();
     let mut kept = Vec::new();
     for id in 1..=members.len() {
@@ -36,7 +38,7 @@ pub(crate) fn start(setting: ServerOptions<'_>) -> Result<Server> {
     }
     let mut processes = Vec::new();
     for (number, port) in nodes.iter().enumerate() {
-        let text = node(setting, *port, &members);
+        let text = node(setting, *port, &members) + more;
         processes.push(launch(setting, home.path(), "registry", number, &text)?);
     }
     let targets = nodes.map(|port| Target {
@@ -58,6 +60,20 @@ pub(crate) fn start(setting: ServerOptions<'_>) -> Result<Server> {
     })
 }
 
+/// A gateway with the default settings, which finds the nodes by itself.
+pub(crate) fn gateway(cluster: &Server, setting: ServerOptions<'_>) -> Result<(Process, Target)> {
+    let (home, [port]) = (cluster.home.path(), ports()?);
+    let addr = local(port);
+    let node = fs::read_to_string(home.join("registry-0.yml"))?;
+    let text = format!("{node}gateway: {{addr: '{addr}', timeouts: {{lameduck: 0s}}}}\n");
+    let (mut process, target) = (
+        launch(setting, home, "gateway", 0, &text)?,
+        Target { addr, tls: None },
+    );
+    answers(&mut process, &target, "/readyz")?;
+    Ok((process, target))
+}
+
 /// Kills the leader of the metadata service, and measures the time until clients of all nodes have an acknowledged
 /// push; refused clients retry.
 pub(crate) fn failover(server: &Server, roadstead: &str, round: usize) -> Result<WorkDone> {
@@ -71,7 +87,7 @@ pub(crate) fn failover(server: &Server, roadstead: &str, round: usize) -> Result
     };
     // The first push initializes the servers.
     together(NODES, |client| pushed(client, 0))?;
-    member.context("no such member")?.kill()?;
+    member.context("no such member")?.signal(Signal::KILL)?;
     let begun = Instant::now();
     together(NODES, |client| {
         let mut number = 1;
@@ -91,7 +107,8 @@ pub(crate) fn failover(server: &Server, roadstead: &str, round: usize) -> Result
     })
 }
 
-fn leader(server: &Server, roadstead: &str) -> Result<usize> {
+/// The id of the leading member, from 1.
+pub(crate) fn leader(server: &Server, roadstead: &str) -> Result<usize> {
     let output = Command::new(roadstead)
         .args(["cluster", "status", "--json", "--config"])
         .arg(server.home.path().join("registry-0.yml"))
@@ -150,7 +167,7 @@ fn member(id: usize, members: &[u16], home: &Path) -> String {
 
 fn node(setting: ServerOptions<'_>, port: u16, members: &[u16]) -> String {
     format!(
-        "{}storage:\n{}  delete:\n    enabled: true\nhttp:\n  addr: {}\n",
+        "{}storage:\n{}  delete:\n    enabled: true\nhttp:\n  addr: {}\n  lameduck: 0s\n",
         of_cluster(members),
         storage(setting),
         local(port)

@@ -105,6 +105,10 @@ impl Image {
             .map(|seed| Blob::new(seed, size).bytes())
             .map(|bytes| (digest(&bytes), bytes))
             .collect();
+        Self::of_layers(seed, layers)
+    }
+
+    pub(crate) fn of_layers(seed: u64, layers: Vec<(String, Vec<u8>)>) -> Self {
         let described: Vec<String> = layers
             .iter()
             .map(|(digest, bytes)| {

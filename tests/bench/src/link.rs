@@ -1,4 +1,4 @@
-//! A network link of 1 Gbit/s in front of a server. nginx's `limit_rate` would send each second's bytes in one burst.
+//! 1 Gbit/s for each connection, in front of a server. nginx's `limit_rate` would send each second's bytes in one burst.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};

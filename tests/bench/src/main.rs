@@ -19,6 +19,7 @@ mod report;
 mod rows;
 mod seeds;
 mod server;
+mod soak;
 mod store;
 mod work;
 
@@ -44,6 +45,9 @@ struct Options {
     /// Lists the rows and exits
     #[arg(long)]
     list: bool,
+    /// Instead of rows: runs the mix against a cluster under garbage collection and faults, and checks every answer
+    #[arg(long, value_name = "MINUTES", conflicts_with = "rows")]
+    soak: Option<u32>,
     /// Number of rounds, in which each server runs each row
     #[arg(long, default_value_t = 5)]
     rounds: usize,
@@ -96,22 +100,20 @@ fn main() -> Result<()> {
         .prefix("roadstead-bench-")
         .tempdir()?;
     let bench = bench(&options, directory.path())?;
+    machine::raise_open_files()?;
+    if let Some(minutes) = options.soak {
+        return soak::run(&bench, Duration::from_mins(minutes.into()), &mut out);
+    }
     let programs = programs(&options, &bench.roadstead)?;
     let mut notes = notes(&options, &programs, &bench);
     let images = images(&options, &bench, &chosen, &programs)?;
-    let mut samples = Vec::new();
-    for row in &chosen {
-        for round in 0..rounds(&options) {
-            if row.field() == Field::Buckets && bench.weed.is_none() {
-                break;
-            }
-            for (program, images) in field(row, &programs, &images) {
-                let sample = bench.sample(row, program, images, round)?;
-                tell(&mut out, row, &sample)?;
-                samples.push(sample);
-            }
-        }
-    }
+    let samples = measure(
+        &bench,
+        (&chosen, rounds(&options)),
+        &programs,
+        &images,
+        &mut notes,
+    )?;
     notes.push(format!(
         "{} rounds, medians, quartiles in brackets",
         rounds(&options)
@@ -129,6 +131,37 @@ fn main() -> Result<()> {
     picture::draw(&report, &svg)?;
     writeln!(out, "{} and {} have it all", json.display(), svg.display())?;
     Ok(())
+}
+
+/// A registry of the user's that fails in a row gets a note, and the run goes on.
+fn measure(
+    bench: &Bench,
+    (rows, rounds): (&[Row], usize),
+    programs: &[ServerKind],
+    images: &[(ServerKind, Images)],
+    notes: &mut Vec<String>,
+) -> Result<Vec<Sample>> {
+    let mut samples = Vec::new();
+    for row in rows {
+        for round in 0..rounds {
+            if row.field() == Field::Buckets && bench.weed.is_none() {
+                break;
+            }
+            for (program, images) in field(row, programs, images) {
+                match bench.sample(row, program, images, round) {
+                    Ok(sample) => {
+                        tell(&mut std::io::stdout(), row, &sample)?;
+                        samples.push(sample);
+                    }
+                    Err(error) if matches!(program, ServerKind::Peer(_)) => {
+                        notes.push(format!("{error:#}"));
+                    }
+                    Err(error) => return Err(error),
+                }
+            }
+        }
+    }
+    Ok(samples)
 }
 
 /// Prints a progress line.

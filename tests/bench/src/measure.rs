@@ -111,11 +111,16 @@ impl Bench {
         };
         let mut setting = self.setting(root, ready);
         setting.upstream = upstream.as_ref().map(|node| node.target.addr);
-        if row.has_limited_upstream() {
-            setting.upstream = setting.upstream.map(link::to).transpose()?;
-        }
         setting.tls = row.tls().then_some(&self.certificate);
         setting.bucket = store.as_ref().map(|store| store.addr);
+        if row.has_limited_upstream() || row.work == Work::LimitedPull {
+            setting.upstream = setting.upstream.map(link::to).transpose()?;
+            setting.bucket = setting.bucket.map(link::to).transpose()?;
+        }
+        setting.corks = row.work != Work::Ranges;
+        if row.work == Work::IdleConnections {
+            setting.connections += self.idle_connections();
+        }
         let server = Server::start(program, setting).with_context(what)?;
         if row.field() == Field::Mirrors && row.warms_up() {
             let blob = root.join(data(&images.seeds.large).trim_start_matches('/'));
@@ -158,7 +163,13 @@ impl Bench {
             upstream: None,
             tls: None,
             ready,
+            corks: true,
+            connections: 1024,
         }
+    }
+
+    fn idle_connections(&self) -> usize {
+        if self.is_quick { 20 } else { 10_000 }
     }
 
     pub(crate) fn empty_root(&self) -> Result<TempDir> {
@@ -218,9 +229,11 @@ impl Bench {
             Work::Handshakes { resumes } => {
                 work::handshakes(target, (path, resumes), PUSHERS, time)
             }
+            Work::IdleConnections => work::idle(server, path, self.idle_connections(), time),
             Work::ImagesAgain => work::images_again(target, PUSHERS, time),
             Work::ProxiedPull { .. }
             | Work::FirstPull
+            | Work::LimitedPull
             | Work::UncachedPull { .. }
             | Work::TlsPull => work::pull(target, path, large, 1),
             Work::Push { streams } => work::push(target, large, streams, round as u64),
@@ -330,7 +343,7 @@ fn path(row: &Row, program: &ServerKind, seeds: &Seeds, sizes: Sizes) -> String 
             what: RequestKind::SmallBlob,
             ..
         } => &seeds.small_blob,
-        Work::Ask { .. } | Work::Handshakes { .. } => &seeds.manifest,
+        Work::Ask { .. } | Work::Handshakes { .. } | Work::IdleConnections => &seeds.manifest,
         _ => &seeds.large,
     };
     if *program == ServerKind::Files {
@@ -342,6 +355,7 @@ fn path(row: &Row, program: &ServerKind, seeds: &Seeds, sizes: Sizes) -> String 
         | Work::FirstPull
         | Work::UncachedPull { .. }
         | Work::Ranges
+        | Work::LimitedPull
         | Work::TlsPull => format!("/v2/{BIG}/blobs/{digest}"),
         Work::ProxiedManifest { .. } => format!("/v2/{SMALL}/manifests/{TAG}"),
         Work::Ask { what, .. } => match what {
@@ -359,6 +373,7 @@ fn path(row: &Row, program: &ServerKind, seeds: &Seeds, sizes: Sizes) -> String 
         | Work::Failover
         | Work::ImagesAgain
         | Work::Handshakes { .. }
+        | Work::IdleConnections
         | Work::Mix { .. } => "/v2/".to_owned(),
     }
 }

@@ -9,7 +9,7 @@ use anyhow::{Result, bail};
 use fastrand::Rng;
 use tokio::time::Instant;
 
-use crate::content::{ACCEPT, Blob, Image};
+use crate::content::{ACCEPT, Blob, Image, digest};
 use crate::figures::{self, real_of};
 use crate::http::{Body, Target};
 use crate::process::pause;
@@ -18,7 +18,7 @@ use crate::server::Server;
 use crate::work::{WorkDone, together};
 
 const REPOSITORY: &str = "bench/mix";
-const CLIENTS: usize = 32;
+pub(crate) const CLIENTS: usize = 32;
 
 /// Layers, and tags.
 const OBJECTS: u64 = 100;
@@ -37,12 +37,52 @@ pub(crate) struct Mix {
     layers: Popular,
 }
 
+/// A path, and the digest of its content.
+#[derive(Debug, Clone)]
+pub(crate) struct KnownContent {
+    pub(crate) path: String,
+    pub(crate) digest: String,
+}
+
+impl KnownContent {
+    /// The manifest of an image by its tag, and then its blobs.
+    pub(crate) fn of(name: &str, tag: &str, image: &Image) -> Vec<Self> {
+        let manifest = Self {
+            path: format!("/v2/{name}/manifests/{tag}"),
+            digest: digest(&image.manifest),
+        };
+        let blobs = image.blobs.iter().map(|(digest, _)| Self {
+            path: format!("/v2/{name}/blobs/{digest}"),
+            digest: digest.clone(),
+        });
+        [manifest].into_iter().chain(blobs).collect()
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum MixRequest<'a> {
+    Ping,
+    Get(&'a KnownContent),
+    Head(&'a KnownContent),
+    /// One request of a push.
+    Push,
+}
+
+/// The time to a client's next request, at this rate of all clients: a Poisson process.
+pub(crate) fn gap(dice: &mut Rng, rate: f64) -> Duration {
+    Duration::from_secs_f64(-(1.0 - dice.f64()).ln() * real_of(CLIENTS) / rate)
+}
+
+pub(crate) fn pushed_image(seed: u64) -> Image {
+    Image::new(seed, 1, 1024 << (seed % 8))
+}
+
 /// Paths with the running sum of their weights by Zipf's law.
 #[derive(Debug)]
-struct Popular(Vec<(f64, String)>);
+struct Popular<T = KnownContent>(Vec<(f64, T)>);
 
-impl Popular {
-    fn new(paths: Vec<String>, exponent: f64) -> Self {
+impl<T> Popular<T> {
+    fn new(paths: Vec<T>, exponent: f64) -> Self {
         let mut sum = 0.0;
         let weighted = paths.into_iter().zip(1..).map(|(path, rank)| {
             sum += f64::from(rank).powf(-exponent);
@@ -51,7 +91,7 @@ impl Popular {
         Self(weighted.collect())
     }
 
-    fn choose(&self, dice: &mut Rng) -> &str {
+    fn choose(&self, dice: &mut Rng) -> &T {
         let point = dice.f64() * self.0.last().map_or(0.0, |(sum, _)| *sum);
         &self.0[self.0.partition_point(|(sum, _)| *sum < point)].1
     }
@@ -74,16 +114,35 @@ impl Mix {
         let (mut manifests, mut layers) = (Vec::new(), Vec::new());
         for rank in 0..objects {
             let mut layer = Blob::new(dice.u64(..), layer_kibibytes(rank, &mut dice) * unit);
-            let digest = layer.digest();
-            client.push_large(REPOSITORY, &mut layer, &digest)?;
-            layers.push(format!("/v2/{REPOSITORY}/blobs/{digest}"));
-            client.push_image_whole(REPOSITORY, &format!("t{rank}"), &Image::new(rank, 1, 1024))?;
-            manifests.push(format!("/v2/{REPOSITORY}/manifests/t{rank}"));
+            let (tag, image) = (
+                format!("t{rank}"),
+                Image::of_layers(rank, vec![(layer.digest(), layer.bytes())]),
+            );
+            client.push_image_whole(REPOSITORY, &tag, &image)?;
+            let mut pushed = KnownContent::of(REPOSITORY, &tag, &image).into_iter();
+            manifests.extend(pushed.next());
+            layers.extend(pushed.next());
         }
         Ok(Self {
             manifests: Popular::new(manifests, 1.28),
             layers: Popular::new(layers, 0.94),
         })
+    }
+
+    pub(crate) fn request(&self, dice: &mut Rng) -> MixRequest<'_> {
+        match dice.u8(..100) {
+            0..36 => MixRequest::Ping,
+            36..64 => MixRequest::Get(self.layers.choose(dice)),
+            64..78 => MixRequest::Get(self.manifests.choose(dice)),
+            78..86 => MixRequest::Head(self.manifests.choose(dice)),
+            86..93 => MixRequest::Head(self.layers.choose(dice)),
+            _ => MixRequest::Push,
+        }
+    }
+
+    pub(crate) fn content(&self) -> impl Iterator<Item = &KnownContent> {
+        let all = self.manifests.0.iter().chain(&self.layers.0);
+        all.map(|(_, content)| content)
     }
 
     /// The highest rate within the latency limit, or 0. With `is_quick`, only the first rate is run.
@@ -118,7 +177,7 @@ impl Mix {
         Ok(done)
     }
 
-    /// The latencies of one client's part of the rate. Requests arrive as a Poisson process.
+    /// The latencies of one client's part of the rate.
     fn client(
         &self,
         server: &Server,
@@ -131,18 +190,16 @@ impl Mix {
         let mut push = SteppedPush::new(number, &mut dice);
         let (began, mut due, mut latencies) = (Instant::now(), Duration::ZERO, Vec::new());
         loop {
-            due += Duration::from_secs_f64(-(1.0 - dice.f64()).ln() * real_of(CLIENTS) / rate);
+            due += gap(&mut dice, rate);
             if due > step {
                 return Ok(latencies);
             }
             pause(due.saturating_sub(began.elapsed()));
-            match dice.u8(..100) {
-                0..36 => get(&mut client, "/v2/")?,
-                36..64 => get(&mut client, self.layers.choose(&mut dice))?,
-                64..78 => get(&mut client, self.manifests.choose(&mut dice))?,
-                78..86 => head(&mut client, self.manifests.choose(&mut dice))?,
-                86..93 => head(&mut client, self.layers.choose(&mut dice))?,
-                _ => push.step(&mut client, &mut dice)?,
+            match self.request(&mut dice) {
+                MixRequest::Ping => get(&mut client, "/v2/")?,
+                MixRequest::Get(content) => get(&mut client, &content.path)?,
+                MixRequest::Head(content) => head(&mut client, &content.path)?,
+                MixRequest::Push => push.step(&mut client, &mut dice)?,
             }
             latencies.push(began.elapsed().saturating_sub(due).as_secs_f64() * 1e3);
         }
@@ -179,14 +236,10 @@ impl SteppedPush {
     fn new(client: usize, dice: &mut Rng) -> Self {
         Self {
             name: format!("bench/pushed{client}"),
-            image: Self::image(dice),
+            image: pushed_image(dice.u64(..)),
             pushed: 0,
             session: None,
         }
-    }
-
-    fn image(dice: &mut Rng) -> Image {
-        Image::new(dice.u64(..), 1, 1024 << dice.u32(..8))
     }
 
     fn step(&mut self, client: &mut Client, dice: &mut Rng) -> Result<()> {
@@ -199,7 +252,7 @@ impl SteppedPush {
             (None, _) => {
                 client.put_manifest(&self.name, "latest", &self.image.manifest)?;
                 if dice.u8(..3) > 0 {
-                    (self.image, self.pushed) = (Self::image(dice), 0);
+                    (self.image, self.pushed) = (pushed_image(dice.u64(..)), 0);
                 }
             }
         }

@@ -1,6 +1,7 @@
 //! A server process.
 
 use std::fs::{self, File};
+use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -20,6 +21,7 @@ pub(crate) const LOOK_EVERY: Duration = Duration::from_micros(250);
 #[derive(Debug)]
 pub(crate) struct Process {
     name: String,
+    command: Command,
     child: Child,
     log: PathBuf,
 }
@@ -28,7 +30,9 @@ impl Process {
     /// Starts a program in a directory, with its output in the file `log`.
     pub(crate) fn start(program: &str, arguments: &[String], home: &Path) -> Result<Self> {
         let log = home.join("log");
-        let child = Command::new(program)
+        let output = File::options().create(true).append(true).open(&log)?;
+        let mut command = Command::new(program);
+        let child = command
             .args(arguments)
             .current_dir(home)
             .env_clear()
@@ -36,12 +40,17 @@ impl Process {
             // SeaweedFS writes its log files there.
             .env("TMPDIR", home)
             .stdin(Stdio::null())
-            .stdout(File::create(&log)?)
-            .stderr(File::options().append(true).open(&log)?)
+            .stdout(output.try_clone()?)
+            .stderr(output)
             .spawn()
             .with_context(|| format!("{program} could not be started"))?;
         let name = format!("{program} {}", arguments.first().map_or("", String::as_str));
-        Ok(Self { name, child, log })
+        Ok(Self {
+            name,
+            command,
+            child,
+            log,
+        })
     }
 
     pub(crate) fn name(&self) -> &str {
@@ -62,9 +71,24 @@ impl Process {
         said.chars().take(4096).collect()
     }
 
-    /// Sends SIGKILL. The process is reaped when this is dropped.
-    pub(crate) fn kill(&self) -> Result<()> {
-        Ok(kill_process(Pid::from_child(&self.child), Signal::KILL)?)
+    /// The number of log lines with this text, since the first start.
+    pub(crate) fn count_in_log(&self, text: &str) -> Result<usize> {
+        let lines = BufReader::new(File::open(&self.log)?).lines();
+        Ok(lines
+            .map_while(Result::ok)
+            .filter(|line| line.contains(text))
+            .count())
+    }
+
+    pub(crate) fn signal(&self, signal: Signal) -> Result<()> {
+        Ok(kill_process(Pid::from_child(&self.child), signal)?)
+    }
+
+    /// Waits for the end of the process, and starts it again.
+    pub(crate) fn restart(&mut self) -> Result<()> {
+        self.child.wait()?;
+        self.child = self.command.spawn()?;
+        Ok(())
     }
 }
 

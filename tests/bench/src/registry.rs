@@ -53,16 +53,22 @@ impl Client {
         for (digest, bytes) in &image.blobs {
             self.call("HEAD", &format!("/v2/{name}/blobs/{digest}"), b"")?
                 .expect(404)?;
-            let session = self.open(name)?;
-            let headers = "Content-Type: application/octet-stream\r\n";
-            let patched = self.connection.call("PATCH", &session, headers, bytes)?;
-            let session = patched.expect(202)?.path()?;
-            self.call("PUT", &closing(&session, digest), b"")?
-                .expect(201)?;
-            self.call("HEAD", &format!("/v2/{name}/blobs/{digest}"), b"")?
-                .expect(200)?;
+            self.patch_blob(name, digest, bytes)?;
         }
         self.put_manifest(name, tag, &image.manifest)
+    }
+
+    /// POST, PATCH, PUT and HEAD.
+    pub(crate) fn patch_blob(&mut self, name: &str, digest: &str, bytes: &[u8]) -> Result<()> {
+        let session = self.open(name)?;
+        let headers = "Content-Type: application/octet-stream\r\n";
+        let patched = self.connection.call("PATCH", &session, headers, bytes)?;
+        let session = patched.expect(202)?.path()?;
+        self.call("PUT", &closing(&session, digest), b"")?
+            .expect(201)?;
+        self.call("HEAD", &format!("/v2/{name}/blobs/{digest}"), b"")?
+            .expect(200)
+            .map(drop)
     }
 
     /// Pushes an image that the repository has, like docker.

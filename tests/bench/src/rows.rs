@@ -37,6 +37,8 @@ pub(crate) enum Unit {
     /// Each request is reported in milliseconds.
     Answer,
     Start,
+    /// The rate is the memory of the server with all of them.
+    Connection,
 }
 
 /// The requests of the clients.
@@ -64,7 +66,10 @@ pub(crate) enum Work {
     },
     /// Small ranges of a large blob.
     Ranges,
+    /// Pulls a large blob from a store that limits each connection.
+    LimitedPull,
     TlsPull,
+    IdleConnections,
     Handshakes {
         resumes: bool,
     },
@@ -122,7 +127,7 @@ impl Row {
     pub(crate) fn field(&self) -> Field {
         match self.work {
             Work::Failover => Field::ClusterAlone,
-            Work::TlsPull | Work::Handshakes { .. } => Field::Tls,
+            Work::TlsPull | Work::Handshakes { .. } | Work::IdleConnections => Field::Tls,
             _ if self.place == ImageStore::Bucket => Field::Buckets,
             _ if self.place == ImageStore::Cluster => Field::Clusters,
             _ if self.place == ImageStore::Mirror => Field::Mirrors,
@@ -148,6 +153,7 @@ impl Row {
                 Work::Pull { .. }
                     | Work::ProxiedPull { .. }
                     | Work::FirstPull
+                    | Work::LimitedPull
                     | Work::UncachedPull { .. }
                     | Work::Ranges
                     | Work::TlsPull
@@ -181,7 +187,14 @@ impl Row {
 
     /// Whether the work is done once before it is measured, to fill caches.
     pub(crate) fn warms_up(&self) -> bool {
-        !self.writes() && !matches!(self.work, Work::FirstPull | Work::UncachedPull { .. })
+        !self.writes()
+            && !matches!(
+                self.work,
+                Work::FirstPull
+                    | Work::UncachedPull { .. }
+                    | Work::LimitedPull
+                    | Work::IdleConnections
+            )
     }
 
     pub(crate) fn has_limited_upstream(&self) -> bool {
@@ -193,6 +206,7 @@ impl Row {
             self.work,
             Work::TlsPull
                 | Work::Handshakes { .. }
+                | Work::IdleConnections
                 | Work::ProxiedPull { tls: true }
                 | Work::ProxiedManifest { tls: true }
         )
@@ -204,7 +218,7 @@ impl Unit {
     pub(crate) fn rate(self, units: f64, seconds: f64) -> f64 {
         match self {
             Self::Gibibyte => units * 1024.0 * 1.048_576 / seconds,
-            Self::Request | Self::Image => units / seconds,
+            Self::Request | Self::Image | Self::Connection => units / seconds,
             Self::Answer | Self::Start => seconds * 1e3 / units,
         }
     }
@@ -216,11 +230,12 @@ impl Unit {
             Self::Image => "image",
             Self::Answer => "answer",
             Self::Start => "start",
+            Self::Connection => "connection",
         }
     }
 
     pub(crate) fn more_is_better(self) -> bool {
-        !matches!(self, Self::Answer | Self::Start)
+        !matches!(self, Self::Answer | Self::Start | Self::Connection)
     }
 
     pub(crate) fn rate_name(self) -> &'static str {
@@ -228,6 +243,7 @@ impl Unit {
             Self::Gibibyte => "MB/s",
             Self::Request => "requests/s",
             Self::Image => "images/s",
+            Self::Connection => "MiB",
             Self::Answer | Self::Start => "ms",
         }
     }
@@ -236,7 +252,7 @@ impl Unit {
     pub(crate) fn cost(self, cpu: f64, units: f64) -> f64 {
         match self {
             Self::Gibibyte => cpu / units,
-            Self::Request | Self::Answer => cpu * 1e6 / units,
+            Self::Request | Self::Answer | Self::Connection => cpu * 1e6 / units,
             Self::Image | Self::Start => cpu * 1e3 / units,
         }
     }
@@ -244,7 +260,7 @@ impl Unit {
     pub(crate) fn cost_name(self) -> &'static str {
         match self {
             Self::Gibibyte => "s/GiB",
-            Self::Request | Self::Answer => "us",
+            Self::Request | Self::Answer | Self::Connection => "us",
             Self::Image | Self::Start => "ms",
         }
     }

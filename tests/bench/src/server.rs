@@ -110,6 +110,10 @@ pub(crate) struct ServerOptions<'a> {
     pub(crate) tls: Option<&'a Certificate>,
     /// The path that must return 200 before the server counts as started.
     pub(crate) ready: &'a str,
+    /// nginx's `tcp_nopush`, as Debian sets it. It delays each range of 64 KiB by 40 ms.
+    pub(crate) corks: bool,
+    /// Connections that nginx and haproxy allow; they reserve memory for them.
+    pub(crate) connections: usize,
 }
 
 /// A running server, which is stopped and reaped when it is dropped.
@@ -129,7 +133,7 @@ pub(crate) struct Server {
 impl Server {
     pub(crate) fn start(program: &ServerKind, setting: ServerOptions<'_>) -> Result<Self> {
         if *program == ServerKind::Cluster {
-            return cluster::start(setting);
+            return cluster::start(setting, "");
         }
         let home = home()?;
         let [port] = ports()?;
@@ -230,9 +234,10 @@ fn configure(
         ServerKind::Peer(peer) => peer.configuration(setting.root, port),
         ServerKind::Cluster => bail!("a cluster has no single configuration"),
         ServerKind::Files => nginx(
+            setting.connections,
             home,
             &listen(setting, port, home)?,
-            &files(setting.root),
+            &files(setting),
             "",
         ),
         ServerKind::Gateway => gateway(setting, port, home)?,
@@ -241,7 +246,13 @@ fn configure(
                 "upstream node {{ server {}; keepalive 64; }}",
                 upstream(setting)?
             );
-            nginx(home, &listen(setting, port, home)?, NGINX_PROXY, &pool)
+            nginx(
+                setting.connections,
+                home,
+                &listen(setting, port, home)?,
+                NGINX_PROXY,
+                &pool,
+            )
         }
         ServerKind::HaproxyProxy => haproxy(setting, port, home)?,
     };
@@ -321,10 +332,11 @@ fn haproxy(setting: ServerOptions<'_>, port: u16, home: &Path) -> Result<String>
         }
     };
     Ok(format!(
-        "global\n  maxconn 1024\n\
+        "global\n  maxconn {}\n\
          defaults\n  mode http\n  option splice-response\n  timeout connect 5s\n  timeout client 60s\n  timeout server 60s\n\
          frontend f\n  bind 127.0.0.1:{port}{tls}\n  default_backend b\n\
          backend b\n  server s {}\n",
+        setting.connections,
         upstream(setting)?
     ))
 }
@@ -332,15 +344,19 @@ fn haproxy(setting: ServerOptions<'_>, port: u16, home: &Path) -> Result<String>
 const NGINX_PROXY: &str = "proxy_pass http://node; proxy_http_version 1.1; proxy_set_header Connection ''; \
     proxy_set_header Host $http_host; proxy_max_temp_file_size 0;";
 
-fn files(root: &Path) -> String {
-    format!("root {}; sendfile on; tcp_nopush on;", root.display())
+fn files(setting: ServerOptions<'_>) -> String {
+    let nopush = if setting.corks { "on" } else { "off" };
+    format!(
+        "root {}; sendfile on; tcp_nopush {nopush};",
+        setting.root.display()
+    )
 }
 
-fn nginx(home: &Path, listen: &str, location: &str, more: &str) -> String {
+fn nginx(connections: usize, home: &Path, listen: &str, location: &str, more: &str) -> String {
     let home = home.display();
     format!(
         "daemon off; worker_processes auto; user root; pid {home}/pid; error_log stderr warn;
-         events {{ worker_connections 1024; }}
+         events {{ worker_connections {connections}; }}
          http {{
            access_log {home}/access;
            client_body_temp_path {home}/body; proxy_temp_path {home}/proxy;

@@ -100,7 +100,7 @@ impl Store {
 impl Drop for Store {
     /// It stops slowly. It creates sockets in a fixed directory, and does not remove them.
     fn drop(&mut self) {
-        let _gone = self.process.kill();
+        let _gone = self.process.signal(rustix::process::Signal::KILL);
         for (name, ports) in SERVERS.iter().zip(self.ports.chunks_exact(2)) {
             for (port, what) in ports.iter().zip(["", "grpc-"]) {
                 // Some of the sockets may not exist.

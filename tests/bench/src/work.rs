@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Context as _, Result, anyhow, bail};
 use rustls::client::Resumption;
 use tokio::time::Instant;
 
 use crate::content::{ACCEPT, Blob, Image};
 use crate::figures::real_of;
 use crate::http::{Body, Connection, Target};
+use crate::process::pause;
 use crate::registry::Client;
 use crate::server::Server;
 
@@ -180,6 +181,33 @@ pub(crate) fn handshakes(
         })
     })?;
     Ok(counted(&latencies, wall))
+}
+
+/// Opens connections with one request each, and measures the server's memory after a time.
+pub(crate) fn idle(server: &Server, path: &str, count: usize, time: Duration) -> Result<WorkDone> {
+    const CLIENTS: usize = 4;
+    let ask = |connection: &mut Connection| connection.call("HEAD", path, ACCEPT, b"")?.expect(200);
+    let (mut open, wall) = timed(CLIENTS, |_| {
+        let connect = |_| {
+            let mut connection = Connection::open(&server.target)?;
+            ask(&mut connection).map(|_| connection)
+        };
+        (0..count / CLIENTS)
+            .map(connect)
+            .collect::<Result<Vec<_>>>()
+    })?;
+    pause(time);
+    let resident = server.used()?.resident;
+    // A server that closed the oldest connections would look small.
+    for oldest in open.iter_mut().filter_map(|open| open.first_mut()) {
+        ask(oldest).context("an idle connection was closed: raise the hard limit of open files")?;
+    }
+    Ok(WorkDone {
+        units: real_of(count),
+        wall,
+        rate: Some(crate::figures::real(resident) / 1024.0),
+        ..WorkDone::default()
+    })
 }
 
 /// Pushes an image that the repository has, each client under its own tag.

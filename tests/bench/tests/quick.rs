@@ -26,6 +26,25 @@ fn every_row_of_clusters_is_measured() {
     measured(&["cluster-"]);
 }
 
+#[test]
+fn the_mix_loses_nothing_and_is_never_refused_under_collections_and_faults() {
+    let ran = Command::new(env!("CARGO_BIN_EXE_roadstead-bench"))
+        .args(["--quick", "--soak", "0"])
+        .output()
+        .expect("the soak starts");
+    let said = String::from_utf8_lossy(&ran.stdout);
+    assert!(
+        ran.status.success(),
+        "{said}{}",
+        String::from_utf8_lossy(&ran.stderr)
+    );
+    assert!(
+        said.contains("\n0 refused pushes, 0 failed or wrong reads; 0 of "),
+        "{said}"
+    );
+    assert!(!said.contains(" 0 images pushed"), "{said}");
+}
+
 /// The names of all rows.
 fn rows() -> Vec<String> {
     let program = env!("CARGO_BIN_EXE_roadstead-bench");

@@ -163,6 +163,14 @@ pub(crate) const ROWS: &[Row] = &[
         "resumed TLS connections",
         Work::Handshakes { resumes: true },
     ),
+    Row {
+        unit: Unit::Connection,
+        ..large(
+            "tls-idle",
+            "memory with 10,000 idle TLS connections",
+            Work::IdleConnections,
+        )
+    },
     list("tags-page", "100 tags", RequestKind::TagsPage),
     list("tags-all", "all tags", RequestKind::AllTags),
     list("catalog-page", "100 repositories", RequestKind::CatalogPage),
@@ -198,6 +206,12 @@ pub(crate) const ROWS: &[Row] = &[
         "s3-pull",
         "a large blob pulled, from a bucket through the registry",
         Work::Pull { streams: 1 },
+    )
+    .on(ImageStore::Bucket),
+    large(
+        "s3-limited",
+        "a large blob from a bucket, 1 Gbit/s for each connection",
+        Work::LimitedPull,
     )
     .on(ImageStore::Bucket),
     large(
