@@ -2,10 +2,19 @@
 
 use std::time::Duration;
 
+use rustix::time::{ClockId, clock_gettime};
 use tokio::time::Instant;
 
-/// The polling interval: short compared with every awaited event, long compared with a check.
+/// The polling interval: short compared with every awaited event, long compared with most checks.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
+
+/// The interval grows up to this in a long wait, and for a check that reads megabytes of logs: polling must not take the
+/// processors from the awaited work.
+const LONGEST_PAUSE: Duration = Duration::from_millis(250);
+
+fn thread_time() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
+}
 
 /// Polls until `condition` holds. `sentence` describes the event: "the upload is gone from the store".
 ///
@@ -34,15 +43,17 @@ pub fn wait_for<T>(sentence: &str, deadline: Duration, look: impl FnMut() -> Opt
 pub fn poll<T>(deadline: Duration, mut look: impl FnMut() -> Option<T>) -> Option<T> {
     let begun = Instant::now();
     loop {
+        let before = thread_time();
         let found = look();
         if found.is_some() || begun.elapsed() >= deadline {
             return found;
         }
+        let pause = (thread_time().saturating_sub(before) * 10).max(begun.elapsed() / 50);
         #[expect(
             clippy::disallowed_methods,
             reason = "cases without a runtime have nothing to stall"
         )]
-        std::thread::sleep(LOOK_EVERY);
+        std::thread::sleep(pause.clamp(LOOK_EVERY, LONGEST_PAUSE));
     }
 }
 
