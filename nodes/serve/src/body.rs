@@ -52,6 +52,11 @@ impl Body {
         }
     }
 
+    /// Whether the client may be sending: it does not wait for `100 Continue`, and the body has not ended.
+    pub fn is_sending(&self) -> bool {
+        self.is_sending
+    }
+
     /// Whether the body has no bytes: waits for the first chunk, and keeps it.
     pub async fn is_empty(&mut self) -> Result<bool, BodyError> {
         if self.front.is_none() {

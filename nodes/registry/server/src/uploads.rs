@@ -158,16 +158,11 @@ impl Uploads {
         digest: &Digest,
         mut chunk: Chunk,
     ) -> Result<(), Error> {
-        let phase = self.closing_phase(&upload, digest).await?;
-        if matches!(phase, UploadPhase::Receiving { offset: 0, .. })
-            && upload.state.offset == 0
-            && chunk.range.is_none()
-            && let Some(blob) = SmallBlob::in_body(&mut chunk.body, &upload.origin, digest).await?
-        {
-            return self.complete_small(&blob).await;
+        if self.try_complete_small(&upload, digest, &mut chunk).await? {
+            return Ok(());
         }
         let ignore = |_segments: &[Segment]| {};
-        self.close((upload, phase), digest, chunk, ignore).await
+        self.complete_verified(upload, digest, chunk, ignore).await
     }
 
     /// As [`complete`](Self::complete). `verified` gets all segments once they match the digest: publishing a large blob
@@ -179,33 +174,14 @@ impl Uploads {
         chunk: Chunk,
         verified: impl FnOnce(&[Segment]) + Send,
     ) -> Result<(), Error> {
-        let phase = self.closing_phase(&upload, digest).await?;
-        self.close((upload, phase), digest, chunk, verified).await
-    }
-
-    async fn closing_phase(
-        &self,
-        upload: &UploadSession,
-        digest: &Digest,
-    ) -> Result<UploadPhase, Error> {
+        let UploadSession { origin, state } = upload;
         // Without any bytes, the upload can still use the algorithm of the digest.
-        let algorithm = if upload.state.offset == 0 {
+        let algorithm = if state.offset == 0 {
             digest.algorithm()
         } else {
-            upload.state.algorithm
+            state.algorithm
         };
-        self.phase(&upload.origin, algorithm).await
-    }
-
-    async fn close(
-        &self,
-        (upload, phase): (UploadSession, UploadPhase),
-        digest: &Digest,
-        chunk: Chunk,
-        verified: impl FnOnce(&[Segment]) + Send,
-    ) -> Result<(), Error> {
-        let UploadSession { origin, state } = upload;
-        let sealed = match phase {
+        let sealed = match self.phase(&origin, algorithm).await? {
             UploadPhase::Completed { digest: done } | UploadPhase::Sealed { digest: done }
                 if done != *digest =>
             {

@@ -11,7 +11,8 @@ use roadstead_metadata::{Command, Outcome, Segment, SessionOrigin};
 use roadstead_oci::{Digest, Hasher};
 use roadstead_storage::{Error as StoreError, PublishAttempt, Put, StagedUpload, layout};
 
-use super::{Uploads, refusal};
+use super::session::UploadSession;
+use super::{Chunk, Uploads, refusal};
 use crate::body::Body;
 use crate::collect::admission::{ADMISSION_ATTEMPTS, attempts_exhausted, blob_objects};
 use crate::error::Error;
@@ -70,7 +71,29 @@ impl<'a> SmallBlob<'a> {
 }
 
 impl Uploads {
-    pub(super) async fn complete_small(&self, blob: &SmallBlob<'_>) -> Result<(), Error> {
+    /// `false` if the blob is not small, or the session is not empty and open. The chunk keeps its bytes.
+    ///
+    /// The seal checks the session. Reading it first would cost a cluster another round through its members. A client
+    /// that waits for `100 Continue` wants that check before it sends.
+    pub(super) async fn try_complete_small(
+        &self,
+        upload: &UploadSession,
+        digest: &Digest,
+        chunk: &mut Chunk,
+    ) -> Result<bool, Error> {
+        if upload.state.offset > 0 || chunk.range.is_some() || !chunk.body.is_sending() {
+            return Ok(false);
+        }
+        let Some(blob) = SmallBlob::in_body(&mut chunk.body, &upload.origin, digest).await? else {
+            return Ok(false);
+        };
+        match self.complete_small(&blob).await {
+            Err(Error::UploadUnknown(_) | Error::RangeInvalid { .. }) => Ok(false),
+            completed => completed.map(|()| true),
+        }
+    }
+
+    async fn complete_small(&self, blob: &SmallBlob<'_>) -> Result<(), Error> {
         self.publish_small(blob, Some(blob.seal())).await?;
         self.finish(blob.origin.session);
         Ok(())

@@ -7,8 +7,6 @@ use roadstead_storage::MemoryDriver;
 
 use super::*;
 use crate::Registry;
-use crate::uploads::Chunk;
-use crate::uploads::session::UploadSession;
 
 const BYTES: Bytes = Bytes::from_static(b"a small layer");
 
@@ -28,7 +26,7 @@ async fn opened() -> (Registry, UploadSession, Digest) {
 }
 
 fn chunk() -> Chunk {
-    let body = Body::new(futures::stream::iter([Ok(BYTES)]), ARRIVES_WITHIN, false);
+    let body = Body::new(futures::stream::iter([Ok(BYTES)]), ARRIVES_WITHIN, true);
     Chunk { range: None, body }
 }
 
@@ -100,12 +98,7 @@ async fn an_upload_that_is_cancelled_or_continued_meanwhile_publishes_nothing() 
         } else {
             uploads.append(upload.clone(), chunk()).await.unwrap();
         }
-        let blob = SmallBlob {
-            origin: &upload.origin,
-            digest: &digest,
-            bytes: BYTES,
-        };
-        match uploads.complete_small(&blob).await {
+        match uploads.complete(upload, &digest, chunk()).await {
             Err(Error::UploadUnknown(_)) if is_cancelled => {}
             Err(Error::RangeInvalid { offset: 13 }) if !is_cancelled => {}
             other => panic!("{other:?}"),
