@@ -51,7 +51,8 @@ fn pushes_and_deletions_work_with_any_part_of_the_layout_on_another_disk() {
         let scratch = scratch();
         let root = scratch.path().join("root");
         let disks: Vec<_> = places.iter().map(|at| (*at, disk(&root, at))).collect();
-        let mut registry = Registry::roadstead(Options::default().root(&root));
+        let options = Options::default().env("REGISTRY_HTTP_LAMEDUCK", "0s");
+        let mut registry = Registry::roadstead(options.root(&root));
         registry.client().get("/readyz").expect_status(200);
         let repository = registry.repository("team/app");
         let content = Image::new(1).layers(2).layer_size(300_000).build();

@@ -127,7 +127,7 @@ fn every_field_of_a_section_is_used_by_another_crate() {
                 .map(|found| found[1].to_owned())
             {
                 let used =
-                    Regex::new(&format!(r"\.{name}\b|\b{name},?\s*(?:\n|\.\.|\}})")).unwrap();
+                    Regex::new(&format!(r"(?-u)\.{name}\b|\b{name},?\s*(?:\n|\.\.|\}})")).unwrap();
                 assert_eq!(
                     used.is_match(&others),
                     !WITHOUT_EFFECT.contains(&name.as_str()),
