@@ -14,12 +14,13 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, stream};
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
+use tokio::time::Instant;
 
 use crate::{ByteStream, Error};
 
 /// The largest piece of a stream.
 const PIECE: usize = 256 << 10;
-/// Pieces read ahead of the consumer: 2 MiB of each download.
+/// Pieces read ahead of the consumer: 2 MiB of each paced part.
 const AHEAD: usize = 8;
 /// The range of a request that is read at the pace of its consumer. Most layers are smaller.
 const PACED_PART: u64 = 32 << 20;
@@ -31,6 +32,9 @@ const EARLY_PIECES: usize = 2048;
 const PARTS: usize = 4;
 /// Bytes that a consumer takes before any early part. More than sockets hold for a client that reads nothing.
 const EARLY_AFTER: u64 = 16 << 20;
+/// Bytes for each millisecond that a consumer waits, below which early parts help. With a faster store, processors are
+/// the limit.
+const SLOW_BELOW: u128 = 512 << 10;
 /// Early parts of all downloads: 64 MiB. A download that gets none goes on with one connection.
 static EARLY_PARTS: Semaphore = Semaphore::const_new(8);
 /// Broken connections in a row without a byte, before the read fails.
@@ -71,6 +75,8 @@ struct PartedDownload {
     parts: VecDeque<DownloadPart>,
     /// Bytes that the consumer has taken.
     taken: u64,
+    /// How long it waited for them.
+    waited: Duration,
     early_parts: &'static Semaphore,
 }
 
@@ -92,6 +98,7 @@ impl PartedDownload {
             rest,
             parts: VecDeque::new(),
             taken: 0,
+            waited: Duration::ZERO,
             early_parts,
         };
         stream::try_unfold(download, Self::next).boxed()
@@ -102,7 +109,9 @@ impl PartedDownload {
         let Some(part) = self.parts.front_mut() else {
             return Ok(None);
         };
+        let asked = Instant::now();
         let piece = part.pieces.recv().await;
+        self.waited += asked.elapsed();
         let piece = piece.ok_or_else(|| odd(&*self.object, "was cut off").error)??;
         part.left -= piece.len() as u64;
         self.taken += piece.len() as u64;
@@ -120,12 +129,16 @@ impl PartedDownload {
         let Some(current) = self.parts.front() else {
             return self.request(PACED_PART, AHEAD, None);
         };
-        if current.pieces.is_empty()
-            && self.taken >= EARLY_AFTER
-            && self.parts.len() < PARTS
-            && let Ok(memory) = self.early_parts.try_acquire()
-        {
-            self.request(EARLY_PART, EARLY_PIECES, Some(memory));
+        if self.taken < EARLY_AFTER || self.parts.len() == PARTS {
+            return;
+        }
+        if u128::from(self.taken) < self.waited.as_millis() * SLOW_BELOW {
+            if let Ok(memory) = self.early_parts.try_acquire() {
+                self.request(EARLY_PART, EARLY_PIECES, Some(memory));
+            }
+        } else if self.parts.len() == 1 && current.left < EARLY_PART && current.pieces.is_empty() {
+            // No pause between two parts.
+            self.request(PACED_PART, AHEAD, None);
         }
     }
 

@@ -98,3 +98,12 @@ async fn an_early_part_is_resumed_or_ends_the_download_at_its_place() {
         assert_eq!((reached, has_failed), (end, is_replaced));
     }
 }
+
+/// The clock is simulated.
+#[tokio::test(start_paused = true)]
+async fn connections_stay_parallel_after_the_first_part() {
+    let began = Instant::now();
+    read(SlowObject::default(), 8, Duration::ZERO).await;
+    let pieces = (PACED_PART + (SIZE - PACED_PART) / PARTS as u64) / STEP;
+    assert!(began.elapsed() <= TICK * u32::try_from(pieces).unwrap());
+}
