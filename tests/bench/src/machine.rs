@@ -108,6 +108,12 @@ pub(crate) fn raise_open_files() -> Result<()> {
     Ok(setrlimit(Resource::Nofile, limit)?)
 }
 
+/// The connections that a server keeps open: it reserves a file for each, and some for itself.
+pub(crate) fn most_connections() -> usize {
+    let files = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
+    usize::try_from(files.saturating_sub(80) / 2).unwrap_or(usize::MAX)
+}
+
 /// One line about the machine.
 pub(crate) fn description() -> String {
     let model = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();

@@ -281,6 +281,12 @@ fn notes(options: &Options, programs: &[ServerKind], bench: &Bench) -> Vec<Strin
             ));
         }
     }
+    if !options.quick && bench.idle_connections() < measure::IDLE_CONNECTIONS {
+        notes.push(format!(
+            "the limit of open files (ulimit -Hn) allows only {} idle connections",
+            bench.idle_connections()
+        ));
+    }
     if !options.keep_caches && !options.quick && !machine::drop_caches() {
         notes.push("the page cache could not be dropped before writes".to_owned());
     }

@@ -20,6 +20,9 @@ use crate::server::{Certificate, Server, ServerKind, ServerOptions};
 use crate::store::Store;
 use crate::work::{self, WorkDone};
 
+/// Of the row `tls-idle`.
+pub(crate) const IDLE_CONNECTIONS: usize = 10_000;
+
 /// After this time an idle server has finished its start.
 const SETTLES_WITHIN: Duration = Duration::from_millis(500);
 
@@ -168,8 +171,8 @@ impl Bench {
         }
     }
 
-    fn idle_connections(&self) -> usize {
-        if self.is_quick { 20 } else { 10_000 }
+    pub(crate) fn idle_connections(&self) -> usize {
+        machine::most_connections().min(if self.is_quick { 20 } else { IDLE_CONNECTIONS })
     }
 
     pub(crate) fn empty_root(&self) -> Result<TempDir> {

@@ -200,7 +200,7 @@ pub(crate) fn idle(server: &Server, path: &str, count: usize, time: Duration) ->
     let resident = server.used()?.resident;
     // A server that closed the oldest connections would look small.
     for oldest in open.iter_mut().filter_map(|open| open.first_mut()) {
-        ask(oldest).context("an idle connection was closed: raise the hard limit of open files")?;
+        ask(oldest).context("an idle connection was closed")?;
     }
     Ok(WorkDone {
         units: real_of(count),
