@@ -14,7 +14,7 @@ use roadstead_serve::{ClientOrigin, ConnectionInfo};
 use uuid::{Builder, Uuid};
 
 use crate::headers;
-use crate::options::Options;
+use crate::options::GatewayOptions;
 use crate::route::ProxyRoute;
 
 /// The maximum length of a request id from a proxy.
@@ -82,7 +82,7 @@ impl UpstreamCallStats {
 }
 
 impl GatewayCall {
-    pub(crate) fn parse(options: &Options, request: Request<Body>) -> (Self, Incoming) {
+    pub(crate) fn parse(options: &GatewayOptions, request: Request<Body>) -> (Self, Incoming) {
         let (mut parts, body) = request.into_parts();
         let target = parts.uri.path_and_query();
         let target = target.map_or("/", http::uri::PathAndQuery::as_str);
@@ -132,7 +132,7 @@ impl GatewayCall {
         self.id.to_str().unwrap_or_default()
     }
 
-    fn incoming(&self, options: &Options, body: Body) -> Incoming {
+    fn incoming(&self, options: &GatewayOptions, body: Body) -> Incoming {
         let (stats, on_error) = (Arc::clone(&self.stats), Arc::clone(&self.stats));
         let is_sending = self.has_body() && !self.expects_continue;
         Incoming::new(
@@ -171,7 +171,7 @@ impl GatewayCall {
 }
 
 /// The request id of a trusted proxy, or a new one.
-fn request_id(options: &Options, headers: &HeaderMap, peer: ConnectionInfo) -> HeaderValue {
+fn request_id(options: &GatewayOptions, headers: &HeaderMap, peer: ConnectionInfo) -> HeaderValue {
     let address = peer.address.map(|address| address.ip().to_canonical());
     let is_trusted = address.is_none_or(|address| {
         let mut trusted = options.config.proxies.trusted.iter();

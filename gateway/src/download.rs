@@ -43,7 +43,7 @@ pub(crate) async fn blob(gateway: &Arc<Gateway>, call: &Arc<GatewayCall>) -> Res
 
 /// A node's response body on its way to the client.
 pub(crate) struct ProxiedBody {
-    state: State,
+    state: DownloadPhase,
     plan: Option<ResumePlan>,
     length: SizeHint,
     idle: Duration,
@@ -62,7 +62,7 @@ enum ReadStep {
     Failed,
 }
 
-enum State {
+enum DownloadPhase {
     Reading(UpstreamBody),
     /// Requests the rest from another node.
     Resuming(BoxFuture<'static, Result<(UpstreamBody, ResumePlan), DownloadError>>),
@@ -84,7 +84,7 @@ impl ProxiedBody {
     pub(crate) fn unchanged(gateway: &Gateway, body: UpstreamBody) -> Self {
         Self {
             length: body.size_hint(),
-            state: State::Reading(body),
+            state: DownloadPhase::Reading(body),
             plan: None,
             idle: gateway.options.settings.timeouts.idle,
             waiting: None,
@@ -108,7 +108,7 @@ impl ProxiedBody {
                 ReadStep::Deliver(Poll::Ready(Some(Ok(frame))))
             }
             None if self.plan.as_ref().is_none_or(ResumePlan::is_done) => {
-                self.state = State::Over;
+                self.state = DownloadPhase::Over;
                 ReadStep::Deliver(Poll::Ready(None))
             }
             None | Some(Err(_)) => ReadStep::Failed,
@@ -117,7 +117,7 @@ impl ProxiedBody {
 
     /// Whether a silent node has timed out, or is down.
     fn has_stalled(&mut self, context: &mut Context<'_>) -> bool {
-        let State::Reading(body) = &self.state else {
+        let DownloadPhase::Reading(body) = &self.state else {
             return false;
         };
         let (since, check) = self
@@ -136,7 +136,7 @@ impl ProxiedBody {
     }
 
     fn resume(&mut self) -> Result<(), DownloadError> {
-        if let State::Reading(body) = &self.state
+        if let DownloadPhase::Reading(body) = &self.state
             && let Some(node) = body.node()
         {
             tracing::info!(node = node.name(), "a node failed during a download");
@@ -144,7 +144,7 @@ impl ProxiedBody {
         }
         let plan = self.plan.take().ok_or(DownloadError::Aborted)?;
         self.waiting = None;
-        self.state = State::Resuming(Box::pin(plan.resume()));
+        self.state = DownloadPhase::Resuming(Box::pin(plan.resume()));
         Ok(())
     }
 }
@@ -159,8 +159,8 @@ impl http_body::Body for ProxiedBody {
     ) -> Poll<Option<Result<Frame<Bytes>, DownloadError>>> {
         loop {
             let step = match &mut self.state {
-                State::Over => return Poll::Ready(None),
-                State::Reading(body) => match Pin::new(body).poll_frame(context) {
+                DownloadPhase::Over => return Poll::Ready(None),
+                DownloadPhase::Reading(body) => match Pin::new(body).poll_frame(context) {
                     Poll::Ready(frame) => {
                         self.waiting = None;
                         match self.read(frame) {
@@ -172,10 +172,10 @@ impl http_body::Body for ProxiedBody {
                     Poll::Pending if self.has_stalled(context) => self.resume(),
                     Poll::Pending => return Poll::Pending,
                 },
-                State::Resuming(resumed) => match resumed.as_mut().poll(context) {
+                DownloadPhase::Resuming(resumed) => match resumed.as_mut().poll(context) {
                     Poll::Pending => return Poll::Pending,
                     Poll::Ready(Ok((body, plan))) => {
-                        self.state = State::Reading(body);
+                        self.state = DownloadPhase::Reading(body);
                         self.plan = Some(plan);
                         Ok(())
                     }
@@ -184,7 +184,7 @@ impl http_body::Body for ProxiedBody {
             };
             if let Err(error) = step {
                 tracing::warn!(%error, "aborted a download");
-                self.state = State::Over;
+                self.state = DownloadPhase::Over;
                 return Poll::Ready(Some(Err(error)));
             }
         }
@@ -192,11 +192,11 @@ impl http_body::Body for ProxiedBody {
 
     fn is_end_stream(&self) -> bool {
         match &self.state {
-            State::Reading(body) => {
+            DownloadPhase::Reading(body) => {
                 body.is_end_stream() && self.plan.as_ref().is_none_or(ResumePlan::is_done)
             }
-            State::Resuming(_) => false,
-            State::Over => true,
+            DownloadPhase::Resuming(_) => false,
+            DownloadPhase::Over => true,
         }
     }
 

@@ -9,7 +9,7 @@ use hyper::client::conn::TrySendError;
 use roadstead_config::{ExpectedStatus, GatewayHealth};
 use roadstead_serve::GATEWAY_REPORT;
 
-use crate::options::Options;
+use crate::options::GatewayOptions;
 use crate::pool::NodePool;
 use crate::responses::API_VERSION;
 use crate::upstream_node::{NodeState, UpstreamNode};
@@ -27,7 +27,7 @@ enum CheckResult {
 }
 
 /// Checks a node until it is removed and has no requests left: those still depend on its state.
-pub(crate) fn spawn_checks(pool: Arc<NodePool>, node: Arc<UpstreamNode>, options: &Options) {
+pub(crate) fn spawn_checks(pool: Arc<NodePool>, node: Arc<UpstreamNode>, options: &GatewayOptions) {
     let check = NodeCheck {
         path: format!("{}v2/", options.config.http.prefix),
         settings: options.settings.health,

@@ -39,7 +39,7 @@ use tokio_util::sync::CancellationToken;
 pub use access_record::GatewayTelemetry;
 pub use connector::{ClientTls, UpstreamConnector, UpstreamTlsError};
 pub use discovery::{ClusterNodes, ConfiguredNodes, NodeDiscovery, NodeInfo};
-pub use options::Options;
+pub use options::GatewayOptions;
 pub use redirect::redirect_router;
 pub use responses::debug_router;
 
@@ -50,7 +50,7 @@ use retry_budget::RetryBudget;
 /// A gateway. Shared in an `Arc`.
 #[derive(Debug)]
 pub struct Gateway {
-    options: Options,
+    options: GatewayOptions,
     pool: Arc<NodePool>,
     retries: RetryBudget,
     memory: BufferBudget,
@@ -61,7 +61,7 @@ pub struct Gateway {
 impl Gateway {
     /// Creates a gateway to the discovered nodes, and checks them until the drain.
     pub fn build(
-        options: Options,
+        options: GatewayOptions,
         connector: UpstreamConnector,
         nodes: Vec<Box<dyn NodeDiscovery>>,
         telemetry: GatewayTelemetry,

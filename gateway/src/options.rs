@@ -5,7 +5,7 @@ use roadstead_serve::{Readiness, ReceiptKey};
 
 /// The configuration, and the handles that the process shares with its server.
 #[derive(Debug, Clone)]
-pub struct Options {
+pub struct GatewayOptions {
     /// Identifies the gateway on the status page.
     pub name: String,
     /// `http.prefix`, `proxies` and `limits` hold for the gateway, too.

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use crate::connector::UpstreamConnector;
 use crate::discovery::{NodeDiscovery, NodeInfo};
 use crate::health;
-use crate::options::Options;
+use crate::options::GatewayOptions;
 use crate::upstream_node::{NodeState, SelectedNode, UpstreamNode};
 
 /// If no node is healthy, requests wait only if one was healthy this recently: during a restart, not an outage.
@@ -41,7 +41,7 @@ pub(crate) enum NoNodeReason {
 pub(crate) struct NodePool {
     nodes: RwLock<Arc<[Arc<UpstreamNode>]>>,
     pub(crate) connector: UpstreamConnector,
-    options: Options,
+    options: GatewayOptions,
     /// Incremented when a node comes up.
     ups: watch::Sender<u64>,
     last_healthy: Mutex<Option<Instant>>,
@@ -50,7 +50,7 @@ pub(crate) struct NodePool {
 
 impl NodePool {
     pub(crate) fn build(
-        options: &Options,
+        options: &GatewayOptions,
         connector: UpstreamConnector,
         metrics: GatewayMetrics,
     ) -> Arc<Self> {

@@ -17,9 +17,9 @@ use tokio_rustls::client::TlsStream;
 
 /// The TLS settings for connections to nodes. Cheap to clone.
 #[derive(Clone)]
-pub struct ClientTls(Arc<Shared>);
+pub struct ClientTls(Arc<ClientTlsState>);
 
-struct Shared {
+struct ClientTlsState {
     files: ClientTlsFiles,
     /// The name in every node's certificate, if it is configured.
     name: Option<String>,
@@ -69,7 +69,7 @@ impl ClientTls {
         };
         let digest = files.digest();
         let current = RwLock::new(Arc::new(files.read()?));
-        Ok(Self(Arc::new(Shared {
+        Ok(Self(Arc::new(ClientTlsState {
             files,
             name,
             digest,
@@ -100,7 +100,7 @@ impl ClientTls {
     }
 }
 
-impl Shared {
+impl ClientTlsState {
     fn current(&self) -> Arc<ClientConfig> {
         let current = self.current.read().unwrap_or_else(PoisonError::into_inner);
         Arc::clone(&current)

@@ -10,7 +10,7 @@ fn pool(names: &[&str]) -> Arc<NodePool> {
     settings.health.slow_start = Duration::ZERO;
     settings.timeouts.patience = Duration::from_secs(5);
     settings.limits.per_node = 2;
-    let options = Options {
+    let options = GatewayOptions {
         name: String::new(),
         config: Config::default(),
         settings,

@@ -44,7 +44,7 @@ pub type OnCertificateEvent = Arc<dyn Fn(CertificateEvent) + Send + Sync>;
 
 /// The certificate to order, and the place for account, order and certificate.
 #[derive(Clone)]
-pub struct Options {
+pub struct AcmeOptions {
     /// The section of the configuration, for messages: `http.tls.letsencrypt`.
     pub setting: &'static str,
     /// In lower case, sorted, without duplicates.
@@ -116,7 +116,7 @@ impl fmt::Debug for ExternalAccountBinding {
     }
 }
 
-impl fmt::Debug for Options {
+impl fmt::Debug for AcmeOptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Options")
             .field("setting", &self.setting)

@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::document::{
     AcmeDocument, ChallengeResponse, InvalidCertificate, IssuedCertificate, PendingOrder,
 };
-use crate::service::{Inner, OrderLease, with_causes};
+use crate::service::{AcmeService, OrderLease, with_causes};
 use crate::store::DocumentStoreError;
 use crate::{AcmeError, CertificateEvent, ChallengeMethod, ExternalAccountBinding, renewal};
 
@@ -115,7 +115,7 @@ fn remedy(problem: &Problem) -> OrderRecovery {
 }
 
 /// One attempt to get a certificate. Stores its outcome.
-pub(crate) async fn run(inner: Arc<Inner>, term: u64) {
+pub(crate) async fn run(inner: Arc<AcmeService>, term: u64) {
     let mut document = inner.document();
     document.fit(&inner.options.directory_url, &inner.options.hosts);
     let mut attempt = OrderAttempt {
@@ -145,7 +145,7 @@ pub(crate) async fn run(inner: Arc<Inner>, term: u64) {
 }
 
 struct OrderAttempt<'a> {
-    inner: &'a Inner,
+    inner: &'a AcmeService,
     term: u64,
     document: AcmeDocument,
 }

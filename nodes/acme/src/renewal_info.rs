@@ -10,14 +10,14 @@ use rustls::pki_types::pem::PemObject as _;
 use crate::document::AcmeDocument;
 use crate::order::random;
 use crate::renewal;
-use crate::service::{Inner, with_causes};
+use crate::service::{AcmeService, with_causes};
 
 /// Bounds for the interval that the authority asks for.
 const MAX_INTERVAL: Duration = Duration::from_hours(24);
 const MIN_INTERVAL: Duration = Duration::from_hours(1);
 
 /// Requests the suggested time once, and stores it. Returns when to ask again.
-pub(crate) async fn run(inner: Arc<Inner>, term: u64) -> Duration {
+pub(crate) async fn run(inner: Arc<AcmeService>, term: u64) -> Duration {
     let mut document = inner.document();
     if document.certificate.is_none() {
         return renewal::REFRESH_INTERVAL;
@@ -60,7 +60,10 @@ pub(crate) async fn run(inner: Arc<Inner>, term: u64) -> Duration {
 /// The suggested window in seconds since 1970, and when to ask again.
 type RenewalInfo = ((u64, u64), Duration);
 
-async fn ask(inner: &Inner, document: &AcmeDocument) -> Result<Option<RenewalInfo>, ApiError> {
+async fn ask(
+    inner: &AcmeService,
+    document: &AcmeDocument,
+) -> Result<Option<RenewalInfo>, ApiError> {
     let (Some(kept), Some(certificate)) = (&document.account, &document.certificate) else {
         return Ok(None);
     };

@@ -17,16 +17,16 @@ use crate::challenge_responses::{self, ChallengeResponses};
 use crate::client::AuthorityClient;
 use crate::document::{AcmeDocument, ChallengeResponse, IssuedCertificate};
 use crate::store::{ClusterStore, DocumentFile, DocumentStore, DocumentStoreError};
-use crate::{AcmeError, AcmeStorage, CertificateEvent, Options, order, renewal, renewal_info};
+use crate::{AcmeError, AcmeOptions, AcmeStorage, CertificateEvent, order, renewal, renewal_info};
 
 /// The start waits for the stored certificate, so that the first connection gets it, but no longer than this.
 const FIRST_REFRESH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Orders, renews and serves a certificate.
-pub struct Acme(Arc<Inner>);
+pub struct Acme(Arc<AcmeService>);
 
-pub(crate) struct Inner {
-    pub(crate) options: Options,
+pub(crate) struct AcmeService {
+    pub(crate) options: AcmeOptions,
     pub(crate) store: Box<dyn DocumentStore>,
     pub(crate) client: AuthorityClient,
     answers: ChallengeResponses,
@@ -57,7 +57,7 @@ pub(crate) struct Refreshed {
 
 impl Acme {
     /// Opens the store, and adopts its state if it answers soon. `tls` must be configured for a supplied certificate.
-    pub async fn build(options: Options, tls: ServerTls) -> Result<Self, AcmeError> {
+    pub async fn build(options: AcmeOptions, tls: ServerTls) -> Result<Self, AcmeError> {
         if let Some(external) = &options.external_account {
             external.key()?;
         }
@@ -68,7 +68,7 @@ impl Acme {
         };
         let trust = trust.await.map_err(ended)??;
         let store = open_store(&options).await?;
-        let inner = Arc::new(Inner {
+        let inner = Arc::new(AcmeService {
             store,
             client: AuthorityClient::new(trust),
             options,
@@ -129,7 +129,7 @@ fn trust(directory_ca: Option<&Path>) -> Result<TlsTrust, AcmeError> {
     Ok(trust)
 }
 
-async fn open_store(options: &Options) -> Result<Box<dyn DocumentStore>, DocumentStoreError> {
+async fn open_store(options: &AcmeOptions) -> Result<Box<dyn DocumentStore>, DocumentStoreError> {
     match options.storage.clone() {
         AcmeStorage::Path(path) => {
             let opened = tokio::task::spawn_blocking(move || DocumentFile::open(&path)).await;
@@ -147,7 +147,7 @@ async fn open_store(options: &Options) -> Result<Box<dyn DocumentStore>, Documen
     }
 }
 
-impl Inner {
+impl AcmeService {
     /// Seconds since 1970.
     pub(crate) fn now(&self) -> u64 {
         let now = (self.options.clock)();

@@ -71,12 +71,12 @@ fn certificate(now: SystemTime, good_for: Duration) -> IssuedCertificate {
 }
 
 /// A process, and its number of refreshes and writes.
-fn process(clock: &AcmeClock) -> (Arc<Inner>, Arc<AtomicUsize>) {
+fn process(clock: &AcmeClock) -> (Arc<AcmeService>, Arc<AtomicUsize>) {
     let stored = Counted::default();
     let requests = Arc::clone(&stored.requests);
     let source = CertificateSource::LetsEncrypt(Box::new(LetsEncryptSettings::new(hosts())));
     let tls = ServerTls::load(TlsOptions::new(TlsSettings::new(source)));
-    let options = Options {
+    let options = AcmeOptions {
         setting: "letsencrypt",
         hosts: hosts(),
         email: None,
@@ -88,7 +88,7 @@ fn process(clock: &AcmeClock) -> (Arc<Inner>, Arc<AtomicUsize>) {
         clock: Arc::clone(clock),
         on_event: Arc::new(|_| {}),
     };
-    let inner = Inner {
+    let inner = AcmeService {
         store: Box::new(stored),
         client: AuthorityClient::new(TlsTrust::system()),
         options,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::auth::{self, AuthSettings, Jwks};
-use crate::node::{ConfigNode, Kind};
+use crate::node::{ConfigNode, NodeValue};
 use crate::oidc::OIDC_PREFIX;
 use crate::reader::SettingReader;
 use crate::scalar::{self, InvalidValue};
@@ -263,9 +263,9 @@ pub(crate) fn texts<T>(
     parse: impl Fn(&str) -> Result<T, InvalidValue>,
 ) -> Vec<T> {
     let items = reader.node(key).map_or(&[][..], ConfigNode::items);
-    let empty = items
-        .iter()
-        .any(|item| !matches!(item.kind, Kind::Map(_) | Kind::Seq(_)) && item.text().is_none());
+    let empty = items.iter().any(|item| {
+        !matches!(item.kind, NodeValue::Map(_) | NodeValue::Seq(_)) && item.text().is_none()
+    });
     if empty {
         reader.mistake(key, "has an empty item");
     }

@@ -13,7 +13,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use crate::mistake::{Findings, Mistake, Mistakes, ValueOrigin, Warning};
-use crate::node::{ConfigNode, Kind, MAX_DEPTH};
+use crate::node::{ConfigNode, MAX_DEPTH, NodeValue};
 use crate::schema::{self, PathStep, UnknownPath, UnknownPathReason, VariableTarget};
 use crate::secret::Secret;
 
@@ -342,7 +342,7 @@ fn set(
         PathStep::Key(name) => entry(node, name, origin)?,
         PathStep::Index(index) => item(node, *index, origin)?,
         PathStep::Free(name) => match (&node.kind, name.parse()) {
-            (Kind::Seq(_), Ok(index)) => item(node, index, origin)?,
+            (NodeValue::Seq(_), Ok(index)) => item(node, index, origin)?,
             _ => entry(node, name, origin)?,
         },
     };
@@ -356,10 +356,10 @@ fn entry<'n>(
     origin: &ValueOrigin,
 ) -> Result<&'n mut ConfigNode, String> {
     if node.is_blank() {
-        node.kind = Kind::Map(Vec::new());
+        node.kind = NodeValue::Map(Vec::new());
     }
     let kind_name = node.kind_name();
-    let Kind::Map(entries) = &mut node.kind else {
+    let NodeValue::Map(entries) = &mut node.kind else {
         return Err(format!(
             "sets {name} inside {kind_name}, which is not a map"
         ));
@@ -381,10 +381,10 @@ fn item<'n>(
     origin: &ValueOrigin,
 ) -> Result<&'n mut ConfigNode, String> {
     if node.is_blank() {
-        node.kind = Kind::Seq(Vec::new());
+        node.kind = NodeValue::Seq(Vec::new());
     }
     let kind_name = node.kind_name();
-    let Kind::Seq(items) = &mut node.kind else {
+    let NodeValue::Seq(items) = &mut node.kind else {
         return Err(format!(
             "sets item {index} of {kind_name}, which is not a list"
         ));

@@ -102,7 +102,7 @@ pub use validation::{
 };
 
 use mistake::Findings;
-use node::{ConfigNode, Kind};
+use node::{ConfigNode, NodeValue};
 use reader::SettingReader;
 
 /// The only version of the format.
@@ -372,7 +372,7 @@ impl Config {
 /// Adds `storage: inmemory` to a tree without storage.
 fn store_nothing(tree: &mut ConfigNode) {
     if tree.get("storage").is_none()
-        && let Kind::Map(entries) = &mut tree.kind
+        && let NodeValue::Map(entries) = &mut tree.kind
     {
         let storage = ConfigNode::scalar("inmemory", ValueOrigin::BuiltIn);
         entries.push(("storage".to_owned(), storage));
@@ -402,7 +402,7 @@ fn default_tree() -> ConfigNode {
         kind,
         origin: ValueOrigin::BuiltIn,
     };
-    let map = |name: &str, value| built_in(Kind::Map(vec![(name.to_owned(), value)]));
+    let map = |name: &str, value| built_in(NodeValue::Map(vec![(name.to_owned(), value)]));
     let text = |text: &str| ConfigNode::scalar(text, ValueOrigin::BuiltIn);
     let storage = vec![
         (
@@ -412,8 +412,8 @@ fn default_tree() -> ConfigNode {
         ("delete".to_owned(), map("enabled", text("true"))),
     ];
     let addr = HostPort::loopback().to_string();
-    built_in(Kind::Map(vec![
-        ("storage".to_owned(), built_in(Kind::Map(storage))),
+    built_in(NodeValue::Map(vec![
+        ("storage".to_owned(), built_in(NodeValue::Map(storage))),
         ("http".to_owned(), map("addr", text(&addr))),
     ]))
 }

@@ -30,9 +30,9 @@ pub(crate) fn check(reader: &mut SettingReader<'_>, driver: &DriverKind) {
     );
     let _nothing: Vec<()> = reader.each("middleware.storage", |entry| {
         let state = match is_disabled(entry) {
-            true => State::Disabled,
-            false if on_bucket => State::OnBucket,
-            false => State::OnFiles,
+            true => MiddlewareTarget::Disabled,
+            false if on_bucket => MiddlewareTarget::OnBucket,
+            false => MiddlewareTarget::OnFiles,
         };
         storage(entry, state);
         None
@@ -53,7 +53,7 @@ fn is_disabled(entry: &mut SettingReader<'_>) -> bool {
 
 /// The kind of content that an entry of `middleware.storage` would apply to.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum State {
+enum MiddlewareTarget {
     Disabled,
     OnFiles,
     OnBucket,
@@ -66,7 +66,7 @@ fn named(entry: &mut SettingReader<'_>, reason: &str) {
     });
 }
 
-fn storage(entry: &mut SettingReader<'_>, state: State) {
+fn storage(entry: &mut SettingReader<'_>, state: MiddlewareTarget) {
     let name = entry.text("name");
     match name.as_deref() {
         Some("cloudfront") => cloudfront(entry, state),
@@ -82,16 +82,16 @@ fn storage(entry: &mut SettingReader<'_>, state: State) {
     }
 }
 
-fn has_no_effect(entry: &mut SettingReader<'_>, state: State, text: &str) {
+fn has_no_effect(entry: &mut SettingReader<'_>, state: MiddlewareTarget, text: &str) {
     match state {
-        State::Disabled => {}
-        State::OnFiles => entry.warning("", text),
-        State::OnBucket => entry.mistake("name", BUCKET),
+        MiddlewareTarget::Disabled => {}
+        MiddlewareTarget::OnFiles => entry.warning("", text),
+        MiddlewareTarget::OnBucket => entry.mistake("name", BUCKET),
     }
 }
 
-fn redirect(entry: &mut SettingReader<'_>, state: State) {
-    if base(entry).is_none() && state != State::Disabled {
+fn redirect(entry: &mut SettingReader<'_>, state: MiddlewareTarget) {
+    if base(entry).is_none() && state != MiddlewareTarget::Disabled {
         entry.missing("options.baseurl", "write where blobs are downloaded from");
     }
     has_no_effect(entry, state, NO_OTHER_HOST);
@@ -103,7 +103,7 @@ fn base(entry: &mut SettingReader<'_>) -> Option<String> {
     entry.text("options.baseurl")
 }
 
-fn cloudfront(entry: &mut SettingReader<'_>, state: State) {
+fn cloudfront(entry: &mut SettingReader<'_>, state: MiddlewareTarget) {
     let needed = [
         (base(entry), "baseurl", "write the distribution's URL"),
         (
@@ -118,7 +118,7 @@ fn cloudfront(entry: &mut SettingReader<'_>, state: State) {
         ),
     ];
     for (value, key, what_to_write) in needed {
-        if value.is_none() && state != State::Disabled {
+        if value.is_none() && state != MiddlewareTarget::Disabled {
             entry.missing(&format!("options.{key}"), what_to_write);
         }
     }
@@ -128,7 +128,8 @@ fn cloudfront(entry: &mut SettingReader<'_>, state: State) {
     let _filter: Option<()> =
         entry.read("options.ipfilteredby", |text| scalar::one_of(text, FILTERS));
     let by_region = entry.text("options.ipfilteredby").as_deref() == Some("awsregion");
-    if by_region && entry.text("options.awsregion").is_none() && state != State::Disabled {
+    if by_region && entry.text("options.awsregion").is_none() && state != MiddlewareTarget::Disabled
+    {
         entry.missing("options.awsregion", "ipfilteredby: awsregion needs it");
     }
     let _url: Option<_> = entry.read("options.iprangesurl", crate::url::parse);

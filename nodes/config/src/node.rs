@@ -15,12 +15,12 @@ pub(crate) const MAX_DEPTH: usize = 64;
 /// A value with the place where it was set: for a value in a map, the place of its key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ConfigNode {
-    pub(crate) kind: Kind,
+    pub(crate) kind: NodeValue,
     pub(crate) origin: ValueOrigin,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum NodeValue {
     /// In the order of the file; each key once, even if the file repeats it.
     Map(Vec<(String, ConfigNode)>),
     Seq(Vec<ConfigNode>),
@@ -50,14 +50,14 @@ pub(crate) struct YamlError {
 impl ConfigNode {
     pub(crate) fn scalar(text: impl Into<String>, origin: ValueOrigin) -> Self {
         Self {
-            kind: Kind::Scalar(text.into()),
+            kind: NodeValue::Scalar(text.into()),
             origin,
         }
     }
 
     pub(crate) fn null(origin: ValueOrigin) -> Self {
         Self {
-            kind: Kind::Null,
+            kind: NodeValue::Null,
             origin,
         }
     }
@@ -73,53 +73,53 @@ impl ConfigNode {
     /// The entries of a map; empty for other values.
     pub(crate) fn entries(&self) -> &[(String, Self)] {
         match &self.kind {
-            Kind::Map(entries) => entries,
-            Kind::Seq(_) | Kind::Scalar(_) | Kind::Null => &[],
+            NodeValue::Map(entries) => entries,
+            NodeValue::Seq(_) | NodeValue::Scalar(_) | NodeValue::Null => &[],
         }
     }
 
     /// The items of a list; empty for other values.
     pub(crate) fn items(&self) -> &[Self] {
         match &self.kind {
-            Kind::Seq(items) => items,
-            Kind::Map(_) | Kind::Scalar(_) | Kind::Null => &[],
+            NodeValue::Seq(items) => items,
+            NodeValue::Map(_) | NodeValue::Scalar(_) | NodeValue::Null => &[],
         }
     }
 
     /// The text of a scalar, if it is not empty.
     pub(crate) fn text(&self) -> Option<&str> {
         match &self.kind {
-            Kind::Scalar(text) if !text.is_empty() => Some(text),
-            Kind::Map(_) | Kind::Seq(_) | Kind::Scalar(_) | Kind::Null => None,
+            NodeValue::Scalar(text) if !text.is_empty() => Some(text),
+            NodeValue::Map(_) | NodeValue::Seq(_) | NodeValue::Scalar(_) | NodeValue::Null => None,
         }
     }
 
     /// Whether there is a value: empty strings, nulls, and maps of nothing else do not count.
     pub(crate) fn is_set(&self) -> bool {
         match &self.kind {
-            Kind::Map(entries) => entries.iter().any(|(_, value)| value.is_set()),
-            Kind::Seq(items) => !items.is_empty(),
-            Kind::Scalar(text) => !text.is_empty(),
-            Kind::Null => false,
+            NodeValue::Map(entries) => entries.iter().any(|(_, value)| value.is_set()),
+            NodeValue::Seq(items) => !items.is_empty(),
+            NodeValue::Scalar(text) => !text.is_empty(),
+            NodeValue::Null => false,
         }
     }
 
     /// Whether a map or a list may replace the value.
     pub(crate) fn is_blank(&self) -> bool {
         match &self.kind {
-            Kind::Scalar(text) => text.is_empty(),
-            Kind::Null => true,
-            Kind::Map(_) | Kind::Seq(_) => false,
+            NodeValue::Scalar(text) => text.is_empty(),
+            NodeValue::Null => true,
+            NodeValue::Map(_) | NodeValue::Seq(_) => false,
         }
     }
 
     /// The kind of the value, for messages.
     pub(crate) fn kind_name(&self) -> &'static str {
         match self.kind {
-            Kind::Map(_) => "a map",
-            Kind::Seq(_) => "a list",
-            Kind::Scalar(_) => "a single value",
-            Kind::Null => "nothing",
+            NodeValue::Map(_) => "a map",
+            NodeValue::Seq(_) => "a list",
+            NodeValue::Scalar(_) => "a single value",
+            NodeValue::Null => "nothing",
         }
     }
 
@@ -127,9 +127,9 @@ impl ConfigNode {
     fn overlay(&mut self, later: Self) {
         match (&mut self.kind, later) {
             (
-                Kind::Map(entries),
+                NodeValue::Map(entries),
                 Self {
-                    kind: Kind::Map(added),
+                    kind: NodeValue::Map(added),
                     ..
                 },
             ) => {

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use crate::mistake::{Findings, ValueOrigin};
-use crate::node::{self, Kind, YamlError};
+use crate::node::{self, NodeValue, YamlError};
 
 /// The text with its line ends, and with ordinary spaces as indentation.
 pub(crate) fn repaired<'t>(text: &'t str, findings: &mut Findings) -> Cow<'t, str> {
@@ -51,7 +51,7 @@ fn separated(text: &str) -> Option<String> {
     }
     match node::parse(text, &ValueOrigin::Line) {
         Ok(document) => match document.root.kind {
-            Kind::Scalar(lines) if lines.contains('\n') => Some(lines),
+            NodeValue::Scalar(lines) if lines.contains('\n') => Some(lines),
             _ => None,
         },
         Err(_joined) => Some(text.replace("\\r", "").replace("\\n", "\n")),

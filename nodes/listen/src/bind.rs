@@ -17,7 +17,7 @@ use crate::listener::Listener;
 
 /// The socket to listen on.
 #[derive(Debug)]
-pub struct Options {
+pub struct BindOptions {
     /// The setting that the address comes from, as `http.addr`: errors begin with it.
     pub setting: &'static str,
     /// Where to listen.
@@ -71,8 +71,8 @@ pub enum BindError {
 
 /// Listens on an inherited socket, or else on the address. `localhost` creates two listeners on a machine with both
 /// loopback addresses; everything else creates one.
-pub async fn bind(options: Options) -> Result<Vec<Listener>, BindError> {
-    let Options {
+pub async fn bind(options: BindOptions) -> Result<Vec<Listener>, BindError> {
+    let BindOptions {
         setting,
         address,
         mut inherited,

@@ -11,7 +11,7 @@ mod prefixed_stream;
 mod stream;
 mod tls;
 
-pub use bind::{BindError, Options, SystemdSockets, bind};
+pub use bind::{BindError, BindOptions, SystemdSockets, bind};
 pub use listener::{Listener, Peer};
 pub use prefixed_stream::{
     HTTP2_PREFACE, PrefixError, PrefixedStream, identifies_http, read_prefix,

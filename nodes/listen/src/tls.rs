@@ -69,9 +69,9 @@ impl TlsOptions {
 
 /// A TLS server and its current certificate. Clones share it.
 #[derive(Clone)]
-pub struct ServerTls(Arc<Inner>);
+pub struct ServerTls(Arc<ServerTlsState>);
 
-struct Inner {
+struct ServerTlsState {
     options: TlsOptions,
     /// The configuration for new connections.
     served: RwLock<Arc<ServingConfig>>,
@@ -83,7 +83,7 @@ impl ServerTls {
     /// Reads the files and checks that they match. Blocks.
     pub fn load(options: TlsOptions) -> Result<Self, TlsError> {
         let (state, serving_config) = ReloadState::first(&options)?;
-        Ok(Self(Arc::new(Inner {
+        Ok(Self(Arc::new(ServerTlsState {
             options,
             served: RwLock::new(Arc::new(serving_config)),
             state: Mutex::new(state),

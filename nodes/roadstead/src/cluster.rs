@@ -26,7 +26,7 @@ use view::ClusterReport;
 const STATUS_WITHIN: Duration = Duration::from_secs(4);
 
 #[derive(Debug, Args)]
-pub(crate) struct Options {
+pub(crate) struct ClusterArguments {
     /// The configuration file. Alternatively set `REGISTRY_CLUSTER_METADATA` and `REGISTRY_CLUSTER_SECRET`.
     #[arg(long, global = true, value_name = "FILE")]
     config: Option<PathBuf>,
@@ -99,7 +99,7 @@ pub(crate) enum AdminCommand {
     },
 }
 
-pub(crate) fn run(options: Options, command: AdminCommand) -> Result<ExitCode> {
+pub(crate) fn run(options: ClusterArguments, command: AdminCommand) -> Result<ExitCode> {
     let config = configuration::load(options.config)?.config;
     let budget = match command {
         AdminCommand::Status { .. } => STATUS_WITHIN,

@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 use roadstead_acme::AcmeStorage;
 use roadstead_config::{Config, GatewaySettings, LetsEncryptSettings, LoadedConfig, Warning};
 use roadstead_gateway::{
-    ClusterNodes, ConfiguredNodes, Gateway, GatewayTelemetry, NodeDiscovery, Options,
+    ClusterNodes, ConfiguredNodes, Gateway, GatewayOptions, GatewayTelemetry, NodeDiscovery,
     UpstreamConnector, debug_router,
 };
 use roadstead_listen::Listener;
@@ -79,7 +79,7 @@ async fn serve(config: &Config, settings: &GatewaySettings, log: LogHandle) -> R
     };
     let readiness = signals.readiness(settings.timeouts.lame_duck);
     let gateway = Gateway::build(
-        Options {
+        GatewayOptions {
             name: name(settings, &listeners),
             config: config.clone(),
             settings: settings.clone(),
@@ -218,10 +218,10 @@ fn server_options(
     config: &Config,
     settings: &GatewaySettings,
     readiness: Readiness,
-) -> Result<http_server::Options> {
+) -> Result<http_server::ServerOptions> {
     let threads = std::thread::available_parallelism()?.get();
     let bound = open_files::connections();
-    Ok(http_server::Options {
+    Ok(http_server::ServerOptions {
         stalled_after: config.limits.body_idle,
         keep_alive: settings.timeouts.keep_alive,
         readiness,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Error, Result};
 use roadstead_config::{LogSettings, MailHook, ProxyVariables, proxy_variables, trace_collector};
 use roadstead_outgoing::{Proxies, Variables};
-use roadstead_telemetry::log::{LogHandle, Options, ProcessIdentity, start as start_log};
+use roadstead_telemetry::log::{LogHandle, LogOptions, ProcessIdentity, start as start_log};
 use roadstead_telemetry::mail::LogMailer;
 use roadstead_telemetry::traces::Traces;
 
@@ -50,7 +50,7 @@ pub(crate) fn start(log: &LogSettings, hooks: &[MailHook], instance: &str) -> Re
         Ok(traces) => (traces, None),
         Err(error) => (None, Some(error)),
     };
-    let options = Options {
+    let options = LogOptions {
         settings: log.clone(),
         is_terminal: std::io::stderr().is_terminal(),
         identity,

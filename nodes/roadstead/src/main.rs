@@ -123,14 +123,14 @@ enum RoadsteadCommand {
     /// The rules are in the section `retention` of the configuration.
     Retention {
         #[command(flatten)]
-        options: retention::Options,
+        options: retention::RetentionArguments,
         #[command(subcommand)]
         action: retention::Action,
     },
     /// Show the space that each repository takes, and how much of each quota is used.
     ///
     /// Reads the storage; the registry may be running. Layers that images share count once.
-    Usage(usage::Options),
+    Usage(usage::UsageArguments),
     /// Proxy requests to registry nodes, and retry on another node when one fails.
     ///
     /// The section `gateway` of the configuration has the address for clients and the nodes; the file may be that of the
@@ -185,7 +185,7 @@ enum RoadsteadCommand {
     #[command(after_help = CLUSTER_EXAMPLES)]
     Cluster {
         #[command(flatten)]
-        options: cluster::Options,
+        options: cluster::ClusterArguments,
         #[command(subcommand)]
         command: cluster::AdminCommand,
     },
@@ -199,7 +199,7 @@ enum RoadsteadCommand {
     #[command(after_help = MIRROR_EXAMPLES)]
     Mirror {
         #[command(flatten)]
-        options: mirror::Options,
+        options: mirror::MirrorArguments,
         #[command(subcommand)]
         command: mirror::MirrorSubcommand,
     },
@@ -209,7 +209,7 @@ enum RoadsteadCommand {
     #[command(after_help = TOKEN_EXAMPLES)]
     Token {
         #[command(flatten)]
-        options: token::Options,
+        options: token::TokenArguments,
         #[command(subcommand)]
         command: token::TokenCommand,
     },

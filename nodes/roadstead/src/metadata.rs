@@ -10,7 +10,7 @@ use roadstead_config::{
 };
 use roadstead_metadata::transport::{ClusterIdentity, IdentityFiles};
 use roadstead_metadata::{read_state, system_clock};
-use roadstead_metadata_server::{Options, Server};
+use roadstead_metadata_server::{MemberOptions, Server};
 use roadstead_telemetry::log::LogHandle;
 use tokio::net::TcpListener;
 
@@ -73,7 +73,7 @@ async fn run_member(
         peers,
         debug,
     } = member;
-    let options = Options {
+    let options = MemberOptions {
         id,
         dir,
         peers,

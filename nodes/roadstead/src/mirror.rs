@@ -24,7 +24,7 @@ use crate::wiring::storage;
 use output::MirrorOutput;
 
 #[derive(Debug, Args)]
-pub(crate) struct Options {
+pub(crate) struct MirrorArguments {
     /// The configuration file of the registry. Default: the file that `REGISTRY_CONFIGURATION_PATH` names.
     #[arg(long, global = true, value_name = "FILE")]
     config: Option<PathBuf>,
@@ -96,7 +96,7 @@ impl From<MirrorSubcommand> for MirrorCommand {
     }
 }
 
-pub(crate) fn run(options: Options, command: MirrorSubcommand) -> Result<ExitCode> {
+pub(crate) fn run(options: MirrorArguments, command: MirrorSubcommand) -> Result<ExitCode> {
     let config = configuration::load(options.config)?.config;
     check(&config)?;
     let is_list = matches!(command, MirrorSubcommand::List { .. });

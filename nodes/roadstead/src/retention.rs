@@ -33,7 +33,7 @@ const SHORT: usize = 12;
 const IMAGES_AT_ONCE: usize = 150;
 
 #[derive(Debug, Args)]
-pub(crate) struct Options {
+pub(crate) struct RetentionArguments {
     /// The configuration file: that of the registry.
     #[arg(long, global = true, value_name = "FILE")]
     config: Option<PathBuf>,
@@ -70,7 +70,7 @@ pub(crate) enum Action {
     },
 }
 
-pub(crate) fn run(options: Options, action: Action) -> Result<ExitCode> {
+pub(crate) fn run(options: RetentionArguments, action: Action) -> Result<ExitCode> {
     let loaded = configuration::load(options.config)?;
     let instance = uuid::Uuid::new_v4().to_string();
     let logging = log::start(&loaded.config.log, &[], &instance)?;

@@ -212,8 +212,12 @@ async fn serve_from(
     Ok(drained)
 }
 
-fn server_options(config: &Config, signals: &Signals, metrics: &Metrics) -> http_server::Options {
-    http_server::Options {
+fn server_options(
+    config: &Config,
+    signals: &Signals,
+    metrics: &Metrics,
+) -> http_server::ServerOptions {
+    http_server::ServerOptions {
         stalled_after: config.limits.body_idle,
         keep_alive: config.http.keep_alive,
         readiness: signals.readiness(config.http.lame_duck),

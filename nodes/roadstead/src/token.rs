@@ -20,7 +20,7 @@ use crate::{configuration, wiring};
 use log::TokenLog;
 
 #[derive(Debug, Args)]
-pub(crate) struct Options {
+pub(crate) struct TokenArguments {
     /// The configuration file of the registry or of a node.
     #[arg(long, global = true, value_name = "FILE")]
     config: Option<PathBuf>,
@@ -89,7 +89,7 @@ impl FromStr for Lifetime {
     }
 }
 
-pub(crate) fn run(options: Options, command: TokenCommand) -> Result<ExitCode> {
+pub(crate) fn run(options: TokenArguments, command: TokenCommand) -> Result<ExitCode> {
     let config = configuration::load(options.config)?.config;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)

@@ -16,7 +16,7 @@ use crate::wiring::storage;
 use crate::{configuration, retention};
 
 #[derive(Debug, Args)]
-pub(crate) struct Options {
+pub(crate) struct UsageArguments {
     /// The configuration file: that of the registry.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
@@ -28,7 +28,7 @@ pub(crate) struct Options {
 /// A quota with its used bytes.
 type UsedQuota<'a> = (&'a QuotaSettings, u64);
 
-pub(crate) fn run(options: Options) -> Result<ExitCode> {
+pub(crate) fn run(options: UsageArguments) -> Result<ExitCode> {
     let config = configuration::load(options.config)?.config;
     retention::check(&config)?;
     let (report, quotas) = tokio::runtime::Runtime::new()?.block_on(count(&config))?;

@@ -47,7 +47,7 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// How connections are served.
 #[derive(Debug, Clone)]
-pub struct Options {
+pub struct ServerOptions {
     /// The server closes a connection if the client accepts no byte of a response for this long.
     pub stalled_after: Duration,
     /// The server closes connections that are idle for this long. Longer than the idle timeout of balancers in front:
@@ -95,7 +95,7 @@ pub async fn serve(
     listeners: Vec<Listener>,
     tls: Option<ServerTls>,
     service: impl HttpService,
-    options: Options,
+    options: ServerOptions,
     drain: CancellationToken,
 ) -> DrainOutcome {
     start(listeners, tls, SharedService::new(service), options, drain).await
@@ -106,7 +106,7 @@ fn start(
     listeners: Vec<Listener>,
     tls: Option<ServerTls>,
     service: SharedService,
-    options: Options,
+    options: ServerOptions,
     drain: CancellationToken,
 ) -> BoxFuture<'static, DrainOutcome> {
     Box::pin(run(listeners, tls, service, options, drain))
@@ -116,7 +116,7 @@ async fn run(
     listeners: Vec<Listener>,
     tls: Option<ServerTls>,
     service: SharedService,
-    options: Options,
+    options: ServerOptions,
     drain: CancellationToken,
 ) -> DrainOutcome {
     let connections = TaskTracker::new();
@@ -183,7 +183,7 @@ struct ServerContext {
     tls: Option<ServerTls>,
     http_builders: HttpBuilders,
     service: SharedService,
-    options: Options,
+    options: ServerOptions,
     shutdown: Shutdown,
 }
 

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use axum::Router;
 use axum::body::Bytes;
 use roadstead_config::{HostPort, ListenAddr};
-use roadstead_listen::{Options as Listening, bind};
+use roadstead_listen::{BindOptions, bind};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
@@ -30,7 +30,7 @@ pub(super) async fn serving(
     lame_duck: Duration,
     workers: Option<Workers>,
 ) -> (SocketAddr, CancellationToken) {
-    let listening = Listening {
+    let listening = BindOptions {
         setting: "addr",
         address: ListenAddr::Tcp(HostPort {
             host: Some("127.0.0.1".to_owned()),
@@ -41,7 +41,7 @@ pub(super) async fn serving(
     let listeners = bind(listening).await.unwrap();
     let addr = listeners[0].local_addr().unwrap();
     let drain = CancellationToken::new();
-    let options = Options {
+    let options = ServerOptions {
         stalled_after: A_DAY,
         keep_alive: KEEP_ALIVE,
         readiness: Readiness::new(drain.clone(), Some(lame_duck)),

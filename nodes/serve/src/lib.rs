@@ -14,7 +14,7 @@ mod sendfile;
 mod tcp_keepalive;
 mod workers;
 
-pub use accept::{DrainOutcome, FileBody, HttpService, Options, serve};
+pub use accept::{DrainOutcome, FileBody, HttpService, ServerOptions, serve};
 pub use acme_challenge::acme_challenge_router;
 pub use axum::Router;
 pub use client_origin::{ClientOrigin, ConnectionInfo, names_its_host};

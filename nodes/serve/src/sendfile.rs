@@ -21,10 +21,10 @@ use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 
 /// The file parts that a connection has to send. Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct FileParts(Arc<Shared>);
+pub(crate) struct FileParts(Arc<PendingParts>);
 
 #[derive(Debug, Default)]
-struct Shared {
+struct PendingParts {
     parts: Mutex<Vec<Arc<PartToken>>>,
     /// The number of parts, checked on each write, so that connections without files take no lock.
     count: AtomicUsize,

@@ -14,10 +14,10 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// The threads stop when the last handle is dropped. Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct Workers(Arc<Shared>);
+pub struct Workers(Arc<WorkerThreads>);
 
 #[derive(Debug)]
-struct Shared {
+struct WorkerThreads {
     workers: Vec<Worker>,
     _until_dropped: DropGuard,
 }
@@ -41,7 +41,7 @@ impl Workers {
         let stop = CancellationToken::new();
         let workers = (0..number.max(1)).map(|nth| Worker::start(nth, stop.clone()));
         let workers = workers.collect::<io::Result<_>>()?;
-        Ok(Self(Arc::new(Shared {
+        Ok(Self(Arc::new(WorkerThreads {
             workers,
             _until_dropped: stop.drop_guard(),
         })))

@@ -48,7 +48,7 @@ pub struct ProcessIdentity {
 
 /// The options of the log.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct LogOptions {
     /// The section `log`. Its level is for Roadstead's own crates; libraries log from `warn`.
     pub settings: LogSettings,
     /// Standard error is a terminal, which gets a short, coloured format instead of the format `text`.
@@ -111,7 +111,7 @@ impl LogHandle {
 /// Starts logging to standard error for the whole process, with mails and traces if they are configured. Panics are
 /// logged too.
 pub fn start(
-    options: &Options,
+    options: &LogOptions,
     traces: Option<&Traces>,
     mailers: Vec<LogMailer>,
 ) -> Result<LogHandle, StartError> {
@@ -151,7 +151,7 @@ pub fn fatal(why: &dyn fmt::Display) {
 
 /// The subscriber of [`start`] with another clock and output, and without mails.
 pub fn subscriber(
-    options: &Options,
+    options: &LogOptions,
     clock: Clock,
     output: Output,
 ) -> impl Subscriber + for<'span> LookupSpan<'span> + Send + Sync + 'static {

@@ -47,7 +47,7 @@ fn is_of(level: HookLevel, severity: Severity) -> bool {
 
 /// Why mails cannot be sent.
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub enum MailError {
     /// The address is invalid.
     #[error("{0:?} is not a valid mail address")]
     Address(String, #[source] lettre::address::AddressError),
@@ -69,7 +69,7 @@ pub struct LogMailer {
 
 impl LogMailer {
     /// Starts the thread. It connects to the mail server when there is a mail.
-    pub fn start(hook: &MailHook) -> Result<Self, Error> {
+    pub fn start(hook: &MailHook) -> Result<Self, MailError> {
         let sender = SmtpSender::new(hook)?;
         let queue = Arc::new(MailQueue::new(Instant::now()));
         let sending = Arc::clone(&queue);
@@ -79,7 +79,7 @@ impl LogMailer {
                 SENDS.set(true);
                 sender.run(&sending);
             })
-            .map_err(Error::Thread)?;
+            .map_err(MailError::Thread)?;
         Ok(Self {
             levels: hook.levels.clone(),
             host: hook.host.clone(),

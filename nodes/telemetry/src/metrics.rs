@@ -42,10 +42,10 @@ pub use upstream::{MirrorSpace, UpstreamMetrics};
 
 /// The metrics of a registry process.
 #[derive(Clone, Debug)]
-pub struct Metrics(Arc<Inner>);
+pub struct Metrics(Arc<RegistryFamilies>);
 
 #[derive(Debug)]
-struct Inner {
+struct RegistryFamilies {
     registry: Registry,
     cluster: cluster::ClusterMetrics,
     collection: CollectionMetrics,
@@ -79,7 +79,7 @@ impl Metrics {
             "Open upload sessions",
             upload_sessions.clone(),
         );
-        Self(Arc::new(Inner {
+        Self(Arc::new(RegistryFamilies {
             cluster: cluster::ClusterMetrics::new(&mut registry),
             collection: CollectionMetrics::new(&mut registry),
             retention: RetentionMetrics::new(&mut registry),

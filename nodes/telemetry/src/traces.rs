@@ -42,7 +42,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Errors that prevent the export of traces.
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub enum TraceExportError {
     /// The endpoint is not an HTTP address, or contains credentials.
     #[error("{variable}: traces go to an address such as http://127.0.0.1:4318, not to {shown:?}")]
     Endpoint {
@@ -68,7 +68,10 @@ pub struct Traces(SdkTracerProvider);
 
 impl Traces {
     /// Starts the exporter.
-    pub fn start(collector: &TraceCollector, identity: &ProcessIdentity) -> Result<Self, Error> {
+    pub fn start(
+        collector: &TraceCollector,
+        identity: &ProcessIdentity,
+    ) -> Result<Self, TraceExportError> {
         let endpoint = collector.endpoint.trim_end_matches('/');
         let uri = endpoint.parse::<Uri>().ok();
         let is_http = |uri: &Uri| matches!(uri.scheme_str(), Some("http" | "https"));
@@ -80,7 +83,7 @@ impl Traces {
                 "OTEL_EXPORTER_OTLP_ENDPOINT"
             };
             let shown = without_password(&collector.endpoint).into_owned();
-            return Err(Error::Endpoint { variable, shown });
+            return Err(TraceExportError::Endpoint { variable, shown });
         }
         let trust = match &collector.certificate {
             Some(path) => TlsTrust::bundle(path)?,

@@ -6,7 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use http::Version;
 use roadstead_config::LogSettings;
 use roadstead_telemetry::access::{AccessEntry, AccessLog};
-use roadstead_telemetry::log::{Options, ProcessIdentity, fatal, start};
+use roadstead_telemetry::log::{LogOptions, ProcessIdentity, fatal, start};
 
 /// Runs a test of this file in a process of its own.
 fn run(test: &str) -> Output {
@@ -16,8 +16,8 @@ fn run(test: &str) -> Output {
         .expect("it runs")
 }
 
-fn options() -> Options {
-    Options {
+fn options() -> LogOptions {
+    LogOptions {
         settings: LogSettings::default(),
         is_terminal: false,
         identity: ProcessIdentity {

@@ -24,21 +24,21 @@ fn tree(text: &str, variables: &[(&str, &str)]) -> String {
 }
 
 fn flow(node: &ConfigNode) -> String {
-    use crate::node::Kind;
+    use crate::node::NodeValue;
     match &node.kind {
-        Kind::Map(entries) => {
+        NodeValue::Map(entries) => {
             let entries: Vec<_> = entries
                 .iter()
                 .map(|(key, value)| format!("{key}: {}", flow(value)))
                 .collect();
             format!("{{{}}}", entries.join(", "))
         }
-        Kind::Seq(items) => format!(
+        NodeValue::Seq(items) => format!(
             "[{}]",
             items.iter().map(flow).collect::<Vec<_>>().join(", ")
         ),
-        Kind::Scalar(text) => text.clone(),
-        Kind::Null => "~".to_owned(),
+        NodeValue::Scalar(text) => text.clone(),
+        NodeValue::Null => "~".to_owned(),
     }
 }
 

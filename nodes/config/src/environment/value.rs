@@ -6,7 +6,7 @@
 //! quotes, and a line break at the end is dropped.
 
 use crate::mistake::{Findings, ValueOrigin};
-use crate::node::{self, ConfigNode, Kind, YamlError};
+use crate::node::{self, ConfigNode, NodeValue, YamlError};
 use crate::schema::{ValueShape, ValueSyntax};
 
 /// The setting that a variable names.
@@ -66,7 +66,7 @@ impl ValueReader<'_> {
     /// The value as YAML, without comments. An address such as `[::1]:5000` is not YAML, and is taken as it is.
     fn word(&self, value: &str) -> ConfigNode {
         match self.yaml(value) {
-            Ok(node) if matches!(node.kind, Kind::Scalar(_) | Kind::Null) => node,
+            Ok(node) if matches!(node.kind, NodeValue::Scalar(_) | NodeValue::Null) => node,
             Ok(_) | Err(_) => ConfigNode::scalar(value.trim(), self.origin.clone()),
         }
     }
@@ -75,7 +75,7 @@ impl ValueReader<'_> {
     fn list(&self, value: &str, syntax: ValueSyntax, findings: &mut Findings) -> ConfigNode {
         let items = match self.yaml(value) {
             Ok(ConfigNode {
-                kind: Kind::Seq(items),
+                kind: NodeValue::Seq(items),
                 ..
             }) => items,
             _ => match bracketed(value) {
@@ -88,8 +88,8 @@ impl ValueReader<'_> {
             },
         };
         let kind = match items.as_slice() {
-            [only] if only.is_blank() => Kind::Null,
-            _ => Kind::Seq(items),
+            [only] if only.is_blank() => NodeValue::Null,
+            _ => NodeValue::Seq(items),
         };
         ConfigNode {
             kind,
@@ -107,7 +107,7 @@ impl ValueReader<'_> {
             return None;
         }
         let node = self.yaml(text).ok()?;
-        matches!(node.kind, Kind::Scalar(_)).then_some(node)
+        matches!(node.kind, NodeValue::Scalar(_)).then_some(node)
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, StrInput, Tag};
 
-use super::{ConfigNode, Kind, MAX_DEPTH, YamlDocument, YamlError};
+use super::{ConfigNode, MAX_DEPTH, NodeValue, YamlDocument, YamlError};
 use crate::mistake::ValueOrigin;
 
 /// Large configurations have some ten thousand bytes.
@@ -155,13 +155,13 @@ impl<'o> NodeBuilder<'o> {
             return Ok(());
         };
         let kind = match open {
-            OpenCollection::Seq(items) => Kind::Seq(items),
+            OpenCollection::Seq(items) => NodeValue::Seq(items),
             OpenCollection::Map {
                 entries,
                 seen,
                 merges,
                 key: _,
-            } => Kind::Map(merged(entries, seen, merges, line)?),
+            } => NodeValue::Map(merged(entries, seen, merges, line)?),
         };
         self.finish(kind, anchor, line)
     }
@@ -183,7 +183,7 @@ impl<'o> NodeBuilder<'o> {
     }
 
     /// Adds a complete value to the open map or list, or makes it the root.
-    fn finish(&mut self, kind: Kind, anchor: usize, line: usize) -> Result<(), YamlError> {
+    fn finish(&mut self, kind: NodeValue, anchor: usize, line: usize) -> Result<(), YamlError> {
         self.charge(1, line)?;
         let node = ConfigNode {
             kind,
@@ -219,15 +219,15 @@ impl<'o> NodeBuilder<'o> {
     /// Warns that `secret: !abc` and `secret: &abc` are empty.
     fn warn_of_dropped_characters(
         &mut self,
-        kind: &Kind,
+        kind: &NodeValue,
         tag: Option<&Tag>,
         anchor: usize,
         line: usize,
     ) {
         let is_empty = match kind {
-            Kind::Null => true,
-            Kind::Scalar(text) => text.is_empty(),
-            Kind::Map(_) | Kind::Seq(_) => false,
+            NodeValue::Null => true,
+            NodeValue::Scalar(text) => text.is_empty(),
+            NodeValue::Map(_) | NodeValue::Seq(_) => false,
         };
         let sign = match tag {
             Some(tag) if !tag.is_yaml_core_schema() => "!",
@@ -309,11 +309,11 @@ fn merged(
     line: usize,
 ) -> Result<Vec<(String, ConfigNode)>, YamlError> {
     let sources = merges.into_iter().flat_map(|merge| match merge.kind {
-        Kind::Seq(items) => items,
-        Kind::Map(_) | Kind::Scalar(_) | Kind::Null => vec![merge],
+        NodeValue::Seq(items) => items,
+        NodeValue::Map(_) | NodeValue::Scalar(_) | NodeValue::Null => vec![merge],
     });
     for source in sources {
-        let Kind::Map(added) = source.kind else {
+        let NodeValue::Map(added) = source.kind else {
             return Err(YamlError::new(
                 line,
                 "a merge key takes a map or a list of maps",
@@ -331,9 +331,11 @@ fn merged(
 
 fn key_text(node: &ConfigNode, line: usize) -> Result<String, YamlError> {
     match &node.kind {
-        Kind::Scalar(text) => Ok(text.clone()),
-        Kind::Null => Ok("null".to_owned()),
-        Kind::Map(_) | Kind::Seq(_) => Err(YamlError::new(line, "a key must be a single value")),
+        NodeValue::Scalar(text) => Ok(text.clone()),
+        NodeValue::Null => Ok("null".to_owned()),
+        NodeValue::Map(_) | NodeValue::Seq(_) => {
+            Err(YamlError::new(line, "a key must be a single value"))
+        }
     }
 }
 
@@ -342,14 +344,14 @@ fn scalar(
     style: ScalarStyle,
     tag: Option<&Tag>,
     line: usize,
-) -> Result<Kind, YamlError> {
+) -> Result<NodeValue, YamlError> {
     if tag.is_some_and(|tag| tag.is_yaml_core_schema() && tag.suffix == "binary") {
         return Err(YamlError::new(line, "binary values are not supported"));
     }
     if is_null(text, style, tag) {
-        return Ok(Kind::Null);
+        return Ok(NodeValue::Null);
     }
-    Ok(Kind::Scalar(text.to_owned()))
+    Ok(NodeValue::Scalar(text.to_owned()))
 }
 
 /// YAML 1.1's null: without quotes, and not tagged as a string.

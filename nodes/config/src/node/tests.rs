@@ -1,6 +1,6 @@
 //! Parses YAML into a tree.
 
-use super::{ConfigNode, Kind, YamlDocument, YamlError};
+use super::{ConfigNode, NodeValue, YamlDocument, YamlError};
 use crate::mistake::ValueOrigin;
 
 fn document(text: &str) -> Result<YamlDocument, YamlError> {
@@ -46,15 +46,15 @@ fn a_quoted_null_is_text() {
     let nulls: Vec<_> = root
         .entries()
         .iter()
-        .map(|(_, value)| value.kind == Kind::Null)
+        .map(|(_, value)| value.kind == NodeValue::Null)
         .collect();
     assert_eq!(nulls, [true, true, true, false, false, false]);
 }
 
 #[test]
 fn an_empty_document_is_null() {
-    assert_eq!(root("").kind, Kind::Null);
-    assert_eq!(root("# only a comment\n").kind, Kind::Null);
+    assert_eq!(root("").kind, NodeValue::Null);
+    assert_eq!(root("# only a comment\n").kind, NodeValue::Null);
 }
 
 #[test]

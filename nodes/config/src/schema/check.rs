@@ -2,11 +2,11 @@
 
 use super::{KeyLevel, ROOT, Status};
 use crate::mistake::{Findings, Mistake, ValueOrigin, Warning};
-use crate::node::{ConfigNode, Kind};
+use crate::node::{ConfigNode, NodeValue};
 
 /// Expands a single word to the alternative of that name: `storage: inmemory`.
 pub(crate) fn expand_single_words(root: &mut ConfigNode) {
-    let Kind::Map(entries) = &mut root.kind else {
+    let NodeValue::Map(entries) = &mut root.kind else {
         return;
     };
     for (name, value) in entries {
@@ -14,7 +14,7 @@ pub(crate) fn expand_single_words(root: &mut ConfigNode) {
         let kinds = level.is_some_and(|level| matches!(level.status, Some(Status::Kinds(_))));
         if kinds && let Some(word) = value.text() {
             let chosen = ConfigNode::null(value.origin.clone());
-            value.kind = Kind::Map(vec![(word.to_owned(), chosen)]);
+            value.kind = NodeValue::Map(vec![(word.to_owned(), chosen)]);
         }
     }
 }
@@ -71,14 +71,14 @@ impl SchemaCheck<'_> {
     fn shaped(&mut self, node: &ConfigNode, level: &KeyLevel, place: &KeyPosition) {
         let wanted = level.kind_name();
         match &node.kind {
-            Kind::Null => {}
+            NodeValue::Null => {}
             _ if node.is_blank() => {}
-            Kind::Map(entries) if wanted == Some("a map") => {
+            NodeValue::Map(entries) if wanted == Some("a map") => {
                 for (name, value) in entries {
                     self.entry(name, value, level, place);
                 }
             }
-            Kind::Seq(items) if wanted == Some("a list") => {
+            NodeValue::Seq(items) if wanted == Some("a list") => {
                 for (index, item) in items.iter().enumerate() {
                     let below = place.below(format!("{}[{index}]", place.key));
                     if let Some(level) = &level.item {
@@ -86,7 +86,7 @@ impl SchemaCheck<'_> {
                     }
                 }
             }
-            Kind::Scalar(_) if wanted == Some("a single value") => {}
+            NodeValue::Scalar(_) if wanted == Some("a single value") => {}
             _ => self.report_wrong_shape(node, level, place),
         }
     }

@@ -8,7 +8,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use roadstead_config::{HostPort, ListenAddr, SystemdVariables, systemd_variables};
-use roadstead_listen::{BindError, Options, SystemdSockets, bind};
+use roadstead_listen::{BindError, BindOptions, SystemdSockets, bind};
 use tempfile::TempDir;
 use tokio::io::AsyncWriteExt as _;
 
@@ -62,8 +62,8 @@ fn any_port() -> ListenAddr {
     })
 }
 
-fn options(address: ListenAddr, variables: &SystemdVariables) -> Options {
-    Options {
+fn options(address: ListenAddr, variables: &SystemdVariables) -> BindOptions {
+    BindOptions {
         setting: "http.addr",
         address,
         inherited: Some(SystemdSockets::take(variables).unwrap()),

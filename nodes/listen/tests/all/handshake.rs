@@ -2,7 +2,7 @@
 
 use roadstead_config::{CipherSuite, ListenAddr, TlsVersion};
 use roadstead_listen::{
-    AcceptError, Options, ServerTls, TlsOptions, bind, identifies_http, read_prefix,
+    AcceptError, BindOptions, ServerTls, TlsOptions, bind, identifies_http, read_prefix,
 };
 use tokio::io::{AsyncReadExt as _, AsyncWrite as _, AsyncWriteExt as _, duplex};
 use tokio::time::Instant;
@@ -249,7 +249,7 @@ async fn tls_works_over_a_unix_socket() {
     let (_server, files, _ca) = simple().await;
     let tls = files.load().unwrap();
     let path = files.path("registry.sock");
-    let options = Options {
+    let options = BindOptions {
         setting: "http.addr",
         address: ListenAddr::Unix(path.clone()),
         inherited: None,

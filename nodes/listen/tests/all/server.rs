@@ -10,7 +10,7 @@ use roadstead_config::{
     TlsSettings,
 };
 use roadstead_listen::{
-    AcceptError, Listener, Options, ServerTls, Stream, TlsError, TlsOptions, TlsStream, bind,
+    AcceptError, BindOptions, Listener, ServerTls, Stream, TlsError, TlsOptions, TlsStream, bind,
 };
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -119,7 +119,7 @@ pub(crate) async fn simple() -> (Server, Files, Ca) {
 }
 
 pub(crate) async fn loopback() -> Listener {
-    let mut listeners = bind(Options {
+    let mut listeners = bind(BindOptions {
         setting: "http.addr",
         address: ListenAddr::Tcp(HostPort {
             host: Some("127.0.0.1".to_owned()),

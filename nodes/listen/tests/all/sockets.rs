@@ -5,7 +5,7 @@ use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _}
 use std::path::Path;
 
 use roadstead_config::{HostPort, ListenAddr};
-use roadstead_listen::{BindError, Listener, Options, Peer, bind};
+use roadstead_listen::{BindError, BindOptions, Listener, Peer, bind};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWrite as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixListener, UnixStream};
@@ -13,8 +13,8 @@ use tokio::time::timeout;
 
 use crate::server::SOON;
 
-fn tcp(host: Option<&str>, port: u16) -> Options {
-    Options {
+fn tcp(host: Option<&str>, port: u16) -> BindOptions {
+    BindOptions {
         setting: "http.addr",
         address: ListenAddr::Tcp(HostPort {
             host: host.map(str::to_owned),
@@ -24,8 +24,8 @@ fn tcp(host: Option<&str>, port: u16) -> Options {
     }
 }
 
-fn unix(path: &Path) -> Options {
-    Options {
+fn unix(path: &Path) -> BindOptions {
+    BindOptions {
         setting: "http.addr",
         address: ListenAddr::Unix(path.to_owned()),
         inherited: None,

@@ -10,11 +10,11 @@ use crate::boot_clock::{BootClock, boot_clock};
 #[derive(Clone)]
 pub struct Lease {
     elapsed: BootClock,
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<HeldLeaseState>>,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct State {
+struct HeldLeaseState {
     epoch: u64,
     /// When the lease expires; `None` for never.
     until: Option<Duration>,
@@ -30,7 +30,7 @@ impl Lease {
     pub fn unlimited() -> Self {
         Self {
             elapsed: boot_clock(),
-            state: Arc::new(Mutex::new(State {
+            state: Arc::new(Mutex::new(HeldLeaseState {
                 epoch: 0,
                 until: None,
                 renewed: None,
@@ -53,7 +53,7 @@ impl Lease {
     /// The epoch, while the lease is held. If it is the same at the start and the end of a request, the lease was not
     /// interrupted.
     pub fn epoch(&self) -> Option<u64> {
-        let State { epoch, until, .. } = *self.lock();
+        let HeldLeaseState { epoch, until, .. } = *self.lock();
         until
             .is_none_or(|until| (self.elapsed)() < until)
             .then_some(epoch)
@@ -61,7 +61,7 @@ impl Lease {
 
     /// The last epoch, and the time since its last renewal; `None` before the first.
     pub fn last_renewal(&self) -> Option<(u64, Duration)> {
-        let State { epoch, renewed, .. } = *self.lock();
+        let HeldLeaseState { epoch, renewed, .. } = *self.lock();
         Some((epoch, (self.elapsed)().saturating_sub(renewed?)))
     }
 
@@ -109,7 +109,7 @@ impl Lease {
         self.lock().until = Some(Duration::ZERO);
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, HeldLeaseState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

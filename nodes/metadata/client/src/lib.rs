@@ -21,13 +21,13 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 pub use roadstead_machine::{
-    AccessToken, AccessTokenCommand, AccessTokenId, AccessTokenOutcome, AccessTokenRecord,
-    AccessTokens, CertificateCommand, CertificateOutcome, CertificateStatus, ClusterCommand,
-    ClusterId, ClusterOutcome, CollectCommand, CollectOutcome, CollectionRun, CollectionStamp,
+    AccessTokenCommand, AccessTokenId, AccessTokenOutcome, AccessTokenRecord, AccessTokens,
+    CertificateCommand, CertificateOutcome, CertificateStatus, ClusterCommand, ClusterId,
+    ClusterOutcome, CollectCommand, CollectOutcome, CollectionRun, CollectionStamp,
     CollectionState, Command, ConfigFingerprint, EMPTY_SESSION_LIFETIME, GcObject,
     InvalidationCommand, InvalidationId, InvalidationOutcome, InvalidationUpdate, MAX_CONDEMNED,
     MAX_GC_OBJECTS, Node, NodeId, Nodes, Outcome, RecordId, SINGLE_NODE_EPOCH, Segment, SessionId,
-    SessionOrigin, SessionStatus, Timestamp,
+    SessionOrigin, SessionStatus, StoredAccessToken, Timestamp,
 };
 
 pub use address::{AddressHolder, HasEnded};

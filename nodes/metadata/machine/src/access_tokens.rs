@@ -34,7 +34,7 @@ hex_id! {
 
 /// An access token as it was created.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AccessToken {
+pub struct StoredAccessToken {
     /// Unique among the valid tokens of the owner.
     pub name: String,
     /// The user whose rights limit those of the token; absent for a robot.
@@ -60,7 +60,7 @@ pub struct Revocation {
 /// An access token with its history.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessTokenRecord {
-    pub token: AccessToken,
+    pub token: StoredAccessToken,
     pub created: Timestamp,
     /// The beginning of the day of its last use.
     pub last_used: Option<Timestamp>,
@@ -158,7 +158,7 @@ impl AccessTokens {
     fn create(
         &mut self,
         id: AccessTokenId,
-        token: AccessToken,
+        token: StoredAccessToken,
         groups: Vec<String>,
         now: Timestamp,
     ) -> AccessTokenOutcome {
@@ -174,7 +174,8 @@ impl AccessTokens {
         if token.text_length() + of_groups > MAX_ACCESS_TOKEN_TEXT {
             return AccessTokenOutcome::TooLarge;
         }
-        let is_same = |other: &AccessToken| other.name == token.name && other.owner == token.owner;
+        let is_same =
+            |other: &StoredAccessToken| other.name == token.name && other.owner == token.owner;
         let mut valid = self.tokens.values().filter(|record| record.is_valid(now));
         if valid.any(|record| is_same(&record.token)) {
             return AccessTokenOutcome::NameTaken;
@@ -226,7 +227,7 @@ impl AccessTokens {
     }
 }
 
-impl AccessToken {
+impl StoredAccessToken {
     fn text_length(&self) -> usize {
         let lists = self.repositories.iter().chain(&self.actions);
         let texts = lists.chain(&self.owner).chain([&self.name, &self.creator]);

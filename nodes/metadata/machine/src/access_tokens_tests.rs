@@ -12,8 +12,8 @@ fn id(n: u16) -> AccessTokenId {
     AccessTokenId(id)
 }
 
-fn token(name: &str, owner: Option<&str>, expires: Option<u64>) -> AccessToken {
-    AccessToken {
+fn token(name: &str, owner: Option<&str>, expires: Option<u64>) -> StoredAccessToken {
+    StoredAccessToken {
         name: name.to_owned(),
         owner: owner.map(str::to_owned),
         hash: [7; 32],
@@ -32,7 +32,7 @@ impl TestLog {
         }
     }
 
-    fn create(&mut self, n: u16, token: AccessToken) -> AccessTokenOutcome {
+    fn create(&mut self, n: u16, token: StoredAccessToken) -> AccessTokenOutcome {
         self.token(AccessTokenCommand::Create { id: id(n), token })
     }
 

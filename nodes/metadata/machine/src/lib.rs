@@ -20,8 +20,8 @@ mod test_log;
 mod time;
 
 pub use access_tokens::{
-    AccessToken, AccessTokenCommand, AccessTokenId, AccessTokenOutcome, AccessTokenRecord,
-    AccessTokens, MAX_ACCESS_TOKEN_TEXT, MAX_ACCESS_TOKENS, Revocation,
+    AccessTokenCommand, AccessTokenId, AccessTokenOutcome, AccessTokenRecord, AccessTokens,
+    MAX_ACCESS_TOKEN_TEXT, MAX_ACCESS_TOKENS, Revocation, StoredAccessToken,
 };
 pub use certificates::{
     CertificateCommand, CertificateOutcome, CertificateRecords, CertificateStatus, FOLLOWS_FOR,

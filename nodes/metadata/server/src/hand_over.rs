@@ -11,9 +11,7 @@ use tokio::time::timeout;
 use crate::peer_network::{Lane, PeerNetwork};
 use crate::propose::Proposer;
 use crate::raft_config::FOLLOWER_LEASE;
-use crate::types::{Member, Raft};
-
-type RaftMetrics = openraft::RaftMetrics<u64, Member>;
+use crate::types::{Raft, RaftMetrics};
 
 /// Followers lag by a round trip. Slower ones are not awaited.
 const CATCH_UP_WITHIN: Duration = Duration::from_millis(500);

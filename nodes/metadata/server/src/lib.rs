@@ -24,6 +24,6 @@ mod store;
 mod types;
 
 pub use monitor::MemberMonitor;
-pub use server::{MemberFailure, MemberStartError, Options, Server};
+pub use server::{MemberFailure, MemberOptions, MemberStartError, Server};
 pub use store::MemberStoreError;
 pub use types::EncodingError;

@@ -16,7 +16,7 @@ use crate::read_barrier::ReadBarrier;
 use crate::services::status_of;
 #[cfg(test)]
 use crate::simulation::{Mutant, is};
-use crate::types::{Incarnation, Member, Raft};
+use crate::types::{Incarnation, Member, Raft, RaftMetrics};
 
 /// An added member must be running.
 const IDENTIFY_WITHIN: Duration = Duration::from_secs(2);
@@ -27,7 +27,6 @@ const CATCHES_UP_WITHIN: Duration = Duration::from_mins(2);
 /// A second request is refused in time, before its caller gives up.
 const LOCKED_WITHIN: Duration = Duration::from_secs(2);
 
-type RaftMetrics = openraft::RaftMetrics<u64, Member>;
 type ChangeLock = OwnedMutexGuard<()>;
 
 /// Changes the members of the group, one change after the other.

@@ -22,7 +22,7 @@ const FILE: &str = "raft.redb";
 const IMPORT_BYTES: usize = 32 << 20;
 
 /// Options of a member.
-pub struct Options {
+pub struct MemberOptions {
     /// The id of this member in `peers`.
     pub id: u64,
     /// Directory for the log and snapshots.
@@ -68,7 +68,7 @@ pub struct Server {
     member: RaftMember,
 }
 
-impl fmt::Debug for Options {
+impl fmt::Debug for MemberOptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Options")
             .field("id", &self.id)
@@ -86,11 +86,11 @@ impl fmt::Debug for Server {
 
 impl Server {
     /// Opens the disk and starts raft. Boxed, so that raft is compiled in this crate and with its optimization.
-    pub fn build(options: Options) -> BoxFuture<'static, Result<Self, MemberStartError>> {
+    pub fn build(options: MemberOptions) -> BoxFuture<'static, Result<Self, MemberStartError>> {
         Box::pin(Self::start(options))
     }
 
-    async fn start(options: Options) -> Result<Self, MemberStartError> {
+    async fn start(options: MemberOptions) -> Result<Self, MemberStartError> {
         if let Some(state) = options
             .import
             .as_ref()
@@ -98,7 +98,7 @@ impl Server {
         {
             return Err(MemberStartError::ImportTooLarge(state.len()));
         }
-        let Options {
+        let MemberOptions {
             id,
             dir,
             peers,

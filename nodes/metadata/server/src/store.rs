@@ -88,7 +88,7 @@ pub(crate) struct StoredState {
 }
 
 #[derive(Debug)]
-struct Shared {
+struct MemberStoreState {
     id: u64,
     incarnation: Incarnation,
     disk: Arc<Disk>,
@@ -105,7 +105,7 @@ struct Shared {
 
 /// A handle of the member's store. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct MemberStore(Arc<Shared>);
+pub(crate) struct MemberStore(Arc<MemberStoreState>);
 
 impl MemberStore {
     /// Opens or creates the file. Blocks.
@@ -139,7 +139,7 @@ impl MemberStore {
         let disk = Arc::new(disk);
         let writer = writer(Arc::clone(&disk))?;
         let invalidated = state.machine.invalidations().version();
-        Ok(Self(Arc::new(Shared {
+        Ok(Self(Arc::new(MemberStoreState {
             id,
             incarnation,
             disk,
@@ -223,7 +223,7 @@ impl MemberStore {
     }
 }
 
-impl Shared {
+impl MemberStoreState {
     fn log(&self) -> RwLockReadGuard<'_, LogCache> {
         self.log.read().unwrap_or_else(PoisonError::into_inner)
     }

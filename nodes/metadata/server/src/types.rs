@@ -25,6 +25,7 @@ type Runtime = openraft::TokioRuntime;
 type Runtime = crate::simulation::Runtime;
 
 pub(crate) type Raft = openraft::Raft<TypeConfig>;
+pub(crate) type RaftMetrics = openraft::RaftMetrics<u64, Member>;
 pub(crate) type LogId = openraft::LogId<u64>;
 pub(crate) type Vote = openraft::Vote<u64>;
 pub(crate) type RaftEntry = openraft::Entry<TypeConfig>;

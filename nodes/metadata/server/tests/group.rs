@@ -10,7 +10,7 @@ use roadstead_metadata::{
     BUDGET, Command, Metadata as _, Outcome, RemoteMetadata, RemoteOptions, Segment, SessionId,
     SessionOrigin, Timestamp, boot_clock, system_clock,
 };
-use roadstead_metadata_server::{MemberFailure, Options, Server};
+use roadstead_metadata_server::{MemberFailure, MemberOptions, Server};
 use roadstead_oci::{Algorithm, Hasher};
 use roadstead_proto::metadata::v1::cluster_client::ClusterClient;
 use roadstead_proto::metadata::v1::{RejoinRequest, StatusResponse};
@@ -34,7 +34,7 @@ struct Running {
 }
 
 fn start(id: u64, dir: &Path, peers: &BTreeMap<u64, String>, listener: TcpListener) -> Running {
-    let options = Options {
+    let options = MemberOptions {
         id,
         dir: dir.join(id.to_string()),
         peers: peers.clone(),

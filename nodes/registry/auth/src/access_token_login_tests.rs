@@ -12,9 +12,9 @@ use futures::future::BoxFuture;
 use roadstead_config::{AccessAction, AccessRule, AccessSettings};
 
 use crate::{
-    AccessToken, AccessTokenSecret, AccessTokenStore, AuthRequest, AuthUnavailable, Authenticator,
-    Denied, Granted, HtpasswdFile, Options, RequiredAccess, TokenCredentials, TokensUnavailable,
-    access_token_id,
+    AccessToken, AccessTokenSecret, AccessTokenStore, AuthOptions, AuthRequest, AuthUnavailable,
+    Authenticator, Denied, Granted, HtpasswdFile, RequiredAccess, TokenCredentials,
+    TokensUnavailable, access_token_id,
 };
 
 const CLIENT: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
@@ -73,7 +73,7 @@ async fn service(tokens: Tokens) -> Service {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("htpasswd");
     std::fs::write(&file, HtpasswdFile::line("ann", "secret", 4).unwrap()).unwrap();
-    let mut options = Options::htpasswd("Registry Realm", &file);
+    let mut options = AuthOptions::htpasswd("Registry Realm", &file);
     options.guesses.delay = Duration::ZERO;
     let tokens = Arc::new(tokens);
     options.access_tokens = Some(Arc::<Tokens>::clone(&tokens));

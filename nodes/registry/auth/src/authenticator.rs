@@ -11,7 +11,7 @@ use crate::challenge;
 use crate::clock::{WallClock, system_clock};
 use crate::granted::{Granted, Permissions};
 use crate::login::HtpasswdLogin;
-use crate::options::Options;
+use crate::options::AuthOptions;
 use crate::rules::{AccessRules, RuleMistake};
 use crate::token::{TokenMistake, TokenVerifier};
 use crate::token_service::TokenService;
@@ -19,10 +19,10 @@ use crate::watched::WatchedFileError;
 
 /// Authenticates and authorizes requests.
 #[derive(Debug)]
-pub struct Authenticator(Kind);
+pub struct Authenticator(AuthScheme);
 
 #[derive(Debug)]
-enum Kind {
+enum AuthScheme {
     None,
     Silly { realm: String, service: String },
     Htpasswd(Box<HtpasswdLogin>),
@@ -152,13 +152,13 @@ pub enum AuthBuildError {
 
 impl Authenticator {
     /// Reads the configured files. Needs a tokio runtime.
-    pub async fn build(options: Options) -> Result<Self, AuthBuildError> {
+    pub async fn build(options: AuthOptions) -> Result<Self, AuthBuildError> {
         Self::build_at(options, system_clock()).await
     }
 
     /// The same, with another clock for the validity of tokens and certificates.
-    pub async fn build_at(options: Options, clock: WallClock) -> Result<Self, AuthBuildError> {
-        let built = tokio::task::spawn_blocking(|| Kind::build(options, clock));
+    pub async fn build_at(options: AuthOptions, clock: WallClock) -> Result<Self, AuthBuildError> {
+        let built = tokio::task::spawn_blocking(|| AuthScheme::build(options, clock));
         match built.await {
             Ok(kind) => kind.map(Self),
             Err(_cancelled) => Err(AuthBuildError::Stopping),
@@ -168,10 +168,10 @@ impl Authenticator {
     /// Checks whether a request may have all the access that it needs.
     pub async fn authorize(&self, asked: AuthRequest<'_>) -> Result<Granted, Denied> {
         match &self.0 {
-            Kind::None => Ok(Granted::new(None, Permissions::Everything)),
-            Kind::Silly { realm, service } => silly(realm, service, asked),
-            Kind::Htpasswd(htpasswd) => htpasswd.authorize(asked).await,
-            Kind::Token(token) => token.authorize(asked).await,
+            AuthScheme::None => Ok(Granted::new(None, Permissions::Everything)),
+            AuthScheme::Silly { realm, service } => silly(realm, service, asked),
+            AuthScheme::Htpasswd(htpasswd) => htpasswd.authorize(asked).await,
+            AuthScheme::Token(token) => token.authorize(asked).await,
         }
     }
 
@@ -186,9 +186,9 @@ impl Authenticator {
             ),
         };
         match &self.0 {
-            Kind::None | Kind::Silly { .. } => None,
-            Kind::Htpasswd(htpasswd) => Some(htpasswd.challenge(asked, reason)),
-            Kind::Token(token) => Some(token.challenge(asked, reason, error)),
+            AuthScheme::None | AuthScheme::Silly { .. } => None,
+            AuthScheme::Htpasswd(htpasswd) => Some(htpasswd.challenge(asked, reason)),
+            AuthScheme::Token(token) => Some(token.challenge(asked, reason, error)),
         }
     }
 
@@ -200,27 +200,27 @@ impl Authenticator {
     /// The login of this registry's own users.
     pub(crate) fn htpasswd(&self) -> Option<&HtpasswdLogin> {
         match &self.0 {
-            Kind::Htpasswd(htpasswd) => Some(htpasswd),
-            Kind::None | Kind::Silly { .. } | Kind::Token(_) => None,
+            AuthScheme::Htpasswd(htpasswd) => Some(htpasswd),
+            AuthScheme::None | AuthScheme::Silly { .. } | AuthScheme::Token(_) => None,
         }
     }
 
     /// The access rules, to replace them. `None` where `access` has no effect.
     pub fn access_rules(&self) -> Option<AccessRules> {
         match &self.0 {
-            Kind::Htpasswd(htpasswd) => Some(htpasswd.rules.clone()),
-            Kind::None | Kind::Silly { .. } | Kind::Token(_) => None,
+            AuthScheme::Htpasswd(htpasswd) => Some(htpasswd.rules.clone()),
+            AuthScheme::None | AuthScheme::Silly { .. } | AuthScheme::Token(_) => None,
         }
     }
 
     /// Whether the registry has no authentication, which is logged at the start.
     pub fn is_open(&self) -> bool {
-        matches!(self.0, Kind::None)
+        matches!(self.0, AuthScheme::None)
     }
 }
 
-impl Kind {
-    fn build(mut options: Options, clock: WallClock) -> Result<Self, AuthBuildError> {
+impl AuthScheme {
+    fn build(mut options: AuthOptions, clock: WallClock) -> Result<Self, AuthBuildError> {
         let printable = |text: &str| {
             let printable = challenge::is_printable(text);
             printable.then_some(()).ok_or(AuthBuildError::NotPrintable)

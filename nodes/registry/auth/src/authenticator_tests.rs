@@ -43,7 +43,7 @@ fn pull(name: &str) -> RequiredAccess {
 async fn htpasswd(rules: Option<AccessSettings>) -> (tempfile::TempDir, Authenticator) {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("htpasswd");
-    let mut options = Options::htpasswd("Registry Realm", &path);
+    let mut options = AuthOptions::htpasswd("Registry Realm", &path);
     options.guesses.delay = Duration::ZERO;
     options.access = rules;
     let line = |user| crate::HtpasswdFile::line(user, "secret", 4).unwrap();
@@ -241,15 +241,15 @@ async fn invalid_settings_are_reported() {
         let built = Authenticator::build(options).await;
         built.unwrap_err().to_string()
     };
-    let sha = told(Options::htpasswd("r", &path)).await;
+    let sha = told(AuthOptions::htpasswd("r", &path)).await;
     assert!(
         sha.contains("line 1: the password of ann is hashed with SHA-1"),
         "{sha}"
     );
     assert!(!sha.contains("HIDDEN"));
-    let realm = told(Options::htpasswd("a\nb", &path)).await;
+    let realm = told(AuthOptions::htpasswd("a\nb", &path)).await;
     assert!(realm.contains("control characters"), "{realm}");
-    let mut options = Options::htpasswd("r", &path);
+    let mut options = AuthOptions::htpasswd("r", &path);
     options.access = Some(AccessSettings {
         rules: vec![AccessRule::default()],
         ..AccessSettings::default()
@@ -262,7 +262,7 @@ async fn invalid_settings_are_reported() {
 async fn a_missing_file_is_created() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("auth/htpasswd");
-    let options = Options::htpasswd("r", &path);
+    let options = AuthOptions::htpasswd("r", &path);
     let it = Authenticator::build(options).await.unwrap();
     assert!(
         fs::read_to_string(&path)

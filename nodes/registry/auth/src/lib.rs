@@ -38,7 +38,7 @@ pub use htpasswd::{
 };
 pub use identity::IssuedToken;
 pub use oidc::{OidcCallback, OidcError, OidcLogin, OidcRedirect, OidcUser};
-pub use options::{GuessLimits, Options, TokenKey, TokenKeys, VerifyLimits};
+pub use options::{AuthOptions, GuessLimits, TokenKey, TokenKeys, VerifyLimits};
 pub use rules::{AccessRules, NamePatterns, RuleMistake, is_name_pattern};
 pub use session::Sessions;
 pub use token::TokenMistake;

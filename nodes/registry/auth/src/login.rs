@@ -21,7 +21,7 @@ use crate::htpasswd::{HtpasswdUsers, LoginRefusal, User};
 use crate::identity::{self, TokenIssuer, TokenSubject};
 use crate::limited::LimitedPermissions;
 use crate::oidc::OidcClient;
-use crate::options::{Options, TokenKey};
+use crate::options::{AuthOptions, TokenKey};
 use crate::rules::{AccessRules, RuleBook};
 use crate::session;
 use crate::token_service::TokenService;
@@ -54,7 +54,7 @@ impl HtpasswdLogin {
     pub(crate) fn build(
         realm: String,
         path: PathBuf,
-        options: Options,
+        options: AuthOptions,
         clock: WallClock,
     ) -> Result<Self, AuthBuildError> {
         let rules = AccessRules::build(options.access.as_ref());

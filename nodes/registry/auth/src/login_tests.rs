@@ -26,7 +26,7 @@ struct Service {
 async fn service(anonymous: bool) -> Service {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("htpasswd");
-    let mut options = Options::htpasswd("Registry Realm", &file);
+    let mut options = AuthOptions::htpasswd("Registry Realm", &file);
     options.guesses.delay = Duration::ZERO;
     let rule =
         |anonymous, users: &[&str], repositories: &[&str], actions: &[AccessAction]| AccessRule {

@@ -12,7 +12,7 @@ use crate::access_token::AccessTokenStore;
 
 /// The sections `auth` and `access`, with limits that are not configurable.
 #[derive(Debug, Clone)]
-pub struct Options {
+pub struct AuthOptions {
     pub auth: AuthSettings,
     /// Without rules, users of the htpasswd file may do everything, and anonymous requests nothing.
     pub access: Option<AccessSettings>,
@@ -29,7 +29,7 @@ pub struct Options {
     pub access_tokens: Option<Arc<dyn AccessTokenStore>>,
 }
 
-impl Options {
+impl AuthOptions {
     /// The users of this file, without rules and with the default limits.
     pub fn htpasswd(realm: &str, path: &Path) -> Self {
         Self::from(AuthSettings::Htpasswd {
@@ -40,7 +40,7 @@ impl Options {
 }
 
 /// Without rules and with the default limits.
-impl From<AuthSettings> for Options {
+impl From<AuthSettings> for AuthOptions {
     fn from(auth: AuthSettings) -> Self {
         Self {
             auth,

@@ -9,7 +9,7 @@ use roadstead_config::{AccessAction, AccessRule, AccessSettings};
 
 use super::*;
 use crate::clock::WallClock;
-use crate::{HtpasswdFile, Options, RequiredAccess, TokenCredentials, TokenKey};
+use crate::{AuthOptions, HtpasswdFile, RequiredAccess, TokenCredentials, TokenKey};
 
 const CLIENT: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
@@ -19,7 +19,7 @@ fn set_password(file: &Path, password: &str) {
 
 /// A node with the shared key; anonymous requests may pull.
 async fn node(file: &Path, clock: WallClock) -> Authenticator {
-    let mut options = Options::htpasswd("Registry Realm", file);
+    let mut options = AuthOptions::htpasswd("Registry Realm", file);
     options.guesses.delay = Duration::ZERO;
     options.token_keys = Some(TokenKey::from([7; 32]).into());
     let rule = |anonymous, actions: &[AccessAction]| AccessRule {

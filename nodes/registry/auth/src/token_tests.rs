@@ -10,7 +10,7 @@ use jsonwebtoken::EncodingKey;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::forge::{Kind, NOW, Signer, TestCertificate, claims, now, part, x5c};
+use super::forge::{CertificateProperties, NOW, Signer, TestCertificate, claims, now, part, x5c};
 use super::*;
 use crate::access::RequiredAccess;
 
@@ -246,13 +246,14 @@ fn resigned(signer: &Signer, signed: &str) -> String {
 
 #[tokio::test]
 async fn chains_lead_to_the_bundle_or_the_token_is_refused() {
-    let root = TestCertificate::self_signed(Kind::ROOT, SignatureAlgorithm::ES256);
-    let middle = TestCertificate::below(&root, Kind::MIDDLE);
-    let leaf = TestCertificate::below(&middle, Kind::LEAF);
-    let foreign = TestCertificate::self_signed(Kind::ROOT, SignatureAlgorithm::ES256);
-    let of_foreign = TestCertificate::below(&foreign, Kind::LEAF);
-    let old = TestCertificate::below(&root, Kind::MIDDLE.valid(-100, -1));
-    let below_old = TestCertificate::below(&old, Kind::LEAF);
+    let root = TestCertificate::self_signed(CertificateProperties::ROOT, SignatureAlgorithm::ES256);
+    let middle = TestCertificate::below(&root, CertificateProperties::MIDDLE);
+    let leaf = TestCertificate::below(&middle, CertificateProperties::LEAF);
+    let foreign =
+        TestCertificate::self_signed(CertificateProperties::ROOT, SignatureAlgorithm::ES256);
+    let of_foreign = TestCertificate::below(&foreign, CertificateProperties::LEAF);
+    let old = TestCertificate::below(&root, CertificateProperties::MIDDLE.valid(-100, -1));
+    let below_old = TestCertificate::below(&old, CertificateProperties::LEAF);
     let it = Fixture::new(&[], &[&root]);
     let chained = |holder: &TestCertificate, chain: &[&TestCertificate]| {
         holder.signer.token(&json!({ "x5c": x5c(chain) }))
@@ -342,8 +343,8 @@ async fn keys_and_certificates_change_without_a_restart() {
         Signer::new(SignatureAlgorithm::EdDSA),
     );
     let (old, new) = (
-        TestCertificate::self_signed(Kind::ROOT, SignatureAlgorithm::ES256),
-        TestCertificate::self_signed(Kind::ROOT, SignatureAlgorithm::ES256),
+        TestCertificate::self_signed(CertificateProperties::ROOT, SignatureAlgorithm::ES256),
+        TestCertificate::self_signed(CertificateProperties::ROOT, SignatureAlgorithm::ES256),
     );
     let it = Fixture::new(&[one.jwk("1")], &[&old]);
     let chained = |holder: &TestCertificate| holder.signer.token(&json!({ "x5c": x5c(&[holder]) }));

@@ -45,10 +45,10 @@ pub(crate) struct WatchedFile<T> {
     parse: Parse<T>,
     clock: WallClock,
     /// Locked while the file is checked: that takes one thread, however many requests wait.
-    state: Arc<Mutex<State<T>>>,
+    state: Arc<Mutex<WatchedContent<T>>>,
 }
 
-struct State<T> {
+struct WatchedContent<T> {
     good: Arc<T>,
     /// The digest of the last parsed version, valid or not.
     digest_of_last: [u8; 32],
@@ -75,7 +75,7 @@ impl<T: Send + Sync + 'static> WatchedFile<T> {
         // Compared with the file system's times, so never another clock.
         let clock = system_clock();
         let (content, stamp) = read(&path)?;
-        let state = State {
+        let state = WatchedContent {
             good: Arc::new(parsed(&path, parse, content.bytes())?),
             digest_of_last: Sha256::digest(content.bytes()).into(),
             seen: stamp.settled(clock()),
@@ -105,7 +105,7 @@ impl<T: Send + Sync + 'static> WatchedFile<T> {
     }
 }
 
-impl<T> State<T> {
+impl<T> WatchedContent<T> {
     fn look(&mut self, path: &Path, parse: Parse<T>, now: SystemTime) {
         match self.renew(path, parse, now) {
             Ok(()) => self.logged_error = None,

@@ -10,15 +10,15 @@ use crate::content::{CacheKey, CachedDescriptor, ContentKind};
 use crate::generation::{GenerationSource, RedisGeneration};
 use crate::memory::{MemoryTier, Stats, Ticket};
 use crate::observer::{CacheObservation, CacheObserver, CacheTier, LookupResult};
-use crate::options::{Options, TrustedWhile};
+use crate::options::{CacheOptions, TrustedWhile};
 use crate::redis::{RedisEntry, RedisTier};
 
 /// Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Cache(Arc<Inner>);
+pub struct Cache(Arc<CacheTiers>);
 
 #[derive(Debug)]
-struct Inner {
+struct CacheTiers {
     memory: Arc<MemoryTier>,
     redis: Option<Arc<RedisTier>>,
     generation: Arc<RedisGeneration>,
@@ -31,7 +31,7 @@ struct Inner {
 
 impl Cache {
     /// Waits a moment for Redis, if it is configured, and goes on without it.
-    pub async fn build(options: Options, observer: CacheObserver) -> Self {
+    pub async fn build(options: CacheOptions, observer: CacheObserver) -> Self {
         let generation = Arc::new(RedisGeneration::new(options.generation, observer.clone()));
         let redis = match options.redis {
             Some(redis) => {
@@ -41,7 +41,7 @@ impl Cache {
             None => None,
         };
         let memory = MemoryTier::new(options.descriptors, options.manifest_bytes, options.trusted);
-        Self(Arc::new(Inner {
+        Self(Arc::new(CacheTiers {
             memory: Arc::new(memory),
             has_descriptors: options.descriptors.is_some() || redis.is_some(),
             redis,
@@ -56,7 +56,7 @@ impl Cache {
     pub fn of_manifests(bytes: usize) -> Self {
         let observer = CacheObserver::default();
         let generation = RedisGeneration::new(GenerationSource::Random, observer.clone());
-        Self(Arc::new(Inner {
+        Self(Arc::new(CacheTiers {
             memory: Arc::new(MemoryTier::new(None, bytes, true)),
             redis: None,
             generation: Arc::new(generation),
@@ -75,7 +75,7 @@ impl Cache {
 
     /// Finds content that exists. An entry from Redis is copied to the memory with the ticket.
     pub async fn find(&self, ticket: Ticket, key: &CacheKey) -> Option<CachedDescriptor> {
-        let Inner {
+        let CacheTiers {
             memory,
             redis,
             observer,
@@ -125,7 +125,7 @@ impl Cache {
 
     /// Adds content that exists in the store. Redis is written in the background.
     pub fn insert(&self, ticket: Ticket, key: &CacheKey, descriptor: &CachedDescriptor) {
-        let Inner { memory, redis, .. } = &*self.0;
+        let CacheTiers { memory, redis, .. } = &*self.0;
         let is_inserted =
             self.0.has_descriptors && self.0.is_trusted() && memory.insert(ticket, key, descriptor);
         if let Some(redis) = redis
@@ -220,7 +220,7 @@ impl Cache {
     }
 }
 
-impl Inner {
+impl CacheTiers {
     fn is_trusted(&self) -> bool {
         let also = self.trusted_while_also.get();
         self.trusted_while.holds() && also.is_none_or(TrustedWhile::holds)

@@ -18,12 +18,12 @@ pub enum GenerationSource {
 #[derive(Debug)]
 pub(crate) struct RedisGeneration {
     source: GenerationSource,
-    state: Mutex<State>,
+    state: Mutex<GenerationState>,
     observer: CacheObserver,
 }
 
 #[derive(Debug)]
-struct State {
+struct GenerationState {
     current: Option<u64>,
     voided: u64,
 }
@@ -31,7 +31,7 @@ struct State {
 impl RedisGeneration {
     pub(crate) fn new(source: GenerationSource, observer: CacheObserver) -> Self {
         let current = source.next();
-        let state = Mutex::new(State { current, voided: 0 });
+        let state = Mutex::new(GenerationState { current, voided: 0 });
         Self {
             source,
             state,
@@ -71,7 +71,7 @@ impl RedisGeneration {
         self.observer.notify(CacheObservation::GenerationVoided);
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, GenerationState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

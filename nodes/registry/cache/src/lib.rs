@@ -17,4 +17,4 @@ pub use content::{CacheKey, CachedDescriptor, ContentKind};
 pub use generation::GenerationSource;
 pub use memory::{Stats, Ticket};
 pub use observer::{CacheObservation, CacheObserver, CacheTier, LookupResult};
-pub use options::{Descriptors, Options, RedisOptions, RedisTimeLimits, TlsPem, TrustedWhile};
+pub use options::{CacheOptions, Descriptors, RedisOptions, RedisTimeLimits, TlsPem, TrustedWhile};

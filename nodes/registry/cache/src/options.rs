@@ -11,7 +11,7 @@ use crate::generation::GenerationSource;
 /// Selects the cached content and the tiers that hold it. By default, the cache holds only the bytes of manifests,
 /// which needs no configuration.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct CacheOptions {
     /// The memory for descriptors, which record the content of each repository. `None`: no descriptors are cached.
     pub descriptors: Option<Descriptors>,
     /// Bytes of memory for manifests. 0: no manifests are cached.
@@ -72,7 +72,7 @@ impl Default for Descriptors {
     }
 }
 
-impl Default for Options {
+impl Default for CacheOptions {
     fn default() -> Self {
         Self {
             descriptors: None,

@@ -17,7 +17,7 @@ use percent_encoding::{AsciiSet, utf8_percent_encode};
 use crate::call::{Call, ESCAPED, bearer, value};
 use crate::client::{Answer, StoreClient, TimeLimit};
 use crate::failure::Failure;
-use crate::service::Condition;
+use crate::service::PutCondition;
 use crate::signing::SigningRight;
 
 pub(crate) use connect::{connect, keys};
@@ -47,7 +47,7 @@ pub(crate) struct AzureService {
     signing: SigningRight,
 }
 
-impl Condition {
+impl PutCondition {
     fn headers(&self) -> HeaderMap {
         let mut headers = HeaderMap::new();
         match self {

@@ -5,11 +5,11 @@ use roadstead_outgoing::NoSystemCertificates;
 
 use crate::failure::Failure;
 use crate::google::LoginFault;
-use crate::service::{Listing, ObjectService};
+use crate::service::{ObjectListing, ObjectService};
 
 /// Errors that prevent the start of the driver.
 #[derive(Debug, thiserror::Error)]
-pub enum ConnectError {
+pub enum CloudConnectError {
     /// The store's certificate cannot be verified.
     #[error("{section}: {source}")]
     Trust {
@@ -76,16 +76,16 @@ pub enum ConnectError {
 pub(crate) async fn has_objects(
     service: &dyn ObjectService,
     prefix: &str,
-) -> Result<bool, ConnectError> {
-    let listing = Listing {
+) -> Result<bool, CloudConnectError> {
+    let listing = ObjectListing {
         prefix: prefix.to_owned(),
         page: Some(1),
-        ..Listing::default()
+        ..ObjectListing::default()
     };
     let listed = service.list(&listing, None).await;
     let page = listed.map_err(|failure| {
         let (setting, reason) = service.explain(&failure);
-        ConnectError::Bucket {
+        CloudConnectError::Bucket {
             driver: service.name(),
             setting,
             reason,

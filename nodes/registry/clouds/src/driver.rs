@@ -9,16 +9,16 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_config::{AzureSettings, AzureVariables, GcsSettings, GoogleVariables};
 use roadstead_storage::objects::ObjectKeys;
 use roadstead_storage::{
-    BulkReads, DirectoryEntry, Error, Expected, FencedPut, FencedWrites, FencingToken, FileStore,
+    BulkReads, DirectoryEntry, Expected, FencedPut, FencedWrites, FencingToken, FileStore,
     FileVersion, OpenFile, PublishAttempt, PublishOutcome, Put, RemovalOutcome, ScanContent,
-    ScannedEntry, StagedUpload, Stat, StillAllowed, StorePath, UploadStore, UploadWriter,
-    UrlMethod,
+    ScannedEntry, StagedUpload, Stat, StillAllowed, StoreError, StorePath, UploadStore,
+    UploadWriter, UrlMethod,
 };
 
-use crate::connect::{ConnectError, has_objects};
+use crate::connect::{CloudConnectError, has_objects};
 use crate::failure::Failure;
 use crate::read::{self, CloudObject};
-use crate::service::{Condition, SignatureValidity, Source};
+use crate::service::{PutCondition, SignatureValidity, Source};
 use crate::stage::CloudStage;
 use crate::store::{AT_ONCE, Store};
 use crate::{azure, fence, google, list, publish, remove, replace};
@@ -34,7 +34,7 @@ impl CloudDriver {
     pub async fn azure(
         settings: &AzureSettings,
         variables: &AzureVariables,
-    ) -> Result<Self, ConnectError> {
+    ) -> Result<Self, CloudConnectError> {
         let service = azure::connect(settings, variables)?;
         let keys = azure::keys(&service, &settings.root).await?;
         let store = Arc::new(Store::new(Box::new(service), keys));
@@ -45,7 +45,7 @@ impl CloudDriver {
     pub async fn gcs(
         settings: &GcsSettings,
         variables: &GoogleVariables,
-    ) -> Result<Self, ConnectError> {
+    ) -> Result<Self, CloudConnectError> {
         let service = google::connect(settings, variables)?;
         let keys = ObjectKeys::new(&settings.root);
         has_objects(&service, &keys.directory(&StorePath::root())).await?;
@@ -55,9 +55,9 @@ impl CloudDriver {
 
     /// Lets the store refuse late writes in any case, as the nodes of a cluster need it. Fails if the login cannot sign
     /// requests.
-    pub async fn require_fences(&self) -> Result<(), ConnectError> {
+    pub async fn require_fences(&self) -> Result<(), CloudConnectError> {
         let required = fence::require(&self.store).await;
-        required.map_err(|failure| ConnectError::Unsigned {
+        required.map_err(|failure| CloudConnectError::Unsigned {
             driver: self.store.service.name(),
             said: failure.other().to_string(),
         })
@@ -68,11 +68,11 @@ impl CloudDriver {
         self.store.service.client().requests()
     }
 
-    async fn directory(&self, path: &StorePath) -> Result<Stat, Error> {
+    async fn directory(&self, path: &StorePath) -> Result<Stat, StoreError> {
         let prefix = self.store.keys.directory(path);
         let is_directory = list::is_directory(&self.store, &prefix).await;
         if !is_directory.map_err(|failure| failure.reading(path))? {
-            return Err(Error::NotFound(path.clone()));
+            return Err(StoreError::NotFound(path.clone()));
         }
         Ok(Stat {
             size: 0,
@@ -100,7 +100,7 @@ impl FileStore for CloudDriver {
         self.store.service.name()
     }
 
-    async fn stat(&self, path: &StorePath) -> Result<Stat, Error> {
+    async fn stat(&self, path: &StorePath) -> Result<Stat, StoreError> {
         if *path == StorePath::root() {
             return self.directory(path).await;
         }
@@ -115,11 +115,11 @@ impl FileStore for CloudDriver {
         }
     }
 
-    async fn get(&self, path: &StorePath, limit: usize) -> Result<Bytes, Error> {
+    async fn get(&self, path: &StorePath, limit: usize) -> Result<Bytes, StoreError> {
         read::whole(&self.store, path, limit).await
     }
 
-    async fn open(&self, path: &StorePath) -> Result<OpenFile, Error> {
+    async fn open(&self, path: &StorePath) -> Result<OpenFile, StoreError> {
         let opened = self.opened(self.store.keys.file(path)).await;
         opened.map_err(|failure| failure.reading(path))
     }
@@ -129,14 +129,14 @@ impl FileStore for CloudDriver {
         directory: &StorePath,
         after: Option<&str>,
         limit: usize,
-    ) -> Result<Vec<DirectoryEntry>, Error> {
+    ) -> Result<Vec<DirectoryEntry>, StoreError> {
         list::list(&self.store, directory, after, limit).await
     }
 
-    async fn put(&self, writes: Vec<Put>) -> Result<(), Error> {
+    async fn put(&self, writes: Vec<Put>) -> Result<(), StoreError> {
         let write = |Put { path, content }| async move {
             let key = self.store.keys.file(&path);
-            let put = self.store.service.put(&key, content, &Condition::None);
+            let put = self.store.service.put(&key, content, &PutCondition::None);
             put.await.map(drop)
         };
         let written = stream::iter(writes).map(write).buffer_unordered(AT_ONCE);
@@ -144,7 +144,7 @@ impl FileStore for CloudDriver {
     }
 
     /// The store confirms only durable objects: so it is enough that they exist.
-    async fn settle(&self, paths: &[StorePath]) -> Result<(), Error> {
+    async fn settle(&self, paths: &[StorePath]) -> Result<(), StoreError> {
         let look = |path: &StorePath| {
             let (path, key) = (path.clone(), self.store.keys.file(path));
             async move {
@@ -157,17 +157,17 @@ impl FileStore for CloudDriver {
         looked.try_collect().await
     }
 
-    async fn remove(&self, path: &StorePath) -> Result<(), Error> {
+    async fn remove(&self, path: &StorePath) -> Result<(), StoreError> {
         remove::remove(&self.store, path).await
     }
 
     /// The store returns only durable content.
-    async fn get_settled(&self, path: &StorePath, limit: usize) -> Result<Bytes, Error> {
+    async fn get_settled(&self, path: &StorePath, limit: usize) -> Result<Bytes, StoreError> {
         self.get(path, limit).await
     }
 
     /// Writing costs one request, and so would looking.
-    async fn ensure(&self, writes: Vec<Put>) -> Result<(), Error> {
+    async fn ensure(&self, writes: Vec<Put>) -> Result<(), StoreError> {
         self.put(writes).await
     }
 
@@ -176,7 +176,7 @@ impl FileStore for CloudDriver {
         path: &StorePath,
         fetch: UrlMethod,
         time: Duration,
-    ) -> Result<Option<String>, Error> {
+    ) -> Result<Option<String>, StoreError> {
         let since = self.store.time().await.map_err(Failure::other)?;
         let (key, valid) = (
             self.store.keys.file(path),
@@ -193,9 +193,12 @@ impl FileStore for CloudDriver {
 #[async_trait]
 impl FencedWrites for CloudDriver {
     /// False also if an earlier attempt of this request succeeded without an answer.
-    async fn put_new(&self, Put { path, content }: Put) -> Result<bool, Error> {
+    async fn put_new(&self, Put { path, content }: Put) -> Result<bool, StoreError> {
         let key = self.store.keys.file(&path);
-        let made = self.store.service.put(&key, content, &Condition::IsAbsent);
+        let made = self
+            .store
+            .service
+            .put(&key, content, &PutCondition::IsAbsent);
         match made.await {
             Ok(_version) => Ok(true),
             Err(failure) if failure.is_changed() || failure.is_conflict() => Ok(false),
@@ -203,7 +206,11 @@ impl FencedWrites for CloudDriver {
         }
     }
 
-    async fn remove_if(&self, path: &StorePath, expected: Expected<'_>) -> Result<bool, Error> {
+    async fn remove_if(
+        &self,
+        path: &StorePath,
+        expected: Expected<'_>,
+    ) -> Result<bool, StoreError> {
         let key = self.store.keys.file(path);
         let removed = match expected {
             Expected::Content(content) => remove::object_if(&self.store, &key, content).await,
@@ -212,21 +219,21 @@ impl FencedWrites for CloudDriver {
         removed.map_err(Failure::writing)
     }
 
-    async fn versions(&self, paths: &[StorePath]) -> Result<Vec<FileVersion>, Error> {
+    async fn versions(&self, paths: &[StorePath]) -> Result<Vec<FileVersion>, StoreError> {
         replace::versions(&self.store, paths).await
     }
 
     /// Requests are fenced by their expiry: the store keeps no epochs.
-    async fn begin_epoch(&self, _epoch: u64) -> Result<(), Error> {
+    async fn begin_epoch(&self, _epoch: u64) -> Result<(), StoreError> {
         Ok(())
     }
 
-    async fn epochs(&self) -> Result<Vec<u64>, Error> {
+    async fn epochs(&self) -> Result<Vec<u64>, StoreError> {
         Ok(Vec::new())
     }
 
     /// A request that was signed before the end may arrive until it expires.
-    async fn end_epochs(&self, _epochs: &[u64]) -> Result<Duration, Error> {
+    async fn end_epochs(&self, _epochs: &[u64]) -> Result<Duration, StoreError> {
         Ok(fence::EXPIRY)
     }
 
@@ -234,11 +241,11 @@ impl FencedWrites for CloudDriver {
         &self,
         directories: &[StorePath],
         still: StillAllowed<'_>,
-    ) -> Result<Vec<RemovalOutcome>, Error> {
+    ) -> Result<Vec<RemovalOutcome>, StoreError> {
         remove::fenced(&self.store, directories, still).await
     }
 
-    async fn prove_fences(&self) -> Result<(), Error> {
+    async fn prove_fences(&self) -> Result<(), StoreError> {
         fence::prove(&self.store).await
     }
 
@@ -246,19 +253,19 @@ impl FencedWrites for CloudDriver {
         &self,
         token: FencingToken<'_>,
         writes: Vec<FencedPut>,
-    ) -> Result<(), Error> {
+    ) -> Result<(), StoreError> {
         replace::put_fenced(&self.store, token, writes).await
     }
 }
 
 #[async_trait]
 impl UploadStore for CloudDriver {
-    async fn stage(&self, hint: &str) -> Result<Box<dyn UploadWriter>, Error> {
+    async fn stage(&self, hint: &str) -> Result<Box<dyn UploadWriter>, StoreError> {
         Ok(Box::new(CloudStage::new(&self.store, hint)?))
     }
 
-    async fn open_staged(&self, place: &str) -> Result<OpenFile, Error> {
-        let key = self.store.keys.place(place).ok_or(Error::Damaged)?;
+    async fn open_staged(&self, place: &str) -> Result<OpenFile, StoreError> {
+        let key = self.store.keys.place(place).ok_or(StoreError::Damaged)?;
         self.opened(key).await.map_err(Failure::joining)
     }
 
@@ -267,20 +274,20 @@ impl UploadStore for CloudDriver {
         places: &[StagedUpload],
         target: &StorePath,
         _attempt: PublishAttempt,
-    ) -> Result<PublishOutcome, Error> {
+    ) -> Result<PublishOutcome, StoreError> {
         let (store, places, target) = (Arc::clone(&self.store), places.to_vec(), target.clone());
         // A separate task: the client may disconnect before the store has copied a large blob, and its retry waits for it.
         let published = tokio::spawn(async move {
             let _turn = store.locks.lock(&store.keys.file(&target)).await;
             publish::publish(&store, &places, &target).await
         });
-        published.await.map_err(|lost| Error::Io {
+        published.await.map_err(|lost| StoreError::Io {
             what: "publishing a blob".to_owned(),
             source: std::io::Error::other(lost),
         })?
     }
 
-    async fn discard(&self, places: &[String]) -> Result<(), Error> {
+    async fn discard(&self, places: &[String]) -> Result<(), StoreError> {
         for place in places {
             self.store.forget(place);
         }
@@ -296,13 +303,13 @@ impl UploadStore for CloudDriver {
         before: SystemTime,
         after: Option<&str>,
         limit: usize,
-    ) -> Result<Vec<String>, Error> {
+    ) -> Result<Vec<String>, StoreError> {
         let staged = list::staged(&self.store, before, after, limit).await;
         staged.map_err(Failure::other)
     }
 
     /// The store itself removes the parts of unfinished objects, after a week.
-    async fn sweep(&self, _before: SystemTime) -> Result<usize, Error> {
+    async fn sweep(&self, _before: SystemTime) -> Result<usize, StoreError> {
         Ok(0)
     }
 }
@@ -313,7 +320,7 @@ impl BulkReads for CloudDriver {
         &self,
         paths: &[StorePath],
         limit: usize,
-    ) -> Result<Vec<Result<Bytes, Error>>, Error> {
+    ) -> Result<Vec<Result<Bytes, StoreError>>, StoreError> {
         let reads: Vec<_> = paths
             .iter()
             .map(|path| read::whole(&self.store, path, limit))
@@ -326,7 +333,7 @@ impl BulkReads for CloudDriver {
         directory: &StorePath,
         file: &str,
         read: ScanContent<'_>,
-    ) -> Result<Vec<ScannedEntry>, Error> {
+    ) -> Result<Vec<ScannedEntry>, StoreError> {
         list::scan(&self.store, directory, file, read).await
     }
 }

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use roadstead_storage::{Error, StorePath};
+use roadstead_storage::{StoreError, StorePath};
 
 /// A request that failed after all retries.
 #[derive(Debug)]
@@ -141,32 +141,32 @@ impl Failure {
     }
 
     /// As the error of reading a path.
-    pub(crate) fn reading(self, path: &StorePath) -> Error {
+    pub(crate) fn reading(self, path: &StorePath) -> StoreError {
         if self.is_absent() {
-            return Error::NotFound(path.clone());
+            return StoreError::NotFound(path.clone());
         }
         self.other()
     }
 
     /// As the error of a write.
-    pub(crate) fn writing(self) -> Error {
+    pub(crate) fn writing(self) -> StoreError {
         if READ_ONLY.contains(&self.code.as_str()) {
             let said = format!("{}: {}", self.what, self.said());
-            return Error::ReadOnly(io::Error::new(self.kind, said));
+            return StoreError::ReadOnly(io::Error::new(self.kind, said));
         }
         self.other()
     }
 
     /// As the error of publishing staged places: a missing or changed place is damage.
-    pub(crate) fn joining(self) -> Error {
+    pub(crate) fn joining(self) -> StoreError {
         if self.is_absent() || self.is_changed() {
-            return Error::Damaged;
+            return StoreError::Damaged;
         }
         self.writing()
     }
 
-    pub(crate) fn other(self) -> Error {
-        Error::Io {
+    pub(crate) fn other(self) -> StoreError {
+        StoreError::Io {
             source: io::Error::new(self.kind, self.said()),
             what: self.what,
         }

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::Method;
-use roadstead_storage::{Error, FencingToken, StorePath};
+use roadstead_storage::{FencingToken, StoreError, StorePath};
 use tokio::time::Instant;
 
 use crate::call::Call;
 use crate::failure::Failure;
-use crate::service::{Condition, NewContent, SignatureValidity, SignedPut};
+use crate::service::{NewContent, PutCondition, SignatureValidity, SignedPut};
 use crate::store::Store;
 
 /// How long a signature is valid, by the store's clock.
@@ -51,9 +51,9 @@ impl From<Failure> for FencedPutError {
 }
 
 impl FencedPutError {
-    pub(crate) fn writing(self) -> Error {
+    pub(crate) fn writing(self) -> StoreError {
         match self {
-            Self::Fenced => Error::Fenced,
+            Self::Fenced => StoreError::Fenced,
             Self::ByStore(failure) => failure.writing(),
         }
     }
@@ -73,7 +73,7 @@ pub(crate) async fn put_one(
     token: FencingToken<'_>,
     key: &str,
     content: &NewContent,
-    condition: &Condition,
+    condition: &PutCondition,
 ) -> Result<(), FencedPutError> {
     let (mut left, mut wait) = (TRIES, BACKOFF);
     loop {
@@ -124,17 +124,17 @@ pub(crate) async fn require(store: &Store) -> Result<(), Failure> {
     let content = NewContent::Bytes(Bytes::new());
     let signed = store
         .service
-        .sign_put(&key, &content, &Condition::None, valid);
+        .sign_put(&key, &content, &PutCondition::None, valid);
     signed.await?;
     store.rely_on_fences();
     Ok(())
 }
 
 /// Tests whether the store refuses what comes too late: expired writes, and removals of an earlier version.
-pub(crate) async fn prove(store: &Store) -> Result<(), Error> {
+pub(crate) async fn prove(store: &Store) -> Result<(), StoreError> {
     // A new key each time: collections may run every minute, and a store may keep every version.
     let path = format!("/roadstead/fence/{}", uuid::Uuid::new_v4());
-    let path: StorePath = path.parse().map_err(|_malformed| Error::Damaged)?;
+    let path: StorePath = path.parse().map_err(|_malformed| StoreError::Damaged)?;
     let key = store.keys.file(&path);
     let sign = async |content: &'static str, time| {
         let since = store.time().await?;
@@ -144,7 +144,7 @@ pub(crate) async fn prove(store: &Store) -> Result<(), Error> {
         );
         let signed = store
             .service
-            .sign_put(&key, &content, &Condition::None, valid);
+            .sign_put(&key, &content, &PutCondition::None, valid);
         signed.await
     };
     let short = sign("too late", SHORT).await;
@@ -184,7 +184,7 @@ pub(crate) async fn prove(store: &Store) -> Result<(), Error> {
     deleted.map_err(Failure::writing)
 }
 
-async fn is_taken(store: &Store, key: &str, signed: SignedPut) -> Result<bool, Error> {
+async fn is_taken(store: &Store, key: &str, signed: SignedPut) -> Result<bool, StoreError> {
     match send(store, key, signed).await {
         Ok(()) => Ok(true),
         Err(failure) if matches!(failure.status(), Some(400 | 403)) => Ok(false),
@@ -192,7 +192,7 @@ async fn is_taken(store: &Store, key: &str, signed: SignedPut) -> Result<bool, E
     }
 }
 
-fn unfit(reason: &str, failure: Option<Failure>) -> Error {
+fn unfit(reason: &str, failure: Option<Failure>) -> StoreError {
     let what = format!(
         "the store {reason}: garbage collection cannot run while the registry takes pushes"
     );
@@ -200,5 +200,5 @@ fn unfit(reason: &str, failure: Option<Failure>) -> Error {
         Some(failure) => std::io::Error::other(failure.other()),
         None => std::io::ErrorKind::Unsupported.into(),
     };
-    Error::Io { what, source }
+    StoreError::Io { what, source }
 }

@@ -21,6 +21,6 @@ mod signing;
 mod stage;
 mod store;
 
-pub use connect::ConnectError;
+pub use connect::CloudConnectError;
 pub use driver::CloudDriver;
 pub use google::LoginFault;

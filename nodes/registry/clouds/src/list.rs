@@ -7,11 +7,13 @@ use base64::prelude::BASE64_STANDARD;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use md5::{Digest as _, Md5};
 use roadstead_storage::objects::{ListedNames, ObjectScan};
-use roadstead_storage::{DirectoryEntry, Error, ScanContent, ScannedEntry, ScannedFile, StorePath};
+use roadstead_storage::{
+    DirectoryEntry, ScanContent, ScannedEntry, ScannedFile, StoreError, StorePath,
+};
 
 use crate::failure::Failure;
 use crate::read;
-use crate::service::{Listing, Source};
+use crate::service::{ObjectListing, Source};
 use crate::store::{AT_ONCE, Store};
 
 /// Additional keys per request: for the directory itself, the previous name, and directories out of order.
@@ -19,10 +21,10 @@ const MARGIN: usize = 8;
 
 /// Whether a directory has any object.
 pub(crate) async fn is_directory(store: &Store, prefix: &str) -> Result<bool, Failure> {
-    let listing = Listing {
+    let listing = ObjectListing {
         prefix: prefix.to_owned(),
         page: Some(1),
-        ..Listing::default()
+        ..ObjectListing::default()
     };
     let mut next = None;
     loop {
@@ -41,14 +43,14 @@ pub(crate) async fn list(
     directory: &StorePath,
     after: Option<&str>,
     limit: usize,
-) -> Result<Vec<DirectoryEntry>, Error> {
+) -> Result<Vec<DirectoryEntry>, StoreError> {
     let prefix = store.keys.directory(directory);
     let names = names(store, &prefix, after, limit).await;
     let names = names.map_err(Failure::other)?;
     let is_there =
         !names.is_empty() || is_directory(store, &prefix).await.map_err(Failure::other)?;
     if !is_there {
-        return Err(Error::NotFound(directory.clone()));
+        return Err(StoreError::NotFound(directory.clone()));
     }
     Ok(names.entries(limit))
 }
@@ -63,7 +65,7 @@ async fn names<'a>(
     if limit == 0 {
         return Ok(names);
     }
-    let listing = Listing {
+    let listing = ObjectListing {
         prefix: prefix.to_owned(),
         from: after.map(|after| format!("{prefix}{after}")),
         folded: true,
@@ -98,9 +100,9 @@ async fn names<'a>(
 
 /// All objects below a prefix.
 pub(crate) async fn below(store: &Store, prefix: String) -> Result<Vec<Source>, Failure> {
-    let listing = Listing {
+    let listing = ObjectListing {
         prefix,
-        ..Listing::default()
+        ..ObjectListing::default()
     };
     let (mut all, mut next) = (Vec::new(), None);
     loop {
@@ -121,10 +123,10 @@ pub(crate) async fn staged(
     limit: usize,
 ) -> Result<Vec<String>, Failure> {
     let prefix = store.keys.places();
-    let listing = Listing {
+    let listing = ObjectListing {
         from: after.map(|after| format!("{prefix}{after}")),
         prefix,
-        ..Listing::default()
+        ..ObjectListing::default()
     };
     let (mut old, mut next) = (Vec::new(), None);
     while old.len() < limit {
@@ -153,10 +155,10 @@ pub(crate) async fn scan(
     directory: &StorePath,
     file: &str,
     read: ScanContent<'_>,
-) -> Result<Vec<ScannedEntry>, Error> {
-    let listing = Listing {
+) -> Result<Vec<ScannedEntry>, StoreError> {
+    let listing = ObjectListing {
         prefix: store.keys.directory(directory),
-        ..Listing::default()
+        ..ObjectListing::default()
     };
     let (mut scan, mut next) = (ObjectScan::new(directory, file, read), None);
     loop {

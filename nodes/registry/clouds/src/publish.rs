@@ -1,11 +1,11 @@
 //! Publishing staged places as a blob, by copies within the store.
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use roadstead_storage::{Error, PublishOutcome, StagedUpload, StorePath};
+use roadstead_storage::{PublishOutcome, StagedUpload, StoreError, StorePath};
 
 use crate::failure::Failure;
 use crate::remove;
-use crate::service::{Condition, Source};
+use crate::service::{PutCondition, Source};
 use crate::store::{AT_ONCE, Store};
 
 /// Looks at the places before they count as lost.
@@ -17,10 +17,10 @@ pub(crate) async fn publish(
     store: &Store,
     places: &[StagedUpload],
     target: &StorePath,
-) -> Result<PublishOutcome, Error> {
+) -> Result<PublishOutcome, StoreError> {
     for _ in 1..ATTEMPTS {
         match publish_once(store, places, target).await {
-            Err(Error::Damaged) => {
+            Err(StoreError::Damaged) => {
                 for staged in places {
                     store.forget(&staged.place);
                 }
@@ -35,7 +35,7 @@ async fn publish_once(
     store: &Store,
     places: &[StagedUpload],
     target: &StorePath,
-) -> Result<PublishOutcome, Error> {
+) -> Result<PublishOutcome, StoreError> {
     let total: u64 = places.iter().map(|staged| staged.length).sum();
     let key = store.keys.file(target);
     let torn = match store.service.head(&key).await {
@@ -58,7 +58,7 @@ async fn publish_once(
     let joined = if sources.is_empty() {
         let put = store
             .service
-            .put(&key, bytes::Bytes::new(), &Condition::None);
+            .put(&key, bytes::Bytes::new(), &PutCondition::None);
         put.await.map(drop)
     } else {
         store.service.join(&sources, &key).await

@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _};
 use roadstead_storage::objects::{BodyStream, BrokenRead, ObjectVersion, download};
-use roadstead_storage::{ByteStream, Error, FileContent, StorePath};
+use roadstead_storage::{ByteStream, FileContent, StoreError, StorePath};
 
 use crate::failure::Failure;
 use crate::service::{ObjectService, Source};
@@ -53,7 +53,11 @@ fn broken(failure: Failure) -> BrokenRead {
 }
 
 /// Reads a small object.
-pub(crate) async fn whole(store: &Store, path: &StorePath, limit: usize) -> Result<Bytes, Error> {
+pub(crate) async fn whole(
+    store: &Store,
+    path: &StorePath,
+    limit: usize,
+) -> Result<Bytes, StoreError> {
     let key = store.keys.file(path);
     let once = || async {
         let got = store.service.get(&key, None).await?;
@@ -63,7 +67,7 @@ pub(crate) async fn whole(store: &Store, path: &StorePath, limit: usize) -> Resu
         }
     };
     let read = again(once).await.map_err(|failure| failure.reading(path))?;
-    read.ok_or_else(|| Error::TooLarge {
+    read.ok_or_else(|| StoreError::TooLarge {
         path: path.clone(),
         limit,
     })

@@ -3,7 +3,7 @@
 //! Both stores delete on condition, so a late removal hits only the version that it was meant for.
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use roadstead_storage::{Error, RemovalOutcome, StillAllowed, StorePath};
+use roadstead_storage::{RemovalOutcome, StillAllowed, StoreError, StorePath};
 
 use crate::failure::Failure;
 use crate::list;
@@ -11,7 +11,7 @@ use crate::service::Source;
 use crate::store::{AT_ONCE, Store};
 
 /// Removes a file, or the content of a directory.
-pub(crate) async fn remove(store: &Store, path: &StorePath) -> Result<(), Error> {
+pub(crate) async fn remove(store: &Store, path: &StorePath) -> Result<(), StoreError> {
     let key = store.keys.file(path);
     let file = object(store, &key, None);
     let below = async {
@@ -24,7 +24,7 @@ pub(crate) async fn remove(store: &Store, path: &StorePath) -> Result<(), Error>
         file.map_err(Failure::writing)?,
         below.map_err(Failure::writing)?,
     ) {
-        (false, 0) => Err(Error::NotFound(path.clone())),
+        (false, 0) => Err(StoreError::NotFound(path.clone())),
         _ => Ok(()),
     }
 }
@@ -85,7 +85,7 @@ pub(crate) async fn fenced(
     store: &Store,
     directories: &[StorePath],
     still: StillAllowed<'_>,
-) -> Result<Vec<RemovalOutcome>, Error> {
+) -> Result<Vec<RemovalOutcome>, StoreError> {
     let listings: Vec<_> = directories
         .iter()
         .map(|directory| list::below(store, store.keys.directory(directory)))
@@ -96,7 +96,7 @@ pub(crate) async fn fenced(
         .await
         .map_err(Failure::other)?;
     if !still().await {
-        return Err(Error::Fenced);
+        return Err(StoreError::Fenced);
     }
     let seen = listed.into_iter().enumerate();
     let seen = seen.flat_map(|(at, sources)| sources.into_iter().map(move |source| (at, source)));

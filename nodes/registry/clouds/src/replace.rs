@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use roadstead_storage::{Error, Existing, FencedPut, FencingToken, FileVersion, StorePath};
+use roadstead_storage::{Existing, FencedPut, FencingToken, FileVersion, StoreError, StorePath};
 
 use crate::failure::Failure;
 use crate::fence::{FencedPutError, put_one};
 use crate::remove;
-use crate::service::{Condition, NewContent};
+use crate::service::{NewContent, PutCondition};
 use crate::store::{AT_ONCE, Store};
 
 /// Attempts with a new condition, while other requests write or remove the object.
@@ -18,7 +18,7 @@ const ATTEMPTS: usize = 8;
 /// Pause before writing an object that another request is writing.
 const PAUSE: Duration = Duration::from_millis(100);
 
-impl Condition {
+impl PutCondition {
     fn of(seen: &FileVersion) -> Self {
         match seen.version::<String>() {
             None => Self::IsAbsent,
@@ -31,7 +31,7 @@ impl Condition {
 pub(crate) async fn versions(
     store: &Store,
     paths: &[StorePath],
-) -> Result<Vec<FileVersion>, Error> {
+) -> Result<Vec<FileVersion>, StoreError> {
     let look = |path: &StorePath| {
         let key = store.keys.file(path);
         async move { look(store, &key).await.map_err(Failure::other) }
@@ -55,9 +55,9 @@ pub(crate) async fn remove_seen(
     key: &str,
     seen: &FileVersion,
 ) -> Result<bool, Failure> {
-    match Condition::of(seen) {
-        Condition::HasVersion(version) => remove::object(store, key, Some(&version)).await,
-        Condition::IsAbsent | Condition::None => Ok(false),
+    match PutCondition::of(seen) {
+        PutCondition::HasVersion(version) => remove::object(store, key, Some(&version)).await,
+        PutCondition::IsAbsent | PutCondition::None => Ok(false),
     }
 }
 
@@ -66,7 +66,7 @@ pub(crate) async fn put_fenced(
     store: &Store,
     token: FencingToken<'_>,
     writes: Vec<FencedPut>,
-) -> Result<(), Error> {
+) -> Result<(), StoreError> {
     let writes: Vec<_> = writes
         .into_iter()
         .map(
@@ -76,10 +76,10 @@ pub(crate) async fn put_fenced(
              }| async move {
                 let key = store.keys.file(&write.path);
                 let condition = match &existing {
-                    Existing::Keep => Condition::IsAbsent,
+                    Existing::Keep => PutCondition::IsAbsent,
                     // Writing costs one request, and so would looking.
-                    Existing::Replace | Existing::KeepEqual => Condition::None,
-                    Existing::KeepNewer(seen) => Condition::of(seen),
+                    Existing::Replace | Existing::KeepEqual => PutCondition::None,
+                    Existing::KeepNewer(seen) => PutCondition::of(seen),
                 };
                 put(store, token, &key, write.content, condition).await
             },
@@ -99,8 +99,8 @@ async fn put(
     token: FencingToken<'_>,
     key: &str,
     bytes: Bytes,
-    condition: Condition,
-) -> Result<(), Error> {
+    condition: PutCondition,
+) -> Result<(), StoreError> {
     let content = NewContent::Bytes(bytes.clone());
     match put_if(store, token, key, &content, condition.clone()).await {
         Err(FencedPutError::ByStore(failure)) if failure.is_of_other_kind() => {}
@@ -108,7 +108,7 @@ async fn put(
     }
     // Deleting the object first would lose a tag if this process ended then.
     let place = format!("link.{}", uuid::Uuid::new_v4().simple());
-    let place = store.keys.place(&place).ok_or(Error::Damaged)?;
+    let place = store.keys.place(&place).ok_or(StoreError::Damaged)?;
     let staged = store.service.put_of_other_kind(&place, bytes).await;
     let staged = staged.map_err(Failure::writing)?;
     let content = NewContent::Copy(staged);
@@ -127,12 +127,12 @@ async fn put_if(
     token: FencingToken<'_>,
     key: &str,
     content: &NewContent,
-    mut condition: Condition,
+    mut condition: PutCondition,
 ) -> Result<(), FencedPutError> {
     for _attempt in 0..ATTEMPTS {
         let failure = match put_one(store, token, key, content, &condition).await {
             Err(FencedPutError::ByStore(failure))
-                if condition != Condition::None && !failure.is_of_other_kind() =>
+                if condition != PutCondition::None && !failure.is_of_other_kind() =>
             {
                 failure
             }
@@ -143,10 +143,10 @@ async fn put_if(
         if !(is_conflict || failure.is_changed() || failure.is_absent()) {
             return Err(failure.into());
         }
-        let now = Condition::of(&look(store, key).await?);
+        let now = PutCondition::of(&look(store, key).await?);
         condition = match now {
             // A removal is no newer version.
-            Condition::IsAbsent if condition != now => now,
+            PutCondition::IsAbsent if condition != now => now,
             now if condition != now => {
                 tracing::debug!(key, "another writer replaced the object first");
                 return Ok(());

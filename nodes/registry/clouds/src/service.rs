@@ -14,7 +14,7 @@ use crate::failure::Failure;
 
 /// The facts of an object.
 #[derive(Clone, Debug)]
-pub(crate) struct Head {
+pub(crate) struct ObjectFacts {
     pub(crate) size: u64,
     /// Changes with each write, and is never given twice for one key.
     pub(crate) version: String,
@@ -25,12 +25,12 @@ pub(crate) struct Head {
 #[derive(Clone, Debug)]
 pub(crate) struct Source {
     pub(crate) key: String,
-    pub(crate) head: Head,
+    pub(crate) head: ObjectFacts,
 }
 
 /// The condition under which the store writes an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Condition {
+pub(crate) enum PutCondition {
     None,
     IsAbsent,
     HasVersion(String),
@@ -38,7 +38,7 @@ pub(crate) enum Condition {
 
 /// A listing; each request returns a page of it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Listing {
+pub(crate) struct ObjectListing {
     pub(crate) prefix: String,
     /// Lists keys from this one on. A store may return earlier ones all the same.
     pub(crate) from: Option<String>,
@@ -117,7 +117,7 @@ pub(crate) trait ObjectService: fmt::Debug + Send + Sync + 'static {
     /// The setting that a failed listing at the start is most likely due to, and its mistake.
     fn explain(&self, failure: &Failure) -> (&'static str, &'static str);
 
-    async fn head(&self, key: &str) -> Result<Head, Failure>;
+    async fn head(&self, key: &str) -> Result<ObjectFacts, Failure>;
 
     /// The whole object, or a range of one version.
     async fn get(&self, key: &str, part: Option<(&str, Range<u64>)>) -> Result<Answer, Failure>;
@@ -127,19 +127,19 @@ pub(crate) trait ObjectService: fmt::Debug + Send + Sync + 'static {
         &self,
         key: &str,
         content: Bytes,
-        condition: &Condition,
+        condition: &PutCondition,
     ) -> Result<String, Failure>;
 
     /// Deletes an object, or only this version of it.
     async fn delete(&self, key: &str, version: Option<&str>) -> Result<(), Failure>;
 
-    async fn list(&self, listing: &Listing, next: Option<&str>) -> Result<ListPage, Failure>;
+    async fn list(&self, listing: &ObjectListing, next: Option<&str>) -> Result<ListPage, Failure>;
 
     async fn sign_put(
         &self,
         key: &str,
         content: &NewContent,
-        condition: &Condition,
+        condition: &PutCondition,
         valid: SignatureValidity,
     ) -> Result<SignedPut, Failure>;
 

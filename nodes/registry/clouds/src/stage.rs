@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::{Buf as _, Bytes, BytesMut};
-use roadstead_storage::{Error, StagedUpload, UploadWriter};
+use roadstead_storage::{StagedUpload, StoreError, UploadWriter};
 use tokio::task::JoinSet;
 
 use crate::failure::Failure;
 use crate::remove;
-use crate::service::{Condition, LargeUpload, Part};
+use crate::service::{LargeUpload, Part, PutCondition};
 use crate::store::Store;
 
 /// A buffer that grows beyond this is reserved for a whole part.
@@ -32,9 +32,9 @@ pub(crate) struct CloudStage {
 }
 
 impl CloudStage {
-    pub(crate) fn new(store: &Arc<Store>, hint: &str) -> Result<Self, Error> {
+    pub(crate) fn new(store: &Arc<Store>, hint: &str) -> Result<Self, StoreError> {
         let place = format!("{hint}.{}", uuid::Uuid::new_v4().simple());
-        let key = store.keys.place(&place).ok_or(Error::Damaged)?;
+        let key = store.keys.place(&place).ok_or(StoreError::Damaged)?;
         Ok(Self {
             store: Arc::clone(store),
             place,
@@ -118,21 +118,21 @@ impl CloudStage {
         if let Some(upload) = self.large.take() {
             return service.complete(&upload, last).await;
         }
-        let put = service.put(&self.key, last.content, &Condition::None);
+        let put = service.put(&self.key, last.content, &PutCondition::None);
         put.await
     }
 }
 
 #[async_trait]
 impl UploadWriter for CloudStage {
-    async fn write(&mut self, pieces: Vec<Bytes>) -> Result<(), Error> {
+    async fn write(&mut self, pieces: Vec<Bytes>) -> Result<(), StoreError> {
         for piece in pieces {
             self.append(piece).await.map_err(Failure::writing)?;
         }
         Ok(())
     }
 
-    async fn finish(mut self: Box<Self>) -> Result<StagedUpload, Error> {
+    async fn finish(mut self: Box<Self>) -> Result<StagedUpload, StoreError> {
         let version = self.close().await.map_err(Failure::writing)?;
         self.store.remember(&self.place, self.length, version);
         self.written = false;

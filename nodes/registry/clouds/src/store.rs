@@ -8,11 +8,11 @@ use std::time::SystemTime;
 
 use lru::LruCache;
 use roadstead_storage::objects::{ObjectKeys, ObjectLocks};
-use roadstead_storage::{Error, StagedUpload};
+use roadstead_storage::{StagedUpload, StoreError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::failure::Failure;
-use crate::service::{Head, Listing, ObjectService, Source};
+use crate::service::{ObjectFacts, ObjectListing, ObjectService, Source};
 
 /// Concurrent requests of one call.
 pub(crate) const AT_ONCE: usize = 16;
@@ -28,7 +28,7 @@ pub(crate) struct Store {
     pub(crate) keys: ObjectKeys,
     /// Targets of publications.
     pub(crate) locks: ObjectLocks,
-    places: Mutex<LruCache<String, Head>>,
+    places: Mutex<LruCache<String, ObjectFacts>>,
     in_flight: Arc<Semaphore>,
     /// Links without a fence are refused: collections may run beside their writes.
     relies_on_fences: AtomicBool,
@@ -68,10 +68,10 @@ impl Store {
     pub(crate) async fn time(&self) -> Result<SystemTime, Failure> {
         let client = self.service.client();
         if client.time().is_none() {
-            let listing = Listing {
+            let listing = ObjectListing {
                 prefix: self.keys.places(),
                 page: Some(1),
-                ..Listing::default()
+                ..ObjectListing::default()
             };
             self.service.list(&listing, None).await?;
         }
@@ -81,7 +81,7 @@ impl Store {
 
     /// Remembers a place that this process finished.
     pub(crate) fn remember(&self, place: &str, size: u64, version: String) {
-        let head = Head {
+        let head = ObjectFacts {
             size,
             version,
             modified: None,
@@ -94,20 +94,20 @@ impl Store {
     }
 
     /// A place and its facts: remembered, or from the store.
-    pub(crate) async fn place(&self, staged: &StagedUpload) -> Result<Source, Error> {
-        let key = self.keys.place(&staged.place).ok_or(Error::Damaged)?;
+    pub(crate) async fn place(&self, staged: &StagedUpload) -> Result<Source, StoreError> {
+        let key = self.keys.place(&staged.place).ok_or(StoreError::Damaged)?;
         let known = self.places().get(&staged.place).cloned();
         let head = match known {
             Some(head) => head,
             None => self.service.head(&key).await.map_err(Failure::joining)?,
         };
         if head.size != staged.length {
-            return Err(Error::Damaged);
+            return Err(StoreError::Damaged);
         }
         Ok(Source { key, head })
     }
 
-    fn places(&self) -> MutexGuard<'_, LruCache<String, Head>> {
+    fn places(&self) -> MutexGuard<'_, LruCache<String, ObjectFacts>> {
         self.places.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -202,7 +202,7 @@ impl Serialize for EventTarget {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         #[derive(Serialize)]
         #[serde(rename_all = "camelCase")]
-        struct Wire<'a> {
+        struct TargetJson<'a> {
             #[serde(skip_serializing_if = "str::is_empty")]
             media_type: &'a str,
             #[serde(skip_serializing_if = "is_zero")]
@@ -221,7 +221,7 @@ impl Serialize for EventTarget {
             #[serde(skip_serializing_if = "<[_]>::is_empty", serialize_with = "references")]
             references: &'a [Descriptor],
         }
-        Wire {
+        TargetJson {
             media_type: &self.media_type,
             size: self.size,
             digest: self.digest.as_ref(),
@@ -240,7 +240,7 @@ impl Serialize for EventTarget {
 fn references<S: Serializer>(listed: &[Descriptor], serializer: S) -> Result<S::Ok, S::Error> {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
-    struct Wire<'a> {
+    struct DescriptorJson<'a> {
         #[serde(skip_serializing_if = "str::is_empty")]
         media_type: &'a str,
         #[serde(skip_serializing_if = "is_zero")]
@@ -257,7 +257,7 @@ fn references<S: Serializer>(listed: &[Descriptor], serializer: S) -> Result<S::
     }
     let mut sequence = serializer.serialize_seq(Some(listed.len()))?;
     for descriptor in listed {
-        sequence.serialize_element(&Wire {
+        sequence.serialize_element(&DescriptorJson {
             media_type: &descriptor.media_type,
             size: descriptor.size,
             digest: &descriptor.digest,

@@ -1,6 +1,6 @@
 //! Notifications (webhooks): events in the registry, delivered to HTTP endpoints.
 //!
-//! [`Options`] build a [`NotificationService`] and a handle, [`Events`]. [`Events::record`] returns when the event is on the
+//! [`NotificationOptions`] build a [`NotificationService`] and a handle, [`Events`]. [`Events::record`] returns when the event is on the
 //! disk; [`NotificationService::run`] delivers the events to each endpoint, in order and at least once, until the drain.
 //! Undelivered events wait in the endpoint's queue, also over restarts, up to a limit.
 
@@ -16,7 +16,9 @@ mod stats;
 
 pub use envelope_type::EnvelopeType;
 pub use event::{Event, EventActor, EventKind, EventRequest, EventSource, EventTarget};
-pub use options::{EventQueueLimits, NotificationBuildError, Options, QueueLocation, SettingError};
+pub use options::{
+    EventQueueLimits, NotificationBuildError, NotificationOptions, QueueLocation, SettingError,
+};
 pub use outbox::QueueOpenError;
 pub use service::{Events, NotificationService, RecordError};
 pub use stats::{DeliveryCounts, EndpointStats, Ignore};

@@ -14,7 +14,7 @@ use crate::outbox::QueueOpenError;
 
 /// The endpoints and their queues.
 #[derive(Clone)]
-pub struct Options {
+pub struct NotificationOptions {
     /// The section `notifications`.
     pub settings: NotificationSettings,
     /// The media type of the first attempt. If an endpoint refuses it, the other one is tried. A configured
@@ -27,7 +27,7 @@ pub struct Options {
 }
 
 /// Without the endpoints: a URL that is not validated yet may have a secret anywhere.
-impl fmt::Debug for Options {
+impl fmt::Debug for NotificationOptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Options")
             .field("home", &self.home)

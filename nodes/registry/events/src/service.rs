@@ -17,7 +17,9 @@ use crate::delivery::{Deliverer, RetrySchedule};
 use crate::endpoint::{self, HttpEndpoint};
 use crate::envelope_type::ContentType;
 use crate::event::{Event, EventKind};
-use crate::options::{NotificationBuildError, Options, QueueLocation, destination, wants};
+use crate::options::{
+    NotificationBuildError, NotificationOptions, QueueLocation, destination, wants,
+};
 use crate::outbox::{MAX_ENVELOPE, Outbox, QueueKey, Thread};
 use crate::stats::{EndpointCounters, EndpointStats};
 
@@ -40,10 +42,10 @@ pub enum RecordError {
 
 /// Records events. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct Events(Arc<Shared>);
+pub struct Events(Arc<EndpointQueues>);
 
 #[derive(Default)]
-struct Shared {
+struct EndpointQueues {
     /// The index is that of the queue. The queues of disabled endpoints follow.
     endpoints: Vec<Endpoint>,
     tallies: Vec<Arc<EndpointCounters>>,
@@ -144,7 +146,7 @@ pub struct NotificationService {
     queues: Option<(Outbox, Thread)>,
 }
 
-impl Options {
+impl NotificationOptions {
     /// Validates all settings, opens the queues, and creates the clients. Blocks.
     pub fn build(self) -> Result<(NotificationService, Events), NotificationBuildError> {
         let Self {
@@ -190,7 +192,7 @@ impl Options {
                 grace: GRACE,
             });
         }
-        let events = Events(Arc::new(Shared {
+        let events = Events(Arc::new(EndpointQueues {
             endpoints,
             tallies,
             outbox: Some(outbox.clone()),

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use roadstead_oci::{Algorithm, Digest};
 use roadstead_storage::{
-    Driver, Error as StoreError, ScanContent, ScannedEntry, ScannedFile, StorePath, layout,
+    Driver, ScanContent, ScannedEntry, ScannedFile, StoreError, StorePath, layout,
 };
 
 use crate::refusal::{CollectError, CollectRefusal};

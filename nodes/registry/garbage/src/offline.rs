@@ -39,13 +39,13 @@ pub struct CollectSummary {
 }
 
 /// Receives the output line by line.
-type Print<'a> = &'a mut (dyn FnMut(String) + Send);
+type CollectOutput<'a> = &'a mut (dyn FnMut(String) + Send);
 
 pub async fn collect(
     store: &dyn Driver,
     options: CollectOptions,
     mirrors: &MirrorScope,
-    print: Print<'_>,
+    print: CollectOutput<'_>,
 ) -> Result<CollectSummary, CollectError> {
     let mut inventory = Inventory::default();
     let rules = MarkRules {
@@ -78,7 +78,7 @@ struct OfflineCollection<'a> {
 }
 
 impl OfflineCollection<'_> {
-    fn print_marked(&self, print: Print<'_>) {
+    fn print_marked(&self, print: CollectOutput<'_>) {
         for damaged in &self.plan.damaged {
             tracing::warn!("garbage collection: {damaged}");
         }
@@ -108,7 +108,7 @@ impl OfflineCollection<'_> {
     }
 
     /// Removes links before the blobs that they lead to: an interrupted collection leaves no link without its blob.
-    async fn sweep(&self, print: Print<'_>) -> Result<CollectSummary, CollectError> {
+    async fn sweep(&self, print: CollectOutput<'_>) -> Result<CollectSummary, CollectError> {
         let plan = self.plan;
         let summary = CollectSummary {
             marked: plan.needed,

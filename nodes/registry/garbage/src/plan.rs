@@ -31,7 +31,7 @@ pub(crate) struct Selection<'a> {
 /// An object to remove.
 #[derive(Debug, Clone)]
 pub(crate) struct Candidate {
-    kind: Kind,
+    kind: RemovalKind,
     /// An index into [`RemovalPlan::repositories`]; 0 for blobs.
     pub(crate) repository: usize,
     pub(crate) digest: Digest,
@@ -40,7 +40,7 @@ pub(crate) struct Candidate {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum RemovalKind {
     Revision,
     Layer,
     Data,
@@ -116,12 +116,12 @@ impl RemovalPlan {
         let digest = candidate.digest.clone();
         let repository = || self.repositories.get(candidate.repository)?.name.clone();
         Some(match candidate.kind {
-            Kind::Data => GcObject::Data { digest },
-            Kind::Layer => GcObject::Layer {
+            RemovalKind::Data => GcObject::Data { digest },
+            RemovalKind::Layer => GcObject::Layer {
                 repository: repository()?,
                 digest,
             },
-            Kind::Revision => GcObject::Revision {
+            RemovalKind::Revision => GcObject::Revision {
                 repository: repository()?,
                 digest,
             },
@@ -185,9 +185,9 @@ impl Planner<'_> {
             }
         }
         let removals = match candidate.kind {
-            Kind::Revision => &mut self.plan.revisions,
-            Kind::Layer => &mut self.plan.layers,
-            Kind::Data => &mut self.plan.blobs,
+            RemovalKind::Revision => &mut self.plan.revisions,
+            RemovalKind::Layer => &mut self.plan.layers,
+            RemovalKind::Data => &mut self.plan.blobs,
         };
         let has_room = removals.len() < self.selection.limit;
         if has_room {
@@ -212,7 +212,7 @@ impl Planner<'_> {
                 }
                 if !is_kept {
                     let candidate = Candidate {
-                        kind: Kind::Revision,
+                        kind: RemovalKind::Revision,
                         repository,
                         digest: self.inventory.digests.digest(revision.name),
                         modified: revision.modified,

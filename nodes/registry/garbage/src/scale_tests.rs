@@ -8,10 +8,10 @@ use std::time::{Duration, SystemTime};
 use async_trait::async_trait;
 use bytes::Bytes;
 use roadstead_storage::{
-    BulkReads, DirectoryEntry, Error as StoreError, Expected, FencedPut, FencedWrites,
-    FencingToken, FileStore, FileVersion, OpenFile, PublishAttempt, PublishOutcome, Put,
-    RemovalOutcome, ScanContent, ScannedEntry, ScannedFile, StagedUpload, Stat, StillAllowed,
-    StorePath, UploadStore, UploadWriter,
+    BulkReads, DirectoryEntry, Expected, FencedPut, FencedWrites, FencingToken, FileStore,
+    FileVersion, OpenFile, PublishAttempt, PublishOutcome, Put, RemovalOutcome, ScanContent,
+    ScannedEntry, ScannedFile, StagedUpload, Stat, StillAllowed, StoreError, StorePath,
+    UploadStore, UploadWriter,
 };
 
 use crate::*;

@@ -65,11 +65,11 @@ struct ManifestDocument {
 #[derive(Deserialize)]
 struct IndexEntry {
     digest: Digest,
-    platform: Option<Platform>,
+    platform: Option<DeclaredPlatform>,
 }
 
 #[derive(Deserialize)]
-struct Platform {
+struct DeclaredPlatform {
     #[serde(default)]
     os: String,
     #[serde(default)]

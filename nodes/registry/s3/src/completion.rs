@@ -8,14 +8,14 @@ use std::time::{Duration, SystemTime};
 
 use crate::failure::S3Failure;
 use crate::multipart::{Multipart, UploadHandle, completed};
-use crate::store::{Bucket, Head};
+use crate::store::{Bucket, S3Head};
 use crate::unfinished;
 
 /// How long a client waits for a completion. Load balancers wait for an answer for ten seconds or more.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(4);
 
 /// Completes the place if necessary, and returns its facts.
-pub(crate) async fn head(store: &Arc<Bucket>, key: &str) -> Result<Head, S3Failure> {
+pub(crate) async fn head(store: &Arc<Bucket>, key: &str) -> Result<S3Head, S3Failure> {
     store.object_locks.wait(key).await;
     let absent = match store.head(key).await {
         Err(failure) if failure.is_absent() => failure,

@@ -39,7 +39,7 @@ const USER_AGENT: &str = concat!("roadstead/", env!("CARGO_PKG_VERSION"));
 
 /// Errors that prevent the start of the driver.
 #[derive(Debug, thiserror::Error)]
-pub enum ConnectError {
+pub enum S3ConnectError {
     /// The store's certificate cannot be verified.
     #[error("storage.s3: {0}; or write skipverify: true")]
     Trust(#[from] NoSystemCertificates),
@@ -84,13 +84,13 @@ impl Clients {
     pub(crate) async fn new(
         settings: &S3Settings,
         ca_bundle: Option<&Path>,
-    ) -> Result<Self, ConnectError> {
+    ) -> Result<Self, S3ConnectError> {
         let secure = !settings
             .endpoint
             .as_deref()
             .is_some_and(|url| url.starts_with("http://"));
         let agent = HeaderValue::from_str(settings.user_agent.as_deref().unwrap_or(USER_AGENT));
-        let agent = agent.map_err(|_invalid| ConnectError::UserAgent)?;
+        let agent = agent.map_err(|_invalid| S3ConnectError::UserAgent)?;
         let http = Http::new(trust(secure, settings, ca_bundle)?, agent);
         let config = config(settings, &http).await;
         let client = |attempt, total| {
@@ -171,7 +171,7 @@ fn trust(
     secure: bool,
     settings: &S3Settings,
     ca_bundle: Option<&Path>,
-) -> Result<TlsTrust, ConnectError> {
+) -> Result<TlsTrust, S3ConnectError> {
     if settings.skip_verify {
         return Ok(TlsTrust::unverified());
     }

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use roadstead_storage::Error;
+use roadstead_storage::StoreError;
 use tokio::sync::watch;
 
 use crate::completion;
@@ -30,7 +30,7 @@ struct DiscardBatch {
 }
 
 /// Removes places. They are gone when this returns.
-pub(crate) async fn discard(store: &Arc<Bucket>, places: &[String]) -> Result<(), Error> {
+pub(crate) async fn discard(store: &Arc<Bucket>, places: &[String]) -> Result<(), StoreError> {
     for place in places {
         store.forget(place);
     }

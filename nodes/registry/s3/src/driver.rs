@@ -9,18 +9,18 @@ use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_config::S3Settings;
 use roadstead_storage::{
-    BulkReads, DirectoryEntry, Error, Expected, FencedPut, FencedWrites, FencingToken, FileStore,
+    BulkReads, DirectoryEntry, Expected, FencedPut, FencedWrites, FencingToken, FileStore,
     FileVersion, OpenFile, PublishAttempt, PublishOutcome, Put, RemovalOutcome, ScanContent,
-    ScannedEntry, StagedUpload, Stat, StillAllowed, StorePath, UploadStore, UploadWriter,
-    UrlMethod,
+    ScannedEntry, StagedUpload, Stat, StillAllowed, StoreError, StorePath, UploadStore,
+    UploadWriter, UrlMethod,
 };
 
-use crate::connect::{Clients, ConnectError};
+use crate::connect::{Clients, S3ConnectError};
 use crate::failure::S3Failure;
 use crate::probe::ProbeError;
 use crate::read::{self, S3Object};
 use crate::stage::S3Stage;
-use crate::store::{AT_ONCE, Bucket, Head};
+use crate::store::{AT_ONCE, Bucket, S3Head};
 use crate::{completion, discards, fence, list, presign, probe, publish, remove, replace, scan};
 
 /// A bucket of S3, or of a compatible store.
@@ -35,7 +35,7 @@ impl S3Driver {
     pub async fn connect(
         settings: &S3Settings,
         ca_bundle: Option<&Path>,
-    ) -> Result<Self, ConnectError> {
+    ) -> Result<Self, S3ConnectError> {
         let clients = Clients::new(settings, ca_bundle).await?;
         Ok(Self {
             store: Arc::new(Bucket::new(clients, settings)),
@@ -52,11 +52,11 @@ impl S3Driver {
         self.store.clients.http.requests()
     }
 
-    async fn directory(&self, path: &StorePath) -> Result<Stat, Error> {
+    async fn directory(&self, path: &StorePath) -> Result<Stat, StoreError> {
         let prefix = self.store.keys.directory(path);
         let is_directory = list::is_directory(&self.store, &prefix).await;
         if !is_directory.map_err(|failure| failure.reading(path))? {
-            return Err(Error::NotFound(path.clone()));
+            return Err(StoreError::NotFound(path.clone()));
         }
         Ok(Stat {
             size: 0,
@@ -65,7 +65,7 @@ impl S3Driver {
         })
     }
 
-    fn opened(&self, key: String, head: Head) -> OpenFile {
+    fn opened(&self, key: String, head: S3Head) -> OpenFile {
         OpenFile {
             size: head.size,
             modified: head.modified,
@@ -84,7 +84,7 @@ impl FileStore for S3Driver {
         "s3aws"
     }
 
-    async fn stat(&self, path: &StorePath) -> Result<Stat, Error> {
+    async fn stat(&self, path: &StorePath) -> Result<Stat, StoreError> {
         let reading = |failure: S3Failure| failure.reading(path);
         if *path == StorePath::root() {
             return self.directory(path).await;
@@ -103,11 +103,11 @@ impl FileStore for S3Driver {
         self.directory(path).await
     }
 
-    async fn get(&self, path: &StorePath, limit: usize) -> Result<Bytes, Error> {
+    async fn get(&self, path: &StorePath, limit: usize) -> Result<Bytes, StoreError> {
         read::whole(&self.store, path, limit).await
     }
 
-    async fn open(&self, path: &StorePath) -> Result<OpenFile, Error> {
+    async fn open(&self, path: &StorePath) -> Result<OpenFile, StoreError> {
         let key = self.store.keys.file(path);
         let head = self.store.head(&key).await;
         let head = head.map_err(|failure| failure.reading(path))?;
@@ -119,11 +119,11 @@ impl FileStore for S3Driver {
         directory: &StorePath,
         after: Option<&str>,
         limit: usize,
-    ) -> Result<Vec<DirectoryEntry>, Error> {
+    ) -> Result<Vec<DirectoryEntry>, StoreError> {
         list::list(&self.store, directory, after, limit).await
     }
 
-    async fn put(&self, writes: Vec<Put>) -> Result<(), Error> {
+    async fn put(&self, writes: Vec<Put>) -> Result<(), StoreError> {
         let client = &self.store.clients.quick;
         let write = |Put { path, content }| async move {
             let key = self.store.keys.file(&path);
@@ -135,7 +135,7 @@ impl FileStore for S3Driver {
     }
 
     /// S3 confirms only durable objects: so it is enough that they exist.
-    async fn settle(&self, paths: &[StorePath]) -> Result<(), Error> {
+    async fn settle(&self, paths: &[StorePath]) -> Result<(), StoreError> {
         let look = |path: &StorePath| {
             let (path, key) = (path.clone(), self.store.keys.file(path));
             async move {
@@ -148,17 +148,17 @@ impl FileStore for S3Driver {
         looked.try_collect().await
     }
 
-    async fn remove(&self, path: &StorePath) -> Result<(), Error> {
+    async fn remove(&self, path: &StorePath) -> Result<(), StoreError> {
         remove::remove(&self.store, path).await
     }
 
     /// S3 returns only durable content.
-    async fn get_settled(&self, path: &StorePath, limit: usize) -> Result<Bytes, Error> {
+    async fn get_settled(&self, path: &StorePath, limit: usize) -> Result<Bytes, StoreError> {
         self.get(path, limit).await
     }
 
     /// Writing costs one request, and so would looking.
-    async fn ensure(&self, writes: Vec<Put>) -> Result<(), Error> {
+    async fn ensure(&self, writes: Vec<Put>) -> Result<(), StoreError> {
         self.put(writes).await
     }
 
@@ -167,7 +167,7 @@ impl FileStore for S3Driver {
         path: &StorePath,
         fetch: UrlMethod,
         valid: Duration,
-    ) -> Result<Option<String>, Error> {
+    ) -> Result<Option<String>, StoreError> {
         let url = presign::presign(&self.store, path, fetch, valid);
         url.await.map(Some)
     }
@@ -175,13 +175,17 @@ impl FileStore for S3Driver {
 
 #[async_trait]
 impl FencedWrites for S3Driver {
-    async fn put_new(&self, Put { path, content }: Put) -> Result<bool, Error> {
+    async fn put_new(&self, Put { path, content }: Put) -> Result<bool, StoreError> {
         let key = self.store.keys.file(&path);
         let made = self.store.put_new(&key, content).await;
         made.map_err(S3Failure::writing)
     }
 
-    async fn remove_if(&self, path: &StorePath, expected: Expected<'_>) -> Result<bool, Error> {
+    async fn remove_if(
+        &self,
+        path: &StorePath,
+        expected: Expected<'_>,
+    ) -> Result<bool, StoreError> {
         let key = self.store.keys.file(path);
         let removed = match expected {
             Expected::Content(content) => remove::object_if(&self.store, &key, content).await,
@@ -190,21 +194,21 @@ impl FencedWrites for S3Driver {
         removed.map_err(S3Failure::writing)
     }
 
-    async fn versions(&self, paths: &[StorePath]) -> Result<Vec<FileVersion>, Error> {
+    async fn versions(&self, paths: &[StorePath]) -> Result<Vec<FileVersion>, StoreError> {
         replace::versions(&self.store, paths).await
     }
 
     /// Requests are fenced by their expiry: the store keeps no epochs.
-    async fn begin_epoch(&self, _epoch: u64) -> Result<(), Error> {
+    async fn begin_epoch(&self, _epoch: u64) -> Result<(), StoreError> {
         Ok(())
     }
 
-    async fn epochs(&self) -> Result<Vec<u64>, Error> {
+    async fn epochs(&self) -> Result<Vec<u64>, StoreError> {
         Ok(Vec::new())
     }
 
     /// A request that was signed before the end may arrive until it expires.
-    async fn end_epochs(&self, _epochs: &[u64]) -> Result<Duration, Error> {
+    async fn end_epochs(&self, _epochs: &[u64]) -> Result<Duration, StoreError> {
         Ok(fence::EXPIRY)
     }
 
@@ -212,15 +216,15 @@ impl FencedWrites for S3Driver {
         &self,
         directories: &[StorePath],
         still: StillAllowed<'_>,
-    ) -> Result<Vec<RemovalOutcome>, Error> {
+    ) -> Result<Vec<RemovalOutcome>, StoreError> {
         fence::remove(&self.store, directories, still).await
     }
 
-    async fn creates_once(&self) -> Result<bool, Error> {
+    async fn creates_once(&self) -> Result<bool, StoreError> {
         replace::creates_once(&self.store).await
     }
 
-    async fn prove_fences(&self) -> Result<(), Error> {
+    async fn prove_fences(&self) -> Result<(), StoreError> {
         fence::prove(&self.store).await
     }
 
@@ -228,22 +232,22 @@ impl FencedWrites for S3Driver {
         &self,
         token: FencingToken<'_>,
         writes: Vec<FencedPut>,
-    ) -> Result<(), Error> {
+    ) -> Result<(), StoreError> {
         replace::put_fenced(&self.store, token, writes).await
     }
 }
 
 #[async_trait]
 impl UploadStore for S3Driver {
-    async fn stage(&self, hint: &str) -> Result<Box<dyn UploadWriter>, Error> {
+    async fn stage(&self, hint: &str) -> Result<Box<dyn UploadWriter>, StoreError> {
         Ok(Box::new(S3Stage::new(&self.store, hint)?))
     }
 
-    async fn open_staged(&self, place: &str) -> Result<OpenFile, Error> {
-        let key = self.store.keys.place(place).ok_or(Error::Damaged)?;
+    async fn open_staged(&self, place: &str) -> Result<OpenFile, StoreError> {
+        let key = self.store.keys.place(place).ok_or(StoreError::Damaged)?;
         match completion::head(&self.store, &key).await {
             Ok(head) => Ok(self.opened(key, head)),
-            Err(failure) if failure.is_absent() => Err(Error::Damaged),
+            Err(failure) if failure.is_absent() => Err(StoreError::Damaged),
             Err(failure) => Err(failure.other()),
         }
     }
@@ -253,7 +257,7 @@ impl UploadStore for S3Driver {
         places: &[StagedUpload],
         target: &StorePath,
         attempt: PublishAttempt,
-    ) -> Result<PublishOutcome, Error> {
+    ) -> Result<PublishOutcome, StoreError> {
         let (store, places, target) = (Arc::clone(&self.store), places.to_vec(), target.clone());
         // A separate task: the client may disconnect before the store has assembled a large blob, and retry.
         let published = tokio::spawn(async move {
@@ -265,13 +269,13 @@ impl UploadStore for S3Driver {
             };
             publish::publish(&store, &places, &target, attempt).await
         });
-        published.await.map_err(|lost| Error::Io {
+        published.await.map_err(|lost| StoreError::Io {
             what: "publishing a blob".to_owned(),
             source: std::io::Error::other(lost),
         })?
     }
 
-    async fn discard(&self, places: &[String]) -> Result<(), Error> {
+    async fn discard(&self, places: &[String]) -> Result<(), StoreError> {
         discards::discard(&self.store, places).await
     }
 
@@ -280,12 +284,12 @@ impl UploadStore for S3Driver {
         before: SystemTime,
         after: Option<&str>,
         limit: usize,
-    ) -> Result<Vec<String>, Error> {
+    ) -> Result<Vec<String>, StoreError> {
         let staged = list::staged(&self.store, before, after, limit).await;
         staged.map_err(S3Failure::other)
     }
 
-    async fn sweep(&self, before: SystemTime) -> Result<usize, Error> {
+    async fn sweep(&self, before: SystemTime) -> Result<usize, StoreError> {
         let swept = remove::sweep(&self.store, before).await;
         swept.map_err(S3Failure::writing)
     }
@@ -297,7 +301,7 @@ impl BulkReads for S3Driver {
         &self,
         paths: &[StorePath],
         limit: usize,
-    ) -> Result<Vec<Result<Bytes, Error>>, Error> {
+    ) -> Result<Vec<Result<Bytes, StoreError>>, StoreError> {
         Ok(scan::get_each(&self.store, paths, limit).await)
     }
 
@@ -306,7 +310,7 @@ impl BulkReads for S3Driver {
         directory: &StorePath,
         file: &str,
         read: ScanContent<'_>,
-    ) -> Result<Vec<ScannedEntry>, Error> {
+    ) -> Result<Vec<ScannedEntry>, StoreError> {
         scan::scan(&self.store, directory, file, read).await
     }
 }

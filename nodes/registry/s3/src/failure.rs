@@ -5,7 +5,7 @@ use std::io;
 
 use aws_sdk_s3::config::http::HttpResponse;
 use aws_sdk_s3::error::{ProvideErrorMetadata, SdkError};
-use roadstead_storage::{Error, StorePath};
+use roadstead_storage::{StoreError, StorePath};
 
 /// A request that failed after all retries.
 #[derive(Debug)]
@@ -156,37 +156,37 @@ impl S3Failure {
     }
 
     /// As the error of reading a path.
-    pub(crate) fn reading(self, path: &StorePath) -> Error {
+    pub(crate) fn reading(self, path: &StorePath) -> StoreError {
         if self.is_absent() {
-            return Error::NotFound(path.clone());
+            return StoreError::NotFound(path.clone());
         }
         self.other()
     }
 
     /// As the error of a write.
-    pub(crate) fn writing(self) -> Error {
+    pub(crate) fn writing(self) -> StoreError {
         match self.code.as_str() {
             "AccessDenied" | "AllAccessDisabled" | "MethodNotAllowed" => {
-                Error::ReadOnly(self.source())
+                StoreError::ReadOnly(self.source())
             }
             "QuotaExceeded" | "XMinioStorageFull" | "XMinioAdminBucketQuotaExceeded" => {
-                Error::Full(self.source())
+                StoreError::Full(self.source())
             }
-            _ if self.status == Some(507) => Error::Full(self.source()),
+            _ if self.status == Some(507) => StoreError::Full(self.source()),
             _ => self.other(),
         }
     }
 
     /// As the error of publishing staged places: a missing or changed place is damage.
-    pub(crate) fn joining(self) -> Error {
+    pub(crate) fn joining(self) -> StoreError {
         if self.is_absent() || self.is_changed() {
-            return Error::Damaged;
+            return StoreError::Damaged;
         }
         self.writing()
     }
 
-    pub(crate) fn other(self) -> Error {
-        Error::Io {
+    pub(crate) fn other(self) -> StoreError {
+        StoreError::Io {
             source: self.said(),
             what: self.what,
         }

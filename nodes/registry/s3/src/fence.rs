@@ -8,13 +8,13 @@ use std::time::{Duration, SystemTime};
 use aws_sdk_s3::presigning::{PresignedRequest, PresigningConfig};
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
-use roadstead_storage::{Error, FencingToken, RemovalOutcome, StillAllowed, StorePath};
+use roadstead_storage::{FencingToken, RemovalOutcome, StillAllowed, StoreError, StorePath};
 use tokio::time::Instant;
 
 use crate::checksum;
 use crate::failure::S3Failure;
-use crate::list::{Listing, PAGE};
-use crate::replace::Condition;
+use crate::list::{PAGE, S3Listing};
+use crate::replace::S3Condition;
 use crate::store::{AT_ONCE, Bucket, CONTENT_TYPE, with_attributes};
 
 /// How long a signature is valid, by the store's clock.
@@ -36,7 +36,7 @@ const REMOVED_AT_ONCE: usize = 256;
 /// A fenced request to one object.
 #[derive(Debug, Clone)]
 enum FencedAction {
-    Put(Bytes, Condition),
+    Put(Bytes, S3Condition),
     Delete,
 }
 
@@ -60,10 +60,10 @@ impl Bucket {
     /// The store's time, or a moment earlier.
     pub(crate) async fn time(&self) -> Result<SystemTime, S3Failure> {
         if self.clients.http.time().is_none() {
-            let listing = Listing {
+            let listing = S3Listing {
                 prefix: self.keys.places(),
                 page: 1,
-                ..Listing::default()
+                ..S3Listing::default()
             };
             listing.page(self, None).await?;
         }
@@ -120,16 +120,16 @@ impl Bucket {
 }
 
 /// Why a fenced write failed.
-pub(crate) enum FencedPutError {
+pub(crate) enum S3FencedPutError {
     /// The lease has expired.
     Fenced,
     ByStore(S3Failure),
 }
 
-impl FencedPutError {
-    pub(crate) fn writing(self) -> Error {
+impl S3FencedPutError {
+    pub(crate) fn writing(self) -> StoreError {
         match self {
-            Self::Fenced => Error::Fenced,
+            Self::Fenced => StoreError::Fenced,
             Self::ByStore(failure) => failure.writing(),
         }
     }
@@ -141,21 +141,21 @@ pub(crate) async fn put_one(
     token: FencingToken<'_>,
     key: &str,
     content: Bytes,
-    condition: &Condition,
-) -> Result<(), FencedPutError> {
+    condition: &S3Condition,
+) -> Result<(), S3FencedPutError> {
     let mut wait = BACKOFF;
     for attempt in 1.. {
-        let since = store.time().await.map_err(FencedPutError::ByStore)?;
+        let since = store.time().await.map_err(S3FencedPutError::ByStore)?;
         let act = FencedAction::Put(content.clone(), condition.clone());
         let signed = store.signed(key, act, since).await;
-        let signed = signed.map_err(FencedPutError::ByStore)?;
+        let signed = signed.map_err(S3FencedPutError::ByStore)?;
         if !(token.is_held)() {
-            return Err(FencedPutError::Fenced);
+            return Err(S3FencedPutError::Fenced);
         }
         match store.send(signed).await {
             Ok(()) => return Ok(()),
             Err(failure) if attempt < TRIES && failure.may_pass() => {}
-            Err(failure) => return Err(FencedPutError::ByStore(failure)),
+            Err(failure) => return Err(S3FencedPutError::ByStore(failure)),
         }
         tokio::time::sleep(wait).await;
         wait *= 2;
@@ -168,9 +168,9 @@ pub(crate) async fn remove(
     store: &Bucket,
     directories: &[StorePath],
     still: StillAllowed<'_>,
-) -> Result<Vec<RemovalOutcome>, Error> {
+) -> Result<Vec<RemovalOutcome>, StoreError> {
     if !still().await {
-        return Err(Error::Fenced);
+        return Err(StoreError::Fenced);
     }
     for some in directories.chunks(REMOVED_AT_ONCE) {
         let listed: Vec<_> = some
@@ -190,10 +190,10 @@ pub(crate) async fn remove(
 }
 
 async fn below(store: &Bucket, directory: &StorePath) -> Result<Vec<String>, S3Failure> {
-    let listing = Listing {
+    let listing = S3Listing {
         prefix: store.keys.directory(directory),
         page: PAGE,
-        ..Listing::default()
+        ..S3Listing::default()
     };
     let (mut keys, mut token) = (Vec::new(), None);
     loop {
@@ -213,7 +213,7 @@ async fn remove_keys(
     store: &Bucket,
     mut keys: Vec<String>,
     still: StillAllowed<'_>,
-) -> Result<(), Error> {
+) -> Result<(), StoreError> {
     let (mut wait, mut lost) = (BACKOFF, None);
     for attempt in 1.. {
         let since = store.time().await.map_err(S3Failure::writing)?;
@@ -223,7 +223,7 @@ async fn remove_keys(
             all.push(signed.map_err(S3Failure::writing)?);
         }
         if !still().await {
-            return Err(Error::Fenced);
+            return Err(StoreError::Fenced);
         }
         let sent: Vec<_> = all
             .into_iter()
@@ -259,15 +259,15 @@ async fn remove_keys(
 }
 
 /// Tests whether the store accepts signed requests, and refuses expired ones.
-pub(crate) async fn prove(store: &Bucket) -> Result<(), Error> {
+pub(crate) async fn prove(store: &Bucket) -> Result<(), StoreError> {
     // A new key each time: collections may run every minute, and a bucket may keep every version.
     let path = format!("{PROOF}/{}", uuid::Uuid::new_v4());
-    let path: StorePath = path.parse().map_err(|_malformed| Error::Damaged)?;
+    let path: StorePath = path.parse().map_err(|_malformed| StoreError::Damaged)?;
     let key = store.keys.file(&path);
     let now = store.time().await.map_err(S3Failure::writing)?;
     let (taken, late) = ("in time".into(), "too late".into());
     let write = store
-        .signed(&key, FencedAction::Put(taken, Condition::None), now)
+        .signed(&key, FencedAction::Put(taken, S3Condition::None), now)
         .await;
     let taken = store.send(write.map_err(S3Failure::writing)?).await;
     taken.map_err(|failure| {
@@ -277,7 +277,7 @@ pub(crate) async fn prove(store: &Bucket) -> Result<(), Error> {
         )
     })?;
     for late in [
-        FencedAction::Put(late, Condition::None),
+        FencedAction::Put(late, S3Condition::None),
         FencedAction::Delete,
     ] {
         let expired = store.signed(&key, late, now - EXPIRY).await;
@@ -299,7 +299,7 @@ pub(crate) async fn prove(store: &Bucket) -> Result<(), Error> {
 
 const PROOF: &str = "/roadstead/fence";
 
-fn unfit(reason: &str, failure: Option<S3Failure>) -> Error {
+fn unfit(reason: &str, failure: Option<S3Failure>) -> StoreError {
     let what = format!(
         "the store {reason}: garbage collection cannot run while the registry takes pushes"
     );
@@ -307,5 +307,5 @@ fn unfit(reason: &str, failure: Option<S3Failure>) -> Error {
         Some(failure) => std::io::Error::other(failure.other()),
         None => std::io::ErrorKind::Unsupported.into(),
     };
-    Error::Io { what, source }
+    StoreError::Io { what, source }
 }

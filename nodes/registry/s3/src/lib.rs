@@ -29,6 +29,6 @@ mod stage;
 mod store;
 mod unfinished;
 
-pub use connect::ConnectError;
+pub use connect::S3ConnectError;
 pub use driver::S3Driver;
 pub use probe::ProbeError;

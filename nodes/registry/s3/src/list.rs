@@ -6,7 +6,7 @@ use std::time::SystemTime;
 use aws_sdk_s3::operation::list_objects_v2::ListObjectsV2Output;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_storage::objects::ListedNames;
-use roadstead_storage::{DirectoryEntry, Error, StorePath};
+use roadstead_storage::{DirectoryEntry, StoreError, StorePath};
 
 use crate::completion;
 use crate::failure::S3Failure;
@@ -19,7 +19,7 @@ const MARGIN: usize = 8;
 
 /// A listing; each request returns a page of it.
 #[derive(Debug, Default)]
-pub(crate) struct Listing {
+pub(crate) struct S3Listing {
     pub(crate) prefix: String,
     /// Lists keys after this one.
     pub(crate) after: Option<String>,
@@ -29,7 +29,7 @@ pub(crate) struct Listing {
     pub(crate) page: i32,
 }
 
-impl Listing {
+impl S3Listing {
     pub(crate) async fn page(
         &self,
         store: &Bucket,
@@ -47,10 +47,10 @@ impl Listing {
 
 /// Whether a directory has any object.
 pub(crate) async fn is_directory(store: &Bucket, prefix: &str) -> Result<bool, S3Failure> {
-    let listing = Listing {
+    let listing = S3Listing {
         prefix: prefix.to_owned(),
         page: 1,
-        ..Listing::default()
+        ..S3Listing::default()
     };
     let page = listing.page(store, None).await?;
     Ok(!page.contents().is_empty())
@@ -62,7 +62,7 @@ pub(crate) async fn list(
     directory: &StorePath,
     after: Option<&str>,
     limit: usize,
-) -> Result<Vec<DirectoryEntry>, Error> {
+) -> Result<Vec<DirectoryEntry>, StoreError> {
     let prefix = store.keys.directory(directory);
     let seen = names(store, &prefix, after, limit);
     let seen = seen.await.map_err(S3Failure::other)?;
@@ -71,7 +71,7 @@ pub(crate) async fn list(
             .await
             .map_err(S3Failure::other)?
     {
-        return Err(Error::NotFound(directory.clone()));
+        return Err(StoreError::NotFound(directory.clone()));
     }
     Ok(seen.entries(limit))
 }
@@ -87,7 +87,7 @@ async fn names<'a>(
         return Ok(names);
     }
     let page = i32::try_from(limit.saturating_add(MARGIN)).unwrap_or(PAGE);
-    let listing = Listing {
+    let listing = S3Listing {
         prefix: prefix.to_owned(),
         after: after.map(|after| format!("{prefix}{after}")),
         folded: true,
@@ -145,11 +145,11 @@ async fn complete(
     limit: usize,
 ) -> Result<Vec<String>, S3Failure> {
     let prefix = store.keys.places();
-    let listing = Listing {
+    let listing = S3Listing {
         after: after.map(|after| format!("{prefix}{after}")),
         page: PAGE,
         prefix,
-        ..Listing::default()
+        ..S3Listing::default()
     };
     let (mut old, mut token) = (Vec::new(), None);
     while old.len() < limit {

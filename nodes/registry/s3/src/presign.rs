@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use aws_sdk_s3::presigning::PresigningConfig;
-use roadstead_storage::{Error, StorePath, UrlMethod};
+use roadstead_storage::{StoreError, StorePath, UrlMethod};
 
 use crate::failure::S3Failure;
 use crate::store::Bucket;
@@ -13,7 +13,7 @@ pub(crate) async fn presign(
     path: &StorePath,
     fetch: UrlMethod,
     valid: Duration,
-) -> Result<String, Error> {
+) -> Result<String, StoreError> {
     let key = store.keys.file(path);
     let odd = |message: String| S3Failure::odd("presign", &key, message).other();
     let mut config = PresigningConfig::builder().expires_in(valid);

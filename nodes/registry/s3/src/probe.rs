@@ -1,7 +1,7 @@
 //! Checks the bucket at the start, and explains failures by setting.
 
 use crate::failure::S3Failure;
-use crate::list::Listing;
+use crate::list::S3Listing;
 use crate::store::Bucket;
 
 /// Why the bucket cannot be used.
@@ -17,10 +17,10 @@ pub struct ProbeError {
 
 /// Lists the bucket: the answer to a HEAD has no body, and so no reason.
 pub(crate) async fn probe(store: &Bucket) -> Result<(), ProbeError> {
-    let listing = Listing {
+    let listing = S3Listing {
         prefix: store.keys.directory(&roadstead_storage::StorePath::root()),
         page: 1,
-        ..Listing::default()
+        ..S3Listing::default()
     };
     let listed = listing.page(store, None).await;
     listed

@@ -4,27 +4,27 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use roadstead_storage::{Error, PublishAttempt, PublishOutcome, StagedUpload, StorePath};
+use roadstead_storage::{PublishAttempt, PublishOutcome, StagedUpload, StoreError, StorePath};
 
 use crate::assemble::BlobAssembly;
 use crate::failure::S3Failure;
 use crate::keys;
 use crate::plan::{PlannedPart, plan};
 use crate::read;
-use crate::store::{AT_ONCE, Bucket, CONTENT_TYPE, Head, with_attributes};
+use crate::store::{AT_ONCE, Bucket, CONTENT_TYPE, S3Head, with_attributes};
 
 /// The largest copy, and the largest copied part.
 const MOST_COPY: u64 = 5 << 30;
 
 /// A staged place: its key and its facts.
-pub(crate) type CopySource = (String, Head);
+pub(crate) type CopySource = (String, S3Head);
 
 pub(crate) async fn publish(
     store: &Arc<Bucket>,
     places: &[StagedUpload],
     target: &StorePath,
     attempt: PublishAttempt,
-) -> Result<PublishOutcome, Error> {
+) -> Result<PublishOutcome, StoreError> {
     let total: u64 = places.iter().map(|staged| staged.length).sum();
     let key = store.keys.file(target);
     match store.head(&key).await {

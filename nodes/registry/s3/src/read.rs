@@ -11,10 +11,10 @@ use bytes::{Bytes, BytesMut};
 use futures::StreamExt as _;
 use futures::stream;
 use roadstead_storage::objects::{BodyStream, BrokenRead, ObjectVersion, download};
-use roadstead_storage::{ByteStream, Error, FileContent, StorePath};
+use roadstead_storage::{ByteStream, FileContent, StoreError, StorePath};
 
 use crate::failure::{S3Failure, chain};
-use crate::store::{Bucket, Head};
+use crate::store::{Bucket, S3Head};
 
 /// A connection without a byte for so long counts as dead.
 const STALLED: Duration = Duration::from_secs(30);
@@ -30,7 +30,7 @@ const GET: &str = "GetObject";
 pub(crate) struct S3Object {
     pub(crate) store: Arc<Bucket>,
     pub(crate) key: String,
-    pub(crate) head: Head,
+    pub(crate) head: S3Head,
 }
 
 impl FileContent for S3Object {
@@ -102,7 +102,11 @@ async fn next(key: &str, body: &mut Body) -> Result<Option<Bytes>, S3Failure> {
 }
 
 /// Reads a small object.
-pub(crate) async fn whole(store: &Bucket, path: &StorePath, limit: usize) -> Result<Bytes, Error> {
+pub(crate) async fn whole(
+    store: &Bucket,
+    path: &StorePath,
+    limit: usize,
+) -> Result<Bytes, StoreError> {
     let key = store.keys.file(path);
     let once = || async {
         let get = store.clients.quick.get_object();
@@ -115,7 +119,7 @@ pub(crate) async fn whole(store: &Bucket, path: &StorePath, limit: usize) -> Res
         }
     };
     let read = again(once).await.map_err(|failure| failure.reading(path))?;
-    read.ok_or_else(|| Error::TooLarge {
+    read.ok_or_else(|| StoreError::TooLarge {
         path: path.clone(),
         limit,
     })
@@ -125,7 +129,7 @@ pub(crate) async fn whole(store: &Bucket, path: &StorePath, limit: usize) -> Res
 pub(crate) async fn part(
     store: &Bucket,
     key: &str,
-    head: &Head,
+    head: &S3Head,
     range: Range<u64>,
 ) -> Result<Bytes, S3Failure> {
     let length = usize::try_from(range.end - range.start);

@@ -5,17 +5,17 @@ use std::time::SystemTime;
 
 use aws_sdk_s3::types::{Delete, ObjectIdentifier};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use roadstead_storage::{Error, StorePath};
+use roadstead_storage::{StoreError, StorePath};
 
 use crate::checksum;
 use crate::failure::S3Failure;
-use crate::list::{Listing, PAGE};
+use crate::list::{PAGE, S3Listing};
 use crate::multipart::UploadHandle;
 use crate::store::{AT_ONCE, Bucket};
 use crate::unfinished;
 
 /// Removes a file, or the content of a directory.
-pub(crate) async fn remove(store: &Bucket, path: &StorePath) -> Result<(), Error> {
+pub(crate) async fn remove(store: &Bucket, path: &StorePath) -> Result<(), StoreError> {
     let key = store.keys.file(path);
     let file = async {
         match store.head(&key).await {
@@ -30,17 +30,17 @@ pub(crate) async fn remove(store: &Bucket, path: &StorePath) -> Result<(), Error
         file.map_err(S3Failure::writing)?,
         below.map_err(S3Failure::writing)?,
     ) {
-        (false, 0) => Err(Error::NotFound(path.clone())),
+        (false, 0) => Err(StoreError::NotFound(path.clone())),
         _ => Ok(()),
     }
 }
 
 /// Removes all keys with that prefix, and returns their number.
 async fn below(store: &Bucket, prefix: String) -> Result<usize, S3Failure> {
-    let listing = Listing {
+    let listing = S3Listing {
         prefix,
         page: PAGE,
-        ..Listing::default()
+        ..S3Listing::default()
     };
     let (mut removed, mut token) = (0, None);
     loop {

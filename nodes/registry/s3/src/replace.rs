@@ -7,10 +7,10 @@ use std::time::Duration;
 use aws_sdk_s3::operation::put_object::builders::PutObjectFluentBuilder;
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use roadstead_storage::{Error, Existing, FencedPut, FencingToken, FileVersion, StorePath};
+use roadstead_storage::{Existing, FencedPut, FencingToken, FileVersion, StoreError, StorePath};
 
 use crate::failure::S3Failure;
-use crate::fence::{FencedPutError, put_one};
+use crate::fence::{S3FencedPutError, put_one};
 use crate::remove;
 use crate::store::{AT_ONCE, Bucket};
 
@@ -26,13 +26,13 @@ const CREATED: &str = "/roadstead/created";
 
 /// The condition under which the store writes an object.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Condition {
+pub(crate) enum S3Condition {
     None,
     IsAbsent,
     HasTag(String),
 }
 
-impl Condition {
+impl S3Condition {
     fn of(seen: &FileVersion) -> Self {
         match seen.version::<Option<String>>() {
             None => Self::IsAbsent,
@@ -55,7 +55,7 @@ impl Condition {
 pub(crate) async fn versions(
     store: &Bucket,
     paths: &[StorePath],
-) -> Result<Vec<FileVersion>, Error> {
+) -> Result<Vec<FileVersion>, StoreError> {
     let look = |path: &StorePath| {
         let key = store.keys.file(path);
         async move { look(store, &key).await.map_err(S3Failure::other) }
@@ -81,13 +81,13 @@ pub(crate) async fn remove_seen(
     seen: &FileVersion,
 ) -> Result<bool, S3Failure> {
     let now = look(store, key).await?;
-    let (condition, now) = (Condition::of(seen), Condition::of(&now));
-    if condition != now || now == Condition::IsAbsent {
+    let (condition, now) = (S3Condition::of(seen), S3Condition::of(&now));
+    if condition != now || now == S3Condition::IsAbsent {
         return Ok(false);
     }
     let etag = match condition {
-        Condition::HasTag(tag) => Some(tag),
-        Condition::None | Condition::IsAbsent => None,
+        S3Condition::HasTag(tag) => Some(tag),
+        S3Condition::None | S3Condition::IsAbsent => None,
     };
     remove::object_of(store, key, etag).await
 }
@@ -97,7 +97,7 @@ pub(crate) async fn put_fenced(
     store: &Bucket,
     token: FencingToken<'_>,
     writes: Vec<FencedPut>,
-) -> Result<(), Error> {
+) -> Result<(), StoreError> {
     let writes: Vec<_> = writes
         .into_iter()
         .map(|FencedPut { put, existing }| async move {
@@ -105,8 +105,8 @@ pub(crate) async fn put_fenced(
             let condition = match &existing {
                 Existing::Keep => return create(store, token, &key, put.content).await,
                 // Writing costs one request, and so would looking.
-                Existing::Replace | Existing::KeepEqual => Condition::None,
-                Existing::KeepNewer(seen) => Condition::of(seen),
+                Existing::Replace | Existing::KeepEqual => S3Condition::None,
+                Existing::KeepNewer(seen) => S3Condition::of(seen),
             };
             put_if(store, token, &key, put.content, condition).await
         })
@@ -126,12 +126,12 @@ async fn create(
     token: FencingToken<'_>,
     key: &str,
     content: Bytes,
-) -> Result<(), Error> {
-    let mut condition = Condition::IsAbsent;
+) -> Result<(), StoreError> {
+    let mut condition = S3Condition::IsAbsent;
     for _attempt in 0..ATTEMPTS {
         let failure = match put_one(store, token, key, content.clone(), &condition).await {
             Ok(()) => return Ok(()),
-            Err(FencedPutError::ByStore(failure)) if condition != Condition::None => failure,
+            Err(S3FencedPutError::ByStore(failure)) if condition != S3Condition::None => failure,
             Err(refused) => return Err(refused.writing()),
         };
         let has_conditions = !failure.is_refused();
@@ -139,36 +139,36 @@ async fn create(
             return Err(failure.writing());
         }
         let now = look(store, key).await.map_err(S3Failure::writing)?;
-        if Condition::of(&now) != Condition::IsAbsent {
+        if S3Condition::of(&now) != S3Condition::IsAbsent {
             return Ok(());
         }
         if has_conditions {
             // Another request is writing the object, or has removed it.
             tokio::time::sleep(PAUSE).await;
         } else {
-            condition = Condition::None;
+            condition = S3Condition::None;
         }
     }
     Err(S3Failure::odd("PutObject", key, "other requests keep writing this object").writing())
 }
 
 /// Whether the store refuses to write an object that exists, if the request says so.
-pub(crate) async fn creates_once(store: &Bucket) -> Result<bool, Error> {
+pub(crate) async fn creates_once(store: &Bucket) -> Result<bool, StoreError> {
     let path = format!("{CREATED}/{}", uuid::Uuid::new_v4());
-    let path: StorePath = path.parse().map_err(|_malformed| Error::Damaged)?;
+    let path: StorePath = path.parse().map_err(|_malformed| StoreError::Damaged)?;
     let (key, is_held) = (store.keys.file(&path), &|| true);
     let token = FencingToken { epoch: 0, is_held };
     let mut is_kept = false;
     for content in ["first", "second"] {
-        let put = put_one(store, token, &key, content.into(), &Condition::IsAbsent).await;
+        let put = put_one(store, token, &key, content.into(), &S3Condition::IsAbsent).await;
         is_kept = match put {
             Ok(()) => false,
-            Err(FencedPutError::ByStore(failure))
+            Err(S3FencedPutError::ByStore(failure))
                 if matches!(failure.status(), Some(409 | 412)) =>
             {
                 true
             }
-            Err(FencedPutError::ByStore(failure)) if failure.is_refused() => false,
+            Err(S3FencedPutError::ByStore(failure)) if failure.is_refused() => false,
             Err(failure) => return Err(failure.writing()),
         };
     }
@@ -182,17 +182,17 @@ async fn put_if(
     token: FencingToken<'_>,
     key: &str,
     content: Bytes,
-    mut condition: Condition,
-) -> Result<(), Error> {
+    mut condition: S3Condition,
+) -> Result<(), StoreError> {
     for _attempt in 0..ATTEMPTS {
         let put = put_one(store, token, key, content.clone(), &condition).await;
         let failure = match put {
             Ok(()) => return Ok(()),
-            Err(FencedPutError::ByStore(failure)) if condition != Condition::None => failure,
+            Err(S3FencedPutError::ByStore(failure)) if condition != S3Condition::None => failure,
             Err(refused) => return Err(refused.writing()),
         };
         if failure.is_refused() {
-            condition = Condition::None;
+            condition = S3Condition::None;
             continue;
         }
         // The object changed, or another request is writing it. Amazon answers 404 where it was removed.
@@ -200,10 +200,10 @@ async fn put_if(
             return Err(failure.writing());
         }
         let is_conflict = failure.status() == Some(409);
-        let now = Condition::of(&look(store, key).await.map_err(S3Failure::writing)?);
+        let now = S3Condition::of(&look(store, key).await.map_err(S3Failure::writing)?);
         condition = match now {
             // A removal is no newer version.
-            Condition::IsAbsent if condition != now => now,
+            S3Condition::IsAbsent if condition != now => now,
             now if condition != now => {
                 tracing::debug!(key, "another writer replaced the object first");
                 return Ok(());
@@ -213,7 +213,7 @@ async fn put_if(
                 unchanged
             }
             // The object has the required version, and the store denies it: its conditions do not work.
-            _unchanged => Condition::None,
+            _unchanged => S3Condition::None,
         };
     }
     Err(S3Failure::odd("PutObject", key, "other requests keep writing this object").writing())

@@ -7,10 +7,10 @@ use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use md5::{Digest as _, Md5};
 use roadstead_storage::objects::ObjectScan;
-use roadstead_storage::{Error, ScanContent, ScannedEntry, ScannedFile, StorePath};
+use roadstead_storage::{ScanContent, ScannedEntry, ScannedFile, StoreError, StorePath};
 
 use crate::failure::S3Failure;
-use crate::list::{Listing, PAGE};
+use crate::list::{PAGE, S3Listing};
 use crate::read;
 use crate::store::{AT_ONCE, Bucket};
 
@@ -19,12 +19,12 @@ pub(crate) async fn scan(
     directory: &StorePath,
     file: &str,
     read: ScanContent<'_>,
-) -> Result<Vec<ScannedEntry>, Error> {
+) -> Result<Vec<ScannedEntry>, StoreError> {
     let prefix = store.keys.directory(directory);
-    let listing = Listing {
+    let listing = S3Listing {
         prefix: prefix.clone(),
         page: PAGE,
-        ..Listing::default()
+        ..S3Listing::default()
     };
     let (mut scan, mut token) = (ObjectScan::new(directory, file, read), None);
     loop {
@@ -70,7 +70,7 @@ pub(crate) async fn get_each(
     store: &Arc<Bucket>,
     paths: &[StorePath],
     limit: usize,
-) -> Vec<Result<Bytes, Error>> {
+) -> Vec<Result<Bytes, StoreError>> {
     let reads: Vec<_> = paths
         .iter()
         .map(|path| read::whole(store, path, limit))

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::{Buf as _, Bytes, BytesMut};
-use roadstead_storage::{Error, StagedUpload, UploadWriter};
+use roadstead_storage::{StagedUpload, StoreError, UploadWriter};
 use tokio::task::JoinError;
 
 use crate::completion::PATIENCE;
@@ -33,9 +33,9 @@ pub(crate) struct S3Stage {
 }
 
 impl S3Stage {
-    pub(crate) fn new(store: &Arc<Bucket>, hint: &str) -> Result<Self, Error> {
+    pub(crate) fn new(store: &Arc<Bucket>, hint: &str) -> Result<Self, StoreError> {
         let place = format!("{hint}.{}", uuid::Uuid::new_v4().simple());
-        let key = store.keys.place(&place).ok_or(Error::Damaged)?;
+        let key = store.keys.place(&place).ok_or(StoreError::Damaged)?;
         Ok(Self {
             store: Arc::clone(store),
             place,
@@ -127,14 +127,14 @@ impl S3Stage {
 
 #[async_trait]
 impl UploadWriter for S3Stage {
-    async fn write(&mut self, pieces: Vec<Bytes>) -> Result<(), Error> {
+    async fn write(&mut self, pieces: Vec<Bytes>) -> Result<(), StoreError> {
         for piece in pieces {
             self.append(piece).await.map_err(S3Failure::writing)?;
         }
         Ok(())
     }
 
-    async fn finish(mut self: Box<Self>) -> Result<StagedUpload, Error> {
+    async fn finish(mut self: Box<Self>) -> Result<StagedUpload, StoreError> {
         if let Some(etag) = self.close().await.map_err(S3Failure::writing)? {
             self.store.remember(&self.place, self.length, etag);
         }

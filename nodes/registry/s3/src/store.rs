@@ -13,7 +13,7 @@ use bytes::Bytes;
 use lru::LruCache;
 use roadstead_config::{S3Encryption, S3Parts, S3Settings};
 use roadstead_storage::objects::{ObjectKeys, ObjectLocks};
-use roadstead_storage::{Error, StagedUpload};
+use roadstead_storage::{StagedUpload, StoreError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::checksum;
@@ -56,7 +56,7 @@ pub(crate) struct ObjectAttributes {
 
 /// The facts of an object that a HEAD returns.
 #[derive(Clone, Debug)]
-pub(crate) struct Head {
+pub(crate) struct S3Head {
     pub(crate) size: u64,
     pub(crate) etag: Option<String>,
     pub(crate) modified: Option<SystemTime>,
@@ -75,7 +75,7 @@ pub(crate) struct Bucket {
     left: Mutex<BTreeMap<String, String>>,
     /// Whether the store copies parts only without a condition on their source.
     copies_blindly: AtomicBool,
-    places: Mutex<LruCache<String, Head>>,
+    places: Mutex<LruCache<String, S3Head>>,
     in_flight: Arc<Semaphore>,
     in_flight_units: u32,
 }
@@ -119,7 +119,7 @@ impl Bucket {
             .map_err(|closed| S3Failure::odd("write", "", closed.to_string()))
     }
 
-    pub(crate) async fn head(&self, key: &str) -> Result<Head, S3Failure> {
+    pub(crate) async fn head(&self, key: &str) -> Result<S3Head, S3Failure> {
         let head = self.clients.quick.head_object();
         let head = head.bucket(&self.name).key(key).send().await;
         let head = head.map_err(|error| S3Failure::of("HeadObject", key, &error))?;
@@ -127,7 +127,7 @@ impl Bucket {
             .content_length
             .and_then(|size| u64::try_from(size).ok());
         let modified = head.last_modified.and_then(|time| time.try_into().ok());
-        Ok(Head {
+        Ok(S3Head {
             size: length.ok_or_else(|| S3Failure::odd("HeadObject", key, "has no length"))?,
             etag: head.e_tag,
             modified,
@@ -190,7 +190,7 @@ impl Bucket {
 
     /// Remembers a place that this process finished.
     pub(crate) fn remember(&self, place: &str, size: u64, etag: Option<String>) {
-        let head = Head {
+        let head = S3Head {
             size,
             etag,
             modified: None,
@@ -206,8 +206,8 @@ impl Bucket {
     pub(crate) async fn place(
         self: &Arc<Self>,
         staged: &StagedUpload,
-    ) -> Result<(String, Head), Error> {
-        let key = self.keys.place(&staged.place).ok_or(Error::Damaged)?;
+    ) -> Result<(String, S3Head), StoreError> {
+        let key = self.keys.place(&staged.place).ok_or(StoreError::Damaged)?;
         let known = self.places().get(&staged.place).cloned();
         let head = match known {
             Some(head) => head,
@@ -216,7 +216,7 @@ impl Bucket {
                 .map_err(S3Failure::joining)?,
         };
         if head.size != staged.length {
-            return Err(Error::Damaged);
+            return Err(StoreError::Damaged);
         }
         Ok((key, head))
     }
@@ -225,7 +225,7 @@ impl Bucket {
         self.left.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn places(&self) -> MutexGuard<'_, LruCache<String, Head>> {
+    fn places(&self) -> MutexGuard<'_, LruCache<String, S3Head>> {
         self.places.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 
 use axum::body::Body;
 use http::{Request, StatusCode};
-use roadstead_auth::{Authenticator, Options};
+use roadstead_auth::{AuthOptions, Authenticator};
 use roadstead_config::{AccessAction, AccessRule, AccessSettings, Config};
 use roadstead_metadata::{LocalMetadata, LogLocation, system_clock};
 use roadstead_oci::{Algorithm, Digest};
@@ -70,7 +70,7 @@ async fn serve(root: &Path, rules: usize) -> Outcome<ApiService> {
         actions: vec![AccessAction::Pull, AccessAction::Push],
         ..AccessRule::default()
     };
-    let mut options = Options::htpasswd("growth", &root.join("htpasswd"));
+    let mut options = AuthOptions::htpasswd("growth", &root.join("htpasswd"));
     options.access = Some(AccessSettings {
         rules: (0..rules).map(rule).collect(),
         ..AccessSettings::default()

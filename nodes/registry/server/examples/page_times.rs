@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 
 use axum::body::Body;
 use http::Request;
-use roadstead_auth::{Authenticator, Options};
+use roadstead_auth::{AuthOptions, Authenticator};
 use roadstead_config::{AuthSettings, Config};
 use roadstead_metadata::{LocalMetadata, LogLocation, system_clock};
 use roadstead_oci::{Algorithm, Digest, Name};
@@ -110,7 +110,7 @@ async fn serve(root: &Path) -> Outcome<ApiService> {
     let metadata = Arc::new(LocalMetadata::open(LogLocation::Memory, system_clock())?);
     let registry = Registry::build(store, metadata, Config::default()).await?;
     let options = HttpOptions {
-        authenticator: Authenticator::build(Options::from(AuthSettings::None)).await?,
+        authenticator: Authenticator::build(AuthOptions::from(AuthSettings::None)).await?,
         headers: Vec::new(),
         health: Health::default(),
         readiness: Readiness::new(CancellationToken::new(), None),

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use crate::backend::Backend;
-use crate::error::Error;
+use crate::error::RegistryError;
 
 /// Interval at which a running node updates its timestamp.
 const TICK: Duration = Duration::from_millis(250);
@@ -91,7 +91,10 @@ impl PauseDetector {
 impl Backend {
     /// Refuses a request whose client left while this node was paused. A client without a known address (unix socket,
     /// PROXY protocol) counts as present.
-    pub(crate) async fn refuse_abandoned(&self, client: Option<SocketAddr>) -> Result<(), Error> {
+    pub(crate) async fn refuse_abandoned(
+        &self,
+        client: Option<SocketAddr>,
+    ) -> Result<(), RegistryError> {
         let Some(client) = client.filter(|_| self.was_paused_recently()) else {
             return Ok(());
         };
@@ -102,7 +105,7 @@ impl Backend {
             %client,
             "refused a request whose client closed its connection while this node was paused: it may have asked another node"
         );
-        Err(Error::Busy(
+        Err(RegistryError::Busy(
             "the client closed its connection while this node was paused",
         ))
     }

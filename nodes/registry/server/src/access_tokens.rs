@@ -44,9 +44,9 @@ const REFRESH_WITHIN: Duration = Duration::from_secs(3);
 
 /// The access tokens in the memory of this process. Cheap to clone.
 #[derive(Clone)]
-pub struct AccessTokenCache(Arc<Inner>);
+pub struct AccessTokenCache(Arc<TokenCacheState>);
 
-struct Inner {
+struct TokenCacheState {
     metadata: Arc<dyn Metadata>,
     known: RwLock<KnownTokens>,
     /// Locked during a refresh, which all waiting requests share. Contains the beginning of the last one that failed.
@@ -65,7 +65,7 @@ struct KnownTokens {
 
 impl AccessTokenCache {
     pub fn new(metadata: Arc<dyn Metadata>, clock: Clock) -> Self {
-        Self(Arc::new(Inner {
+        Self(Arc::new(TokenCacheState {
             metadata,
             known: RwLock::default(),
             refreshing: Mutex::default(),

@@ -14,7 +14,7 @@ use roadstead_telemetry::metrics::RetentionMetrics;
 use tokio_util::task::TaskTracker;
 
 use crate::collect::collection_tracker::CollectionTracker;
-use crate::error::Error;
+use crate::error::RegistryError;
 use crate::memory_budget::Slots;
 use crate::mirror::eviction::Eviction;
 use crate::retention::PullRecorder;
@@ -62,7 +62,7 @@ impl Backend {
         ticket: Ticket,
         key: &CacheKey,
         link: StorePath,
-    ) -> Result<Option<CachedDescriptor>, Error> {
+    ) -> Result<Option<CachedDescriptor>, RegistryError> {
         let Some(known) = self.cache.find(ticket, key).await else {
             return Ok(None);
         };

@@ -8,16 +8,14 @@ use std::time::Duration;
 
 use roadstead_cache::{CacheKey, CachedDescriptor, Ticket};
 use roadstead_oci::{Digest, Name};
-use roadstead_storage::{
-    Driver, Error as StoreError, FileContent, OpenFile, StorePath, UrlMethod, layout,
-};
+use roadstead_storage::{Driver, FileContent, OpenFile, StoreError, StorePath, UrlMethod, layout};
 
 use crate::backend::Backend;
 use crate::collect::admission::{
     ADMISSION_ATTEMPTS, Admission, attempts_exhausted, blob_objects, data, layer,
 };
 use crate::collect::in_flight::InFlightGuard;
-use crate::error::Error;
+use crate::error::RegistryError;
 use crate::missing::Missing;
 use crate::removal::end_announced_removal;
 use held::held;
@@ -79,7 +77,11 @@ impl Blobs {
     }
 
     /// Finds a blob for a download.
-    pub(crate) async fn find(&self, name: &Name, digest: &Digest) -> Result<FoundBlob, Error> {
+    pub(crate) async fn find(
+        &self,
+        name: &Name,
+        digest: &Digest,
+    ) -> Result<FoundBlob, RegistryError> {
         let mut admission = self.backend.lookup(blob_objects(name, digest));
         let mut found = self.find_admitted(&mut admission, name, digest).await?;
         found.in_flight = Some(admission.in_flight());
@@ -88,7 +90,11 @@ impl Blobs {
 
     /// Finds a blob for a client that asks whether it exists. The client relies on the answer and does not upload the
     /// blob: so this needs a lease.
-    pub(crate) async fn confirm(&self, name: &Name, digest: &Digest) -> Result<FoundBlob, Error> {
+    pub(crate) async fn confirm(
+        &self,
+        name: &Name,
+        digest: &Digest,
+    ) -> Result<FoundBlob, RegistryError> {
         let mut admission = self.backend.promise(blob_objects(name, digest));
         self.find_admitted(&mut admission, name, digest).await
     }
@@ -98,10 +104,14 @@ impl Blobs {
         admission: &mut Admission,
         name: &Name,
         digest: &Digest,
-    ) -> Result<FoundBlob, Error> {
+    ) -> Result<FoundBlob, RegistryError> {
         for _ in 0..ADMISSION_ATTEMPTS {
             if !self.backend.admit(admission).await?.is_empty() {
-                return Err(Error::blob_unknown(name, digest, Missing::BeingCollected));
+                return Err(RegistryError::blob_unknown(
+                    name,
+                    digest,
+                    Missing::BeingCollected,
+                ));
             }
             let found = self.look_up(name, digest, admission.ticket()).await?;
             let is_wider = found.digest != *digest && admission.add_objects([data(&found.digest)]);
@@ -117,7 +127,7 @@ impl Blobs {
         name: &Name,
         digest: &Digest,
         ticket: Ticket,
-    ) -> Result<FoundBlob, Error> {
+    ) -> Result<FoundBlob, RegistryError> {
         let key = CacheKey::blob(name, digest);
         let link = layout::layer_link(name, digest);
         if let Some(known) = self.backend.known_to_exist(ticket, &key, link).await? {
@@ -140,12 +150,16 @@ impl Blobs {
     }
 
     /// Opens the bytes of a blob.
-    pub(crate) async fn open(&self, name: &Name, mut found: FoundBlob) -> Result<OpenFile, Error> {
+    pub(crate) async fn open(
+        &self,
+        name: &Name,
+        mut found: FoundBlob,
+    ) -> Result<OpenFile, RegistryError> {
         let in_flight = found.in_flight.take();
         Ok(held(self.open_found(name, found).await?, in_flight))
     }
 
-    async fn open_found(&self, name: &Name, found: FoundBlob) -> Result<OpenFile, Error> {
+    async fn open_found(&self, name: &Name, found: FoundBlob) -> Result<OpenFile, RegistryError> {
         if let Some(opened) = found.opened {
             return Ok(opened);
         }
@@ -176,9 +190,9 @@ impl Blobs {
         &self,
         key: &CacheKey,
         ticket: Ticket,
-    ) -> Result<(Digest, OpenFile), Error> {
+    ) -> Result<(Digest, OpenFile), RegistryError> {
         let CacheKey { name, digest, .. } = key;
-        let unknown = |why| Error::blob_unknown(name, digest, why);
+        let unknown = |why| RegistryError::blob_unknown(name, digest, why);
         let linked = self.backend.linked_blob(name, digest).await?;
         let linked = linked.ok_or_else(|| unknown(Missing::NotInRepository))?;
         let opened = match self.backend.store.open(&layout::blob_data(&linked)).await {
@@ -198,7 +212,7 @@ impl Blobs {
         &self,
         digest: &Digest,
         fetch: UrlMethod,
-    ) -> Result<Option<String>, Error> {
+    ) -> Result<Option<String>, RegistryError> {
         if self.backend.config.storage.redirect_disabled {
             return Ok(None);
         }
@@ -211,7 +225,7 @@ impl Blobs {
     }
 
     /// The size of a blob that exists.
-    pub(crate) async fn size(&self, name: &Name, digest: &Digest) -> Result<u64, Error> {
+    pub(crate) async fn size(&self, name: &Name, digest: &Digest) -> Result<u64, RegistryError> {
         if let Some(known) = self
             .backend
             .cache
@@ -224,15 +238,19 @@ impl Blobs {
         Ok(self.backend.store.stat(&data).await?.size)
     }
 
-    pub(crate) async fn delete(&self, name: &Name, digest: &Digest) -> Result<(), Error> {
+    pub(crate) async fn delete(&self, name: &Name, digest: &Digest) -> Result<(), RegistryError> {
         self.backend.check_deletion()?;
         let removed = self.remove(name, digest).await?;
-        removed.ok_or_else(|| Error::blob_unknown(name, digest, Missing::NotInRepository))
+        removed.ok_or_else(|| RegistryError::blob_unknown(name, digest, Missing::NotInRepository))
     }
 
     /// Removes a blob from the repository, whether clients may delete or not. `None` if the repository does not contain
     /// it.
-    pub(crate) async fn remove(&self, name: &Name, digest: &Digest) -> Result<Option<()>, Error> {
+    pub(crate) async fn remove(
+        &self,
+        name: &Name,
+        digest: &Digest,
+    ) -> Result<Option<()>, RegistryError> {
         let announced = self.backend.announce_removal(layer(name, digest)).await?;
         let (key, directory) = (CacheKey::blob(name, digest), layout::layer(name, digest));
         let removed = self

@@ -13,13 +13,13 @@ use std::time::{Duration, SystemTime};
 
 use roadstead_oci::Name;
 use roadstead_page::{Amount, RepositoryRow};
-use roadstead_storage::{Error as StoreError, StorePath, layout};
+use roadstead_storage::{StoreError, StorePath, layout};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
 use crate::backend::Backend;
 use crate::catalog::Catalog;
-use crate::error::Error;
+use crate::error::RegistryError;
 use crate::manifests::reader::ManifestReader;
 use crate::referrers::Referrers;
 use crate::tags::Tags;
@@ -79,15 +79,15 @@ impl Browser {
     }
 
     /// Waits until a view may be made. Drop the permit before the response is sent, at the client's pace.
-    pub(crate) async fn begin_view(&self) -> Result<SemaphorePermit<'_>, Error> {
+    pub(crate) async fn begin_view(&self) -> Result<SemaphorePermit<'_>, RegistryError> {
         match timeout(WITHIN, self.views.acquire()).await {
             Ok(Ok(permit)) => Ok(permit),
-            Ok(Err(_)) | Err(_) => Err(Error::Busy("too many pages are being made")),
+            Ok(Err(_)) | Err(_) => Err(RegistryError::Busy("too many pages are being made")),
         }
     }
 
     /// Whether the repository has or had manifests.
-    pub(crate) async fn is_repository(&self, name: &Name) -> Result<bool, Error> {
+    pub(crate) async fn is_repository(&self, name: &Name) -> Result<bool, RegistryError> {
         self.backend.exists(&layout::manifests(name)).await
     }
 
@@ -96,7 +96,7 @@ impl Browser {
         &self,
         names: Vec<Name>,
         usage: &UsageReport,
-    ) -> Result<Vec<RepositoryRow>, Error> {
+    ) -> Result<Vec<RepositoryRow>, RegistryError> {
         let directories: Vec<StorePath> = names.iter().map(layout::tags).collect();
         let store = &self.backend.store;
         let tags = store.list_each(&directories, COUNTED_TAGS).await?;
@@ -127,7 +127,7 @@ impl Browser {
     }
 
     /// When a tag or a manifest last came or went.
-    async fn changed(&self, name: &Name) -> Result<Option<SystemTime>, Error> {
+    async fn changed(&self, name: &Name) -> Result<Option<SystemTime>, RegistryError> {
         let mut newest = None;
         let manifests = layout::revisions(name).join("sha256").ok();
         for directory in std::iter::once(layout::tags(name)).chain(manifests) {

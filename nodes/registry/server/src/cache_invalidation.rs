@@ -41,9 +41,9 @@ const GENERATION_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct CacheInvalidation(Arc<Inner>);
+pub(crate) struct CacheInvalidation(Arc<InvalidationState>);
 
-struct Inner {
+struct InvalidationState {
     metadata: Arc<dyn Metadata>,
     cache: Cache,
     in_flight: InFlightRequests,
@@ -70,7 +70,7 @@ impl CacheInvalidation {
         cache: Cache,
         in_flight: InFlightRequests,
     ) -> Self {
-        Self(Arc::new(Inner {
+        Self(Arc::new(InvalidationState {
             metadata,
             cache,
             in_flight,

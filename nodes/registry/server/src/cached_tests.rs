@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use roadstead_cache::{Cache, CacheObserver, Descriptors, Options as CacheOptions};
+use roadstead_cache::{Cache, CacheObserver, CacheOptions, Descriptors};
 use roadstead_config::Config;
 use roadstead_metadata::{LocalMetadata, LogLocation, system_clock};
 use roadstead_oci::{Algorithm, Digest, Name, Reference};
 use roadstead_storage::{Driver, MemoryDriver, MeteredDriver, OpenFile, Put, layout};
 
 use crate::Registry;
-use crate::error::Error;
+use crate::error::RegistryError;
 use crate::link::link_to;
 use crate::manifests::push::ManifestPush;
 
@@ -91,16 +91,16 @@ impl Bench {
     }
 
     /// The size that a HEAD request returns.
-    async fn size_of(&self, name: &Name, digest: &Digest) -> Result<u64, Error> {
+    async fn size_of(&self, name: &Name, digest: &Digest) -> Result<u64, RegistryError> {
         Ok(self.registry.blobs().find(name, digest).await?.size)
     }
 
-    async fn read(&self, digest: &Digest) -> Result<OpenFile, Error> {
+    async fn read(&self, digest: &Digest) -> Result<OpenFile, RegistryError> {
         let found = self.registry.blobs().find(&self.name, digest).await?;
         self.registry.blobs().open(&self.name, found).await
     }
 
-    async fn manifest(&self, reference: &str) -> Result<Bytes, Error> {
+    async fn manifest(&self, reference: &str) -> Result<Bytes, RegistryError> {
         let reference = reference.parse().unwrap();
         let stored = self
             .registry
@@ -124,7 +124,7 @@ async fn a_cached_blob_needs_no_request_to_the_store() {
     assert_eq!((opened.unwrap().size, asked), (7, 1), "its data");
     let elsewhere: Name = "team/other".parse().unwrap();
     let unknown = bench.size_of(&elsewhere, &digest).await;
-    assert!(matches!(unknown, Err(Error::BlobUnknown { .. })));
+    assert!(matches!(unknown, Err(RegistryError::BlobUnknown { .. })));
 }
 
 #[tokio::test]
@@ -139,7 +139,10 @@ async fn a_removed_blob_is_gone_at_once_and_comes_back_when_pushed() {
         .delete(&bench.name, &digest)
         .await
         .unwrap();
-    assert!(matches!(size().await, Err(Error::BlobUnknown { .. })));
+    assert!(matches!(
+        size().await,
+        Err(RegistryError::BlobUnknown { .. })
+    ));
     bench.store_blob(b"a layer").await;
     assert_eq!(size().await.unwrap(), 7);
 }
@@ -177,7 +180,10 @@ async fn a_cached_manifest_needs_one_request_for_its_tag() {
         .unwrap();
     for reference in ["v1", &digest.to_string()] {
         let unknown = bench.manifest(reference).await;
-        assert!(matches!(unknown, Err(Error::ManifestUnknown { .. })));
+        assert!(matches!(
+            unknown,
+            Err(RegistryError::ManifestUnknown { .. })
+        ));
     }
 }
 
@@ -220,8 +226,11 @@ async fn a_blob_deleted_from_the_store_leaves_the_cache() {
     let data = layout::blob_data(&digest);
     bench.registry.backend.store.remove(&data).await.unwrap();
     let read = bench.read(&digest).await;
-    assert!(matches!(read, Err(Error::BlobUnknown { .. })));
-    assert!(matches!(size().await, Err(Error::BlobUnknown { .. })));
+    assert!(matches!(read, Err(RegistryError::BlobUnknown { .. })));
+    assert!(matches!(
+        size().await,
+        Err(RegistryError::BlobUnknown { .. })
+    ));
 }
 
 /// Torn bytes on the disk are served as they are.

@@ -8,10 +8,10 @@ use std::collections::VecDeque;
 use futures::future::{BoxFuture, FutureExt as _};
 use roadstead_auth::VisibleRepositories;
 use roadstead_oci::Name;
-use roadstead_storage::{DirectoryEntry, Driver, Error as StoreError, StorePath, layout};
+use roadstead_storage::{DirectoryEntry, Driver, StoreError, StorePath, layout};
 
 use crate::backend::Backend;
-use crate::error::Error;
+use crate::error::RegistryError;
 use crate::link::exists;
 use crate::memory_budget::{Slot, Slots};
 use crate::tags::Page;
@@ -45,7 +45,7 @@ impl Catalog {
         last: &str,
         limit: usize,
         shown: &dyn RepositoryFilter,
-    ) -> Result<Page<Name>, Error> {
+    ) -> Result<Page<Name>, RegistryError> {
         self.list_below(None, last, limit, shown).await
     }
 
@@ -56,7 +56,7 @@ impl Catalog {
         last: &str,
         limit: usize,
         shown: &dyn RepositoryFilter,
-    ) -> Result<Page<Name>, Error> {
+    ) -> Result<Page<Name>, RegistryError> {
         let slot = self.backend.slots.long_list();
         let names = (namespace, last);
         page(&*self.backend.store, names, limit, shown, &slot).await
@@ -70,7 +70,7 @@ pub(crate) async fn page(
     limit: usize,
     shown: &dyn RepositoryFilter,
     slot: &Slot<'_>,
-) -> Result<Page<Name>, Error> {
+) -> Result<Page<Name>, RegistryError> {
     let (directory, prefix) = match namespace {
         Some(namespace) => (layout::repository(namespace), format!("{namespace}/")),
         None => (layout::repositories(), String::new()),
@@ -113,7 +113,7 @@ impl RepositoryNames {
         &mut self,
         store: &dyn Driver,
         wanted: &dyn RepositoryFilter,
-    ) -> Result<Option<Name>, Error> {
+    ) -> Result<Option<Name>, RegistryError> {
         if let (0, Some(last)) = (self.listed.len(), &self.last) {
             let (slots, names) = (Slots::new(), (self.namespace.as_ref(), last.as_str()));
             let page = page(store, names, PAGE, wanted, &slots.long_list()).await?;
@@ -155,7 +155,11 @@ struct CatalogWalk<'a, 't> {
 
 impl CatalogWalk<'_, '_> {
     /// Visits all repositories whose names begin with `prefix`, which is empty or ends with a slash.
-    fn directory(&mut self, path: StorePath, prefix: String) -> BoxFuture<'_, Result<(), Error>> {
+    fn directory(
+        &mut self,
+        path: StorePath,
+        prefix: String,
+    ) -> BoxFuture<'_, Result<(), RegistryError>> {
         async move {
             // No name sorts after this character, by which a page skips a namespace.
             if self.last.strip_prefix(&prefix) == Some("~") {
@@ -209,7 +213,7 @@ impl CatalogWalk<'_, '_> {
         &mut self,
         path: &StorePath,
         names: &[String],
-    ) -> Result<Vec<CatalogEntry>, Error> {
+    ) -> Result<Vec<CatalogEntry>, RegistryError> {
         self.directories_read = self.directories_read.saturating_add(names.len());
         if self.directories_read > PAGE {
             self.slot.acquire().await?;
@@ -267,7 +271,11 @@ impl CatalogWalk<'_, '_> {
         }
     }
 
-    async fn subdirectory(&mut self, prefix: &str, child: &CatalogEntry) -> Result<(), Error> {
+    async fn subdirectory(
+        &mut self,
+        prefix: &str,
+        child: &CatalogEntry,
+    ) -> Result<(), RegistryError> {
         let below = format!("{prefix}{}/", child.name);
         let all_before = below.as_str() < self.last && !self.last.starts_with(&below);
         let may_have_more = child.may_have_more && self.shown.may_have(&below);

@@ -62,7 +62,7 @@ mod tests {
 
     use super::*;
     use crate::Registry;
-    use crate::error::Error;
+    use crate::error::RegistryError;
     use crate::manifests::push::ManifestPush;
 
     #[tokio::test]
@@ -83,10 +83,10 @@ mod tests {
         };
         let left = CancellationToken::new();
         let pushed = with_client(left.clone(), registry.manifests().push(push())).await;
-        assert!(matches!(pushed, Err(Error::ReferencesUnknown(_))));
+        assert!(matches!(pushed, Err(RegistryError::ReferencesUnknown(_))));
         left.cancel();
         let pushed = with_client(left, registry.manifests().push(push())).await;
-        assert!(matches!(pushed, Err(Error::Busy(_))));
+        assert!(matches!(pushed, Err(RegistryError::Busy(_))));
     }
 
     #[tokio::test]

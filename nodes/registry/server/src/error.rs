@@ -10,7 +10,7 @@ use crate::usage::QuotaRefusal;
 
 /// Why a request handler failed.
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub enum RegistryError {
     #[error("repository {0} is not known")]
     NameUnknown(Name),
     #[error("manifest {reference} is not known in {name}")]
@@ -71,12 +71,12 @@ pub enum Error {
     #[error(transparent)]
     Body(#[from] BodyError),
     #[error(transparent)]
-    Store(#[from] roadstead_storage::Error),
+    Store(#[from] roadstead_storage::StoreError),
     #[error(transparent)]
     Metadata(#[from] Unavailable),
 }
 
-impl Error {
+impl RegistryError {
     pub(crate) fn manifest_unknown(name: &Name, reference: &impl ToString, why: Missing) -> Self {
         Self::ManifestUnknown {
             name: name.clone(),

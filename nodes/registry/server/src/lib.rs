@@ -74,7 +74,7 @@ pub use collect::{
     CollectObservers, Collector, DONE, FAILED, GcCommand, GcRequest, StoreRequest,
     StoreRequestError, cancel_collection,
 };
-pub use error::Error;
+pub use error::RegistryError;
 pub use keys::SigningKeys;
 pub use maintenance::{Maintenance, Reclaimed, first_purge};
 pub use mirror::eviction::requested::CachedImage;
@@ -127,7 +127,7 @@ impl Registry {
             let begun = store.begin_epoch(SINGLE_NODE_EPOCH).await;
             begun.map_err(Unavailable::because)?;
         }
-        let cache = Cache::of_manifests(roadstead_cache::Options::default().manifest_bytes);
+        let cache = Cache::of_manifests(roadstead_cache::CacheOptions::default().manifest_bytes);
         let backend = Backend {
             collection: CollectionTracker::new(
                 Arc::clone(&store),

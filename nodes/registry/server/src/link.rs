@@ -6,17 +6,20 @@ use bytes::Bytes;
 use roadstead_metadata::Unavailable;
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_storage::{
-    Driver, Error as StoreError, Existing, FencedPut, FencingToken, Put, StorePath, layout,
+    Driver, Existing, FencedPut, FencingToken, Put, StoreError, StorePath, layout,
 };
 
 use crate::backend::Backend;
 use crate::collect::admission::Admission;
-use crate::error::Error;
+use crate::error::RegistryError;
 
 impl Backend {
     /// The digest that a link contains, which need not match its name. A link without a digest counts as absent, and the
     /// next push repairs it: a registry that writes in place leaves such links in a crash.
-    pub(crate) async fn read_link(&self, link: &StorePath) -> Result<Option<Digest>, Error> {
+    pub(crate) async fn read_link(
+        &self,
+        link: &StorePath,
+    ) -> Result<Option<Digest>, RegistryError> {
         let content = self.store.get(link, layout::LINK_LIMIT).await;
         link_digest(link, content)
     }
@@ -26,7 +29,7 @@ impl Backend {
         &self,
         name: &Name,
         digest: &Digest,
-    ) -> Result<Option<Digest>, Error> {
+    ) -> Result<Option<Digest>, RegistryError> {
         self.read_link(&layout::layer_link(name, digest)).await
     }
 
@@ -35,12 +38,16 @@ impl Backend {
         &self,
         name: &Name,
         digest: &Digest,
-    ) -> Result<Option<Digest>, Error> {
+    ) -> Result<Option<Digest>, RegistryError> {
         self.read_link(&layout::revision_link(name, digest)).await
     }
 
     /// The manifest of a tag, if the repository still contains it.
-    pub(crate) async fn tagged(&self, name: &Name, tag: &Tag) -> Result<Option<Digest>, Error> {
+    pub(crate) async fn tagged(
+        &self,
+        name: &Name,
+        tag: &Tag,
+    ) -> Result<Option<Digest>, RegistryError> {
         match self.read_link(&layout::tag_current(name, tag)).await? {
             Some(digest) => self.linked_manifest(name, &digest).await,
             None => Ok(None),
@@ -53,7 +60,7 @@ impl Backend {
         name: &Name,
         digest: &Digest,
         admission: &Admission,
-    ) -> Result<(), Error> {
+    ) -> Result<(), RegistryError> {
         let link = FencedPut {
             put: link_to(layout::layer_link(name, digest), digest),
             existing: Existing::KeepEqual,
@@ -67,7 +74,7 @@ impl Backend {
         &self,
         admission: &Admission,
         writes: Vec<FencedPut>,
-    ) -> Result<(), Error> {
+    ) -> Result<(), RegistryError> {
         let (epoch, entered) = (admission.epoch()?, admission.in_flight());
         let in_store = self.collection.store_epoch(epoch);
         let (store, lease) = (Arc::clone(&self.store), self.lease.clone());
@@ -99,12 +106,12 @@ impl Backend {
     pub(crate) async fn read_settled_link(
         &self,
         link: &StorePath,
-    ) -> Result<Option<Digest>, Error> {
+    ) -> Result<Option<Digest>, RegistryError> {
         let got = self.store.get_settled(link, layout::LINK_LIMIT).await;
         link_digest(link, got)
     }
 
-    pub(crate) async fn exists(&self, path: &StorePath) -> Result<bool, Error> {
+    pub(crate) async fn exists(&self, path: &StorePath) -> Result<bool, RegistryError> {
         exists(&*self.store, path).await
     }
 
@@ -112,7 +119,7 @@ impl Backend {
         &self,
         name: &Name,
         digest: &Digest,
-    ) -> Result<Option<Digest>, Error> {
+    ) -> Result<Option<Digest>, RegistryError> {
         self.settle_linked(layout::layer_link(name, digest)).await
     }
 
@@ -120,13 +127,16 @@ impl Backend {
         &self,
         name: &Name,
         digest: &Digest,
-    ) -> Result<Option<Digest>, Error> {
+    ) -> Result<Option<Digest>, RegistryError> {
         self.settle_linked(layout::revision_link(name, digest))
             .await
     }
 
     /// The digest that a link contains, if its bytes exist. Both are durable afterwards.
-    pub(crate) async fn settle_linked(&self, link: StorePath) -> Result<Option<Digest>, Error> {
+    pub(crate) async fn settle_linked(
+        &self,
+        link: StorePath,
+    ) -> Result<Option<Digest>, RegistryError> {
         match self.read_settled_link(&link).await? {
             Some(found) => {
                 let is_there = self.settled(&[layout::blob_data(&found)]).await?;
@@ -137,7 +147,7 @@ impl Backend {
     }
 
     /// Whether all paths exist. If so, they are durable afterwards.
-    pub(crate) async fn settled(&self, paths: &[StorePath]) -> Result<bool, Error> {
+    pub(crate) async fn settled(&self, paths: &[StorePath]) -> Result<bool, RegistryError> {
         match self.store.settle(paths).await {
             Ok(()) => Ok(true),
             Err(StoreError::NotFound(_)) => Ok(false),
@@ -149,7 +159,7 @@ impl Backend {
 pub(crate) fn link_digest(
     link: &StorePath,
     got: Result<Bytes, StoreError>,
-) -> Result<Option<Digest>, Error> {
+) -> Result<Option<Digest>, RegistryError> {
     match got {
         Ok(content) => {
             let digest = layout::link_target(&content);
@@ -167,7 +177,7 @@ pub(crate) fn link_digest(
     }
 }
 
-pub(crate) async fn exists(store: &dyn Driver, path: &StorePath) -> Result<bool, Error> {
+pub(crate) async fn exists(store: &dyn Driver, path: &StorePath) -> Result<bool, RegistryError> {
     match store.stat(path).await {
         Ok(_) => Ok(true),
         Err(StoreError::NotFound(_)) => Ok(false),

@@ -10,7 +10,7 @@ use roadstead_telemetry::metrics::Metrics;
 use tokio_util::sync::CancellationToken;
 
 use crate::backend::Backend;
-use crate::error::Error;
+use crate::error::RegistryError;
 
 /// Places of staged bytes that are checked in one step.
 const PAGE: usize = 10_000;
@@ -58,11 +58,11 @@ impl Maintenance {
     }
 
     /// Removes everything that no process can still be writing. For the start of a process that is alone on its store.
-    pub async fn reclaim_all(&self) -> Result<Reclaimed, Error> {
+    pub async fn reclaim_all(&self) -> Result<Reclaimed, RegistryError> {
         self.reclaim(self.backend.metadata.now().await?).await
     }
 
-    async fn reclaim(&self, before: Timestamp) -> Result<Reclaimed, Error> {
+    async fn reclaim(&self, before: Timestamp) -> Result<Reclaimed, RegistryError> {
         let before = SystemTime::from(before);
         let temporary_files = self.backend.store.sweep(before).await?;
         let mut staged_places = 0;
@@ -91,7 +91,7 @@ impl Maintenance {
     }
 
     /// Ends uploads without progress for `idle_for`, and removes their bytes. Returns their number.
-    pub async fn purge_uploads(&self, idle_for: Duration) -> Result<usize, Error> {
+    pub async fn purge_uploads(&self, idle_for: Duration) -> Result<usize, RegistryError> {
         let idle_since = self.backend.metadata.now().await?.minus(idle_for);
         let ended = match self
             .backend
@@ -164,7 +164,7 @@ impl Maintenance {
         }
     }
 
-    async fn purge(&self, purging: UploadPurging) -> Result<(), Error> {
+    async fn purge(&self, purging: UploadPurging) -> Result<(), RegistryError> {
         if purging.dry_run {
             let open = self.backend.metadata.open_sessions().await?;
             tracing::info!(

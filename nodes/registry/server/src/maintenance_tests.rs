@@ -43,7 +43,7 @@ impl Bench {
             .fetch_add(u64::try_from(time.as_millis()).unwrap(), Ordering::Relaxed);
     }
 
-    async fn append(&self, upload: UploadSession) -> Result<UploadSession, Error> {
+    async fn append(&self, upload: UploadSession) -> Result<UploadSession, RegistryError> {
         let pieces = futures::stream::iter([Ok("bytes".into())]);
         let body = Body::new(pieces, Duration::from_secs(1), false);
         self.registry
@@ -193,7 +193,7 @@ async fn abandoned_uploads_are_purged_with_their_bytes() {
     assert_eq!(bench.staged().await, 1);
     assert!(matches!(
         bench.append(old).await,
-        Err(Error::UploadUnknown(_))
+        Err(RegistryError::UploadUnknown(_))
     ));
     assert_eq!(bench.append(young).await.unwrap().state.offset, 10);
 }
@@ -220,7 +220,7 @@ async fn an_upload_without_bytes_expires_after_an_hour() {
     bench.pass(Duration::from_mins(3));
     assert!(matches!(
         bench.append(other).await,
-        Err(Error::UploadUnknown(_))
+        Err(RegistryError::UploadUnknown(_))
     ));
     assert_eq!(
         bench.append(one).await.unwrap().state.offset,

@@ -16,7 +16,7 @@ use roadstead_storage::{OpenFile, layout};
 
 use crate::backend::Backend;
 use crate::collect::admission::{ADMISSION_ATTEMPTS, attempts_exhausted, data, manifest_objects};
-use crate::error::Error;
+use crate::error::RegistryError;
 use crate::memory_budget::SMALL;
 use crate::missing::Missing;
 use crate::referrers::SubjectIndex;
@@ -87,8 +87,8 @@ impl Manifests {
         &self,
         name: &Name,
         reference: &Reference,
-    ) -> Result<StoredManifest, Error> {
-        let unknown = |why| Error::manifest_unknown(name, reference, why);
+    ) -> Result<StoredManifest, RegistryError> {
+        let unknown = |why| RegistryError::manifest_unknown(name, reference, why);
         // The cache never has the manifest of a tag.
         let asked = match reference {
             Reference::Tag(tag) => {
@@ -123,7 +123,7 @@ impl Manifests {
         name: &Name,
         asked: &Digest,
         ticket: Ticket,
-    ) -> Result<Result<StoredManifest, Missing>, Error> {
+    ) -> Result<Result<StoredManifest, Missing>, RegistryError> {
         let key = CacheKey::manifest(name, asked);
         let link = layout::revision_link(name, asked);
         if self
@@ -159,7 +159,7 @@ impl Manifests {
         &self,
         digest: &Digest,
         content: ManifestContent,
-    ) -> Result<ManifestBody, Error> {
+    ) -> Result<ManifestBody, RegistryError> {
         if content.len() <= SMALL || !content.is_stored {
             return Ok(ManifestBody::Whole(content.bytes));
         }

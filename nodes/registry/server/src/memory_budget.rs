@@ -7,7 +7,7 @@ use bytes::Bytes;
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
-use crate::error::Error;
+use crate::error::RegistryError;
 
 /// Content up to this size needs no permit: nearly all manifests and lists.
 pub(crate) const SMALL: usize = 64 * 1024;
@@ -41,11 +41,13 @@ impl MemoryBudget {
     }
 
     /// Waits for memory. Only for work that releases it at its own pace and not at a client's.
-    pub(crate) async fn wait(&self, bytes: u64) -> Result<MemoryPermit, Error> {
+    pub(crate) async fn wait(&self, bytes: u64) -> Result<MemoryPermit, RegistryError> {
         let permit = Arc::clone(&self.kib).acquire_many_owned(self.permits(bytes));
         match timeout(WITHIN, permit).await {
             Ok(Ok(permit)) => Ok(MemoryPermit(permit)),
-            Ok(Err(_)) | Err(_) => Err(Error::Busy("too many large manifests are being read")),
+            Ok(Err(_)) | Err(_) => Err(RegistryError::Busy(
+                "too many large manifests are being read",
+            )),
         }
     }
 
@@ -113,11 +115,11 @@ impl<'a> Slot<'a> {
     }
 
     /// Waits for the slot, unless this request has it already. Dropping `self` releases it.
-    pub(crate) async fn acquire(&self) -> Result<(), Error> {
+    pub(crate) async fn acquire(&self) -> Result<(), RegistryError> {
         let acquire = || async {
             match timeout(WITHIN, self.slots.acquire()).await {
                 Ok(Ok(slot)) => Ok(slot),
-                Ok(Err(_)) | Err(_) => Err(Error::Busy(self.busy)),
+                Ok(Err(_)) | Err(_) => Err(RegistryError::Busy(self.busy)),
             }
         };
         self.acquired.get_or_try_init(acquire).await.map(drop)
@@ -145,7 +147,10 @@ mod tests {
         let bytes = budget.hold(vec![b'x'; 3 << 10]).unwrap();
         let part = bytes.slice(5..6);
         assert!(budget.hold(vec![0; 2 << 10]).is_none());
-        assert!(matches!(budget.wait(2 << 10).await, Err(Error::Busy(_))));
+        assert!(matches!(
+            budget.wait(2 << 10).await,
+            Err(RegistryError::Busy(_))
+        ));
         drop(bytes);
         assert!(budget.hold(vec![0; 2 << 10]).is_none());
         drop(part);
@@ -167,7 +172,7 @@ mod tests {
             slot.acquire().await.unwrap();
         }
         let late = slots.long_referrers();
-        assert!(matches!(late.acquire().await, Err(Error::Busy(_))));
+        assert!(matches!(late.acquire().await, Err(RegistryError::Busy(_))));
         drop(acquired);
         late.acquire().await.unwrap();
     }

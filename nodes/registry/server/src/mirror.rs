@@ -40,7 +40,7 @@ use tokio::sync::Semaphore;
 
 use crate::backend::Backend;
 use crate::blobs::Blobs;
-use crate::error::Error;
+use crate::error::RegistryError;
 use crate::manifests::Manifests;
 use crate::memory_budget::MemoryBudget;
 use crate::missing::Missing;
@@ -295,17 +295,17 @@ impl MirroredRepository {
             .used(&self.name, digest);
     }
 
-    fn blob_error(&self, digest: &Digest, error: PullError) -> Error {
+    fn blob_error(&self, digest: &Digest, error: PullError) -> RegistryError {
         match missing(&error) {
-            Some(why) => Error::blob_unknown(&self.name, digest, why),
-            None => Error::Upstream(error),
+            Some(why) => RegistryError::blob_unknown(&self.name, digest, why),
+            None => RegistryError::Upstream(error),
         }
     }
 
-    fn manifest_error(&self, reference: &impl ToString, error: PullError) -> Error {
+    fn manifest_error(&self, reference: &impl ToString, error: PullError) -> RegistryError {
         match missing(&error) {
-            Some(why) => Error::manifest_unknown(&self.name, reference, why),
-            None => Error::Upstream(error),
+            Some(why) => RegistryError::manifest_unknown(&self.name, reference, why),
+            None => RegistryError::Upstream(error),
         }
     }
 }

@@ -2,10 +2,10 @@
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use roadstead_oci::Hasher;
-use roadstead_storage::{Driver, Error as StoreError, StagedUpload, UploadWriter};
+use roadstead_storage::{Driver, StagedUpload, StoreError, UploadWriter};
 
 use crate::body::{Body, BodyError};
-use crate::error::Error;
+use crate::error::RegistryError;
 
 /// Bytes that are hashed and written together. A transfer holds two batches.
 const BATCH: usize = 512 * 1024;
@@ -30,7 +30,7 @@ pub(crate) async fn receive(
     hasher: Hasher,
     body: &mut Body,
     expected: Option<u64>,
-) -> Result<(StagedUpload, ReceivedBody), Error> {
+) -> Result<(StagedUpload, ReceivedBody), RegistryError> {
     let batch = gather(body).await;
     if let Some(end) = batch.end {
         let length = batch.bytes as u64;
@@ -52,11 +52,15 @@ pub(crate) async fn receive(
     Ok((stage.finish().await?, received))
 }
 
-fn check(expected: Option<u64>, length: u64, end: &Result<(), BodyError>) -> Result<(), Error> {
+fn check(
+    expected: Option<u64>,
+    length: u64,
+    end: &Result<(), BodyError>,
+) -> Result<(), RegistryError> {
     if let Some(expected) = expected {
         end.clone()?;
         if length != expected {
-            return Err(Error::SizeInvalid);
+            return Err(RegistryError::SizeInvalid);
         }
     }
     Ok(())
@@ -69,7 +73,7 @@ async fn write(
     mut batch: BodyBatch,
     body: &mut Body,
     limit: u64,
-) -> Result<ReceivedBody, Error> {
+) -> Result<ReceivedBody, RegistryError> {
     let mut received = ReceivedBody {
         hasher,
         length: 0,
@@ -184,7 +188,7 @@ async fn absorb(
     stage: &mut dyn UploadWriter,
     hasher: Hasher,
     pieces: Vec<Bytes>,
-) -> Result<Hasher, Error> {
+) -> Result<Hasher, RegistryError> {
     if pieces.is_empty() {
         return Ok(hasher);
     }
@@ -197,7 +201,7 @@ async fn absorb(
 /// Below this size, hashing takes less time than handing the bytes to another thread.
 const INLINE: usize = 16 * 1024;
 
-pub(crate) async fn hash(mut hasher: Hasher, pieces: Vec<Bytes>) -> Result<Hasher, Error> {
+pub(crate) async fn hash(mut hasher: Hasher, pieces: Vec<Bytes>) -> Result<Hasher, RegistryError> {
     let bytes: usize = pieces.iter().map(Bytes::len).sum();
     let update = move || {
         for piece in &pieces {

@@ -10,11 +10,11 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use roadstead_oci::{Algorithm, Descriptor, Digest, Manifest, Name, Shape, Tag};
-use roadstead_storage::{Error as StoreError, StorePath, layout};
+use roadstead_storage::{StoreError, StorePath, layout};
 use tokio::time::Instant;
 
 use crate::backend::Backend;
-use crate::error::Error;
+use crate::error::RegistryError;
 use crate::manifests::reader::ManifestReader;
 use crate::memory_budget::{SMALL, Slot};
 use crate::tags::Page;
@@ -109,7 +109,7 @@ impl Referrers {
         &self,
         name: &Name,
         query: ReferrersQuery<'_>,
-    ) -> Result<Page<Descriptor>, Error> {
+    ) -> Result<Page<Descriptor>, RegistryError> {
         let slot = self.backend.slots.long_referrers();
         let fallback = self.fallback(name, query.subject).await?;
         let known = self.index_of(name).await?;
@@ -154,7 +154,7 @@ impl Referrers {
         digest: Digest,
         source: ReferrerSource,
         slot: &Slot<'_>,
-    ) -> Result<Option<Descriptor>, Error> {
+    ) -> Result<Option<Descriptor>, RegistryError> {
         if self.backend.linked_manifest(name, &digest).await?.is_none() {
             return Ok(None);
         }
@@ -178,7 +178,10 @@ impl Referrers {
     }
 
     /// The up-to-date index of a repository. `None` if it has no manifests.
-    async fn index_of(&self, name: &Name) -> Result<Option<Arc<RepositorySubjects>>, Error> {
+    async fn index_of(
+        &self,
+        name: &Name,
+    ) -> Result<Option<Arc<RepositorySubjects>>, RegistryError> {
         let mut revisions = Vec::new();
         for algorithm in Algorithm::ALL {
             let Ok(directory) = layout::revisions(name).join(algorithm.as_str()) else {
@@ -223,7 +226,7 @@ impl Referrers {
         directory: &StorePath,
         changed: Option<SystemTime>,
         remembered: &RepositorySubjects,
-    ) -> Result<(), Error> {
+    ) -> Result<(), RegistryError> {
         if remembered.lock().is_listed(algorithm, changed) {
             return Ok(());
         }
@@ -273,7 +276,7 @@ impl Referrers {
         &self,
         digest: &Digest,
         slot: Option<&Slot<'_>>,
-    ) -> Result<Option<ReadManifest>, Error> {
+    ) -> Result<Option<ReadManifest>, RegistryError> {
         let bytes = self.reader.bytes_with_slot(digest, slot).await?;
         Ok(bytes.map(|bytes| ReadManifest {
             manifest: Manifest::parse(&bytes, None).ok(),
@@ -286,7 +289,7 @@ impl Referrers {
         &self,
         name: &Name,
         subject: &Digest,
-    ) -> Result<BTreeMap<Digest, ReferrerType>, Error> {
+    ) -> Result<BTreeMap<Digest, ReferrerType>, RegistryError> {
         let Some(index) = self
             .backend
             .tagged(name, &Tag::of_referrers(subject))

@@ -2,18 +2,18 @@
 
 use roadstead_cache::CacheKey;
 use roadstead_metadata::GcObject;
-use roadstead_storage::{Error as StoreError, StorePath, layout};
+use roadstead_storage::{StoreError, StorePath, layout};
 
 use crate::backend::Backend;
 use crate::cache_invalidation::AnnouncedRemoval;
-use crate::error::Error;
+use crate::error::RegistryError;
 
 impl Backend {
-    pub(crate) fn check_deletion(&self) -> Result<(), Error> {
+    pub(crate) fn check_deletion(&self) -> Result<(), RegistryError> {
         if self.config.storage.delete_enabled {
             return Ok(());
         }
-        Err(Error::Unsupported(
+        Err(RegistryError::Unsupported(
             "deletion is disabled: set storage.delete.enabled to true",
         ))
     }
@@ -23,7 +23,7 @@ impl Backend {
     pub(crate) async fn announce_removal(
         &self,
         object: GcObject,
-    ) -> Result<Option<AnnouncedRemoval>, Error> {
+    ) -> Result<Option<AnnouncedRemoval>, RegistryError> {
         if self.lease.is_unlimited() {
             return Ok(None);
         }
@@ -41,7 +41,7 @@ impl Backend {
         key: &CacheKey,
         directory: &StorePath,
         announced: Option<&AnnouncedRemoval>,
-    ) -> Result<Option<()>, Error> {
+    ) -> Result<Option<()>, RegistryError> {
         let removal = self.cache.begin_removal(key).await;
         let removed = self.remove_linked(directory, announced).await;
         removal.end().await;
@@ -55,7 +55,7 @@ impl Backend {
         &self,
         directory: &StorePath,
         announced: Option<&AnnouncedRemoval>,
-    ) -> Result<Option<()>, Error> {
+    ) -> Result<Option<()>, RegistryError> {
         let link = layout::link_in(directory);
         let Some(announced) = announced else {
             return match self.store.remove(&link).await {
@@ -77,8 +77,8 @@ impl Backend {
 /// cache. After a failure the removal may still happen, so the announcement stays for a while.
 pub(crate) async fn end_announced_removal<T>(
     announced: Option<AnnouncedRemoval>,
-    removed: Result<T, Error>,
-) -> Result<T, Error> {
+    removed: Result<T, RegistryError>,
+) -> Result<T, RegistryError> {
     let removed = removed?;
     if let Some(announced) = announced {
         announced.end().await?;

@@ -6,13 +6,11 @@ pub(crate) mod moves;
 
 use bytes::Bytes;
 use roadstead_oci::{Digest, Name, Tag};
-use roadstead_storage::{
-    DirectoryEntry, Error as StoreError, Expected, FileVersion, StorePath, layout,
-};
+use roadstead_storage::{DirectoryEntry, Expected, FileVersion, StoreError, StorePath, layout};
 
 use crate::backend::Backend;
 use crate::collect::admission::revision;
-use crate::error::Error;
+use crate::error::RegistryError;
 use crate::missing::Missing;
 use crate::removal::end_announced_removal;
 use immutable::TagCreations;
@@ -66,7 +64,7 @@ impl Tags {
         name: &Name,
         last: Option<&str>,
         limit: usize,
-    ) -> Result<Page<Tag>, Error> {
+    ) -> Result<Page<Tag>, RegistryError> {
         self.check_repository(name).await?;
         let wanted = if limit == 0 {
             0
@@ -104,7 +102,7 @@ impl Tags {
         &self,
         name: &Name,
         entries: &[DirectoryEntry],
-    ) -> Result<Vec<Tag>, Error> {
+    ) -> Result<Vec<Tag>, RegistryError> {
         let tags: Vec<Tag> = entries
             .iter()
             .filter_map(|entry| entry.name.parse().ok())
@@ -122,7 +120,7 @@ impl Tags {
     }
 
     /// Removes a tag. The manifest stays, with its other tags.
-    pub(crate) async fn delete(&self, name: &Name, tag: &Tag) -> Result<(), Error> {
+    pub(crate) async fn delete(&self, name: &Name, tag: &Tag) -> Result<(), RegistryError> {
         self.delete_if(name, tag, |_target| true).await.map(drop)
     }
 
@@ -132,7 +130,7 @@ impl Tags {
         name: &Name,
         tag: &Tag,
         digest: &Digest,
-    ) -> Result<bool, Error> {
+    ) -> Result<bool, RegistryError> {
         self.delete_if(name, tag, |target| target == Some(digest))
             .await
     }
@@ -142,11 +140,15 @@ impl Tags {
         name: &Name,
         tag: &Tag,
         is_meant: impl FnOnce(Option<&Digest>) -> bool + Send,
-    ) -> Result<bool, Error> {
+    ) -> Result<bool, RegistryError> {
         self.backend.check_deletion()?;
         let link = layout::tag_current(name, tag);
         let Some((seen, content)) = self.read_version(&link).await? else {
-            return Err(Error::manifest_unknown(name, tag, Missing::TagUnknown));
+            return Err(RegistryError::manifest_unknown(
+                name,
+                tag,
+                Missing::TagUnknown,
+            ));
         };
         let target = layout::link_target(&content);
         if !is_meant(target.as_ref()) {
@@ -179,7 +181,7 @@ impl Tags {
 
     /// Removes the history that the CNCF registry keeps of each tag. Without the tag it is unused; a concurrent push of
     /// the tag may lose a part of it.
-    pub(crate) async fn remove_history(&self, name: &Name, tag: &Tag) -> Result<(), Error> {
+    pub(crate) async fn remove_history(&self, name: &Name, tag: &Tag) -> Result<(), RegistryError> {
         match self
             .backend
             .store
@@ -196,7 +198,7 @@ impl Tags {
     pub(crate) async fn read_version(
         &self,
         link: &StorePath,
-    ) -> Result<Option<(FileVersion, Bytes)>, Error> {
+    ) -> Result<Option<(FileVersion, Bytes)>, RegistryError> {
         let seen = self
             .backend
             .store
@@ -210,11 +212,11 @@ impl Tags {
     }
 
     /// Fails if the repository never had a manifest.
-    pub(crate) async fn check_repository(&self, name: &Name) -> Result<(), Error> {
+    pub(crate) async fn check_repository(&self, name: &Name) -> Result<(), RegistryError> {
         if self.backend.exists(&layout::manifests(name)).await? {
             Ok(())
         } else {
-            Err(Error::NameUnknown(name.clone()))
+            Err(RegistryError::NameUnknown(name.clone()))
         }
     }
 }

@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::Registry;
 use crate::backend::Backend;
-use crate::error::Error;
+use crate::error::RegistryError;
 
 /// More segments are left to the clean-up of old uploads.
 const CAPACITY: usize = 10_000;
@@ -57,7 +57,7 @@ impl Backend {
         &self,
         command: Command,
         segment: Option<&Segment>,
-    ) -> Result<Outcome, Error> {
+    ) -> Result<Outcome, RegistryError> {
         let proposed = self.metadata.propose(command).await;
         if let (Err(_), Some(segment)) = (&proposed, segment) {
             self.unresolved_segments.add(segment.place.clone());
@@ -66,7 +66,7 @@ impl Backend {
     }
 
     /// Returns the number of discarded segments.
-    async fn resolve_segments(&self) -> Result<usize, Error> {
+    async fn resolve_segments(&self) -> Result<usize, RegistryError> {
         let places = self.unresolved_segments.take();
         if places.is_empty() {
             return Ok(0);
@@ -80,14 +80,14 @@ impl Backend {
         discarded
     }
 
-    async fn discard_unheld(&self, places: &[String]) -> Result<usize, Error> {
+    async fn discard_unheld(&self, places: &[String]) -> Result<usize, RegistryError> {
         let unheld = self.renounce(places.to_vec()).await?;
         self.store.discard(&unheld).await?;
         Ok(unheld.len())
     }
 
     /// Returns the segments that no upload holds. No upload can add them afterwards.
-    pub(crate) async fn renounce(&self, places: Vec<String>) -> Result<Vec<String>, Error> {
+    pub(crate) async fn renounce(&self, places: Vec<String>) -> Result<Vec<String>, RegistryError> {
         match self.metadata.propose(Command::Renounce { places }).await? {
             Outcome::Unheld { places } => Ok(places),
             _other => Ok(Vec::new()),
@@ -188,7 +188,10 @@ mod tests {
         }
     }
 
-    async fn append(registry: &Registry, upload: UploadSession) -> Result<UploadSession, Error> {
+    async fn append(
+        registry: &Registry,
+        upload: UploadSession,
+    ) -> Result<UploadSession, RegistryError> {
         let pieces = futures::stream::iter([Ok("bytes".into())]);
         let body = Body::new(pieces, Duration::from_secs(1), false);
         registry

@@ -19,7 +19,7 @@ use roadstead_storage::{PublishAttempt, StagedUpload};
 use crate::backend::Backend;
 use crate::body::Body;
 use crate::collect::admission::{ADMISSION_ATTEMPTS, attempts_exhausted, blob_objects};
-use crate::error::Error;
+use crate::error::RegistryError;
 use crate::keys::SigningKeys;
 use crate::missing::Missing;
 use crate::receive::{ReceivedBody, receive};
@@ -72,25 +72,29 @@ impl Uploads {
         &self,
         name: &Name,
         algorithm: Algorithm,
-    ) -> Result<UploadSession, Error> {
+    ) -> Result<UploadSession, RegistryError> {
         let origin = self.keys.mint(name, self.backend.metadata.now().await?);
         Ok(UploadSession::at(0, origin, algorithm))
     }
 
     /// The session at its current offset.
-    pub(crate) async fn status(&self, name: &Name, id: &str) -> Result<UploadSession, Error> {
+    pub(crate) async fn status(
+        &self,
+        name: &Name,
+        id: &str,
+    ) -> Result<UploadSession, RegistryError> {
         let origin = self.origin(name, id)?;
         match self.phase(&origin, Algorithm::CANONICAL).await? {
             UploadPhase::Receiving { offset, hasher } => {
                 Ok(UploadSession::at(offset, origin, hasher.algorithm()))
             }
             UploadPhase::Sealed { .. } | UploadPhase::Completed { .. } => {
-                Err(Error::UploadUnknown(Missing::UploadFinished))
+                Err(RegistryError::UploadUnknown(Missing::UploadFinished))
             }
         }
     }
 
-    pub(crate) async fn cancel(&self, upload: UploadSession) -> Result<SessionId, Error> {
+    pub(crate) async fn cancel(&self, upload: UploadSession) -> Result<SessionId, RegistryError> {
         let id = upload.origin.session;
         let origin = upload.origin;
         self.end(Command::Cancel { origin }).await?;
@@ -102,7 +106,7 @@ impl Uploads {
         &self,
         upload: UploadSession,
         chunk: Chunk,
-    ) -> Result<UploadSession, Error> {
+    ) -> Result<UploadSession, RegistryError> {
         let appended = self.append_chunk(upload, chunk).await?;
         Ok(appended.session)
     }
@@ -111,12 +115,12 @@ impl Uploads {
         &self,
         upload: UploadSession,
         chunk: Chunk,
-    ) -> Result<AppendedChunk, Error> {
+    ) -> Result<AppendedChunk, RegistryError> {
         let UploadSession { origin, state } = upload;
         let UploadPhase::Receiving { offset, hasher } =
             self.phase(&origin, state.algorithm).await?
         else {
-            return Err(Error::UploadUnknown(Missing::UploadFinished));
+            return Err(RegistryError::UploadUnknown(Missing::UploadFinished));
         };
         check_offset(offset, &state, chunk.range)?;
         let algorithm = hasher.algorithm();
@@ -157,7 +161,7 @@ impl Uploads {
         upload: UploadSession,
         digest: &Digest,
         mut chunk: Chunk,
-    ) -> Result<(), Error> {
+    ) -> Result<(), RegistryError> {
         if self.try_complete_small(&upload, digest, &mut chunk).await? {
             return Ok(());
         }
@@ -173,7 +177,7 @@ impl Uploads {
         digest: &Digest,
         chunk: Chunk,
         verified: impl FnOnce(&[Segment]) + Send,
-    ) -> Result<(), Error> {
+    ) -> Result<(), RegistryError> {
         let UploadSession { origin, state } = upload;
         // Without any bytes, the upload can still use the algorithm of the digest.
         let algorithm = if state.offset == 0 {
@@ -185,7 +189,7 @@ impl Uploads {
             UploadPhase::Completed { digest: done } | UploadPhase::Sealed { digest: done }
                 if done != *digest =>
             {
-                return Err(Error::UploadUnknown(Missing::UploadFinished));
+                return Err(RegistryError::UploadUnknown(Missing::UploadFinished));
             }
             UploadPhase::Completed { .. } => None,
             UploadPhase::Sealed { .. } => self.sealed_segments(&origin, digest).await?,
@@ -213,7 +217,7 @@ impl Uploads {
         &self,
         origin: &SessionOrigin,
         digest: &Digest,
-    ) -> Result<(), Error> {
+    ) -> Result<(), RegistryError> {
         let mut admission = self
             .backend
             .promise(blob_objects(&origin.repository, digest));
@@ -221,7 +225,7 @@ impl Uploads {
             self.backend.admit_upload(&mut admission).await?;
             let found = self.backend.settle_blob(&origin.repository, digest);
             if found.await?.is_none() {
-                return Err(Error::UploadUnknown(Missing::UploadFinished));
+                return Err(RegistryError::UploadUnknown(Missing::UploadFinished));
             }
             if self.backend.is_valid(&admission)? {
                 return Ok(());
@@ -236,7 +240,7 @@ impl Uploads {
         name: &Name,
         digest: &Digest,
         mut body: Body,
-    ) -> Result<(), Error> {
+    ) -> Result<(), RegistryError> {
         let origin = self.keys.mint(name, self.backend.metadata.now().await?);
         if let Some(blob) = SmallBlob::in_body(&mut body, &origin, digest).await? {
             return self.publish_small(&blob, None).await;
@@ -275,7 +279,7 @@ impl Uploads {
         offset: u64,
         hasher: Hasher,
         chunk: Chunk,
-    ) -> Result<Option<(Segment, ReceivedBody)>, Error> {
+    ) -> Result<Option<(Segment, ReceivedBody)>, RegistryError> {
         let fresh = hasher.save();
         let mut storing = std::pin::pin!(self.store_chunk(origin.session, hasher, chunk));
         if offset == 0 {
@@ -290,7 +294,7 @@ impl Uploads {
                 state: fresh,
             };
             if let Outcome::UnknownSession = self.backend.metadata.propose(open).await? {
-                return Err(Error::UploadUnknown(Missing::UploadExpired));
+                return Err(RegistryError::UploadUnknown(Missing::UploadExpired));
             }
         }
         storing.await
@@ -304,14 +308,14 @@ impl Uploads {
         session: SessionId,
         hasher: Hasher,
         chunk: Chunk,
-    ) -> Result<Option<(Segment, ReceivedBody)>, Error> {
+    ) -> Result<Option<(Segment, ReceivedBody)>, RegistryError> {
         let Chunk { range, mut body } = chunk;
         let expected = range.map(ContentRange::length);
         if body.is_empty().await? {
             return if expected.is_none() {
                 Ok(None)
             } else {
-                Err(Error::SizeInvalid)
+                Err(RegistryError::SizeInvalid)
             };
         }
         let hint = session.to_string();
@@ -325,24 +329,24 @@ fn check_offset(
     offset: u64,
     state: &UploadState,
     range: Option<ContentRange>,
-) -> Result<(), Error> {
+) -> Result<(), RegistryError> {
     let begins_here = state.offset == offset && range.is_none_or(|range| range.first == offset);
     if begins_here {
         Ok(())
     } else {
-        Err(Error::RangeInvalid { offset })
+        Err(RegistryError::RangeInvalid { offset })
     }
 }
 
-fn refusal(outcome: Outcome) -> Error {
+fn refusal(outcome: Outcome) -> RegistryError {
     match outcome {
-        Outcome::Conflict { offset } => Error::RangeInvalid { offset },
+        Outcome::Conflict { offset } => RegistryError::RangeInvalid { offset },
         Outcome::Renounced => {
             Unavailable::because("the upload's bytes were removed during the request").into()
         }
         Outcome::TooManySegments => {
-            Error::UploadInvalid("the upload has too many chunks: send larger ones")
+            RegistryError::UploadInvalid("the upload has too many chunks: send larger ones")
         }
-        ended => Error::UploadUnknown(Missing::upload_after(&ended)),
+        ended => RegistryError::UploadUnknown(Missing::upload_after(&ended)),
     }
 }

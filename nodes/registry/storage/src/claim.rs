@@ -27,7 +27,7 @@ pub use guard::{ClaimGuard, ClaimedDriver};
 use question::LivenessQuestion;
 use record::ClaimRecord;
 
-use crate::{Driver, Error, Put, StorePath};
+use crate::{Driver, Put, StoreError, StorePath};
 
 /// From one beat to the next.
 const BEAT: Duration = Duration::from_secs(10);
@@ -80,7 +80,7 @@ pub enum ClaimError {
     )]
     Strange { path: StorePath },
     #[error(transparent)]
-    Store(#[from] Error),
+    Store(#[from] StoreError),
 }
 
 /// The exclusive claim of this process on a store.
@@ -263,7 +263,7 @@ impl Claim {
         match record::read(&*self.store).await? {
             Some(found) if found.instance == self.record.instance => {
                 match self.store.remove(&record::path()).await {
-                    Err(Error::NotFound(_)) => Ok(()),
+                    Err(StoreError::NotFound(_)) => Ok(()),
                     removed => Ok(removed?),
                 }
             }
@@ -275,7 +275,7 @@ impl Claim {
 fn no_answer() -> ClaimError {
     let source = std::io::ErrorKind::TimedOut.into();
     let what = "renewing the claim".to_owned();
-    ClaimError::Store(Error::Io { what, source })
+    ClaimError::Store(StoreError::Io { what, source })
 }
 
 /// Waits until `other` is certainly gone, or alive. Returns the question that `other` left unanswered; the next owner of the
@@ -319,7 +319,7 @@ async fn wait_out(
 }
 
 /// The age of the present claim by the store's clock, which the modification time of a new file tells.
-async fn age(store: &dyn Driver) -> Result<Duration, Error> {
+async fn age(store: &dyn Driver) -> Result<Duration, StoreError> {
     let clock = Put {
         path: record::clock(),
         content: "now".into(),
@@ -328,7 +328,7 @@ async fn age(store: &dyn Driver) -> Result<Duration, Error> {
     let present = modified(store, &record::clock()).await?;
     match store.remove(&record::clock()).await {
         // Another waiting server checked the clock at the same time.
-        Err(Error::NotFound(_)) => {}
+        Err(StoreError::NotFound(_)) => {}
         removed => removed?,
     }
     let written = modified(store, &record::path()).await?;
@@ -337,9 +337,9 @@ async fn age(store: &dyn Driver) -> Result<Duration, Error> {
     Ok(age.unwrap_or_default())
 }
 
-async fn modified(store: &dyn Driver, path: &StorePath) -> Result<Option<SystemTime>, Error> {
+async fn modified(store: &dyn Driver, path: &StorePath) -> Result<Option<SystemTime>, StoreError> {
     match store.stat(path).await {
-        Err(Error::NotFound(_)) => Ok(None),
+        Err(StoreError::NotFound(_)) => Ok(None),
         stat => Ok(stat?.modified),
     }
 }

@@ -18,7 +18,7 @@ use std::future::Future;
 use bytes::Bytes;
 
 use crate::driver::{DirectoryEntry, Driver, Put};
-use crate::{Error, StorePath};
+use crate::{StoreError, StorePath};
 
 /// How a reader sees a file that is removed while it reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -122,9 +122,9 @@ async fn get(driver: &dyn Driver, at: &str) -> Bytes {
         .expect("a small file is read")
 }
 
-async fn is_absent<T>(what: impl Future<Output = Result<T, Error>>) {
+async fn is_absent<T>(what: impl Future<Output = Result<T, StoreError>>) {
     assert!(
-        matches!(what.await, Err(Error::NotFound(_))),
+        matches!(what.await, Err(StoreError::NotFound(_))),
         "an absent path is NotFound"
     );
 }
@@ -151,7 +151,7 @@ async fn small_files(driver: &dyn Driver) {
     );
     let limited = driver.get(&path("/a/b/c"), 6).await;
     assert!(
-        matches!(limited, Err(Error::TooLarge { limit: 6, .. })),
+        matches!(limited, Err(StoreError::TooLarge { limit: 6, .. })),
         "a limit is kept"
     );
     assert_eq!(

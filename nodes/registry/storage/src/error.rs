@@ -8,7 +8,7 @@ use crate::StorePath;
 /// An error of a driver. Its text includes the cause, which is not a [`source`](std::error::Error::source) as well: a caller
 /// that prints all sources would repeat it.
 #[derive(Debug)]
-pub enum Error {
+pub enum StoreError {
     /// No file and no directory at this path. Any other error leaves open whether there is one.
     NotFound(StorePath),
     /// A small file exceeds the caller's limit.
@@ -29,7 +29,7 @@ pub enum Error {
     Io { what: String, source: io::Error },
 }
 
-impl fmt::Display for Error {
+impl fmt::Display for StoreError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NotFound(path) => write!(f, "{path}: not found"),
@@ -49,9 +49,9 @@ impl fmt::Display for Error {
     }
 }
 
-impl std::error::Error for Error {}
+impl std::error::Error for StoreError {}
 
-impl Error {
+impl StoreError {
     pub fn is_not_found(&self) -> bool {
         matches!(self, Self::NotFound(_))
     }
@@ -71,9 +71,9 @@ mod tests {
         let cause = || io::Error::other("cause");
         let (what, source) = ("writing".to_owned(), cause());
         for error in [
-            Error::Full(cause()),
-            Error::ReadOnly(cause()),
-            Error::Io { what, source },
+            StoreError::Full(cause()),
+            StoreError::ReadOnly(cause()),
+            StoreError::Io { what, source },
         ] {
             let (mut told, mut next) = (String::new(), Some(&error as &dyn std::error::Error));
             while let Some(error) = next {

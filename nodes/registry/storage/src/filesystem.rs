@@ -24,7 +24,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 
 use crate::driver::{DirectoryEntry, FileStore, OpenFile, Put, Stat};
-use crate::{Error, StorePath};
+use crate::{StoreError, StorePath};
 use file::FileObject;
 pub use home::home;
 pub use tree::OpenRootError;
@@ -56,10 +56,10 @@ impl FilesystemDriver {
     }
 
     /// Runs work that may wait for the disk on a blocking thread.
-    async fn on_disk<T, F>(&self, work: F) -> Result<T, Error>
+    async fn on_disk<T, F>(&self, work: F) -> Result<T, StoreError>
     where
         T: Send + 'static,
-        F: FnOnce(&Tree) -> Result<T, Error> + Send + 'static,
+        F: FnOnce(&Tree) -> Result<T, StoreError> + Send + 'static,
     {
         let tree = Arc::clone(&self.tree);
         joined(tokio::task::spawn_blocking(move || work(&tree)).await)
@@ -67,12 +67,14 @@ impl FilesystemDriver {
 }
 
 /// The outcome of blocking work; a runtime that is shutting down is an error, not a panic.
-fn joined<T>(outcome: Result<Result<T, Error>, tokio::task::JoinError>) -> Result<T, Error> {
+fn joined<T>(
+    outcome: Result<Result<T, StoreError>, tokio::task::JoinError>,
+) -> Result<T, StoreError> {
     outcome.unwrap_or_else(|error| Err(cut_off(error)))
 }
 
-fn cut_off(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Error {
-    Error::Io {
+fn cut_off(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> StoreError {
+    StoreError::Io {
         what: "disk work was cut off".to_owned(),
         source: std::io::Error::other(error),
     }
@@ -84,7 +86,7 @@ impl FileStore for FilesystemDriver {
         "filesystem"
     }
 
-    async fn stat(&self, path: &StorePath) -> Result<Stat, Error> {
+    async fn stat(&self, path: &StorePath) -> Result<Stat, StoreError> {
         if let Some(stat) = self.tree.stat_cached(path) {
             return Ok(stat);
         }
@@ -92,7 +94,7 @@ impl FileStore for FilesystemDriver {
         self.on_disk(move |tree| tree.stat(&path)).await
     }
 
-    async fn get(&self, path: &StorePath, limit: usize) -> Result<Bytes, Error> {
+    async fn get(&self, path: &StorePath, limit: usize) -> Result<Bytes, StoreError> {
         if let Some(content) = self.tree.get_cached(path, limit) {
             return Ok(content);
         }
@@ -100,7 +102,7 @@ impl FileStore for FilesystemDriver {
         self.on_disk(move |tree| tree.get(&path, limit)).await
     }
 
-    async fn open(&self, path: &StorePath) -> Result<OpenFile, Error> {
+    async fn open(&self, path: &StorePath) -> Result<OpenFile, StoreError> {
         if let Some((file, metadata)) = self.tree.open_cached(path) {
             return Ok(FileObject::described(file, &metadata));
         }
@@ -114,17 +116,17 @@ impl FileStore for FilesystemDriver {
         directory: &StorePath,
         after: Option<&str>,
         limit: usize,
-    ) -> Result<Vec<DirectoryEntry>, Error> {
+    ) -> Result<Vec<DirectoryEntry>, StoreError> {
         let (directory, after) = (directory.clone(), after.map(str::to_owned));
         self.on_disk(move |tree| tree.list(&directory, after.as_deref(), limit))
             .await
     }
 
-    async fn put(&self, writes: Vec<Put>) -> Result<(), Error> {
+    async fn put(&self, writes: Vec<Put>) -> Result<(), StoreError> {
         self.on_disk(move |tree| tree.put(&writes)).await
     }
 
-    async fn settle(&self, paths: &[StorePath]) -> Result<(), Error> {
+    async fn settle(&self, paths: &[StorePath]) -> Result<(), StoreError> {
         if paths.iter().all(|path| self.tree.is_known_durable(path)) {
             return Ok(());
         }
@@ -133,7 +135,7 @@ impl FileStore for FilesystemDriver {
             .await
     }
 
-    async fn remove(&self, path: &StorePath) -> Result<(), Error> {
+    async fn remove(&self, path: &StorePath) -> Result<(), StoreError> {
         let path = path.clone();
         if let Some(trash) = self.on_disk(move |tree| tree.remove(&path)).await? {
             let tree = Arc::clone(&self.tree);
@@ -143,12 +145,12 @@ impl FileStore for FilesystemDriver {
         Ok(())
     }
 
-    async fn prune(&self, directory: &StorePath) -> Result<(), Error> {
+    async fn prune(&self, directory: &StorePath) -> Result<(), StoreError> {
         let directory = directory.clone();
         self.on_disk(move |tree| tree.prune(&directory)).await
     }
 
-    async fn ensure(&self, writes: Vec<Put>) -> Result<(), Error> {
+    async fn ensure(&self, writes: Vec<Put>) -> Result<(), StoreError> {
         self.on_disk(move |tree| tree.put(&tree.absent(writes)?))
             .await
     }

@@ -40,7 +40,7 @@ async fn writer() {
         );
         match put.await {
             Ok(()) => {}
-            Err(Error::Fenced) => return,
+            Err(StoreError::Fenced) => return,
             Err(error) => panic!("{error}"),
         }
     }

@@ -48,13 +48,13 @@ async fn a_missing_root_is_an_error_not_an_empty_store() {
     fs::create_dir(&root).unwrap();
     assert!(matches!(
         driver.put(write("/a/c")).await,
-        Err(Error::Vanished)
+        Err(StoreError::Vanished)
     ));
     assert!(matches!(
         driver.stat(&path("/a/c")).await,
-        Err(Error::Vanished)
+        Err(StoreError::Vanished)
     ));
-    assert!(matches!(driver.stage("x").await, Err(Error::Vanished)));
+    assert!(matches!(driver.stage("x").await, Err(StoreError::Vanished)));
     assert_eq!(
         fs::read_dir(&root).unwrap().count(),
         0,
@@ -134,7 +134,7 @@ async fn an_upload_that_was_swept_cannot_be_finished() {
     let swept = driver.staged(future, None, 9).await.unwrap();
     assert_eq!(swept.len(), 1);
     driver.discard(&swept).await.unwrap();
-    assert!(matches!(stage.finish().await, Err(Error::Damaged)));
+    assert!(matches!(stage.finish().await, Err(StoreError::Damaged)));
 }
 
 #[tokio::test]
@@ -162,7 +162,7 @@ async fn a_missing_root_is_an_error_not_an_absent_file() {
     driver.put(write("/tags/a/link")).await.unwrap();
     fs::rename(&root, directory.path().join("elsewhere")).unwrap();
     let held = driver.which_hold(&path("/tags"), "link", &["a", "b"]).await;
-    assert!(matches!(held, Err(Error::Vanished)), "{held:?}");
+    assert!(matches!(held, Err(StoreError::Vanished)), "{held:?}");
 }
 
 /// A directory of a large repository is a tag while it has a current link.
@@ -244,7 +244,7 @@ async fn an_emptied_root_takes_pushes_again() {
     let refused = driver
         .put_fenced(token, FencedPut::each(write("/a/b"), &Existing::Replace))
         .await;
-    assert!(matches!(refused, Err(Error::NotBegun)), "{refused:?}");
+    assert!(matches!(refused, Err(StoreError::NotBegun)), "{refused:?}");
     driver.begin_epoch(7).await.unwrap();
     driver
         .put_fenced(token, FencedPut::each(write("/a/b"), &Existing::Replace))

@@ -165,7 +165,7 @@ async fn is_a_whole_store(root: &Path) {
             FencedPut::each(link(link_left.clone()), &Existing::Replace),
         )
         .await;
-    assert!(matches!(late, Err(Error::Fenced)), "{late:?}");
+    assert!(matches!(late, Err(StoreError::Fenced)), "{late:?}");
     driver
         .put_fenced(
             token(8),
@@ -265,7 +265,7 @@ async fn a_disk_appears() {
             FencedPut::each(link(at.clone()), &Existing::Replace),
         )
         .await;
-    assert!(matches!(refused, Err(Error::NotBegun)), "{refused:?}");
+    assert!(matches!(refused, Err(StoreError::NotBegun)), "{refused:?}");
     driver.begin_epoch(7).await.unwrap();
     driver
         .put_fenced(token(7), FencedPut::each(link(at), &Existing::Replace))
@@ -324,7 +324,7 @@ async fn another_node_ends_it() {
     let late = holder
         .put_fenced(token(7), FencedPut::each(link(left), &Existing::Replace))
         .await;
-    assert!(matches!(late, Err(Error::Fenced)), "{late:?}");
+    assert!(matches!(late, Err(StoreError::Fenced)), "{late:?}");
     let staged = volume.path().join(repositories).join("_roadstead/epochs");
     assert_eq!(fs::read_dir(staged).unwrap().count(), 0);
 }
@@ -351,7 +351,7 @@ async fn a_disk_vanishes() {
         driver.stage("x").await.map(drop),
         driver.stat(&StorePath::root()).await.map(drop),
     ] {
-        assert!(matches!(refused, Err(Error::Vanished)), "{refused:?}");
+        assert!(matches!(refused, Err(StoreError::Vanished)), "{refused:?}");
     }
     assert_eq!(fs::read_dir(&at).unwrap().count(), 0);
 }

@@ -13,7 +13,7 @@ use crate::driver::{
     ScannedEntry, StagedUpload, Stat, StillAllowed, UploadStore, UploadWriter, UrlMethod,
 };
 use crate::interceptor::{CallStats, DriverCall, Interceptor, Operation, Operation as Op};
-use crate::{Error, StorePath};
+use crate::{StoreError, StorePath};
 
 /// A driver whose calls pass an interceptor.
 #[derive(Debug)]
@@ -57,8 +57,8 @@ impl<I: Interceptor> Intercepted<I> {
     async fn run<T>(
         &self,
         call: DriverCall<'_>,
-        work: impl Future<Output = Result<T, Error>> + Send,
-    ) -> Result<T, Error> {
+        work: impl Future<Output = Result<T, StoreError>> + Send,
+    ) -> Result<T, StoreError> {
         self.measure(call, work, |_| (0, 0)).await
     }
 
@@ -66,9 +66,9 @@ impl<I: Interceptor> Intercepted<I> {
     async fn measure<T>(
         &self,
         call: DriverCall<'_>,
-        work: impl Future<Output = Result<T, Error>> + Send,
+        work: impl Future<Output = Result<T, StoreError>> + Send,
         size: fn(&T) -> (usize, usize),
-    ) -> Result<T, Error> {
+    ) -> Result<T, StoreError> {
         self.interceptor.before(&call).await?;
         let began = Instant::now();
         let result = work.await;
@@ -98,18 +98,18 @@ impl<I: Interceptor> FileStore for Intercepted<I> {
         self.driver.name()
     }
 
-    async fn stat(&self, path: &StorePath) -> Result<Stat, Error> {
+    async fn stat(&self, path: &StorePath) -> Result<Stat, StoreError> {
         self.run(self.one(Op::Stat, path), self.driver.stat(path))
             .await
     }
 
-    async fn get(&self, path: &StorePath, limit: usize) -> Result<Bytes, Error> {
+    async fn get(&self, path: &StorePath, limit: usize) -> Result<Bytes, StoreError> {
         let content = self.driver.get(path, limit);
         self.measure(self.one(Op::Get, path), content, |it| (0, it.len()))
             .await
     }
 
-    async fn open(&self, path: &StorePath) -> Result<OpenFile, Error> {
+    async fn open(&self, path: &StorePath) -> Result<OpenFile, StoreError> {
         self.run(self.one(Op::Open, path), self.driver.open(path))
             .await
     }
@@ -119,39 +119,39 @@ impl<I: Interceptor> FileStore for Intercepted<I> {
         directory: &StorePath,
         after: Option<&str>,
         limit: usize,
-    ) -> Result<Vec<DirectoryEntry>, Error> {
+    ) -> Result<Vec<DirectoryEntry>, StoreError> {
         let listed = self.driver.list(directory, after, limit);
         self.measure(self.one(Op::List, directory), listed, |it| (it.len(), 0))
             .await
     }
 
-    async fn put(&self, writes: Vec<Put>) -> Result<(), Error> {
+    async fn put(&self, writes: Vec<Put>) -> Result<(), StoreError> {
         let call = self.other(Op::Put, writes.len());
         self.run(call, self.driver.put(writes)).await
     }
 
-    async fn settle(&self, paths: &[StorePath]) -> Result<(), Error> {
+    async fn settle(&self, paths: &[StorePath]) -> Result<(), StoreError> {
         let call = self.each(Op::Settle, paths);
         self.run(call, self.driver.settle(paths)).await
     }
 
-    async fn remove(&self, path: &StorePath) -> Result<(), Error> {
+    async fn remove(&self, path: &StorePath) -> Result<(), StoreError> {
         self.run(self.one(Op::Remove, path), self.driver.remove(path))
             .await
     }
 
-    async fn prune(&self, directory: &StorePath) -> Result<(), Error> {
+    async fn prune(&self, directory: &StorePath) -> Result<(), StoreError> {
         let pruned = self.driver.prune(directory);
         self.run(self.one(Op::Prune, directory), pruned).await
     }
 
-    async fn get_settled(&self, path: &StorePath, limit: usize) -> Result<Bytes, Error> {
+    async fn get_settled(&self, path: &StorePath, limit: usize) -> Result<Bytes, StoreError> {
         let content = self.driver.get_settled(path, limit);
         self.measure(self.one(Op::GetSettled, path), content, |it| (0, it.len()))
             .await
     }
 
-    async fn ensure(&self, writes: Vec<Put>) -> Result<(), Error> {
+    async fn ensure(&self, writes: Vec<Put>) -> Result<(), StoreError> {
         let call = self.other(Op::Ensure, writes.len());
         self.run(call, self.driver.ensure(writes)).await
     }
@@ -161,7 +161,7 @@ impl<I: Interceptor> FileStore for Intercepted<I> {
         path: &StorePath,
         fetch: UrlMethod,
         valid: Duration,
-    ) -> Result<Option<String>, Error> {
+    ) -> Result<Option<String>, StoreError> {
         let url = self.driver.redirect(path, fetch, valid);
         self.run(self.one(Op::Redirect, path), url).await
     }
@@ -170,12 +170,16 @@ impl<I: Interceptor> FileStore for Intercepted<I> {
 #[deny(clippy::missing_trait_methods)]
 #[async_trait]
 impl<I: Interceptor> FencedWrites for Intercepted<I> {
-    async fn put_new(&self, write: Put) -> Result<bool, Error> {
+    async fn put_new(&self, write: Put) -> Result<bool, StoreError> {
         let call = self.other(Op::PutNew, 1);
         self.run(call, self.driver.put_new(write)).await
     }
 
-    async fn remove_if(&self, path: &StorePath, expected: Expected<'_>) -> Result<bool, Error> {
+    async fn remove_if(
+        &self,
+        path: &StorePath,
+        expected: Expected<'_>,
+    ) -> Result<bool, StoreError> {
         let removed = self.driver.remove_if(path, expected);
         self.run(self.one(Op::RemoveIf, path), removed).await
     }
@@ -186,7 +190,7 @@ impl<I: Interceptor> FencedWrites for Intercepted<I> {
         file: &str,
         content: &[u8],
         beside: &str,
-    ) -> Result<Vec<bool>, Error> {
+    ) -> Result<Vec<bool>, StoreError> {
         let call = self.each(Op::RemoveEachIf, directories);
         let removed = self
             .driver
@@ -194,22 +198,22 @@ impl<I: Interceptor> FencedWrites for Intercepted<I> {
         self.run(call, removed).await
     }
 
-    async fn versions(&self, paths: &[StorePath]) -> Result<Vec<FileVersion>, Error> {
+    async fn versions(&self, paths: &[StorePath]) -> Result<Vec<FileVersion>, StoreError> {
         let call = self.each(Op::Versions, paths);
         self.run(call, self.driver.versions(paths)).await
     }
 
-    async fn begin_epoch(&self, epoch: u64) -> Result<(), Error> {
+    async fn begin_epoch(&self, epoch: u64) -> Result<(), StoreError> {
         let call = self.other(Op::BeginEpoch, 1);
         self.run(call, self.driver.begin_epoch(epoch)).await
     }
 
-    async fn epochs(&self) -> Result<Vec<u64>, Error> {
+    async fn epochs(&self) -> Result<Vec<u64>, StoreError> {
         let call = self.other(Op::Epochs, 1);
         self.run(call, self.driver.epochs()).await
     }
 
-    async fn end_epochs(&self, epochs: &[u64]) -> Result<Duration, Error> {
+    async fn end_epochs(&self, epochs: &[u64]) -> Result<Duration, StoreError> {
         let call = self.other(Op::EndEpochs, epochs.len());
         self.run(call, self.driver.end_epochs(epochs)).await
     }
@@ -218,7 +222,7 @@ impl<I: Interceptor> FencedWrites for Intercepted<I> {
         &self,
         token: FencingToken<'_>,
         writes: Vec<FencedPut>,
-    ) -> Result<(), Error> {
+    ) -> Result<(), StoreError> {
         let call = self.other(Op::PutFenced, writes.len());
         self.run(call, self.driver.put_fenced(token, writes)).await
     }
@@ -227,7 +231,7 @@ impl<I: Interceptor> FencedWrites for Intercepted<I> {
         &self,
         directories: &[StorePath],
         still: StillAllowed<'_>,
-    ) -> Result<Vec<RemovalOutcome>, Error> {
+    ) -> Result<Vec<RemovalOutcome>, StoreError> {
         let mut gone = Vec::with_capacity(directories.len());
         for part in self.parts(Op::RemoveFenced, directories) {
             let call = self.each(Op::RemoveFenced, part);
@@ -237,12 +241,12 @@ impl<I: Interceptor> FencedWrites for Intercepted<I> {
         Ok(gone)
     }
 
-    async fn creates_once(&self) -> Result<bool, Error> {
+    async fn creates_once(&self) -> Result<bool, StoreError> {
         let call = self.other(Op::CreatesOnce, 1);
         self.run(call, self.driver.creates_once()).await
     }
 
-    async fn prove_fences(&self) -> Result<(), Error> {
+    async fn prove_fences(&self) -> Result<(), StoreError> {
         let call = self.other(Op::ProveFences, 1);
         self.run(call, self.driver.prove_fences()).await
     }
@@ -251,17 +255,21 @@ impl<I: Interceptor> FencedWrites for Intercepted<I> {
 #[deny(clippy::missing_trait_methods)]
 #[async_trait]
 impl<I: Interceptor> UploadStore for Intercepted<I> {
-    async fn stage(&self, hint: &str) -> Result<Box<dyn UploadWriter>, Error> {
+    async fn stage(&self, hint: &str) -> Result<Box<dyn UploadWriter>, StoreError> {
         let call = self.other(Op::Stage, 1);
         self.run(call, self.driver.stage(hint)).await
     }
 
-    async fn stage_whole(&self, hint: &str, pieces: Vec<Bytes>) -> Result<StagedUpload, Error> {
+    async fn stage_whole(
+        &self,
+        hint: &str,
+        pieces: Vec<Bytes>,
+    ) -> Result<StagedUpload, StoreError> {
         let call = self.other(Op::StageWhole, 1);
         self.run(call, self.driver.stage_whole(hint, pieces)).await
     }
 
-    async fn open_staged(&self, place: &str) -> Result<OpenFile, Error> {
+    async fn open_staged(&self, place: &str) -> Result<OpenFile, StoreError> {
         let call = self.other(Op::OpenStaged, 1);
         self.run(call, self.driver.open_staged(place)).await
     }
@@ -271,12 +279,12 @@ impl<I: Interceptor> UploadStore for Intercepted<I> {
         places: &[StagedUpload],
         target: &StorePath,
         attempt: PublishAttempt,
-    ) -> Result<PublishOutcome, Error> {
+    ) -> Result<PublishOutcome, StoreError> {
         let published = self.driver.publish(places, target, attempt);
         self.run(self.one(Op::Publish, target), published).await
     }
 
-    async fn discard(&self, places: &[String]) -> Result<(), Error> {
+    async fn discard(&self, places: &[String]) -> Result<(), StoreError> {
         let call = self.other(Op::Discard, places.len());
         self.run(call, self.driver.discard(places)).await
     }
@@ -286,13 +294,13 @@ impl<I: Interceptor> UploadStore for Intercepted<I> {
         before: SystemTime,
         after: Option<&str>,
         limit: usize,
-    ) -> Result<Vec<String>, Error> {
+    ) -> Result<Vec<String>, StoreError> {
         let call = self.other(Op::Staged, 1);
         self.run(call, self.driver.staged(before, after, limit))
             .await
     }
 
-    async fn sweep(&self, before: SystemTime) -> Result<usize, Error> {
+    async fn sweep(&self, before: SystemTime) -> Result<usize, StoreError> {
         let call = self.other(Op::Sweep, 1);
         self.run(call, self.driver.sweep(before)).await
     }
@@ -305,12 +313,12 @@ impl<I: Interceptor> BulkReads for Intercepted<I> {
         &self,
         paths: &[StorePath],
         limit: usize,
-    ) -> Result<Vec<Result<Bytes, Error>>, Error> {
+    ) -> Result<Vec<Result<Bytes, StoreError>>, StoreError> {
         let mut all = Vec::with_capacity(paths.len());
         for part in self.parts(Op::GetEach, paths) {
             let call = self.each(Op::GetEach, part);
             let got = self.driver.get_each(part, limit);
-            let size = |got: &Vec<Result<Bytes, Error>>| {
+            let size = |got: &Vec<Result<Bytes, StoreError>>| {
                 let read = got.iter().flatten().map(Bytes::len);
                 (0, read.sum())
             };
@@ -319,7 +327,7 @@ impl<I: Interceptor> BulkReads for Intercepted<I> {
         Ok(all)
     }
 
-    async fn which_exist(&self, paths: &[StorePath]) -> Result<Vec<bool>, Error> {
+    async fn which_exist(&self, paths: &[StorePath]) -> Result<Vec<bool>, StoreError> {
         let call = self.each(Op::WhichExist, paths);
         self.run(call, self.driver.which_exist(paths)).await
     }
@@ -329,13 +337,13 @@ impl<I: Interceptor> BulkReads for Intercepted<I> {
         directory: &StorePath,
         file: &str,
         names: &[&str],
-    ) -> Result<Vec<bool>, Error> {
+    ) -> Result<Vec<bool>, StoreError> {
         let call = self.other(Op::WhichHold, names.len());
         self.run(call, self.driver.which_hold(directory, file, names))
             .await
     }
 
-    async fn are_still_there(&self, paths: &[StorePath]) -> Result<bool, Error> {
+    async fn are_still_there(&self, paths: &[StorePath]) -> Result<bool, StoreError> {
         let call = self.each(Op::AreStillThere, paths);
         self.run(call, self.driver.are_still_there(paths)).await
     }
@@ -344,7 +352,7 @@ impl<I: Interceptor> BulkReads for Intercepted<I> {
         &self,
         directories: &[StorePath],
         limit: usize,
-    ) -> Result<Vec<Vec<DirectoryEntry>>, Error> {
+    ) -> Result<Vec<Vec<DirectoryEntry>>, StoreError> {
         let call = self.each(Op::ListEach, directories);
         self.run(call, self.driver.list_each(directories, limit))
             .await
@@ -355,7 +363,7 @@ impl<I: Interceptor> BulkReads for Intercepted<I> {
         directory: &StorePath,
         file: &str,
         read: ScanContent<'_>,
-    ) -> Result<Vec<ScannedEntry>, Error> {
+    ) -> Result<Vec<ScannedEntry>, StoreError> {
         let leaves = self.driver.scan(directory, file, read);
         let size = |leaves: &Vec<ScannedEntry>| {
             let files = leaves.iter().filter_map(|leaf| leaf.file.as_ref());

@@ -5,12 +5,15 @@
 use std::future::ready;
 use std::time::Duration;
 
-use crate::{Error, StorePath};
+use crate::{StoreError, StorePath};
 
 /// Sees the calls of a driver.
 pub trait Interceptor: std::fmt::Debug + Send + Sync + 'static {
     /// May delay the call, or refuse it with an error.
-    fn before(&self, _call: &DriverCall<'_>) -> impl Future<Output = Result<(), Error>> + Send {
+    fn before(
+        &self,
+        _call: &DriverCall<'_>,
+    ) -> impl Future<Output = Result<(), StoreError>> + Send {
         ready(Ok(()))
     }
 

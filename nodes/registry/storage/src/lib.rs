@@ -23,7 +23,7 @@ pub use driver::{
     Put, RemovalOutcome, ScanContent, ScannedEntry, ScannedFile, StagedUpload, Stat, StillAllowed,
     UploadStore, UploadWriter, UrlMethod,
 };
-pub use error::Error;
+pub use error::StoreError;
 pub use filesystem::{FilesystemDriver, OpenRootError, home};
 pub use intercepted::Intercepted;
 pub use interceptor::{CallStats, DriverCall, Interceptor, Operation};

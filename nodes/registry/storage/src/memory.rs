@@ -16,7 +16,7 @@ use futures::StreamExt as _;
 use crate::driver::{
     BulkReads, ByteStream, DirectoryEntry, FileContent, FileStore, FileVersion, OpenFile, Put, Stat,
 };
-use crate::{Error, StorePath};
+use crate::{StoreError, StorePath};
 
 /// A store in this process's memory.
 #[derive(Clone, Default)]
@@ -126,12 +126,12 @@ impl MemoryDriver {
         self.store.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn file(&self, path: &StorePath) -> Result<File, Error> {
+    fn file(&self, path: &StorePath) -> Result<File, StoreError> {
         self.lock()
             .files
             .get(path.as_str())
             .cloned()
-            .ok_or_else(|| Error::NotFound(path.clone()))
+            .ok_or_else(|| StoreError::NotFound(path.clone()))
     }
 }
 
@@ -145,7 +145,7 @@ impl FileStore for MemoryDriver {
         "inmemory"
     }
 
-    async fn stat(&self, path: &StorePath) -> Result<Stat, Error> {
+    async fn stat(&self, path: &StorePath) -> Result<Stat, StoreError> {
         let store = self.lock();
         if let Some(file) = store.files.get(path.as_str()) {
             return Ok(Stat {
@@ -161,14 +161,14 @@ impl FileStore for MemoryDriver {
                 is_directory: true,
                 modified: None,
             }),
-            _ => Err(Error::NotFound(path.clone())),
+            _ => Err(StoreError::NotFound(path.clone())),
         }
     }
 
-    async fn get(&self, path: &StorePath, limit: usize) -> Result<Bytes, Error> {
+    async fn get(&self, path: &StorePath, limit: usize) -> Result<Bytes, StoreError> {
         let file = self.file(path)?;
         if file.size() > limit as u64 {
-            return Err(Error::TooLarge {
+            return Err(StoreError::TooLarge {
                 path: path.clone(),
                 limit,
             });
@@ -185,7 +185,7 @@ impl FileStore for MemoryDriver {
         })
     }
 
-    async fn open(&self, path: &StorePath) -> Result<OpenFile, Error> {
+    async fn open(&self, path: &StorePath) -> Result<OpenFile, StoreError> {
         Ok(self.file(path)?.opened())
     }
 
@@ -194,7 +194,7 @@ impl FileStore for MemoryDriver {
         directory: &StorePath,
         after: Option<&str>,
         limit: usize,
-    ) -> Result<Vec<DirectoryEntry>, Error> {
+    ) -> Result<Vec<DirectoryEntry>, StoreError> {
         let prefix = under(directory);
         let store = self.lock();
         let mut names = BTreeMap::new();
@@ -219,7 +219,7 @@ impl FileStore for MemoryDriver {
             }
         }
         if !exists {
-            return Err(Error::NotFound(directory.clone()));
+            return Err(StoreError::NotFound(directory.clone()));
         }
         Ok(names
             .into_iter()
@@ -228,7 +228,7 @@ impl FileStore for MemoryDriver {
             .collect())
     }
 
-    async fn put(&self, writes: Vec<Put>) -> Result<(), Error> {
+    async fn put(&self, writes: Vec<Put>) -> Result<(), StoreError> {
         let mut store = self.lock();
         for write in writes {
             store.put(write, None);
@@ -236,11 +236,11 @@ impl FileStore for MemoryDriver {
         Ok(())
     }
 
-    async fn settle(&self, paths: &[StorePath]) -> Result<(), Error> {
+    async fn settle(&self, paths: &[StorePath]) -> Result<(), StoreError> {
         paths.iter().try_for_each(|path| self.file(path).map(drop))
     }
 
-    async fn remove(&self, path: &StorePath) -> Result<(), Error> {
+    async fn remove(&self, path: &StorePath) -> Result<(), StoreError> {
         let mut store = self.lock();
         let before = store.files.len();
         let prefix = under(path);
@@ -248,7 +248,7 @@ impl FileStore for MemoryDriver {
             .files
             .retain(|file, _| file != path.as_str() && !file.starts_with(&prefix));
         if store.files.len() == before {
-            Err(Error::NotFound(path.clone()))
+            Err(StoreError::NotFound(path.clone()))
         } else {
             Ok(())
         }

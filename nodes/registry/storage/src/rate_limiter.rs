@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::intercepted::Intercepted;
 use crate::interceptor::{CallStats, DriverCall, Interceptor, Operation};
-use crate::{Driver, Error};
+use crate::{Driver, StoreError};
 
 /// Names in one answer of a store: Amazon's.
 const PAGE: u64 = 1000;
@@ -51,7 +51,7 @@ pub struct RateLimiter {
 }
 
 impl Interceptor for RateLimiter {
-    async fn before(&self, call: &DriverCall<'_>) -> Result<(), Error> {
+    async fn before(&self, call: &DriverCall<'_>) -> Result<(), StoreError> {
         if let Some(requests) = requests(call) {
             let begins = self.requests.charge(requests).max(self.bytes.charge(0));
             sleep_until(begins).await;
@@ -210,6 +210,6 @@ mod tests {
             "the last 16 are paid for by the next"
         );
         let refused = driver.remove_fenced(&all, &no).await;
-        assert!(matches!(refused, Err(Error::Fenced)));
+        assert!(matches!(refused, Err(StoreError::Fenced)));
     }
 }

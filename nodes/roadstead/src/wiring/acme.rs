@@ -6,8 +6,8 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, Result};
 use roadstead_acme::{
-    Acme, AcmeStorage, CertificateEvent, ChallengeMethod, ChallengeResponses,
-    ExternalAccountBinding, Options,
+    Acme, AcmeOptions, AcmeStorage, CertificateEvent, ChallengeMethod, ChallengeResponses,
+    ExternalAccountBinding,
 };
 use roadstead_config::{
     CertificateSource, Challenge, ClusterCredentials, ClusterSettings, HostPort,
@@ -104,7 +104,7 @@ pub(crate) async fn keep(
     drain: &CancellationToken,
 ) -> Result<CertificateRenewal> {
     let hosts = settings.hosts.clone();
-    let options = Options {
+    let options = AcmeOptions {
         setting,
         hosts: settings.hosts.clone(),
         email: settings.email.clone(),

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 use roadstead_cache::{
-    Cache, CacheObservation, CacheObserver, CacheTier, Descriptors, GenerationSource, LookupResult,
-    Options, RedisOptions, RedisTimeLimits, TlsPem, TrustedWhile,
+    Cache, CacheObservation, CacheObserver, CacheOptions, CacheTier, Descriptors, GenerationSource,
+    LookupResult, RedisOptions, RedisTimeLimits, TlsPem, TrustedWhile,
 };
 use roadstead_config::{CacheKind, Config, RedisSettings, RedisTls};
 use roadstead_files::{Contents, Pair, to_pem};
@@ -41,22 +41,22 @@ pub(crate) async fn build(
     Ok(Cache::build(options, observer(metrics)).await)
 }
 
-fn options(config: &Config) -> Result<Options> {
-    let default = Options {
+fn options(config: &Config) -> Result<CacheOptions> {
+    let default = CacheOptions {
         // A read-only registry does not keep others from deleting.
         trusted: !config.storage.read_only,
-        ..Options::default()
+        ..CacheOptions::default()
     };
     Ok(match (config.storage.cache, &config.redis) {
         (None, _) => default,
-        (Some(CacheKind::InMemory { size }), _) => Options {
+        (Some(CacheKind::InMemory { size }), _) => CacheOptions {
             descriptors: Some(Descriptors {
                 count: size,
                 ..Descriptors::default()
             }),
             ..default
         },
-        (Some(CacheKind::Redis), redis) => Options {
+        (Some(CacheKind::Redis), redis) => CacheOptions {
             descriptors: Some(Descriptors::default()),
             redis: redis.as_ref().map(redis_options).transpose()?,
             ..default

@@ -14,7 +14,7 @@ use roadstead_metadata::{
 };
 use roadstead_registry::Registry;
 use roadstead_storage::claim::{Claim, Claimant, ClaimedDriver, Liveness};
-use roadstead_storage::{Driver, Error as StoreError, Put, StorePath};
+use roadstead_storage::{Driver, Put, StoreError, StorePath};
 use roadstead_telemetry::metrics::LeaseStatus;
 use uuid::Uuid;
 

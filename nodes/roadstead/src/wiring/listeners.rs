@@ -2,14 +2,14 @@
 
 use anyhow::{Context as _, Result};
 use roadstead_config::{GatewaySettings, HostPort, HttpSettings, ListenAddr};
-use roadstead_listen::{Listener, Options, ServerTls, SystemdSockets, TlsOptions, bind};
+use roadstead_listen::{BindOptions, Listener, ServerTls, SystemdSockets, TlsOptions, bind};
 
 /// Binds `http.addr`, unless systemd has opened a socket.
 pub(crate) async fn bind_http(
     http: &HttpSettings,
     inherited: SystemdSockets,
 ) -> Result<Vec<Listener>> {
-    let options = Options {
+    let options = BindOptions {
         setting: "http.addr",
         address: http.addr.clone(),
         inherited: Some(inherited),
@@ -23,7 +23,7 @@ pub(crate) async fn bind_setting(
     addr: &HostPort,
     inherited: Option<SystemdSockets>,
 ) -> Result<Vec<Listener>> {
-    let options = Options {
+    let options = BindOptions {
         setting,
         address: ListenAddr::Tcp(addr.clone()),
         inherited,

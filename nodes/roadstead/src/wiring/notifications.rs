@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, bail};
 use roadstead_config::{Config, is_release_2_path};
 use roadstead_events::{
-    EnvelopeType, EventQueueLimits, EventSource, Events, NotificationService, Options,
+    EnvelopeType, EventQueueLimits, EventSource, Events, NotificationOptions, NotificationService,
     QueueLocation,
 };
 use roadstead_listen::Listener;
@@ -22,7 +22,7 @@ pub(crate) fn build(
     file: Option<PathBuf>,
 ) -> Result<(NotificationService, Events)> {
     let home = file.map_or(QueueLocation::Memory, QueueLocation::File);
-    let options = Options {
+    let options = NotificationOptions {
         settings: config.notifications.clone(),
         envelope_type: envelope_type(configuration),
         home,

@@ -35,7 +35,7 @@ pub(crate) async fn serve(
 
 /// Serves in the background until the drain.
 pub(crate) fn spawn(listeners: Vec<Listener>, router: Router, drain: CancellationToken) {
-    let options = http_server::Options {
+    let options = http_server::ServerOptions {
         stalled_after: STALLED_AFTER,
         keep_alive: KEEP_ALIVE,
         readiness: Readiness::new(drain.clone(), Some(Duration::ZERO)),

@@ -20,10 +20,10 @@ const CHECKS: u32 = 4;
 
 /// The requests of one connection. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(super) struct ActiveRequests(Arc<Mutex<State>>);
+pub(super) struct ActiveRequests(Arc<Mutex<RequestActivity>>);
 
 #[derive(Debug)]
-struct State {
+struct RequestActivity {
     /// Requests whose response is not sent completely.
     requests: usize,
     /// All requests since the connection opened.
@@ -44,7 +44,7 @@ struct SendingBody {
 
 impl ActiveRequests {
     pub(super) fn new() -> Self {
-        Self(Arc::new(Mutex::new(State {
+        Self(Arc::new(Mutex::new(RequestActivity {
             requests: 0,
             total: 0,
             idle_since: Instant::now(),

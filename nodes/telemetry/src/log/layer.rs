@@ -15,7 +15,7 @@ use tracing_subscriber::registry::{LookupSpan, SpanRef};
 
 use super::fields::RecordedFields;
 use super::line::{Caller, LogLine, Severity, Value, normalize_fields};
-use super::{Options, Output, json, terminal, text};
+use super::{LogOptions, Output, json, terminal, text};
 use crate::clock::Clock;
 use crate::mail::LogMailer;
 
@@ -41,7 +41,7 @@ pub(crate) struct LogLayer {
 
 impl LogLayer {
     pub(crate) fn new(
-        options: &Options,
+        options: &LogOptions,
         clock: Clock,
         output: Output,
         mailers: Arc<[LogMailer]>,

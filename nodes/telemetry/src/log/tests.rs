@@ -16,8 +16,8 @@ use crate::request::{
     unauthorized,
 };
 
-fn options(formatter: LogFormat) -> Options {
-    Options {
+fn options(formatter: LogFormat) -> LogOptions {
+    LogOptions {
         settings: LogSettings {
             level: LogLevel::Debug,
             formatter,
@@ -32,15 +32,15 @@ fn options(formatter: LogFormat) -> Options {
     }
 }
 
-fn on_terminal() -> Options {
-    Options {
+fn on_terminal() -> LogOptions {
+    LogOptions {
         is_terminal: true,
         ..options(LogFormat::Text)
     }
 }
 
 /// The lines that `act` logs.
-fn logged(options: &Options, act: impl FnOnce()) -> String {
+fn logged(options: &LogOptions, act: impl FnOnce()) -> String {
     let written = Arc::new(Mutex::new(Vec::new()));
     let clock: Clock = Arc::new(|| UNIX_EPOCH + Duration::new(1_795_257_174, 157_825_200));
     let output: Output = {

@@ -12,7 +12,7 @@ use lettre::transport::smtp::extension::ClientId;
 use lettre::{Message, SmtpTransport, Transport as _};
 use roadstead_config::{MailHook, Secret};
 
-use super::Error;
+use super::MailError;
 use super::message::MailMessage;
 use super::queue::MailQueue;
 
@@ -38,7 +38,7 @@ enum SendFailure {
 }
 
 impl SmtpSender {
-    pub(super) fn new(hook: &MailHook) -> Result<Self, Error> {
+    pub(super) fn new(hook: &MailHook) -> Result<Self, MailError> {
         let mut message = Message::builder().from(mailbox(&hook.from)?);
         for to in &hook.to {
             message = message.to(mailbox(to)?);
@@ -53,7 +53,7 @@ impl SmtpSender {
         // A system without trusted certificates (some containers) can still use mail servers without TLS.
         let tls = tls(CertificateStore::Default)
             .or_else(|_none_trusted| tls(CertificateStore::None))
-            .map_err(Error::Tls)?;
+            .map_err(MailError::Tls)?;
         // A password must not cross a network unencrypted, even if the server offers no TLS.
         let tls = if hook.username.is_some() && !is_this_machine(&hook.host) {
             Tls::Required(tls)
@@ -122,9 +122,9 @@ impl SmtpSender {
     }
 }
 
-fn mailbox(address: &str) -> Result<Mailbox, Error> {
+fn mailbox(address: &str) -> Result<Mailbox, MailError> {
     let parsed = address.parse();
-    let email = parsed.map_err(|error| Error::Address(address.to_owned(), error))?;
+    let email = parsed.map_err(|error| MailError::Address(address.to_owned(), error))?;
     Ok(Mailbox { name: None, email })
 }
 

@@ -17,10 +17,10 @@ use super::process::process_registry;
 
 /// The metrics of a gateway. A handle, cheap to clone.
 #[derive(Clone, Debug)]
-pub struct GatewayMetrics(Arc<Inner>);
+pub struct GatewayMetrics(Arc<GatewayFamilies>);
 
 #[derive(Debug)]
-struct Inner {
+struct GatewayFamilies {
     registry: Registry,
     certificates: CertificateMetrics,
     requests: Family<StatusOfMethodLabels, Counter>,
@@ -38,7 +38,7 @@ impl GatewayMetrics {
     /// `started` is the start time of the process.
     pub fn new(version: &str, started: SystemTime) -> Self {
         let mut registry = process_registry(version, started, Arc::default());
-        let mut inner = Inner {
+        let mut inner = GatewayFamilies {
             certificates: CertificateMetrics::new(&mut registry),
             registry,
             requests: Family::default(),
@@ -121,7 +121,7 @@ impl GatewayMetrics {
     }
 }
 
-impl Inner {
+impl GatewayFamilies {
     fn register(&mut self) {
         let registry = &mut self.registry;
         let all: [(&str, &str, &Counter); 4] = [

@@ -73,10 +73,10 @@ pub struct RaftStatus {
 
 /// The metrics of a member. A handle, cheap to clone.
 #[derive(Clone, Debug)]
-pub struct MemberMetrics(Arc<Inner>);
+pub struct MemberMetrics(Arc<MemberFamilies>);
 
 #[derive(Debug)]
-struct Inner {
+struct MemberFamilies {
     registry: Registry,
     role: Family<RoleLabels, Gauge>,
     behind: Family<MemberLabels, Gauge>,
@@ -117,7 +117,7 @@ const GAUGES: [(&str, &str); 7] = [
 impl MemberMetrics {
     /// `started` is the start time of the process.
     pub fn new(version: &str, started: SystemTime) -> Self {
-        let mut inner = Inner {
+        let mut inner = MemberFamilies {
             registry: process_registry(version, started, Arc::default()),
             role: Family::default(),
             behind: Family::default(),
@@ -177,7 +177,7 @@ impl MemberMetrics {
     }
 }
 
-impl Inner {
+impl MemberFamilies {
     fn register(&mut self) {
         let registry = &mut self.registry;
         registry.register(

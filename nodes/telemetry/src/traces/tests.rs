@@ -91,7 +91,7 @@ fn traced_to(endpoint: &str) -> TraceCollector {
     }
 }
 
-fn start(collector: &TraceCollector) -> Result<Traces, Error> {
+fn start(collector: &TraceCollector) -> Result<Traces, TraceExportError> {
     let identity = ProcessIdentity {
         version: "1.2.3".to_owned(),
         instance: "one".to_owned(),

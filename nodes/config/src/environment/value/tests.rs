@@ -1,7 +1,7 @@
 //! Values of variables, for each kind of setting.
 
 use crate::mistake::{Findings, ValueOrigin};
-use crate::node::{ConfigNode, Kind, parse};
+use crate::node::{ConfigNode, NodeValue, parse};
 use crate::schema;
 
 /// Texts that YAML would shorten, change or refuse.
@@ -54,10 +54,10 @@ fn set(variable: &str, value: &str) -> (ConfigNode, Vec<String>) {
 /// The only value of the tree.
 fn only(node: &ConfigNode) -> Option<&str> {
     match &node.kind {
-        Kind::Map(entries) => only(&entries[0].1),
-        Kind::Seq(items) if items.len() == 1 => only(&items[0]),
-        Kind::Scalar(text) => Some(text),
-        Kind::Seq(_) | Kind::Null => None,
+        NodeValue::Map(entries) => only(&entries[0].1),
+        NodeValue::Seq(items) if items.len() == 1 => only(&items[0]),
+        NodeValue::Scalar(text) => Some(text),
+        NodeValue::Seq(_) | NodeValue::Null => None,
     }
 }
 

@@ -63,11 +63,11 @@ pub(super) struct GroupClient {
     configured: Vec<String>,
     connector: Arc<dyn Connect>,
     cluster: OnceLock<MetadataValue<Ascii>>,
-    state: Mutex<State>,
+    state: Mutex<GroupClientState>,
 }
 
 #[derive(Default)]
-struct State {
+struct GroupClientState {
     connections: HashMap<String, MemberConnection>,
     /// Addresses of the members, as the leader last reported them; empty before that.
     members: Vec<String>,
@@ -298,12 +298,12 @@ impl GroupClient {
         Ok(connection)
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, GroupClientState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl State {
+impl GroupClientState {
     fn answered(&mut self, addr: String) {
         let before = self.last_leader.replace(addr.clone());
         if before.is_some_and(|before| before != addr) {

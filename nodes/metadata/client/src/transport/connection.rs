@@ -22,7 +22,7 @@ pub trait Connect: fmt::Debug + Send + Sync {
 impl Connect for ClusterIdentity {
     fn connect(&self, addr: &str) -> Result<MemberConnection, InvalidAddress> {
         channel(addr, self)
-            .map(|(channel, refusal)| MemberConnection(Inner::Channel(channel, refusal)))
+            .map(|(channel, refusal)| MemberConnection(MemberTransport::Channel(channel, refusal)))
     }
 }
 
@@ -35,17 +35,17 @@ pub trait Transport: Send + Sync {
 
 /// A connection to another process. Cheap to clone.
 #[derive(Clone)]
-pub struct MemberConnection(Inner);
+pub struct MemberConnection(MemberTransport);
 
 #[derive(Clone)]
-enum Inner {
+enum MemberTransport {
     Channel(Channel, TlsRefusal),
     Transport(Arc<dyn Transport>),
 }
 
 impl MemberConnection {
     pub fn over(transport: Arc<dyn Transport>) -> Self {
-        Self(Inner::Transport(transport))
+        Self(MemberTransport::Transport(transport))
     }
 }
 
@@ -56,14 +56,16 @@ impl Service<Request<Body>> for MemberConnection {
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
         match &mut self.0 {
-            Inner::Channel(channel, _) => channel.poll_ready(context).map_err(BoxError::from),
-            Inner::Transport(_) => Poll::Ready(Ok(())),
+            MemberTransport::Channel(channel, _) => {
+                channel.poll_ready(context).map_err(BoxError::from)
+            }
+            MemberTransport::Transport(_) => Poll::Ready(Ok(())),
         }
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         match &mut self.0 {
-            Inner::Channel(channel, refusal) => {
+            MemberTransport::Channel(channel, refusal) => {
                 let (called, refusal) = (channel.call(request), refusal.clone());
                 Box::pin(async move {
                     called.await.map_err(|error| match refusal.take() {
@@ -72,7 +74,7 @@ impl Service<Request<Body>> for MemberConnection {
                     })
                 })
             }
-            Inner::Transport(transport) => transport.send(request),
+            MemberTransport::Transport(transport) => transport.send(request),
         }
     }
 }

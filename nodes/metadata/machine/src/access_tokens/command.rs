@@ -2,13 +2,13 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{AccessToken, AccessTokenId};
+use super::{AccessTokenId, StoredAccessToken};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AccessTokenCommand {
     Create {
         id: AccessTokenId,
-        token: AccessToken,
+        token: StoredAccessToken,
     },
     /// Ends a token.
     Revoke { id: AccessTokenId, by: String },
@@ -17,7 +17,7 @@ pub enum AccessTokenCommand {
     /// Creates a token whose owner has these groups at an OIDC provider.
     CreateWithGroups {
         id: AccessTokenId,
-        token: AccessToken,
+        token: StoredAccessToken,
         groups: Vec<String>,
     },
 }

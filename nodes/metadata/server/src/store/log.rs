@@ -7,7 +7,7 @@ use std::sync::Arc;
 use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
 use openraft::{OptionalSend, RaftLogReader, StorageIOError};
 
-use super::Shared;
+use super::MemberStoreState;
 use super::disk::VOTE;
 use super::writer::{Completion, LogWrite};
 use crate::types::{LogId, RaftEntry, StorageError, TypeConfig, Vote, encode};
@@ -17,7 +17,7 @@ use crate::types::{LogId, RaftEntry, StorageError, TypeConfig, Vote, encode};
 const MESSAGE_BYTES: u64 = 256 << 10;
 
 #[derive(Debug, Clone)]
-pub(crate) struct LogStore(pub(super) Arc<Shared>);
+pub(crate) struct LogStore(pub(super) Arc<MemberStoreState>);
 
 impl RaftLogReader<TypeConfig> for LogStore {
     async fn try_get_log_entries<R: RangeBounds<u64> + Clone + Debug + OptionalSend>(

@@ -8,7 +8,7 @@ use roadstead_machine::Machine;
 
 use super::disk::{SNAPSHOT_META, SNAPSHOT_STATE};
 use super::writer::LogWrite;
-use super::{Shared, StoredState, aside};
+use super::{MemberStoreState, StoredState, aside};
 #[cfg(test)]
 use crate::simulation::{Mutant, is};
 use crate::types::{
@@ -17,12 +17,12 @@ use crate::types::{
 };
 
 #[derive(Debug, Clone)]
-pub(crate) struct StateStore(pub(super) Arc<Shared>);
+pub(crate) struct StateStore(pub(super) Arc<MemberStoreState>);
 
 /// A copy of the state for a snapshot, while new entries are applied.
 #[derive(Debug)]
 pub(crate) struct SnapshotSource {
-    shared: Arc<Shared>,
+    shared: Arc<MemberStoreState>,
     machine: Machine,
     meta: SnapshotMeta,
 }
@@ -155,7 +155,11 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotSource {
     }
 }
 
-async fn save(shared: &Shared, meta: &SnapshotMeta, state: Vec<u8>) -> Result<(), StorageError> {
+async fn save(
+    shared: &MemberStoreState,
+    meta: &SnapshotMeta,
+    state: Vec<u8>,
+) -> Result<(), StorageError> {
     let failed = |error: &(dyn std::error::Error + 'static)| {
         StorageIOError::write_snapshot(
             Some(meta.signature()),

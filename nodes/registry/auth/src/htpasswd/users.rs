@@ -17,7 +17,7 @@ use super::verifier::{
 use crate::access_token::TokensUnavailable;
 use crate::authenticator::AuthBuildError;
 use crate::basic::BasicCredentials;
-use crate::options::{GuessLimits, Options};
+use crate::options::{AuthOptions, GuessLimits};
 use crate::watched::WatchedFile;
 
 /// The users of an htpasswd file.
@@ -74,7 +74,7 @@ impl CountedAttempt<'_> {
 }
 
 impl HtpasswdUsers {
-    pub(crate) fn open(path: PathBuf, options: &Options) -> Result<Self, AuthBuildError> {
+    pub(crate) fn open(path: PathBuf, options: &AuthOptions) -> Result<Self, AuthBuildError> {
         Self::open_with(
             path,
             options,
@@ -84,7 +84,7 @@ impl HtpasswdUsers {
 
     pub(crate) fn open_with(
         path: PathBuf,
-        options: &Options,
+        options: &AuthOptions,
         check: PasswordCheck,
     ) -> Result<Self, AuthBuildError> {
         create::if_missing(&path)?;

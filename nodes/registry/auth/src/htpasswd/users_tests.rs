@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use zeroize::Zeroizing;
 
 use super::*;
-use crate::options::{Options, VerifyLimits};
+use crate::options::{AuthOptions, VerifyLimits};
 
 /// The lowest cost.
 const COST: u32 = 4;
@@ -22,15 +22,15 @@ struct Fixture {
     work: Arc<Mutex<Vec<u32>>>,
 }
 
-fn options() -> Options {
-    let mut options = Options::from(AuthSettings::None);
+fn options() -> AuthOptions {
+    let mut options = AuthOptions::from(AuthSettings::None);
     options.guesses.per_user = 3;
     options.guesses.per_client = 5;
     options
 }
 
 /// The users ann and bob with the password `secret`.
-fn fixture(change: impl FnOnce(&mut Options)) -> Fixture {
+fn fixture(change: impl FnOnce(&mut AuthOptions)) -> Fixture {
     let work = Arc::new(Mutex::new(Vec::new()));
     let noted = Arc::clone(&work);
     fixture_with(change, work, move |password, hash| {
@@ -40,7 +40,7 @@ fn fixture(change: impl FnOnce(&mut Options)) -> Fixture {
 }
 
 fn fixture_with(
-    change: impl FnOnce(&mut Options),
+    change: impl FnOnce(&mut AuthOptions),
     work: Arc<Mutex<Vec<u32>>>,
     check: impl Fn(&str, &Hash) -> bool + Send + Sync + 'static,
 ) -> Fixture {

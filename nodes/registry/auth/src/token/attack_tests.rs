@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use super::algorithm::{ALGORITHMS, SignatureAlgorithm};
-use super::forge::{Kind, Signer, TestCertificate, claims, part, x5c};
+use super::forge::{CertificateProperties, Signer, TestCertificate, claims, part, x5c};
 use super::tests::{Fixture, kid, one, push};
 use crate::authenticator::ChallengeReason;
 
@@ -33,7 +33,7 @@ async fn unsigned_tokens_are_refused() {
 /// Algorithm confusion: a public RSA key as an HMAC secret.
 #[tokio::test]
 async fn a_public_key_is_not_accepted_as_a_secret() {
-    let root = TestCertificate::self_signed(Kind::ROOT, SignatureAlgorithm::RS256);
+    let root = TestCertificate::self_signed(CertificateProperties::ROOT, SignatureAlgorithm::RS256);
     let jwk = root.signer.jwk("k");
     let it = Fixture::new(std::slice::from_ref(&jwk), &[&root]);
     assert_eq!(it.refusal(&root.signer.token(&kid("k"))).await, None);
@@ -113,9 +113,9 @@ const CURVES: [SignatureAlgorithm; 3] = [
 /// A key is only for the algorithm of its curve, not for another one in the token.
 #[tokio::test]
 async fn curves_are_not_confused() {
-    let root = TestCertificate::self_signed(Kind::ROOT, SignatureAlgorithm::ES512);
+    let root = TestCertificate::self_signed(CertificateProperties::ROOT, SignatureAlgorithm::ES512);
     for algorithm in CURVES {
-        let leaf = TestCertificate::below_of(&root, Kind::LEAF, algorithm);
+        let leaf = TestCertificate::below_of(&root, CertificateProperties::LEAF, algorithm);
         let it = Fixture::new(&[leaf.signer.jwk("k")], &[&root]);
         for extra in [kid("k"), json!({"x5c": x5c(&[&leaf])})] {
             assert_eq!(it.refusal(&leaf.signer.token(&extra)).await, None);
@@ -177,7 +177,8 @@ async fn signatures_of_p_521_have_one_form() {
 async fn a_key_within_the_token_is_not_trusted() {
     let (signer, it) = one(SignatureAlgorithm::ES256);
     let attacker = Signer::new(SignatureAlgorithm::ES256);
-    let foreign = TestCertificate::self_signed(Kind::ROOT, SignatureAlgorithm::ES256);
+    let foreign =
+        TestCertificate::self_signed(CertificateProperties::ROOT, SignatureAlgorithm::ES256);
     let mut chained = attacker.jwk("k");
     chained["x5c"] = x5c(&[&foreign]);
     let headers = [

@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::super::algorithm::SignatureAlgorithm;
-use super::super::forge::{Kind, TestCertificate, now};
+use super::super::forge::{CertificateProperties, TestCertificate, now};
 use super::*;
 
 fn bundle(certificates: &[&TestCertificate]) -> Bundle {
@@ -18,13 +18,14 @@ fn leads(bundle: &Bundle, chain: &[&TestCertificate]) -> bool {
 
 #[test]
 fn a_chain_must_lead_to_the_bundle() {
-    let root = TestCertificate::self_signed(Kind::ROOT, SignatureAlgorithm::ES256);
-    let foreign = TestCertificate::self_signed(Kind::ROOT, SignatureAlgorithm::ES256);
-    let middle = TestCertificate::below(&root, Kind::MIDDLE);
-    let leaf = TestCertificate::below(&root, Kind::LEAF);
-    let below_middle = TestCertificate::below(&middle, Kind::LEAF);
-    let below_leaf = TestCertificate::below(&leaf, Kind::LEAF);
-    let of_foreign = TestCertificate::below(&foreign, Kind::LEAF);
+    let root = TestCertificate::self_signed(CertificateProperties::ROOT, SignatureAlgorithm::ES256);
+    let foreign =
+        TestCertificate::self_signed(CertificateProperties::ROOT, SignatureAlgorithm::ES256);
+    let middle = TestCertificate::below(&root, CertificateProperties::MIDDLE);
+    let leaf = TestCertificate::below(&root, CertificateProperties::LEAF);
+    let below_middle = TestCertificate::below(&middle, CertificateProperties::LEAF);
+    let below_leaf = TestCertificate::below(&leaf, CertificateProperties::LEAF);
+    let of_foreign = TestCertificate::below(&foreign, CertificateProperties::LEAF);
     let trusted = bundle(&[&root]);
     assert!(leads(&trusted, &[&leaf]));
     assert!(leads(&trusted, &[&leaf, &root]));
@@ -43,17 +44,19 @@ fn a_chain_must_lead_to_the_bundle() {
 
 #[test]
 fn expired_certificates_are_refused() {
-    let root = TestCertificate::self_signed(Kind::ROOT, SignatureAlgorithm::ES256);
+    let root = TestCertificate::self_signed(CertificateProperties::ROOT, SignatureAlgorithm::ES256);
     let trusted = bundle(&[&root]);
-    let expired = TestCertificate::below(&root, Kind::LEAF.valid(-1000, -1));
-    let coming = TestCertificate::below(&root, Kind::LEAF.valid(1, 1000));
-    let old_middle = TestCertificate::below(&root, Kind::MIDDLE.valid(-1000, -1));
-    let below = TestCertificate::below(&old_middle, Kind::LEAF);
+    let expired = TestCertificate::below(&root, CertificateProperties::LEAF.valid(-1000, -1));
+    let coming = TestCertificate::below(&root, CertificateProperties::LEAF.valid(1, 1000));
+    let old_middle = TestCertificate::below(&root, CertificateProperties::MIDDLE.valid(-1000, -1));
+    let below = TestCertificate::below(&old_middle, CertificateProperties::LEAF);
     assert!(!leads(&trusted, &[&expired]) && !leads(&trusted, &[&coming]));
     assert!(!leads(&trusted, &[&below, &old_middle]));
-    let old_root =
-        TestCertificate::self_signed(Kind::ROOT.valid(-1000, -1), SignatureAlgorithm::ES256);
-    let leaf = TestCertificate::below(&old_root, Kind::LEAF);
+    let old_root = TestCertificate::self_signed(
+        CertificateProperties::ROOT.valid(-1000, -1),
+        SignatureAlgorithm::ES256,
+    );
+    let leaf = TestCertificate::below(&old_root, CertificateProperties::LEAF);
     assert!(!leads(&bundle(&[&old_root]), &[&leaf]));
     assert!(!leads(&bundle(&[&old_root]), &[&old_root]));
     // With a valid certificate beside the expired one.
@@ -70,7 +73,7 @@ fn a_certificate_of_the_bundle_is_a_valid_chain() {
         SignatureAlgorithm::RS256,
         SignatureAlgorithm::EdDSA,
     ] {
-        let root = TestCertificate::self_signed(Kind::ROOT, algorithm);
+        let root = TestCertificate::self_signed(CertificateProperties::ROOT, algorithm);
         let key = bundle(&[&root])
             .key_of(std::slice::from_ref(&root.der), now())
             .unwrap();
@@ -87,7 +90,7 @@ fn keys_have_a_thumbprint_and_a_libtrust_id() {
         SignatureAlgorithm::RS256,
         SignatureAlgorithm::EdDSA,
     ] {
-        let root = TestCertificate::self_signed(Kind::ROOT, algorithm);
+        let root = TestCertificate::self_signed(CertificateProperties::ROOT, algorithm);
         let bundle = bundle(&[&root]);
         let name = root.signer.thumbprint();
         assert!(bundle.keys.get(&name)[0].is_for(algorithm), "{algorithm:?}");
@@ -107,7 +110,7 @@ fn unusable_bundles_are_reported() {
     assert!(told("junk").starts_with("it holds no certificate: it is not PEM"));
     let key = "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n";
     assert!(told(key).starts_with("it holds no certificate: it is a private key"));
-    let root = TestCertificate::self_signed(Kind::ROOT, SignatureAlgorithm::ES256);
+    let root = TestCertificate::self_signed(CertificateProperties::ROOT, SignatureAlgorithm::ES256);
     let bad = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
     assert_eq!(
         told(&format!("{}{bad}", root.pem())),
@@ -120,9 +123,9 @@ fn unusable_bundles_are_reported() {
 proptest! {
     #[test]
     fn no_certificate_panics(bytes in any::<Vec<u8>>(), flips in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4)) {
-        let root = TestCertificate::self_signed(Kind::ROOT, SignatureAlgorithm::ES256);
+        let root = TestCertificate::self_signed(CertificateProperties::ROOT, SignatureAlgorithm::ES256);
         let trusted = bundle(&[&root]);
-        let mut leaf = TestCertificate::below(&root, Kind::LEAF).der;
+        let mut leaf = TestCertificate::below(&root, CertificateProperties::LEAF).der;
         let whole = leaf.clone();
         for (at, byte) in flips {
             let at = at.index(leaf.len());

@@ -151,14 +151,14 @@ pub(super) struct TestCertificate {
 
 /// The properties of a test certificate.
 #[derive(Clone, Copy)]
-pub(super) struct Kind {
+pub(super) struct CertificateProperties {
     pub(super) name: &'static str,
     pub(super) is_authority: bool,
     /// Seconds from now.
     pub(super) valid: (i64, i64),
 }
 
-impl Kind {
+impl CertificateProperties {
     pub(super) const ROOT: Self = Self {
         name: "root",
         is_authority: true,
@@ -199,7 +199,7 @@ impl Kind {
 }
 
 impl TestCertificate {
-    pub(super) fn self_signed(kind: Kind, algorithm: SignatureAlgorithm) -> Self {
+    pub(super) fn self_signed(kind: CertificateProperties, algorithm: SignatureAlgorithm) -> Self {
         let (signer, params) = (Signer::new(algorithm), kind.params());
         let der = params.self_signed(&signer.pair()).unwrap().der().to_vec();
         Self {
@@ -209,11 +209,15 @@ impl TestCertificate {
         }
     }
 
-    pub(super) fn below(above: &Self, kind: Kind) -> Self {
+    pub(super) fn below(above: &Self, kind: CertificateProperties) -> Self {
         Self::below_of(above, kind, SignatureAlgorithm::ES256)
     }
 
-    pub(super) fn below_of(above: &Self, kind: Kind, algorithm: SignatureAlgorithm) -> Self {
+    pub(super) fn below_of(
+        above: &Self,
+        kind: CertificateProperties,
+        algorithm: SignatureAlgorithm,
+    ) -> Self {
         let (signer, params) = (Signer::new(algorithm), kind.params());
         let issuer_key = above.signer.pair();
         let issuer = Issuer::from_params(&above.params, &issuer_key);

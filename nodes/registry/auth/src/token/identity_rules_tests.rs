@@ -11,7 +11,7 @@ use serde_json::json;
 use super::super::forge::{NOW, Signer, now};
 use super::*;
 use crate::{
-    AuthRequest, Authenticator, Denied, Granted, HtpasswdFile, Options, RequiredAccess,
+    AuthOptions, AuthRequest, Authenticator, Denied, Granted, HtpasswdFile, RequiredAccess,
     TokenCredentials,
 };
 
@@ -52,7 +52,7 @@ async fn service(anonymous: bool) -> Service {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("htpasswd");
     std::fs::write(&file, HtpasswdFile::line("ann", "secret", 4).unwrap()).unwrap();
-    let mut options = Options::htpasswd("Registry Realm", &file);
+    let mut options = AuthOptions::htpasswd("Registry Realm", &file);
     options.guesses.delay = Duration::ZERO;
     let rule = |pattern: &str, repository: &str, actions: &[AccessAction]| IdentityRule {
         issuer: issuer.parse().unwrap(),

@@ -22,7 +22,7 @@ const RSA_BYTES: std::ops::RangeInclusive<usize> = 256..=1024;
 /// as an HMAC secret.
 #[derive(Clone)]
 pub(crate) struct VerificationKey {
-    kind: Kind,
+    kind: KeyKind,
     /// The key's own restriction, if it has one.
     only: Option<SignatureAlgorithm>,
     verifying: Verifying,
@@ -36,7 +36,7 @@ enum Verifying {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum KeyKind {
     Rsa,
     P256,
     P384,
@@ -128,7 +128,7 @@ fn p521(point: &EllipticCurveKeyParameters) -> Result<ParsedPublicKey, UnusableK
     ParsedPublicKey::new(&ECDSA_P521_SHA512_FIXED, bytes).map_err(|_broken| UnusableKey::Malformed)
 }
 
-impl Kind {
+impl KeyKind {
     /// RFC 7518 section 3. An HMAC key must be at least as long as the hash (section 3.2).
     fn is_for(self, algorithm: SignatureAlgorithm) -> bool {
         match algorithm {
@@ -153,13 +153,13 @@ impl Kind {
     }
 }
 
-fn kind_of(parameters: &AlgorithmParameters) -> Result<Kind, UnusableKey> {
+fn kind_of(parameters: &AlgorithmParameters) -> Result<KeyKind, UnusableKey> {
     match parameters {
         AlgorithmParameters::RSA(rsa) => {
             let modulus = decoded(&rsa.n)?;
             let size = modulus.iter().skip_while(|b| **b == 0).count();
             if RSA_BYTES.contains(&size) {
-                Ok(Kind::Rsa)
+                Ok(KeyKind::Rsa)
             } else {
                 Err(UnusableKey::RsaSize)
             }
@@ -167,9 +167,9 @@ fn kind_of(parameters: &AlgorithmParameters) -> Result<Kind, UnusableKey> {
         AlgorithmParameters::EllipticCurve(point) => {
             let size = (decoded(&point.x)?.len(), decoded(&point.y)?.len());
             match (&point.curve, size) {
-                (EllipticCurve::P256, (32, 32)) => Ok(Kind::P256),
-                (EllipticCurve::P384, (48, 48)) => Ok(Kind::P384),
-                (EllipticCurve::P521, (66, 66)) => Ok(Kind::P521),
+                (EllipticCurve::P256, (32, 32)) => Ok(KeyKind::P256),
+                (EllipticCurve::P384, (48, 48)) => Ok(KeyKind::P384),
+                (EllipticCurve::P521, (66, 66)) => Ok(KeyKind::P521),
                 (EllipticCurve::P256 | EllipticCurve::P384 | EllipticCurve::P521, _) => {
                     Err(UnusableKey::Malformed)
                 }
@@ -177,12 +177,12 @@ fn kind_of(parameters: &AlgorithmParameters) -> Result<Kind, UnusableKey> {
             }
         }
         AlgorithmParameters::OctetKeyPair(pair) => match &pair.curve {
-            EllipticCurve::Ed25519 if decoded(&pair.x)?.len() == 32 => Ok(Kind::Ed25519),
+            EllipticCurve::Ed25519 if decoded(&pair.x)?.len() == 32 => Ok(KeyKind::Ed25519),
             EllipticCurve::Ed25519 => Err(UnusableKey::Malformed),
             _ => Err(UnusableKey::Kind),
         },
         AlgorithmParameters::OctetKey(secret) => match decoded(&secret.value)?.len() {
-            bytes if bytes >= 32 => Ok(Kind::Symmetric { bytes }),
+            bytes if bytes >= 32 => Ok(KeyKind::Symmetric { bytes }),
             _ => Err(UnusableKey::SymmetricSize),
         },
         _ => Err(UnusableKey::Kind),

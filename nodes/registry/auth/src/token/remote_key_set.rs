@@ -53,11 +53,11 @@ pub(crate) struct RemoteKeySet {
     /// For the log.
     name: Arc<str>,
     fetch: FetchKeySet,
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<KeySetState>>,
 }
 
 #[derive(Default)]
-struct State {
+struct KeySetState {
     keys: Option<Arc<KeySet>>,
     fetched: Option<Instant>,
     attempted: Option<Instant>,
@@ -159,12 +159,12 @@ impl RemoteKeySet {
         Some(fetching)
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, KeySetState> {
         lock(&self.state)
     }
 }
 
-impl State {
+impl KeySetState {
     fn settle(&mut self, name: &str, fetched: Result<KeySet, FetchError>) {
         self.fetching = None;
         match fetched {
@@ -182,7 +182,7 @@ impl State {
     }
 }
 
-fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
+fn lock(state: &Mutex<KeySetState>) -> MutexGuard<'_, KeySetState> {
     state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

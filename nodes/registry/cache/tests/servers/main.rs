@@ -11,7 +11,7 @@ mod server;
 use std::time::Duration;
 
 use roadstead_cache::{
-    Cache, CacheKey, CacheObserver, CachedDescriptor, Descriptors, GenerationSource, Options,
+    Cache, CacheKey, CacheObserver, CacheOptions, CachedDescriptor, Descriptors, GenerationSource,
     RedisOptions, RedisTimeLimits,
 };
 use roadstead_config::{HostPort, RedisServers, RedisSettings};
@@ -54,7 +54,7 @@ fn addr(port: u16) -> HostPort {
 
 /// A cache without memory: all its entries are in Redis.
 async fn cache(redis: RedisOptions, generation: GenerationSource) -> Cache {
-    let options = Options {
+    let options = CacheOptions {
         descriptors: Some(Descriptors {
             bytes: 0,
             count: None,
@@ -62,7 +62,7 @@ async fn cache(redis: RedisOptions, generation: GenerationSource) -> Cache {
         manifest_bytes: 0,
         redis: Some(redis),
         generation,
-        ..Options::default()
+        ..CacheOptions::default()
     };
     Cache::build(options, CacheObserver::default()).await
 }

@@ -7,7 +7,7 @@ use serde::Deserialize;
 
 use crate::client::Answer;
 use crate::failure::Failure;
-use crate::service::{Head, ListPage, ListedObject, Source};
+use crate::service::{ListPage, ListedObject, ObjectFacts, Source};
 
 /// An entity tag without quotes: headers have them, and listings do not.
 pub(super) fn version(answer: &Answer) -> Result<String, Failure> {
@@ -15,8 +15,8 @@ pub(super) fn version(answer: &Answer) -> Result<String, Failure> {
     Ok(tag.trim_matches('"').to_owned())
 }
 
-pub(super) fn head(answer: &Answer) -> Result<Head, Failure> {
-    Ok(Head {
+pub(super) fn head(answer: &Answer) -> Result<ObjectFacts, Failure> {
+    Ok(ObjectFacts {
         size: answer.length()?,
         version: version(answer)?,
         modified: answer.header(LAST_MODIFIED.as_str()).and_then(date),
@@ -86,7 +86,7 @@ pub(super) fn page(what: &str, xml: &[u8]) -> Result<ListPage, Failure> {
             BlobListEntry::Blob(Blob { name, properties }) => page.objects.push(ListedObject {
                 source: Source {
                     key: name,
-                    head: Head {
+                    head: ObjectFacts {
                         size: properties.content_length,
                         version: properties.etag.trim_matches('"').to_owned(),
                         modified: date(&properties.last_modified),

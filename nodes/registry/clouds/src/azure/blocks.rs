@@ -10,7 +10,7 @@ use super::{AzureService, BLOB_CONTENT_TYPE, COPY_SOURCE, SOURCE_IF_MATCH, answe
 use crate::call::{Call, OCTETS, escaped, value};
 use crate::client::TimeLimit;
 use crate::failure::Failure;
-use crate::service::Head;
+use crate::service::ObjectFacts;
 
 impl AzureService {
     /// A block of an object that is being written.
@@ -36,7 +36,7 @@ impl AzureService {
         &self,
         key: &str,
         id: &str,
-        (source, head): (&str, &Head),
+        (source, head): (&str, &ObjectFacts),
         range: Range<u64>,
     ) -> Result<(), Failure> {
         let range = format!("bytes={}-{}", range.start, range.end - 1);

@@ -17,19 +17,19 @@ use tokio::sync::Mutex;
 use super::AzureService;
 use super::sas::SasSigner;
 use crate::client::{CredentialsClient, StoreClient, StoreClientOptions, credentials_retries};
-use crate::connect::{ConnectError, has_objects};
+use crate::connect::{CloudConnectError, has_objects};
 use crate::signing::SigningRight;
 
 pub(crate) fn connect(
     settings: &AzureSettings,
     variables: &AzureVariables,
-) -> Result<AzureService, ConnectError> {
+) -> Result<AzureService, CloudConnectError> {
     let trust = if settings.skip_verify {
         TlsTrust::unverified()
     } else {
         let trust = TlsTrust::system();
         if settings.service_url.starts_with("https") {
-            trust.load().map_err(|source| ConnectError::Trust {
+            trust.load().map_err(|source| CloudConnectError::Trust {
                 section: "storage.azure",
                 source,
             })?;
@@ -48,16 +48,16 @@ pub(crate) fn connect(
             let key = key.expose().trim();
             let bytes = BASE64_STANDARD.decode(key).ok();
             let bytes = bytes.filter(|bytes| !bytes.is_empty());
-            let bytes = bytes.ok_or(ConnectError::AccountKey)?;
+            let bytes = bytes.ok_or(CloudConnectError::AccountKey)?;
             let key =
-                AzureAccessKey::try_new(key).map_err(|_no_base64| ConnectError::AccountKey)?;
+                AzureAccessKey::try_new(key).map_err(|_no_base64| CloudConnectError::AccountKey)?;
             let key = StaticCredentialProvider::new(AzureCredential::AccessKey(key));
             let key: AzureCredentialProvider = Arc::new(key);
             (key, SasSigner::Account(bytes))
         }
         login => {
             let tokens = tokens(settings, login, variables, client.for_credentials());
-            let tokens = tokens.map_err(|source| ConnectError::Credentials {
+            let tokens = tokens.map_err(|source| CloudConnectError::Credentials {
                 section: "storage.azure",
                 source,
             })?;
@@ -134,7 +134,10 @@ fn tokens(
 
 /// The names of objects. Release 2 of the reference began them with a slash, and release 3 does not find them. A container
 /// keeps its names.
-pub(crate) async fn keys(service: &AzureService, root: &str) -> Result<ObjectKeys, ConnectError> {
+pub(crate) async fn keys(
+    service: &AzureService,
+    root: &str,
+) -> Result<ObjectKeys, CloudConnectError> {
     let keys = ObjectKeys::new(root);
     let docker = format!("{}docker/", keys.directory(&StorePath::root()));
     let has_images = has_objects(service, &docker).await?;

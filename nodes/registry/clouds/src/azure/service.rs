@@ -21,8 +21,8 @@ use crate::client::{Answer, StoreClient, TimeLimit};
 use crate::connect::unanswered;
 use crate::failure::Failure;
 use crate::service::{
-    Condition, Head, LargeUpload, ListPage, Listing, NewContent, ObjectService, Part,
-    SignatureValidity, SignedPut, Source,
+    LargeUpload, ListPage, NewContent, ObjectFacts, ObjectListing, ObjectService, Part,
+    PutCondition, SignatureValidity, SignedPut, Source,
 };
 
 /// The most keys in one answer.
@@ -79,7 +79,7 @@ impl ObjectService for AzureService {
         }
     }
 
-    async fn head(&self, key: &str) -> Result<Head, Failure> {
+    async fn head(&self, key: &str) -> Result<ObjectFacts, Failure> {
         let call = Call::new(Method::HEAD, self.object(key));
         let answer = self.call(format!("azure head {key}"), TimeLimit::Quick, call);
         answers::head(&answer.await?)
@@ -101,7 +101,7 @@ impl ObjectService for AzureService {
         &self,
         key: &str,
         content: Bytes,
-        condition: &Condition,
+        condition: &PutCondition,
     ) -> Result<String, Failure> {
         let patience = TimeLimit::Sending(content.len() as u64);
         let call = Call::new(Method::PUT, self.object(key)).body(content);
@@ -123,7 +123,7 @@ impl ObjectService for AzureService {
         deleted.await.map(drop)
     }
 
-    async fn list(&self, listing: &Listing, next: Option<&str>) -> Result<ListPage, Failure> {
+    async fn list(&self, listing: &ObjectListing, next: Option<&str>) -> Result<ListPage, Failure> {
         let most = listing.page.unwrap_or(PAGE).min(PAGE);
         let mut url = format!(
             "{}?restype=container&comp=list&maxresults={most}&prefix={}",
@@ -157,7 +157,7 @@ impl ObjectService for AzureService {
         &self,
         key: &str,
         content: &NewContent,
-        condition: &Condition,
+        condition: &PutCondition,
         valid: SignatureValidity,
     ) -> Result<SignedPut, Failure> {
         let mut headers = condition.headers();
@@ -207,7 +207,7 @@ impl ObjectService for AzureService {
         let answer = self.call(what.clone(), TimeLimit::Quick, append).await?;
         Ok(Source {
             key: key.to_owned(),
-            head: Head {
+            head: ObjectFacts {
                 size,
                 version: answers::version(&answer)?,
                 modified: None,
@@ -262,7 +262,7 @@ impl ObjectService for AzureService {
 
     /// Azure removes blocks that are no part of an object, after a week. Writing the object removes them at once.
     async fn abort(&self, upload: &LargeUpload) -> Result<(), Failure> {
-        self.put(&upload.key, Bytes::new(), &Condition::None)
+        self.put(&upload.key, Bytes::new(), &PutCondition::None)
             .await?;
         self.delete(&upload.key, None).await
     }

@@ -9,7 +9,7 @@ use time::format_description::well_known::Rfc3339;
 
 use crate::client::Answer;
 use crate::failure::Failure;
-use crate::service::{Head, ListPage, ListedObject, Source};
+use crate::service::{ListPage, ListedObject, ObjectFacts, Source};
 
 /// Bytes of an answer: a thousand objects with names of 1 KiB.
 const MOST: usize = 8 << 20;
@@ -30,11 +30,11 @@ pub(super) struct Object {
 }
 
 impl Object {
-    pub(super) fn head(&self, what: &str) -> Result<Head, Failure> {
+    pub(super) fn head(&self, what: &str) -> Result<ObjectFacts, Failure> {
         let size = self.size.parse();
         let modified = self.updated.as_deref();
         let modified = modified.and_then(|text| OffsetDateTime::parse(text, &Rfc3339).ok());
-        Ok(Head {
+        Ok(ObjectFacts {
             size: size.map_err(|_invalid| Failure::odd(what, "the answer has no valid size"))?,
             version: self.generation.clone(),
             modified: modified.map(SystemTime::from),

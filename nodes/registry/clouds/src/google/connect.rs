@@ -14,7 +14,7 @@ use super::federation::FederatedLogin;
 use super::login::{FileLogin, LoginFile, account_key};
 use super::{GoogleService, LoginRights};
 use crate::client::{StoreClient, StoreClientOptions, credentials_retries};
-use crate::connect::ConnectError;
+use crate::connect::CloudConnectError;
 use crate::signing::SigningRight;
 
 const URL: &str = "https://storage.googleapis.com";
@@ -25,7 +25,7 @@ const DELAY: Duration = Duration::from_millis(250);
 pub(crate) fn connect(
     settings: &GcsSettings,
     variables: &GoogleVariables,
-) -> Result<GoogleService, ConnectError> {
+) -> Result<GoogleService, CloudConnectError> {
     let emulator = variables.emulator.as_deref().map(|address| {
         let (scheme, host) = address.split_once("://").unwrap_or(("http", address));
         let host = host.split('/').next().unwrap_or_default();
@@ -35,7 +35,7 @@ pub(crate) fn connect(
     let url = emulator.unwrap_or_else(|| URL.to_owned());
     let trust = TlsTrust::system();
     if url.starts_with("https") {
-        trust.load().map_err(|source| ConnectError::Trust {
+        trust.load().map_err(|source| CloudConnectError::Trust {
             section: "storage.gcs",
             source,
         })?;
@@ -43,13 +43,13 @@ pub(crate) fn connect(
     let agent = settings.user_agent.as_deref().map(HeaderValue::from_str);
     let agent = agent.transpose();
     let options = StoreClientOptions {
-        user_agent: agent.map_err(|_invalid| ConnectError::UserAgent)?,
+        user_agent: agent.map_err(|_invalid| CloudConnectError::UserAgent)?,
         retries: RETRIES,
         delay: DELAY,
         at_once: settings.at_once,
     };
     let client = StoreClient::new(trust, options);
-    let login = |source| ConnectError::Credentials {
+    let login = |source| CloudConnectError::Credentials {
         section: "storage.gcs",
         source,
     };
@@ -108,12 +108,12 @@ fn log_in(
 fn find_login(
     credentials: &GcsCredentials,
     variables: &GoogleVariables,
-) -> Result<Option<FileLogin>, ConnectError> {
+) -> Result<Option<FileLogin>, CloudConnectError> {
     let (setting, path) = match (credentials, &variables.credentials) {
         (GcsCredentials::KeyFile(path), _) => ("storage.gcs.keyfile", path.as_path()),
         (GcsCredentials::Key(key), _) => {
             let key = account_key(|name| key.get(name).map(Secret::expose));
-            let key = key.map_err(|fault| ConnectError::Login {
+            let key = key.map_err(|fault| CloudConnectError::Login {
                 place: "storage.gcs.credentials:".to_owned(),
                 fault,
             })?;

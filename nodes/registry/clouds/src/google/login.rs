@@ -6,7 +6,7 @@ use roadstead_files::{Contents, FileFault, key_to_pem};
 use serde_json::{Map, Value, json};
 
 use super::federation::FederatedAccount;
-use crate::connect::ConnectError;
+use crate::connect::CloudConnectError;
 
 const ACCOUNT: &str = "service_account";
 const USER: &str = "authorized_user";
@@ -59,9 +59,9 @@ pub(super) struct LoginFile<'a> {
 }
 
 impl<'a> LoginFile<'a> {
-    pub(super) fn read(setting: &'static str, path: &'a Path) -> Result<Self, ConnectError> {
+    pub(super) fn read(setting: &'static str, path: &'a Path) -> Result<Self, CloudConnectError> {
         let text = Contents::read(path).and_then(|contents| contents.text());
-        let text = text.map_err(|source| ConnectError::File { setting, source })?;
+        let text = text.map_err(|source| CloudConnectError::File { setting, source })?;
         let mut file = Self {
             setting,
             path,
@@ -77,7 +77,7 @@ impl<'a> LoginFile<'a> {
         Ok(file)
     }
 
-    pub(super) fn login(self) -> Result<FileLogin, ConnectError> {
+    pub(super) fn login(self) -> Result<FileLogin, CloudConnectError> {
         let entry = |name: &str| self.entries.get(name).and_then(Value::as_str);
         let login = match entry("type") {
             Some(USER) => Ok(FileLogin::User(self.path.display().to_string())),
@@ -91,8 +91,8 @@ impl<'a> LoginFile<'a> {
         login.map_err(|fault| self.unusable(fault))
     }
 
-    fn unusable(&self, fault: LoginFault) -> ConnectError {
-        ConnectError::Login {
+    fn unusable(&self, fault: LoginFault) -> CloudConnectError {
+        CloudConnectError::Login {
             place: format!("{}: {}", self.setting, self.path.display()),
             fault,
         }

@@ -16,14 +16,14 @@ use crate::client::{Answer, StoreClient, TimeLimit};
 use crate::connect::unanswered;
 use crate::failure::Failure;
 use crate::service::{
-    Condition, Head, LargeUpload, ListPage, Listing, NewContent, ObjectService, Part,
-    SignatureValidity, SignedPut, Source,
+    LargeUpload, ListPage, NewContent, ObjectFacts, ObjectListing, ObjectService, Part,
+    PutCondition, SignatureValidity, SignedPut, Source,
 };
 
 /// The most keys in one answer.
 const PAGE: usize = 1000;
 
-impl Condition {
+impl PutCondition {
     /// The generation that the object must have; 0 means none.
     fn generation(&self) -> Option<&str> {
         match self {
@@ -41,7 +41,7 @@ impl GoogleService {
         upload: &LargeUpload,
         part: &Part,
         total: Option<u64>,
-    ) -> Result<Option<Head>, Failure> {
+    ) -> Result<Option<ObjectFacts>, Failure> {
         let what = format!("gcs send part {}", upload.key);
         let (mut offset, mut content) = (part.offset, part.content.clone());
         loop {
@@ -109,7 +109,7 @@ impl ObjectService for GoogleService {
         }
     }
 
-    async fn head(&self, key: &str) -> Result<Head, Failure> {
+    async fn head(&self, key: &str) -> Result<ObjectFacts, Failure> {
         let what = format!("gcs head {key}");
         let call = Call::new(Method::GET, format!("{}?fields={FIELDS}", self.object(key)));
         let answer = self.call(what.clone(), TimeLimit::Quick, call).await?;
@@ -134,7 +134,7 @@ impl ObjectService for GoogleService {
         &self,
         key: &str,
         content: Bytes,
-        condition: &Condition,
+        condition: &PutCondition,
     ) -> Result<String, Failure> {
         let what = format!("gcs put {key}");
         let mut url = self.upload("media", key);
@@ -159,7 +159,7 @@ impl ObjectService for GoogleService {
         deleted.await.map(drop)
     }
 
-    async fn list(&self, listing: &Listing, next: Option<&str>) -> Result<ListPage, Failure> {
+    async fn list(&self, listing: &ObjectListing, next: Option<&str>) -> Result<ListPage, Failure> {
         let what = format!("gcs list {}", listing.prefix);
         let most = listing.page.unwrap_or(PAGE).min(PAGE);
         let mut url = format!(
@@ -185,7 +185,7 @@ impl ObjectService for GoogleService {
         &self,
         key: &str,
         content: &NewContent,
-        condition: &Condition,
+        condition: &PutCondition,
         valid: SignatureValidity,
     ) -> Result<SignedPut, Failure> {
         let NewContent::Bytes(content) = content else {

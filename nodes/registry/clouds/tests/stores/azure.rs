@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use roadstead_clouds::{CloudDriver, ConnectError};
+use roadstead_clouds::{CloudConnectError, CloudDriver};
 use roadstead_config::{AzureCredentials, AzureSettings, AzureVariables, Secret};
-use roadstead_storage::{Error, FileStore as _};
+use roadstead_storage::{FileStore as _, StoreError};
 use roadstead_tests::azurite::{ACCOUNT, Azurite, CONTAINER, KEY};
 
 use crate::cases::{Store, path, put};
@@ -47,7 +47,7 @@ impl Store for Server {
     }
 }
 
-async fn connect(settings: &AzureSettings) -> Result<CloudDriver, ConnectError> {
+async fn connect(settings: &AzureSettings) -> Result<CloudDriver, CloudConnectError> {
     CloudDriver::azure(settings, &AzureVariables::default()).await
 }
 
@@ -64,7 +64,7 @@ pub(crate) async fn names_of_release_2(server: &Server) {
     // That release had no rootdirectory, and this one respects it.
     let elsewhere = server.driver("elsewhere").await;
     let there = elsewhere.stat(&path(at)).await;
-    assert!(matches!(there, Err(Error::NotFound(_))), "{there:?}");
+    assert!(matches!(there, Err(StoreError::NotFound(_))), "{there:?}");
     let driver = server.driver("").await;
     let read = driver.get(&path(&format!("/{link}")), 100).await;
     assert_eq!(read.expect("its link"), content);

@@ -9,9 +9,9 @@ use futures::TryStreamExt as _;
 use roadstead_clouds::CloudDriver;
 use roadstead_storage::contract::{self, Promises, Removed};
 use roadstead_storage::{
-    BulkReads as _, Driver, Error, FencedWrites as _, FileStore as _, OpenFile, PublishAttempt,
-    PublishOutcome, Put, RemovalOutcome, ScanContent, StagedUpload, StorePath, UploadStore as _,
-    UrlMethod,
+    BulkReads as _, Driver, FencedWrites as _, FileStore as _, OpenFile, PublishAttempt,
+    PublishOutcome, Put, RemovalOutcome, ScanContent, StagedUpload, StoreError, StorePath,
+    UploadStore as _, UrlMethod,
 };
 
 const MIB: usize = 1 << 20;
@@ -33,7 +33,7 @@ fn pattern(from: usize, length: usize) -> Bytes {
     (from..from + length).map(byte).collect()
 }
 
-async fn read(opened: OpenFile) -> Result<Vec<u8>, Error> {
+async fn read(opened: OpenFile) -> Result<Vec<u8>, StoreError> {
     let size = opened.size;
     let mut all = Vec::new();
     let mut stream = opened.object.read(0..size);
@@ -94,7 +94,7 @@ pub(crate) async fn fences(store: &dyn Store) {
     let proved = driver.prove_fences().await;
     proved.expect("what comes late is refused");
     let gone = driver.stat(&path("/roadstead/fence")).await;
-    assert!(matches!(gone, Err(Error::NotFound(_))), "{gone:?}");
+    assert!(matches!(gone, Err(StoreError::NotFound(_))), "{gone:?}");
     let all: Vec<StorePath> = (0..20).map(|n| path(&format!("/f/{n}"))).collect();
     for directory in &all {
         put(&driver, &format!("{directory}/link"), "x".into()).await;
@@ -144,7 +144,7 @@ pub(crate) async fn names(store: &dyn Store) {
     assert_eq!(names.expect("listed").len(), 3);
     driver.remove(&path("/blobs")).await.expect("removed");
     let gone = driver.stat(&path("/blobs")).await;
-    assert!(matches!(gone, Err(Error::NotFound(_))), "{gone:?}");
+    assert!(matches!(gone, Err(StoreError::NotFound(_))), "{gone:?}");
 }
 
 /// The answer to a client that reads from the store.
@@ -213,7 +213,7 @@ pub(crate) async fn large_directories(store: &dyn Store) {
     }
     driver.remove(&path("/tags")).await.expect("removed");
     let gone = driver.stat(&path("/tags")).await;
-    assert!(matches!(gone, Err(Error::NotFound(_))));
+    assert!(matches!(gone, Err(StoreError::NotFound(_))));
 }
 
 /// Blobs of one place and of many, small and in parts; and places that another client removed.
@@ -256,10 +256,13 @@ pub(crate) async fn publishing(store: &dyn Store) {
     let published = driver
         .publish(&[first, second], &target, PublishAttempt::First)
         .await;
-    assert!(matches!(published, Err(Error::Damaged)), "{published:?}");
+    assert!(
+        matches!(published, Err(StoreError::Damaged)),
+        "{published:?}"
+    );
     let there = driver.stat(&target).await;
     assert!(
-        matches!(there, Err(Error::NotFound(_))),
+        matches!(there, Err(StoreError::NotFound(_))),
         "nothing half made: {there:?}"
     );
     abandoned(&driver).await;

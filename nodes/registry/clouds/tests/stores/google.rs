@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use roadstead_clouds::{CloudDriver, ConnectError};
+use roadstead_clouds::{CloudConnectError, CloudDriver};
 use roadstead_config::{GcsCredentials, GcsSettings, GoogleVariables};
 use roadstead_storage::{
     Existing, FencedPut, FencedWrites as _, FencingToken, FileStore as _, Put, UrlMethod,
@@ -36,7 +36,7 @@ impl Server {
         }
     }
 
-    async fn connect(&self, settings: &GcsSettings) -> Result<CloudDriver, ConnectError> {
+    async fn connect(&self, settings: &GcsSettings) -> Result<CloudDriver, CloudConnectError> {
         let variables = GoogleVariables {
             credentials: None,
             emulator: Some(self.google.addr().to_string()),

@@ -18,7 +18,7 @@ use std::time::Duration;
 use roadstead_config::{Endpoint, NotificationSettings, Secret};
 use roadstead_events::{
     EndpointStats, EnvelopeType, Event, EventActor, EventKind, EventQueueLimits, EventRequest,
-    EventSource, EventTarget, Events, NotificationService, Options, QueueLocation,
+    EventSource, EventTarget, Events, NotificationOptions, NotificationService, QueueLocation,
 };
 use time::macros::datetime;
 use tokio_util::sync::CancellationToken;
@@ -59,8 +59,8 @@ fn endpoint(name: &str, url: impl Into<String>) -> Endpoint {
     }
 }
 
-fn options(home: QueueLocation, endpoints: impl Into<Vec<Endpoint>>) -> Options {
-    Options {
+fn options(home: QueueLocation, endpoints: impl Into<Vec<Endpoint>>) -> NotificationOptions {
+    NotificationOptions {
         settings: NotificationSettings {
             endpoints: endpoints.into(),
             ..NotificationSettings::default()
@@ -93,7 +93,7 @@ struct Running {
 }
 
 impl Running {
-    fn start(options: Options) -> Self {
+    fn start(options: NotificationOptions) -> Self {
         let (service, events) = options.build().unwrap();
         Self::run(service, events)
     }

@@ -3,7 +3,7 @@
 use roadstead_oci::{Algorithm, Digest};
 use roadstead_storage::{ScannedEntry, layout};
 
-use super::{Candidate, Kind, Planner};
+use super::{Candidate, Planner, RemovalKind};
 use crate::refusal::{CollectError, CollectRefusal};
 use crate::retention::UnreadableEntry;
 use crate::{blobs, walk};
@@ -67,7 +67,7 @@ impl Planner<'_> {
             return Ok(());
         }
         self.try_remove(Candidate {
-            kind: Kind::Data,
+            kind: RemovalKind::Data,
             repository: 0,
             digest,
             modified,

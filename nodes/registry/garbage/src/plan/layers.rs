@@ -4,9 +4,9 @@ use std::collections::HashSet;
 
 use futures::{StreamExt as _, stream};
 use roadstead_oci::Digest;
-use roadstead_storage::{Error as StoreError, Put, layout};
+use roadstead_storage::{Put, StoreError, layout};
 
-use super::{Candidate, Kind, Planner};
+use super::{Candidate, Planner, RemovalKind};
 use crate::digest_ids::DigestId;
 use crate::links::{self, LinkListing, LinkTarget, RepositoryLink};
 use crate::mark::DamagedEntry;
@@ -123,7 +123,7 @@ impl Planner<'_> {
             self.need_target(link);
         }
         let is_removed = self.try_remove(Candidate {
-            kind: Kind::Layer,
+            kind: RemovalKind::Layer,
             repository,
             digest: link.name.clone(),
             modified: link.modified,

@@ -9,9 +9,9 @@ use roadstead_config::{S3Parts, S3Settings};
 use roadstead_s3::S3Driver;
 use roadstead_storage::contract::{self, Promises, Removed};
 use roadstead_storage::{
-    BulkReads as _, Driver, Error, FencedWrites as _, FileStore as _, OpenFile, PublishAttempt,
-    PublishOutcome, Put, RemovalOutcome, ScanContent, StagedUpload, StorePath, UploadStore as _,
-    UrlMethod,
+    BulkReads as _, Driver, FencedWrites as _, FileStore as _, OpenFile, PublishAttempt,
+    PublishOutcome, Put, RemovalOutcome, ScanContent, StagedUpload, StoreError, StorePath,
+    UploadStore as _, UrlMethod,
 };
 
 use crate::server::Seaweed;
@@ -30,7 +30,7 @@ pub(crate) fn pattern(from: usize, length: usize) -> Bytes {
     (from..from + length).map(byte).collect()
 }
 
-pub(crate) async fn read(opened: OpenFile) -> Result<Vec<u8>, Error> {
+pub(crate) async fn read(opened: OpenFile) -> Result<Vec<u8>, StoreError> {
     let size = opened.size;
     let mut all = Vec::new();
     let mut stream = opened.object.read(0..size);
@@ -114,7 +114,7 @@ pub(crate) async fn fences(make: Make<'_>) {
         .await
         .expect("what expired is refused");
     let gone = driver.stat(&path("/roadstead/fence")).await;
-    assert!(matches!(gone, Err(Error::NotFound(_))), "{gone:?}");
+    assert!(matches!(gone, Err(StoreError::NotFound(_))), "{gone:?}");
     let all: Vec<StorePath> = (0..20).map(|n| path(&format!("/f/{n}"))).collect();
     for directory in &all {
         put(&driver, &format!("{directory}/link"), "x".into()).await;
@@ -220,10 +220,13 @@ pub(crate) async fn joining(make: Make<'_>) {
     let published = driver
         .publish(&[first, second], &target, PublishAttempt::First)
         .await;
-    assert!(matches!(published, Err(Error::Damaged)), "{published:?}");
+    assert!(
+        matches!(published, Err(StoreError::Damaged)),
+        "{published:?}"
+    );
     let there = driver.stat(&target).await;
     assert!(
-        matches!(there, Err(Error::NotFound(_))),
+        matches!(there, Err(StoreError::NotFound(_))),
         "nothing half made"
     );
 }
@@ -250,7 +253,7 @@ pub(crate) fn publishing(
     places: &[StagedUpload],
     target: &StorePath,
     attempt: PublishAttempt,
-) -> impl Future<Output = Result<PublishOutcome, Error>> + Send + use<> {
+) -> impl Future<Output = Result<PublishOutcome, StoreError>> + Send + use<> {
     let (driver, places, target) = (driver.clone(), places.to_vec(), target.clone());
     async move { driver.publish(&places, &target, attempt).await }
 }
@@ -356,7 +359,7 @@ pub(crate) async fn large_directories(make: Make<'_>) {
     }
     driver.remove(&path("/tags")).await.expect("removed");
     let gone = driver.stat(&path("/tags")).await;
-    assert!(matches!(gone, Err(Error::NotFound(_))));
+    assert!(matches!(gone, Err(StoreError::NotFound(_))));
 }
 
 /// A client reads from the store directly, by a signed URL.

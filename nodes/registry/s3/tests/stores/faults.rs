@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use futures::TryStreamExt as _;
 use roadstead_config::{S3Credentials, S3Settings};
 use roadstead_s3::S3Driver;
-use roadstead_storage::{Error, FileStore as _, PublishAttempt, Put, UploadStore as _};
+use roadstead_storage::{FileStore as _, PublishAttempt, Put, StoreError, UploadStore as _};
 
 use crate::cases::{connect, path, pattern, put, read, stage};
 use crate::proxy;
@@ -62,7 +62,7 @@ pub(crate) async fn replaced_while_read(seaweed: &Seaweed) {
     put(&direct, at, pattern(1, LENGTH)).await;
     let read = read(opened).await;
     assert!(
-        matches!(read, Err(Error::Io { .. })),
+        matches!(read, Err(StoreError::Io { .. })),
         "it is not what was opened"
     );
     let opened = direct.open(&target).await.expect("opened");
@@ -112,7 +112,7 @@ pub(crate) async fn refusals(seaweed: &Seaweed) {
         .put(vec![write])
         .await
         .expect_err("may not be written");
-    assert!(matches!(error, Error::ReadOnly(_)), "{error}");
+    assert!(matches!(error, StoreError::ReadOnly(_)), "{error}");
     let options = driver(credentials((ADMIN.0, "wrong")), "images");
     let stranger = connect(options.clone()).await;
     let error = stranger

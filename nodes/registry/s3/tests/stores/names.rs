@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use roadstead_storage::{
-    Error, FileStore as _, PublishAttempt, PublishOutcome, UploadStore as _, UrlMethod,
+    FileStore as _, PublishAttempt, PublishOutcome, StoreError, UploadStore as _, UrlMethod,
 };
 
 use crate::cases::{Make, connect, path, pattern, put, read, stage};
@@ -46,5 +46,5 @@ pub(crate) async fn encoded(make: Make<'_>) {
     assert_eq!(names.expect("listed").len(), 3);
     driver.remove(&path("/blobs")).await.expect("removed");
     let gone = driver.stat(&path("/blobs")).await;
-    assert!(matches!(gone, Err(Error::NotFound(_))), "{gone:?}");
+    assert!(matches!(gone, Err(StoreError::NotFound(_))), "{gone:?}");
 }

@@ -6,8 +6,8 @@ use futures::FutureExt as _;
 use roadstead_config::S3Settings;
 use roadstead_s3::S3Driver;
 use roadstead_storage::{
-    Error, FencedWrites as _, FencingToken, FileStore as _, PublishAttempt, PublishOutcome, Put,
-    RemovalOutcome, UploadStore as _, UrlMethod,
+    FencedWrites as _, FencingToken, FileStore as _, PublishAttempt, PublishOutcome, Put,
+    RemovalOutcome, StoreError, UploadStore as _, UrlMethod,
 };
 
 use crate::cases::{connect, far, path, pattern, put, read, stage};
@@ -113,7 +113,7 @@ async fn removals(driver: &S3Driver) {
     driver.remove(&blobs).await.expect("all at once");
     for gone in [path("/links"), blobs] {
         let gone = driver.stat(&gone).await;
-        assert!(matches!(gone, Err(Error::NotFound(_))), "{gone:?}");
+        assert!(matches!(gone, Err(StoreError::NotFound(_))), "{gone:?}");
     }
 }
 
@@ -130,9 +130,12 @@ async fn a_changed_place_is_not_published_without_conditional_copies() {
     let published = driver
         .publish(&[staged], &target, PublishAttempt::First)
         .await;
-    assert!(matches!(published, Err(Error::Damaged)), "{published:?}");
+    assert!(
+        matches!(published, Err(StoreError::Damaged)),
+        "{published:?}"
+    );
     let there = driver.stat(&target).await;
-    assert!(matches!(there, Err(Error::NotFound(_))), "{there:?}");
+    assert!(matches!(there, Err(StoreError::NotFound(_))), "{there:?}");
 }
 
 /// The driver does not repeat a refused condition with each part.

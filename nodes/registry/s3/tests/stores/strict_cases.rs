@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use roadstead_config::S3Settings;
 use roadstead_storage::{
-    Error, FencedWrites as _, FileStore as _, PublishAttempt, PublishOutcome, UploadStore as _,
+    FencedWrites as _, FileStore as _, PublishAttempt, PublishOutcome, StoreError, UploadStore as _,
 };
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -98,10 +98,13 @@ async fn dropped_uploads_are_aborted() {
     let published = driver
         .publish(&[first, second], &target, PublishAttempt::First)
         .await;
-    assert!(matches!(published, Err(Error::Damaged)), "{published:?}");
+    assert!(
+        matches!(published, Err(StoreError::Damaged)),
+        "{published:?}"
+    );
     let there = driver.stat(&target).await;
     assert!(
-        matches!(there, Err(Error::NotFound(_))),
+        matches!(there, Err(StoreError::NotFound(_))),
         "nothing half made"
     );
     assert_eq!(driver.sweep(far()).await.expect("swept"), 1);

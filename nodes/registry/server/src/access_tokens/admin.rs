@@ -8,8 +8,8 @@ use async_trait::async_trait;
 use roadstead_auth::{AccessTokenSecret, access_token_id, is_name_pattern};
 use roadstead_config::AccessAction;
 use roadstead_metadata::{
-    AccessToken, AccessTokenCommand, AccessTokenId, AccessTokenOutcome, AccessTokenRecord,
-    AccessTokens, Command, Metadata, Outcome, Unavailable,
+    AccessTokenCommand, AccessTokenId, AccessTokenOutcome, AccessTokenRecord, AccessTokens,
+    Command, Metadata, Outcome, StoredAccessToken, Unavailable,
 };
 
 const LONGEST_NAME: usize = 64;
@@ -124,7 +124,7 @@ impl<L: AccessTokenLog> AccessTokenAdmin<L> {
         let secret = secret.map_err(|_none| AccessTokenError::NoRandomness)?;
         let hash = secret.hash();
         let id = AccessTokenId(access_token_id(&hash));
-        let token = AccessToken {
+        let token = StoredAccessToken {
             name: new.name,
             owner: new.owner,
             hash,

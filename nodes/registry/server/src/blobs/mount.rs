@@ -6,7 +6,7 @@ use roadstead_storage::layout;
 
 use super::Blobs;
 use crate::collect::admission::{ADMISSION_ATTEMPTS, Admission, attempts_exhausted, blob_objects};
-use crate::error::Error;
+use crate::error::RegistryError;
 
 impl Blobs {
     /// Mounts a blob from a repository that contains it or, without `from`, from the store. `false` if there is no such
@@ -16,7 +16,7 @@ impl Blobs {
         name: &Name,
         digest: &Digest,
         from: Option<&Name>,
-    ) -> Result<bool, Error> {
+    ) -> Result<bool, RegistryError> {
         let mut admission = self.backend.promise(blob_objects(name, digest));
         for _ in 0..ADMISSION_ATTEMPTS {
             // A blob that the garbage collection is removing counts as missing.
@@ -38,7 +38,7 @@ impl Blobs {
         digest: &Digest,
         from: Option<&Name>,
         admission: &Admission,
-    ) -> Result<bool, Error> {
+    ) -> Result<bool, RegistryError> {
         let ticket = admission.ticket();
         let known = match from {
             Some(from) => {

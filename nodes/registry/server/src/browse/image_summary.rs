@@ -10,7 +10,7 @@ use roadstead_oci::{Digest, Name};
 use roadstead_page::{ArtifactKind, PageManifest};
 
 use super::Browser;
-use crate::error::Error;
+use crate::error::RegistryError;
 
 /// Images of an index that are read for its size. Docker's official images have about ten.
 const IMAGES: usize = 16;
@@ -45,7 +45,7 @@ impl Browser {
         &self,
         name: &Name,
         digest: &Digest,
-    ) -> Result<Arc<ImageSummary>, Error> {
+    ) -> Result<Arc<ImageSummary>, RegistryError> {
         let key = (name.clone(), digest.clone());
         let lock = || {
             let known = &self.summaries.0;
@@ -68,7 +68,7 @@ impl Browser {
         name: &Name,
         digest: &Digest,
         manifest: PageManifest,
-    ) -> Result<ImageSummary, Error> {
+    ) -> Result<ImageSummary, RegistryError> {
         let manifests = manifest
             .images
             .iter()
@@ -108,7 +108,7 @@ impl Browser {
         &self,
         name: &Name,
         digest: &Digest,
-    ) -> Result<Option<u64>, Error> {
+    ) -> Result<Option<u64>, RegistryError> {
         let manifest = self.page_manifest(name, digest).await?;
         let image = manifest.filter(|manifest| manifest.kind != ArtifactKind::Index);
         Ok(image.map(|image| image.size()))

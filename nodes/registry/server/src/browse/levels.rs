@@ -7,7 +7,7 @@ use roadstead_page::{Amount, Folder};
 
 use super::{Browser, ROWS};
 use crate::catalog::RepositoryFilter;
-use crate::error::Error;
+use crate::error::RegistryError;
 
 /// Repositories that are read together. A namespace with more is counted up to here and skipped.
 const BATCH: usize = 25;
@@ -45,7 +45,7 @@ impl Browser {
         namespace: Option<&Name>,
         after: &str,
         shown: &dyn RepositoryFilter,
-    ) -> Result<RepositoryLevel, Error> {
+    ) -> Result<RepositoryLevel, RegistryError> {
         let catalog = &self.catalog;
         if after.is_empty() {
             let all = catalog.list_below(namespace, "", ROWS, shown).await?;
@@ -87,7 +87,7 @@ impl Browser {
         &self,
         name: &Name,
         shown: &dyn RepositoryFilter,
-    ) -> Result<bool, Error> {
+    ) -> Result<bool, RegistryError> {
         let below = self.catalog.list_below(Some(name), "", 1, shown);
         Ok(!below.await?.items.is_empty())
     }

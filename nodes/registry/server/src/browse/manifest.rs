@@ -5,11 +5,11 @@ use std::time::{Duration, SystemTime};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_oci::{Digest, Manifest, Name, Reference};
 use roadstead_page::{ImageConfig, PageManifest, Referrer};
-use roadstead_storage::{Error as StoreError, layout};
+use roadstead_storage::{StoreError, layout};
 use tokio::time::timeout;
 
 use super::Browser;
-use crate::error::Error;
+use crate::error::RegistryError;
 use crate::missing::Missing;
 use crate::referrers::ReferrersQuery;
 
@@ -47,8 +47,8 @@ impl Browser {
         &self,
         name: &Name,
         reference: &Reference,
-    ) -> Result<ImageContent, Error> {
-        let unknown = |why| Error::manifest_unknown(name, reference, why);
+    ) -> Result<ImageContent, RegistryError> {
+        let unknown = |why| RegistryError::manifest_unknown(name, reference, why);
         let (digest, pushed) = match reference {
             Reference::Digest(digest) => (digest.clone(), None),
             Reference::Tag(tag) => {
@@ -93,7 +93,7 @@ impl Browser {
         &self,
         name: &Name,
         digest: &Digest,
-    ) -> Result<Option<PageManifest>, Error> {
+    ) -> Result<Option<PageManifest>, RegistryError> {
         let bytes = self.manifest_bytes(name, digest).await?;
         Ok(bytes.and_then(|bytes| PageManifest::parse(&bytes)))
     }
@@ -103,7 +103,7 @@ impl Browser {
         &self,
         name: &Name,
         digest: &Digest,
-    ) -> Result<Option<crate::manifests::reader::ManifestContent>, Error> {
+    ) -> Result<Option<crate::manifests::reader::ManifestContent>, RegistryError> {
         match self.backend.linked_manifest(name, digest).await? {
             Some(stored) => self.reader.peek(&stored).await,
             None => Ok(None),
@@ -115,7 +115,7 @@ impl Browser {
         &self,
         name: &Name,
         manifest: &PageManifest,
-    ) -> Result<Option<ImageConfig>, Error> {
+    ) -> Result<Option<ImageConfig>, RegistryError> {
         let Some(config) = &manifest.config else {
             return Ok(None);
         };
@@ -134,7 +134,7 @@ impl Browser {
         &self,
         name: &Name,
         manifest: &PageManifest,
-    ) -> Result<Vec<Option<u64>>, Error> {
+    ) -> Result<Vec<Option<u64>>, RegistryError> {
         let images = manifest.images.iter().take(SIZES);
         let sizes: Vec<_> = images
             .map(|image| self.image_size(name, &image.digest))
@@ -146,7 +146,7 @@ impl Browser {
         &self,
         name: &Name,
         subject: &Digest,
-    ) -> Result<(Option<Vec<Referrer>>, bool), Error> {
+    ) -> Result<(Option<Vec<Referrer>>, bool), RegistryError> {
         let query = ReferrersQuery {
             subject,
             artifact_type: None,

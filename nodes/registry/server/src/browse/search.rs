@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use super::{Browser, ROWS};
 use crate::catalog::RepositoryFilter;
-use crate::error::Error;
+use crate::error::RegistryError;
 
 /// A search without an index reads every name. After this time it shows what it found, and can be continued.
 const WITHIN: Duration = Duration::from_secs(2);
@@ -59,7 +59,7 @@ impl Browser {
         text: &str,
         after: &str,
         shown: &dyn RepositoryFilter,
-    ) -> Result<SearchResult, Error> {
+    ) -> Result<SearchResult, RegistryError> {
         let filter = SearchFilter {
             text: text.to_lowercase(),
             shown,

@@ -6,7 +6,7 @@ use roadstead_page::{TagOrder, TagRow};
 use roadstead_storage::{StorePath, layout};
 
 use super::{Browser, ROWS};
-use crate::error::Error;
+use crate::error::RegistryError;
 use crate::link::link_digest;
 
 /// Manifests that one view reads at a time.
@@ -39,7 +39,7 @@ impl Browser {
         &self,
         name: &Name,
         query: &TagQuery<'_>,
-    ) -> Result<TagPage, Error> {
+    ) -> Result<TagPage, RegistryError> {
         let newest_first = match query.after {
             Some(_) => None,
             None => self.times.newest_first(name).await?,
@@ -73,7 +73,11 @@ impl Browser {
         self.times.forget(name);
     }
 
-    async fn tags_by_name(&self, name: &Name, query: &TagQuery<'_>) -> Result<TagPage, Error> {
+    async fn tags_by_name(
+        &self,
+        name: &Name,
+        query: &TagQuery<'_>,
+    ) -> Result<TagPage, RegistryError> {
         let limit = if query.filter.is_empty() {
             ROWS
         } else {
@@ -104,7 +108,7 @@ impl Browser {
         &self,
         name: &Name,
         tags: Vec<(Option<std::time::SystemTime>, Tag)>,
-    ) -> Result<Vec<TagRow>, Error> {
+    ) -> Result<Vec<TagRow>, RegistryError> {
         let links: Vec<StorePath> = tags
             .iter()
             .map(|(_, tag)| layout::tag_current(name, tag))
@@ -125,7 +129,7 @@ impl Browser {
                 .manifests
                 .iter()
                 .filter_map(|key| pulls.last_pull(*key));
-            Ok::<_, Error>(TagRow {
+            Ok::<_, RegistryError>(TagRow {
                 pulled: pulled.max(),
                 tag,
                 digest,

@@ -8,12 +8,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use roadstead_oci::{Name, Tag};
-use roadstead_storage::{Driver, Error as StoreError, ScanContent, layout};
+use roadstead_storage::{Driver, ScanContent, StoreError, layout};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 
 use crate::backend::Backend;
-use crate::error::Error;
+use crate::error::RegistryError;
 
 /// Lists up to this length are read for each view, so that it shows every push.
 const SMALL: usize = 10_000;
@@ -69,7 +69,10 @@ impl TagTimes {
     }
 
     /// `None` if there are too many tags to sort them, or if the store takes too long for the first time.
-    pub(super) async fn newest_first(&self, name: &Name) -> Result<Option<Arc<TagList>>, Error> {
+    pub(super) async fn newest_first(
+        &self,
+        name: &Name,
+    ) -> Result<Option<Arc<TagList>>, RegistryError> {
         if let Some(fresh) = self.find(name).filter(|list| list.is_fresh()) {
             return Ok(Some(fresh));
         }
@@ -83,7 +86,7 @@ impl TagTimes {
         }
         match timeout(PATIENCE, reading).await {
             Ok(Ok(list)) => list,
-            Ok(Err(_stopping)) => Err(Error::Busy("the registry is stopping")),
+            Ok(Err(_stopping)) => Err(RegistryError::Busy("the registry is stopping")),
             Err(_elapsed) => Ok(self.find(name)),
         }
     }
@@ -99,7 +102,7 @@ impl TagTimes {
         found.map(|(_, list)| Arc::clone(list))
     }
 
-    async fn read(&self, name: Name) -> Result<Option<Arc<TagList>>, Error> {
+    async fn read(&self, name: Name) -> Result<Option<Arc<TagList>>, RegistryError> {
         let Ok(_slot) = self.slots.acquire().await else {
             return Ok(None);
         };

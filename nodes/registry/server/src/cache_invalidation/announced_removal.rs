@@ -11,7 +11,7 @@ use roadstead_metadata::{
 use tokio::time::sleep;
 
 use super::{CacheInvalidation, RETRY_PAUSE};
-use crate::error::Error;
+use crate::error::RegistryError;
 use crate::token;
 
 /// How long a deletion waits for nodes that do not respond: for their leases to expire, and for an election before
@@ -49,7 +49,7 @@ impl CacheInvalidation {
         &self,
         lease: &Lease,
         object: GcObject,
-    ) -> Result<AnnouncedRemoval, Error> {
+    ) -> Result<AnnouncedRemoval, RegistryError> {
         let mut removal = AnnouncedRemoval {
             invalidation: self.clone(),
             lease: lease.clone(),
@@ -68,7 +68,7 @@ impl CacheInvalidation {
 }
 
 impl AnnouncedRemoval {
-    async fn announce(&mut self) -> Result<(), Error> {
+    async fn announce(&mut self) -> Result<(), RegistryError> {
         let Some(epoch) = self.lease.epoch() else {
             self.is_ended = self.progress == RemovalProgress::NotStarted;
             return Err(no_lease().into());
@@ -86,7 +86,7 @@ impl AnnouncedRemoval {
             }
             Ok(InvalidationOutcome::TooMany) => {
                 self.is_ended = self.progress == RemovalProgress::NotStarted;
-                Err(Error::Busy("too many deletions at the same time"))
+                Err(RegistryError::Busy("too many deletions at the same time"))
             }
             Ok(_fenced) => {
                 self.is_ended = self.progress == RemovalProgress::NotStarted;
@@ -97,7 +97,7 @@ impl AnnouncedRemoval {
     }
 
     /// Call it before the store removes the link. Fails if this node has lost the lease of the announcement.
-    pub(crate) fn start(&mut self) -> Result<(), Error> {
+    pub(crate) fn start(&mut self) -> Result<(), RegistryError> {
         if self.lease.epoch() != Some(self.epoch) {
             return Err(no_lease().into());
         }
@@ -124,7 +124,7 @@ impl AnnouncedRemoval {
     ///
     /// If the lease has expired in between, other nodes may have cached the link again before it was removed: the
     /// removal is announced again.
-    pub(crate) async fn end(mut self) -> Result<(), Error> {
+    pub(crate) async fn end(mut self) -> Result<(), RegistryError> {
         self.progress = RemovalProgress::Done;
         while !self.invalidation.settle(self.id).await? {
             self.announce().await?;

@@ -4,11 +4,11 @@ pub(crate) mod test_cluster;
 
 use roadstead_metadata::{ClusterCommand, ConfigFingerprint, NodeId};
 use roadstead_oci::{Reference, Tag};
-use roadstead_storage::{Error as StoreError, layout};
+use roadstead_storage::{StoreError, layout};
 
 use super::*;
 use crate::collect::admission::{blob_objects, layer, manifest_objects};
-use crate::error::Error;
+use crate::error::RegistryError;
 use crate::link::link_to;
 use test_cluster::{TestCluster, digest, name, until};
 
@@ -38,7 +38,7 @@ async fn a_cached_pull_needs_no_request_to_the_store() {
     removed.unwrap();
     for node in [&one, &other] {
         let pulled = node.registry.manifests().find(&name, &reference).await;
-        assert!(matches!(pulled, Err(Error::ManifestUnknown { .. })));
+        assert!(matches!(pulled, Err(RegistryError::ManifestUnknown { .. })));
     }
 }
 
@@ -155,7 +155,10 @@ async fn a_late_write_under_an_expired_lease_restores_no_deleted_blob() {
         .backend
         .link_blob(&name(), &linked, &admission)
         .await;
-    assert!(matches!(late, Err(Error::Store(StoreError::Fenced))));
+    assert!(matches!(
+        late,
+        Err(RegistryError::Store(StoreError::Fenced))
+    ));
     assert!(!one.has("blob").await);
 }
 
@@ -174,7 +177,10 @@ async fn a_late_write_under_an_expired_lease_restores_no_deleted_tag() {
         .backend
         .write_links(&admission, vec![link.into()])
         .await;
-    assert!(matches!(late, Err(Error::Store(StoreError::Fenced))));
+    assert!(matches!(
+        late,
+        Err(RegistryError::Store(StoreError::Fenced))
+    ));
     let left = one.registry.backend.tagged(&name(), &tag).await.unwrap();
     assert_eq!(left, None);
 }
@@ -198,7 +204,10 @@ async fn a_late_removal_under_an_expired_lease_is_refused() {
         .registry
         .backend
         .remove_linked(&directory, Some(&removal));
-    assert!(matches!(late.await, Err(Error::Store(StoreError::Fenced))));
+    assert!(matches!(
+        late.await,
+        Err(RegistryError::Store(StoreError::Fenced))
+    ));
     let stat = cluster.store.stat(&layout::link_in(&directory)).await;
     assert!(stat.is_ok());
 }
@@ -244,7 +253,7 @@ async fn without_a_lease_a_node_serves_pulls_but_confirms_and_caches_nothing() {
     other.clock.fetch_add(8, Ordering::Relaxed);
     let (registry, name, digest) = (&other.registry, name(), digest("blob"));
     let asked = registry.blobs().confirm(&name, &digest).await;
-    assert!(matches!(asked, Err(Error::Metadata(_))));
+    assert!(matches!(asked, Err(RegistryError::Metadata(_))));
     let mut admission = registry.backend.lookup(blob_objects(&name, &digest));
     assert_eq!(registry.backend.admit(&mut admission).await.unwrap(), []);
     // The node regains its lease before the store responds.
@@ -293,7 +302,7 @@ async fn a_removal_whose_lease_expired_is_announced_again() {
     let again = cluster.start(1).await;
     assert!(matches!(
         again.remove("blob").await,
-        Err(Error::BlobUnknown { .. })
+        Err(RegistryError::BlobUnknown { .. })
     ));
     assert!(!other.has("blob").await);
 }

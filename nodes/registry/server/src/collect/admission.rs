@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use super::in_flight::InFlightGuard;
 use crate::backend::Backend;
-use crate::error::Error;
+use crate::error::RegistryError;
 
 /// Attempts of a request whose objects are condemned in between. A run condemns an object once.
 pub(crate) const ADMISSION_ATTEMPTS: usize = 8;
@@ -79,7 +79,7 @@ impl Admission {
     }
 
     /// The epoch under which the admitted request writes links and tags.
-    pub(crate) fn epoch(&self) -> Result<u64, Error> {
+    pub(crate) fn epoch(&self) -> Result<u64, RegistryError> {
         self.epoch.ok_or_else(no_lease)
     }
 }
@@ -113,7 +113,10 @@ impl Backend {
 
     /// (2). Returns the request's objects that are being removed and count as missing: a lookup does not find them, and
     /// a write has to wait.
-    pub(crate) async fn admit(&self, request: &mut Admission) -> Result<Vec<GcObject>, Error> {
+    pub(crate) async fn admit(
+        &self,
+        request: &mut Admission,
+    ) -> Result<Vec<GcObject>, RegistryError> {
         for _ in 0..ADMISSION_ATTEMPTS {
             request.ticket = self.cache.ticket();
             request.epoch = self.lease.epoch();
@@ -145,12 +148,12 @@ impl Backend {
     }
 
     /// (2) of an upload. Waits until content that is being removed is gone, and can be stored again.
-    pub(crate) async fn admit_upload(&self, request: &mut Admission) -> Result<(), Error> {
+    pub(crate) async fn admit_upload(&self, request: &mut Admission) -> Result<(), RegistryError> {
         let deadline = Instant::now() + REMOVAL_TIMEOUT;
         while !self.admit(request).await?.is_empty() {
             let left = deadline.saturating_duration_since(Instant::now());
             if left.is_zero() {
-                return Err(Error::Busy(
+                return Err(RegistryError::Busy(
                     "the garbage collection is removing an earlier copy of this content",
                 ));
             }
@@ -162,7 +165,7 @@ impl Backend {
     }
 
     /// (4). Whether the request may be answered. If not, it has to be admitted again.
-    pub(crate) fn is_valid(&self, request: &Admission) -> Result<bool, Error> {
+    pub(crate) fn is_valid(&self, request: &Admission) -> Result<bool, RegistryError> {
         let epoch = self.lease.epoch();
         match request.kind {
             // The response comes from the store, and the client does not rely on it.
@@ -188,11 +191,11 @@ impl Backend {
     }
 }
 
-fn no_lease() -> Error {
+fn no_lease() -> RegistryError {
     Unavailable::because("this node has no lease").into()
 }
 
-pub(crate) fn attempts_exhausted() -> Error {
+pub(crate) fn attempts_exhausted() -> RegistryError {
     Unavailable::because("the garbage collection condemned the content again and again").into()
 }
 

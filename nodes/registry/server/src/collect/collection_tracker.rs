@@ -73,9 +73,9 @@ impl CollectionView {
 
 /// Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct CollectionTracker(Arc<Inner>);
+pub(crate) struct CollectionTracker(Arc<CollectionTrackerState>);
 
-struct Inner {
+struct CollectionTrackerState {
     store: Arc<dyn Driver>,
     metadata: Arc<dyn Metadata>,
     cache: Cache,
@@ -97,7 +97,7 @@ impl CollectionTracker {
         let in_flight = InFlightRequests::default();
         let invalidation =
             CacheInvalidation::new(Arc::clone(&metadata), cache.clone(), in_flight.clone());
-        Self(Arc::new(Inner {
+        Self(Arc::new(CollectionTrackerState {
             invalidation,
             store,
             metadata,

@@ -17,15 +17,13 @@ use roadstead_metadata::{
     CollectCommand, CollectOutcome, CollectionRun, CollectionStamp, CollectionState, GcObject,
     MAX_GC_OBJECTS, Unavailable,
 };
-use roadstead_storage::{
-    Driver, Error as StoreError, FencingToken, RateLimit, RateLimitedDriver, layout,
-};
+use roadstead_storage::{Driver, FencingToken, RateLimit, RateLimitedDriver, StoreError, layout};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::collector::Collector;
 use super::report::{CollectObservers, CollectReport};
-use crate::error::Error;
+use crate::error::RegistryError;
 use crate::mirror::eviction::schedule::EvictionSchedule;
 
 /// Interval of the check whether all nodes have acknowledged.
@@ -56,7 +54,7 @@ pub(crate) enum StopReason {
     #[error(transparent)]
     Collect(#[from] CollectError),
     #[error(transparent)]
-    Epochs(#[from] Error),
+    Epochs(#[from] RegistryError),
     #[error("{0} objects still exist after their removal")]
     NotRemoved(usize),
     #[error("the collection was cancelled")]

@@ -9,10 +9,10 @@ use tokio::sync::Notify;
 
 /// Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct InFlightRequests(Arc<Inner>);
+pub(crate) struct InFlightRequests(Arc<InFlightState>);
 
 #[derive(Debug, Default)]
-struct Inner {
+struct InFlightState {
     requests: Mutex<RequestTable>,
     write_ended: Notify,
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use roadstead_cache::{Cache, CacheObserver, Descriptors, Options as CacheOptions};
+use roadstead_cache::{Cache, CacheObserver, CacheOptions, Descriptors};
 use roadstead_config::{Config, GcSettings};
 use roadstead_metadata::{
     CollectCommand, CollectOutcome, CollectionState, Command, GcObject, LocalMetadata, LogLocation,
@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::admission::blob_objects;
 use crate::body::Body;
-use crate::error::Error;
+use crate::error::RegistryError;
 use crate::manifests::push::ManifestPush;
 use crate::{CollectObservers, Registry};
 
@@ -131,7 +131,7 @@ impl TestRegistry {
         assert_eq!(self.propose(finish).await, CollectOutcome::Finished);
     }
 
-    async fn push(&self, content: &'static str) -> Result<(), Error> {
+    async fn push(&self, content: &'static str) -> Result<(), RegistryError> {
         let pieces = futures::stream::iter([Ok(Bytes::from(content))]);
         let body = Body::new(pieces, SOON, false);
         let digest = digest(content);
@@ -141,7 +141,7 @@ impl TestRegistry {
             .await
     }
 
-    async fn put(&self, layer: &str) -> Result<(), Error> {
+    async fn put(&self, layer: &str) -> Result<(), RegistryError> {
         let layer = digest(layer);
         let json = format!(
             r#"{{"schemaVersion":2,"mediaType":"application/vnd.oci.image.manifest.v1+json","config":{{"mediaType":"a/config","digest":"{layer}","size":1}},"layers":[]}}"#
@@ -253,7 +253,7 @@ async fn an_object_being_removed_counts_as_missing_and_can_be_pushed_afterwards(
     test.reap("blob", version).await;
     let (name, digest) = (name(), digest("blob"));
     let looked = test.registry.blobs().find(&name, &digest).await;
-    assert!(matches!(looked, Err(Error::BlobUnknown { .. })));
+    assert!(matches!(looked, Err(RegistryError::BlobUnknown { .. })));
     assert!(
         !test
             .registry
@@ -263,7 +263,9 @@ async fn an_object_being_removed_counts_as_missing_and_can_be_pushed_afterwards(
             .unwrap()
     );
     let refused = test.put("blob").await;
-    assert!(matches!(refused, Err(Error::ReferencesUnknown(missing)) if missing == [digest]));
+    assert!(
+        matches!(refused, Err(RegistryError::ReferencesUnknown(missing)) if missing == [digest])
+    );
     let finishing = async {
         test.until("it is pushed", async |test| {
             // The chunk is stored, and the push waits.
@@ -308,7 +310,7 @@ async fn a_dropped_request_leaves_no_removed_blob_in_the_cache() {
     };
     assert_eq!(test.propose(removed).await, CollectOutcome::Removed);
     let looked = registry.blobs().find(&name, &digest).await;
-    assert!(matches!(looked, Err(Error::BlobUnknown { .. })));
+    assert!(matches!(looked, Err(RegistryError::BlobUnknown { .. })));
     test.push("blob").await.unwrap();
     assert!(registry.blobs().find(&name, &digest).await.is_ok());
 }

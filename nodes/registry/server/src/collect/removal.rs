@@ -8,7 +8,7 @@ use roadstead_metadata::{
     CollectCommand, CollectOutcome, CollectionRun, CollectionStamp, CollectionState, GcObject,
     MAX_GC_OBJECTS,
 };
-use roadstead_storage::Error as StoreError;
+use roadstead_storage::StoreError;
 use tokio::time::sleep;
 
 use super::collector::Collector;

@@ -13,7 +13,7 @@ use super::responses::{empty, set, set_digest, with_content};
 use super::route::RawName;
 use super::{Api, CONTENT_DIGEST, HandlerResult, etag_matches, valid_digest, valid_name};
 use crate::blobs::FoundBlob;
-use crate::error::Error;
+use crate::error::RegistryError;
 
 /// The content of a digest never changes: a year, as in the CNCF registry.
 const ONE_YEAR: &str = "max-age=31536000";
@@ -94,7 +94,7 @@ async fn find(
     request: &ApiRequest,
     name: &Name,
     digest: &roadstead_oci::Digest,
-) -> Result<FoundBlob, Error> {
+) -> Result<FoundBlob, RegistryError> {
     match &request.mirrored {
         Some(mirrored) if request.is_head() => {
             Box::pin(mirrored.repository.describe_blob(digest)).await

@@ -3,13 +3,13 @@
 use axum::body::Body;
 use http::{HeaderName, Response, StatusCode, header};
 use roadstead_oci::{ErrorCode, ErrorDocument, ErrorEntry};
-use roadstead_storage::Error as StoreError;
+use roadstead_storage::StoreError;
 use roadstead_upstream::PullError;
 use serde_json::{Value, json};
 
 use super::responses::{json as json_answer, set};
 use crate::body::BodyError;
-use crate::error::Error;
+use crate::error::RegistryError;
 use crate::missing::Missing;
 
 /// The status that nginx logs for a client that closed the connection.
@@ -146,32 +146,32 @@ pub(super) fn internal() -> Response<Body> {
     ErrorResponse::new(ErrorCode::Unknown, Value::Null).response(StatusCode::INTERNAL_SERVER_ERROR)
 }
 
-impl From<Error> for ErrorResponse {
-    fn from(error: Error) -> Self {
+impl From<RegistryError> for ErrorResponse {
+    fn from(error: RegistryError) -> Self {
         let detail = error.to_string();
         match error {
-            Error::NameUnknown(name) => {
+            RegistryError::NameUnknown(name) => {
                 Self::new(ErrorCode::NameUnknown, json!({ "name": name.as_str() }))
             }
-            Error::ManifestUnknown { why, .. } => {
+            RegistryError::ManifestUnknown { why, .. } => {
                 Self::new(ErrorCode::ManifestUnknown, detail).with_missing(why)
             }
-            Error::BlobUnknown { digest, why, .. } => {
+            RegistryError::BlobUnknown { digest, why, .. } => {
                 Self::new(ErrorCode::BlobUnknown, digest.to_string()).with_missing(why)
             }
-            Error::UploadUnknown(why) => {
+            RegistryError::UploadUnknown(why) => {
                 Self::new(ErrorCode::BlobUploadUnknown, detail).with_missing(why)
             }
-            Error::UploadInvalid(_) => Self::new(ErrorCode::BlobUploadInvalid, detail),
-            Error::RangeInvalid { .. } => Self::new(ErrorCode::RangeInvalid, detail),
-            Error::SizeInvalid => Self::new(ErrorCode::SizeInvalid, detail),
-            Error::DigestInvalid(_) => Self::new(ErrorCode::DigestInvalid, detail),
-            Error::ManifestInvalid(_) | Error::ManifestRefused(_) => {
+            RegistryError::UploadInvalid(_) => Self::new(ErrorCode::BlobUploadInvalid, detail),
+            RegistryError::RangeInvalid { .. } => Self::new(ErrorCode::RangeInvalid, detail),
+            RegistryError::SizeInvalid => Self::new(ErrorCode::SizeInvalid, detail),
+            RegistryError::DigestInvalid(_) => Self::new(ErrorCode::DigestInvalid, detail),
+            RegistryError::ManifestInvalid(_) | RegistryError::ManifestRefused(_) => {
                 Self::new(ErrorCode::ManifestInvalid, detail)
             }
-            Error::ManifestTooLarge { .. } => Self::new(ErrorCode::ManifestInvalid, detail)
+            RegistryError::ManifestTooLarge { .. } => Self::new(ErrorCode::ManifestInvalid, detail)
                 .with_status(StatusCode::PAYLOAD_TOO_LARGE),
-            Error::ReferencesUnknown(digests) => {
+            RegistryError::ReferencesUnknown(digests) => {
                 let entry = |digest: &roadstead_oci::Digest| {
                     ErrorEntry::new(
                         ErrorCode::ManifestBlobUnknown,
@@ -186,24 +186,26 @@ impl From<Error> for ErrorResponse {
                     missing: None,
                 }
             }
-            Error::TooManyTags { .. } => {
+            RegistryError::TooManyTags { .. } => {
                 Self::new(ErrorCode::ManifestInvalid, detail).with_status(StatusCode::URI_TOO_LONG)
             }
-            Error::TagImmutable { tag, current, .. } => {
+            RegistryError::TagImmutable { tag, current, .. } => {
                 let about = json!({ "tag": tag.as_str(), "digest": current.to_string() });
                 Self::new(ErrorCode::TagInvalid, about).with_message(&detail)
             }
-            Error::QuotaExceeded(_) => Self::new(ErrorCode::Denied, detail),
-            Error::Unsupported(_) => Self::new(ErrorCode::Unsupported, detail),
-            Error::Body(BodyError::Aborted) => Self {
+            RegistryError::QuotaExceeded(_) => Self::new(ErrorCode::Denied, detail),
+            RegistryError::Unsupported(_) => Self::new(ErrorCode::Unsupported, detail),
+            RegistryError::Body(BodyError::Aborted) => Self {
                 status: CLIENT_CLOSED,
                 ..Self::new(ErrorCode::BlobUploadInvalid, detail)
             },
-            Error::Body(BodyError::Idle(_)) => Self::new(ErrorCode::BlobUploadInvalid, detail)
-                .with_status(StatusCode::REQUEST_TIMEOUT),
-            Error::Upstream(error) => Self::upstream(&error),
-            Error::Store(error) => Self::store(&error),
-            Error::Metadata(_) | Error::Busy(_) => unavailable(detail),
+            RegistryError::Body(BodyError::Idle(_)) => {
+                Self::new(ErrorCode::BlobUploadInvalid, detail)
+                    .with_status(StatusCode::REQUEST_TIMEOUT)
+            }
+            RegistryError::Upstream(error) => Self::upstream(&error),
+            RegistryError::Store(error) => Self::store(&error),
+            RegistryError::Metadata(_) | RegistryError::Busy(_) => unavailable(detail),
         }
     }
 }

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::HandlerResult;
 use super::responses::{json_line, set};
-use crate::error::Error;
+use crate::error::RegistryError;
 use crate::memory_budget::{MemoryBudget, SMALL};
 
 /// KiB of long lists that are being sent.
@@ -34,13 +34,14 @@ impl ListResponses {
     }
 
     /// A body. A long one counts against the budget until its client has read it.
-    pub(super) fn body(&self, mut bytes: Vec<u8>) -> Result<Body, Error> {
+    pub(super) fn body(&self, mut bytes: Vec<u8>) -> Result<Body, RegistryError> {
         if bytes.len() <= SMALL {
             return Ok(Body::from(bytes));
         }
         bytes.shrink_to_fit();
         let permitted = self.0.hold(bytes);
-        let permitted = permitted.ok_or(Error::Busy("too many long lists are being sent"))?;
+        let permitted =
+            permitted.ok_or(RegistryError::Busy("too many long lists are being sent"))?;
         Ok(Body::from(permitted))
     }
 }

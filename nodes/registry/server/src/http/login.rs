@@ -22,7 +22,7 @@ use super::query::Query;
 use super::request::ApiRequest;
 use super::responses::{self, json as json_answer, set};
 use crate::body::Body as Incoming;
-use crate::error::Error;
+use crate::error::RegistryError;
 
 const PATH: &str = "/auth/token";
 
@@ -106,7 +106,7 @@ async fn by_form(
 /// Reads the fields of a form of at most `limit` bytes.
 pub(super) async fn form(mut body: Incoming, limit: usize) -> Result<Query, ErrorResponse> {
     let mut whole = Vec::new();
-    while let Some(piece) = body.next().await.map_err(Error::from)? {
+    while let Some(piece) = body.next().await.map_err(RegistryError::from)? {
         if whole.len().saturating_add(piece.len()) > limit {
             let detail = format!("the form is larger than {limit} bytes");
             return Err(ErrorResponse::new(ErrorCode::SizeInvalid, detail)

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::error::ErrorResponse;
 use crate::body::Body;
-use crate::error::Error;
+use crate::error::RegistryError;
 
 /// Smaller manifests, nearly all, need no permit.
 const SMALL: usize = 256 * 1024;
@@ -62,10 +62,10 @@ impl ManifestBodies {
         announced: Option<u64>,
     ) -> Result<(Bytes, Option<SemaphorePermit<'_>>), ErrorResponse> {
         let (mut whole, mut permit) = (Vec::new(), None);
-        while let Some(piece) = body.next().await.map_err(Error::from)? {
+        while let Some(piece) = body.next().await.map_err(RegistryError::from)? {
             let length = whole.len() + piece.len();
             if length > self.limit {
-                return Err(Error::ManifestTooLarge { limit: self.limit }.into());
+                return Err(RegistryError::ManifestTooLarge { limit: self.limit }.into());
             }
             if length > SMALL && permit.is_none() {
                 // The whole length at once: with permits taken step by step, requests could block each other.

@@ -13,7 +13,7 @@ use super::responses::{empty, set, set_digest, with_content};
 use super::route::RawName;
 use super::{Api, CONTENT_DIGEST, HandlerResult, etag_matches, location, quota, valid_name};
 use crate::body::Body as Incoming;
-use crate::error::Error;
+use crate::error::RegistryError;
 use crate::manifests::push::ManifestPush;
 use crate::manifests::{ManifestBody, StoredManifest};
 use crate::missing::Missing;
@@ -45,7 +45,9 @@ pub(super) async fn answer(
         }
         // A malformed tag does not exist.
         (Err(ReferenceError::Tag(_)), _) => {
-            return Err(Error::manifest_unknown(name, &reference, Missing::TagMalformed).into());
+            return Err(
+                RegistryError::manifest_unknown(name, &reference, Missing::TagMalformed).into(),
+            );
         }
     };
     match request.method {
@@ -131,7 +133,7 @@ async fn resolve(
     match substitute_for(request, reference, &stored) {
         Substitute::Nothing => Ok((reference.clone(), stored)),
         Substitute::NoImage => {
-            Err(Error::manifest_unknown(name, reference, Missing::NoImageForClient).into())
+            Err(RegistryError::manifest_unknown(name, reference, Missing::NoImageForClient).into())
         }
         Substitute::Image(digest) => {
             let image = Reference::Digest(digest);
@@ -146,7 +148,7 @@ async fn find(
     request: &ApiRequest,
     name: &Name,
     reference: &Reference,
-) -> Result<StoredManifest, Error> {
+) -> Result<StoredManifest, RegistryError> {
     match &request.mirrored {
         Some(mirrored) => Box::pin(mirrored.repository.manifest(reference)).await,
         None => api.registry.manifests().find(name, reference).await,
@@ -161,7 +163,7 @@ async fn put(
     body: Incoming,
 ) -> HandlerResult {
     let limit = api.registry.config().limits.manifest_size;
-    let too_large = || Error::ManifestTooLarge { limit };
+    let too_large = || RegistryError::ManifestTooLarge { limit };
     let tags = request
         .query
         .all("tag")

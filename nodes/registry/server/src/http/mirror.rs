@@ -15,7 +15,7 @@ use super::request::ApiRequest;
 use super::responses::set;
 use super::route::{ApiEndpoint, PathMatch};
 use crate::catalog::RepositoryFilter;
-use crate::error::Error;
+use crate::error::RegistryError;
 use crate::mirror::{MirroredRepository, Mirrors, RepositoryRoute, RequestedContent};
 use crate::missing::Missing;
 
@@ -148,11 +148,13 @@ fn requested_content(endpoint: &ApiEndpoint) -> Option<RequestedContent> {
     }
 }
 
-fn unknown(name: &Name, content: &RequestedContent, why: Missing) -> Error {
+fn unknown(name: &Name, content: &RequestedContent, why: Missing) -> RegistryError {
     match content {
-        RequestedContent::Manifest(reference) => Error::manifest_unknown(name, reference, why),
-        RequestedContent::Blob(digest) => Error::blob_unknown(name, digest, why),
-        RequestedContent::Tags => Error::NameUnknown(name.clone()),
+        RequestedContent::Manifest(reference) => {
+            RegistryError::manifest_unknown(name, reference, why)
+        }
+        RequestedContent::Blob(digest) => RegistryError::blob_unknown(name, digest, why),
+        RequestedContent::Tags => RegistryError::NameUnknown(name.clone()),
     }
 }
 

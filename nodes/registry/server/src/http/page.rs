@@ -25,7 +25,7 @@ use super::error::{ErrorResponse, LoggedError};
 use super::request::ApiRequest;
 use super::responses::{self, set};
 use crate::body::Body as Incoming;
-use crate::error::Error;
+use crate::error::RegistryError;
 use session::NoVisitor;
 
 /// The path of the page, below the prefix.
@@ -47,8 +47,8 @@ enum PageError {
 
 type PageResult = Result<Response<Body>, PageError>;
 
-impl From<Error> for PageError {
-    fn from(error: Error) -> Self {
+impl From<RegistryError> for PageError {
+    fn from(error: RegistryError) -> Self {
         Self::Failed(error.into())
     }
 }

@@ -9,7 +9,7 @@ use serde_json::json;
 use super::Api;
 use super::error::ErrorResponse;
 use super::request::ApiRequest;
-use crate::error::Error;
+use crate::error::RegistryError;
 
 /// Repositories, and tags of the largest one, in the message.
 const NAMED: usize = 3;
@@ -18,10 +18,10 @@ const NAMED: usize = 3;
 pub(super) async fn explained<T>(
     api: &Api,
     request: &ApiRequest,
-    result: Result<T, Error>,
+    result: Result<T, RegistryError>,
 ) -> Result<T, ErrorResponse> {
     let refusal = match result {
-        Err(Error::QuotaExceeded(refusal)) => refusal,
+        Err(RegistryError::QuotaExceeded(refusal)) => refusal,
         other => return Ok(other?),
     };
     api.registry

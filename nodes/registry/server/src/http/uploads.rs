@@ -12,7 +12,7 @@ use super::{
     Api, CONTENT_DIGEST, HandlerResult, location, mirror, quota, valid_digest, valid_name,
 };
 use crate::body::Body as Incoming;
-use crate::error::Error;
+use crate::error::RegistryError;
 use crate::uploads::Chunk;
 use crate::uploads::session::UploadSession;
 
@@ -132,7 +132,7 @@ fn chunk(
         None => None,
         Some(Ok(range)) => Some(range),
         Some(Err(_malformed)) => {
-            let error = Error::RangeInvalid {
+            let error = RegistryError::RangeInvalid {
                 offset: upload.state.offset,
             };
             return Err(with_upload_offset(api, request, upload, error));
@@ -141,7 +141,7 @@ fn chunk(
     if let (Some(range), Some(length)) = (range, request.content_length())
         && range.length() != length
     {
-        return Err(Error::SizeInvalid.into());
+        return Err(RegistryError::SizeInvalid.into());
     }
     Ok(Chunk { range, body })
 }
@@ -151,9 +151,9 @@ fn with_upload_offset(
     api: &Api,
     request: &ApiRequest,
     upload: &UploadSession,
-    error: Error,
+    error: RegistryError,
 ) -> ErrorResponse {
-    let Error::RangeInvalid { offset } = error else {
+    let RegistryError::RangeInvalid { offset } = error else {
         return error.into();
     };
     let mut now = upload.clone();

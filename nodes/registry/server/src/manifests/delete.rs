@@ -6,13 +6,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_cache::CacheKey;
 use roadstead_oci::{Digest, Name, Tag};
-use roadstead_storage::{Error as StoreError, Expected, StorePath, layout};
+use roadstead_storage::{Expected, StoreError, StorePath, layout};
 use tokio::sync::{RwLock, RwLockReadGuard};
 
 use super::Manifests;
 use crate::cache_invalidation::AnnouncedRemoval;
 use crate::collect::admission::revision;
-use crate::error::Error;
+use crate::error::RegistryError;
 use crate::link::link_digest;
 use crate::missing::Missing;
 use crate::removal::end_announced_removal;
@@ -125,10 +125,11 @@ impl Manifests {
         name: &Name,
         digest: &Digest,
         untagged: &mut Vec<Tag>,
-    ) -> Result<(), Error> {
+    ) -> Result<(), RegistryError> {
         self.backend.check_deletion()?;
         let removed = self.remove(name, digest, untagged).await?;
-        removed.ok_or_else(|| Error::manifest_unknown(name, digest, Missing::NotInRepository))
+        removed
+            .ok_or_else(|| RegistryError::manifest_unknown(name, digest, Missing::NotInRepository))
     }
 
     /// Removes a manifest and its tags, whether clients may delete or not. `None` if the manifest does not exist.
@@ -137,7 +138,7 @@ impl Manifests {
         name: &Name,
         digest: &Digest,
         untagged: &mut Vec<Tag>,
-    ) -> Result<Option<()>, Error> {
+    ) -> Result<Option<()>, RegistryError> {
         let announced = self
             .backend
             .announce_removal(revision(name, digest))
@@ -155,7 +156,7 @@ impl Manifests {
         &self,
         deletion: &Deletion,
         announced: Option<&AnnouncedRemoval>,
-    ) -> Result<Option<()>, Error> {
+    ) -> Result<Option<()>, RegistryError> {
         let Deletion { name, digest, .. } = deletion;
         let link = layout::revision_link(name, digest);
         if !self.backend.exists(&link).await? {
@@ -181,7 +182,7 @@ impl Manifests {
 
     /// Reads all tags and removes those that point to the manifest, in steps: a push to the repository waits for one
     /// step at most.
-    async fn remove_tags(&self, deletion: &Deletion) -> Result<(), Error> {
+    async fn remove_tags(&self, deletion: &Deletion) -> Result<(), RegistryError> {
         let Deletion { name, digest, .. } = deletion;
         let (directory, mut after) = (layout::tags(name), None);
         loop {
@@ -213,7 +214,7 @@ impl Manifests {
         name: &Name,
         digest: &Digest,
         tags: Vec<Tag>,
-    ) -> Result<Vec<Tag>, Error> {
+    ) -> Result<Vec<Tag>, RegistryError> {
         let lookups: Vec<_> = tags
             .chunks(READ)
             .map(|batch| async move {
@@ -230,13 +231,17 @@ impl Manifests {
                         found.push(tag.clone());
                     }
                 }
-                Ok::<_, Error>(found)
+                Ok::<_, RegistryError>(found)
             })
             .collect();
         stream::iter(lookups).buffered(AT_ONCE).try_concat().await
     }
 
-    async fn remove_unmoved_tags(&self, deletion: &Deletion, tags: &[Tag]) -> Result<(), Error> {
+    async fn remove_unmoved_tags(
+        &self,
+        deletion: &Deletion,
+        tags: &[Tag],
+    ) -> Result<(), RegistryError> {
         let Deletion { name, digest, .. } = deletion;
         let directories = tags.iter().map(|tag| layout::tag(name, tag));
         let directories: Vec<StorePath> = directories.collect();
@@ -258,7 +263,11 @@ impl Manifests {
     }
 
     /// Removes a tag unless it has moved: the store compares it again when it removes it.
-    async fn remove_unmoved_tag(&self, deletion: &Deletion, tag: &Tag) -> Result<(), Error> {
+    async fn remove_unmoved_tag(
+        &self,
+        deletion: &Deletion,
+        tag: &Tag,
+    ) -> Result<(), RegistryError> {
         let Deletion { name, digest, .. } = deletion;
         let link = layout::tag_current(name, tag);
         let Some((seen, content)) = self.tags.read_version(&link).await? else {

@@ -2,10 +2,10 @@
 
 use futures::{StreamExt as _, stream};
 use roadstead_oci::{Algorithm, Digest, Name, Tag};
-use roadstead_storage::{Error as StoreError, layout};
+use roadstead_storage::{StoreError, layout};
 
 use super::Manifests;
-use crate::error::Error;
+use crate::error::RegistryError;
 
 /// Names that are read together, and deletions at a time: most of their time is spent waiting for the disk.
 const PAGE: usize = 1000;
@@ -27,7 +27,7 @@ impl Manifests {
         name: &Name,
         deleted: &mut DeletedContent,
         is_stopping: &(dyn Fn() -> bool + Send + Sync),
-    ) -> Result<(), Error> {
+    ) -> Result<(), RegistryError> {
         self.backend.check_deletion()?;
         self.delete_tags(name, deleted, is_stopping).await?;
         for algorithm in Algorithm::ALL {
@@ -44,7 +44,7 @@ impl Manifests {
         name: &Name,
         deleted: &mut DeletedContent,
         is_stopping: &(dyn Fn() -> bool + Send + Sync),
-    ) -> Result<(), Error> {
+    ) -> Result<(), RegistryError> {
         let mut after: Option<Tag> = None;
         loop {
             let after_text = after.as_ref().map(Tag::as_str);
@@ -60,7 +60,7 @@ impl Manifests {
                 match result {
                     Ok(()) => deleted.tags.push(tag),
                     // Another request was faster.
-                    Err(Error::ManifestUnknown { .. }) => {}
+                    Err(RegistryError::ManifestUnknown { .. }) => {}
                     Err(error) => return Err(error),
                 }
                 check_running(is_stopping)?;
@@ -77,7 +77,7 @@ impl Manifests {
         algorithm: Algorithm,
         deleted: &mut DeletedContent,
         is_stopping: &(dyn Fn() -> bool + Send + Sync),
-    ) -> Result<(), Error> {
+    ) -> Result<(), RegistryError> {
         let Ok(directory) = layout::revisions(name).join(algorithm.as_str()) else {
             return Ok(());
         };
@@ -113,9 +113,9 @@ impl Manifests {
     }
 }
 
-fn check_running(is_stopping: &(dyn Fn() -> bool + Send + Sync)) -> Result<(), Error> {
+fn check_running(is_stopping: &(dyn Fn() -> bool + Send + Sync)) -> Result<(), RegistryError> {
     if is_stopping() {
-        return Err(Error::Busy("the registry is stopping"));
+        return Err(RegistryError::Busy("the registry is stopping"));
     }
     Ok(())
 }

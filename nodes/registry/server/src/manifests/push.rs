@@ -19,7 +19,7 @@ use crate::collect::admission::{
     ADMISSION_ATTEMPTS, Admission, attempts_exhausted, data, manifest_objects, object_digest,
     push_objects,
 };
-use crate::error::Error;
+use crate::error::RegistryError;
 use crate::link::link_to;
 use crate::missing::Missing;
 use crate::tags::moves::{TagMove, TagMoves};
@@ -89,7 +89,10 @@ pub(crate) struct PushedManifest {
 
 impl Manifests {
     #[cfg(test)]
-    pub(crate) async fn push(&self, push: ManifestPush<'_>) -> Result<PushedManifest, Error> {
+    pub(crate) async fn push(
+        &self,
+        push: ManifestPush<'_>,
+    ) -> Result<PushedManifest, RegistryError> {
         self.push_from(push, None).await
     }
 
@@ -100,7 +103,7 @@ impl Manifests {
         &self,
         push: ManifestPush<'_>,
         client: Option<SocketAddr>,
-    ) -> Result<PushedManifest, Error> {
+    ) -> Result<PushedManifest, RegistryError> {
         self.push_of(ManifestSource::Client(client), push).await
     }
 
@@ -110,7 +113,7 @@ impl Manifests {
         &self,
         push: ManifestPush<'_>,
         moves: TagMoves,
-    ) -> Result<PushedManifest, Error> {
+    ) -> Result<PushedManifest, RegistryError> {
         self.push_of(ManifestSource::Upstream(moves), push).await
     }
 
@@ -120,7 +123,7 @@ impl Manifests {
         name: &Name,
         digest: &Digest,
         tag: &Tag,
-    ) -> Result<(), Error> {
+    ) -> Result<(), RegistryError> {
         let reference = &Reference::Digest(digest.clone());
         let stored = self.find(name, reference).await?;
         let push = ManifestPush {
@@ -137,7 +140,7 @@ impl Manifests {
         &self,
         source: ManifestSource,
         push: ManifestPush<'_>,
-    ) -> Result<PushedManifest, Error> {
+    ) -> Result<PushedManifest, RegistryError> {
         let ManifestPush {
             name,
             reference,
@@ -146,7 +149,7 @@ impl Manifests {
             bytes,
         } = push;
         if tags.len() > MAX_TAGS {
-            return Err(Error::TooManyTags { limit: MAX_TAGS });
+            return Err(RegistryError::TooManyTags { limit: MAX_TAGS });
         }
         let digest = digest_of(reference, &bytes)?;
         if let Reference::Tag(tag) = reference {
@@ -202,7 +205,7 @@ impl Manifests {
         &self,
         pushed: ParsedPush<'_>,
         mut moves: TagMoves,
-    ) -> Result<(), Error> {
+    ) -> Result<(), RegistryError> {
         let ParsedPush {
             name,
             digest,
@@ -227,7 +230,7 @@ impl Manifests {
                 continue;
             }
             if pushed.is_restored && self.backend.linked_manifest(name, digest).await?.is_none() {
-                return Err(Error::manifest_unknown(
+                return Err(RegistryError::manifest_unknown(
                     name,
                     digest,
                     Missing::NotInRepository,
@@ -249,7 +252,7 @@ impl Manifests {
 
     /// References that the garbage collection is removing count as missing. The manifest itself may be pushed again
     /// after its removal.
-    fn refuse_missing(&self, manifest: &Manifest, gone: &[GcObject]) -> Result<(), Error> {
+    fn refuse_missing(&self, manifest: &Manifest, gone: &[GcObject]) -> Result<(), RegistryError> {
         if self.backend.config.validation.disabled {
             return Ok(());
         }
@@ -266,7 +269,7 @@ impl Manifests {
         if missing.is_empty() {
             Ok(())
         } else {
-            Err(Error::ReferencesUnknown(missing))
+            Err(RegistryError::ReferencesUnknown(missing))
         }
     }
 
@@ -278,7 +281,7 @@ impl Manifests {
         pushed: ParsedPush<'_>,
         moves: &mut TagMoves,
         admission: &Admission,
-    ) -> Result<bool, Error> {
+    ) -> Result<bool, RegistryError> {
         let ParsedPush {
             name, digest, tags, ..
         } = pushed;
@@ -306,7 +309,7 @@ impl Manifests {
         &self,
         pushed: ParsedPush<'_>,
         admission: &Admission,
-    ) -> Result<(), Error> {
+    ) -> Result<(), RegistryError> {
         let ParsedPush {
             name,
             digest,
@@ -319,7 +322,7 @@ impl Manifests {
             content: bytes.clone(),
         }]);
         let link = link_to(layout::revision_link(name, digest), digest);
-        let data = async { Ok::<_, Error>(data.await?) };
+        let data = async { Ok::<_, RegistryError>(data.await?) };
         let link = self.backend.write_links(admission, vec![link.into()]);
         tokio::try_join!(data, link)?;
         Ok(())
@@ -333,7 +336,7 @@ impl Manifests {
         name: &Name,
         manifest: &Manifest,
         is_written: bool,
-    ) -> Result<Vec<GcObject>, Error> {
+    ) -> Result<Vec<GcObject>, RegistryError> {
         let rules = &self.backend.config.validation;
         if rules.disabled {
             return Ok(Vec::new());
@@ -345,7 +348,7 @@ impl Manifests {
         for batch in children.chunks(AT_ONCE) {
             // Tens of thousands of references take minutes in a bucket. A push that has begun to write continues.
             if !is_written && client::has_left() {
-                return Err(Error::Busy("the client closed the connection"));
+                return Err(RegistryError::Busy("the client closed the connection"));
             }
             let lookups = batch.iter().map(|child| self.look_up(name, *child, rules));
             let lookups = futures::future::try_join_all(lookups).await?;
@@ -367,7 +370,7 @@ impl Manifests {
         } else {
             missing.truncate(MISSING_REPORTED);
             self.backend.forget_missing(name, &missing).await;
-            Err(Error::ReferencesUnknown(missing))
+            Err(RegistryError::ReferencesUnknown(missing))
         }
     }
 
@@ -376,7 +379,7 @@ impl Manifests {
         name: &Name,
         child: Child<'_>,
         rules: &ValidationSettings,
-    ) -> Result<ChildLookup, Error> {
+    ) -> Result<ChildLookup, RegistryError> {
         let found = match child {
             Child::Blob(blob) => self.backend.settle_blob(name, &blob.digest).await?,
             Child::Foreign(layer) if layer.urls.as_ref().is_none_or(Vec::is_empty) => {
@@ -401,13 +404,13 @@ impl Manifests {
 }
 
 /// The digest of a manifest. One in the path of the request must match.
-fn digest_of(reference: &Reference, bytes: &[u8]) -> Result<Digest, Error> {
+fn digest_of(reference: &Reference, bytes: &[u8]) -> Result<Digest, RegistryError> {
     let Reference::Digest(expected) = reference else {
         return Ok(Digest::of(Algorithm::CANONICAL, bytes));
     };
     let digest = Digest::of(expected.algorithm(), bytes);
     if digest != *expected {
-        return Err(Error::DigestInvalid(format!(
+        return Err(RegistryError::DigestInvalid(format!(
             "the manifest's digest is {digest}, not {expected}"
         )));
     }
@@ -437,7 +440,7 @@ fn must_be_present(child: &Descriptor, rules: &ValidationSettings) -> bool {
 
 /// Checks the URLs of a layer that clients fetch from other servers: http or https, without a fragment, and allowed by
 /// the rules.
-fn check_urls(layer: &Descriptor, rules: &ValidationSettings) -> Result<(), Error> {
+fn check_urls(layer: &Descriptor, rules: &ValidationSettings) -> Result<(), RegistryError> {
     let ManifestUrls { allow, deny } = &rules.manifest_urls;
     let unruled = allow.is_empty() && deny.is_empty();
     for url in layer.urls.iter().flatten() {
@@ -448,7 +451,7 @@ fn check_urls(layer: &Descriptor, rules: &ValidationSettings) -> Result<(), Erro
         let denied = deny.iter().any(|pattern| pattern.is_match(url));
         if unruled || !is_web || !allowed || denied {
             let digest = &layer.digest;
-            return Err(Error::ManifestRefused(format!(
+            return Err(RegistryError::ManifestRefused(format!(
                 "layer {digest} has a URL that validation.manifests.urls does not allow"
             )));
         }

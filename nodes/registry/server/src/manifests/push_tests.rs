@@ -72,7 +72,7 @@ async fn a_paused_node_moves_no_tag() {
     let first = push("first").await.unwrap().digest;
     sleeps.store(true, Ordering::Relaxed);
     let refused = push("late").await.unwrap_err();
-    assert!(matches!(refused, Error::Metadata(_)), "{refused}");
+    assert!(matches!(refused, RegistryError::Metadata(_)), "{refused}");
     let current = registry
         .backend
         .read_link(&layout::tag_current(&name, &tag))

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use futures::TryStreamExt as _;
 use roadstead_cache::Cache;
 use roadstead_oci::Digest;
-use roadstead_storage::{Driver, Error as StoreError, OpenFile, StorePath, layout};
+use roadstead_storage::{Driver, OpenFile, StoreError, StorePath, layout};
 
-use crate::error::Error;
+use crate::error::RegistryError;
 use crate::memory_budget::{MemoryBudget, MemoryPermit, SMALL, Slot};
 
 /// A stored manifest may be larger than the present limit for pushes.
@@ -70,7 +70,10 @@ impl ManifestReader {
     }
 
     /// A manifest's bytes never change, so the cache has them without asking the store.
-    pub(crate) async fn content(&self, digest: &Digest) -> Result<Option<ManifestContent>, Error> {
+    pub(crate) async fn content(
+        &self,
+        digest: &Digest,
+    ) -> Result<Option<ManifestContent>, RegistryError> {
         if let Some(bytes) = self.cache.manifest(digest) {
             return Ok(Some(ManifestContent::new(bytes, true)));
         }
@@ -82,14 +85,20 @@ impl ManifestReader {
     }
 
     /// The bytes for a reader that must not displace what pulls need from the cache.
-    pub(crate) async fn peek(&self, digest: &Digest) -> Result<Option<ManifestContent>, Error> {
+    pub(crate) async fn peek(
+        &self,
+        digest: &Digest,
+    ) -> Result<Option<ManifestContent>, RegistryError> {
         match self.cache.manifest(digest) {
             Some(bytes) => Ok(Some(ManifestContent::new(bytes, true))),
             None => self.bytes(digest).await,
         }
     }
 
-    pub(crate) async fn bytes(&self, digest: &Digest) -> Result<Option<ManifestContent>, Error> {
+    pub(crate) async fn bytes(
+        &self,
+        digest: &Digest,
+    ) -> Result<Option<ManifestContent>, RegistryError> {
         self.bytes_with_slot(digest, None).await
     }
 
@@ -98,7 +107,7 @@ impl ManifestReader {
         &self,
         digest: &Digest,
         slot: Option<&Slot<'_>>,
-    ) -> Result<Option<ManifestContent>, Error> {
+    ) -> Result<Option<ManifestContent>, RegistryError> {
         let data = layout::blob_data(digest);
         let content = match self.store.get(&data, SMALL).await {
             Err(StoreError::TooLarge { .. }) => self.read_large(&data, slot).await,
@@ -107,7 +116,7 @@ impl ManifestReader {
         };
         match content {
             Ok(content) => Ok(Some(content)),
-            Err(Error::Store(StoreError::NotFound(_))) => Ok(None),
+            Err(RegistryError::Store(StoreError::NotFound(_))) => Ok(None),
             Err(error) => Err(error),
         }
     }
@@ -116,7 +125,7 @@ impl ManifestReader {
         &self,
         data: &StorePath,
         slot: Option<&Slot<'_>>,
-    ) -> Result<ManifestContent, Error> {
+    ) -> Result<ManifestContent, RegistryError> {
         if let Some(slot) = slot {
             slot.acquire().await?;
         }
@@ -129,7 +138,7 @@ impl ManifestReader {
     }
 
     /// Reads in pieces, so that threads that wait for the disk do not each need memory for the whole manifest.
-    async fn read_whole(&self, data: &StorePath) -> Result<Bytes, Error> {
+    async fn read_whole(&self, data: &StorePath) -> Result<Bytes, RegistryError> {
         let OpenFile { size, object, .. } = self.store.open(data).await?;
         let Some(length) = usize::try_from(size)
             .ok()

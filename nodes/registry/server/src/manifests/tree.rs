@@ -5,11 +5,11 @@ use std::collections::HashSet;
 use roadstead_oci::{Child, Digest, Manifest};
 
 use super::reader::ManifestReader;
-use crate::error::Error;
+use crate::error::RegistryError;
 
 impl ManifestReader {
     /// The digests of a manifest and of all manifests below it. A missing or damaged one counts as having none below it.
-    pub(crate) async fn tree(&self, root: &Digest) -> Result<Vec<Digest>, Error> {
+    pub(crate) async fn tree(&self, root: &Digest) -> Result<Vec<Digest>, RegistryError> {
         let (mut found, mut seen) = (vec![root.clone()], HashSet::from([root.clone()]));
         let mut read = 0;
         while let Some(digest) = found.get(read).cloned() {

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use roadstead_oci::{Digest, Hasher};
-use roadstead_storage::{Error as StoreError, layout};
+use roadstead_storage::{StoreError, layout};
 use roadstead_telemetry::metrics::ProxiedContent;
 use roadstead_upstream::{PullError, PullIdentity};
 
@@ -12,14 +12,14 @@ use super::transfer::ArrivingBlob;
 use super::unstored::UnstoredBlob;
 use super::upstream_blob::UpstreamBlob;
 use crate::blobs::FoundBlob;
-use crate::error::Error;
+use crate::error::RegistryError;
 
 /// Attempts to read a blob whose size is known only once it is stored: it may be evicted right after that.
 const ATTEMPTS: usize = 3;
 
 impl MirroredRepository {
     /// The blob for a download.
-    pub(crate) async fn blob(&self, digest: &Digest) -> Result<FoundBlob, Error> {
+    pub(crate) async fn blob(&self, digest: &Digest) -> Result<FoundBlob, RegistryError> {
         let cached = self.cached_blob(digest).await;
         let is_hit = cached.is_some();
         let found = match cached {
@@ -33,7 +33,7 @@ impl MirroredRepository {
     }
 
     /// The blob for a client that asks whether it exists. Nothing is downloaded.
-    pub(crate) async fn describe_blob(&self, digest: &Digest) -> Result<FoundBlob, Error> {
+    pub(crate) async fn describe_blob(&self, digest: &Digest) -> Result<FoundBlob, RegistryError> {
         if let Some(found) = self.cached_blob(digest).await {
             return Ok(found);
         }
@@ -46,7 +46,7 @@ impl MirroredRepository {
     pub(super) async fn cached_blob(&self, digest: &Digest) -> Option<FoundBlob> {
         match self.mirror.local().blobs.find(&self.name, digest).await {
             Ok(found) => Some(found),
-            Err(Error::BlobUnknown { .. }) => None,
+            Err(RegistryError::BlobUnknown { .. }) => None,
             Err(error) => {
                 tracing::warn!(%error, name = %self.name, %digest, "could not look for a blob in the storage");
                 None

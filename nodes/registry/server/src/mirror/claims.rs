@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use roadstead_oci::{Algorithm, Digest, Name};
-use roadstead_storage::{Error as StoreError, Expected, Put, StorePath};
+use roadstead_storage::{Expected, Put, StoreError, StorePath};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use crate::backend::Backend;
-use crate::error::Error;
+use crate::error::RegistryError;
 
 const DIRECTORY: &str = "/roadstead/mirror/claims";
 
@@ -124,7 +124,7 @@ impl FetchClaims {
         &self,
         key: &str,
         upload: ClaimedUpload,
-    ) -> Result<ClaimOutcome, Error> {
+    ) -> Result<ClaimOutcome, RegistryError> {
         self.take_as(key, Some(upload)).await
     }
 
@@ -132,12 +132,12 @@ impl FetchClaims {
         &self,
         key: &str,
         mut upload: Option<ClaimedUpload>,
-    ) -> Result<ClaimOutcome, Error> {
+    ) -> Result<ClaimOutcome, RegistryError> {
         let store = &self.backend.store;
         let path = path(key)?;
         for _ in 0..ATTEMPTS {
             let epoch = self.backend.lease.epoch();
-            let epoch = epoch.ok_or(Error::Busy("this node has no lease"))?;
+            let epoch = epoch.ok_or(RegistryError::Busy("this node has no lease"))?;
             let claim = FetchClaim::new(
                 &path,
                 self.backend.collection.store_epoch(epoch),
@@ -165,17 +165,17 @@ impl FetchClaims {
                 .remove_if(&claim.path, Expected::Content(&found))
                 .await?;
         }
-        Err(Error::Busy("other nodes claim the same download"))
+        Err(RegistryError::Busy("other nodes claim the same download"))
     }
 
     /// Whether another node still has its claim.
-    pub(super) async fn is_held(&self, claim: &FetchClaim) -> Result<bool, Error> {
+    pub(super) async fn is_held(&self, claim: &FetchClaim) -> Result<bool, RegistryError> {
         let found = self.read(&claim.path).await?;
         Ok(found.as_ref() == Some(&claim.content) && self.is_live(claim).await?)
     }
 
     /// Whether any node has the claim.
-    pub(super) async fn is_taken(&self, key: &str) -> Result<bool, Error> {
+    pub(super) async fn is_taken(&self, key: &str) -> Result<bool, RegistryError> {
         Ok(self.read(&path(key)?).await?.is_some())
     }
 
@@ -188,7 +188,7 @@ impl FetchClaims {
         }
     }
 
-    async fn is_live(&self, claim: &FetchClaim) -> Result<bool, Error> {
+    async fn is_live(&self, claim: &FetchClaim) -> Result<bool, RegistryError> {
         let nodes = self.backend.metadata.cluster_view().await?.nodes;
         let collection = &self.backend.collection;
         let mut epochs = nodes
@@ -197,7 +197,7 @@ impl FetchClaims {
         Ok(epochs.any(|epoch| epoch == claim.epoch))
     }
 
-    async fn read(&self, path: &StorePath) -> Result<Option<Bytes>, Error> {
+    async fn read(&self, path: &StorePath) -> Result<Option<Bytes>, RegistryError> {
         match self.backend.store.get(path, LIMIT).await {
             Ok(content) => Ok(Some(content)),
             Err(StoreError::NotFound(_)) => Ok(None),
@@ -233,11 +233,11 @@ impl FetchClaim {
     }
 }
 
-fn path(key: &str) -> Result<StorePath, Error> {
+fn path(key: &str) -> Result<StorePath, RegistryError> {
     let digest = Digest::of(Algorithm::Sha256, key.as_bytes());
     let path = format!("{DIRECTORY}/{}", digest.hex());
     let path = path.parse();
-    path.map_err(|_malformed| Error::Store(StoreError::Damaged))
+    path.map_err(|_malformed| RegistryError::Store(StoreError::Damaged))
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use tokio::time::{Instant, timeout};
 
 use super::MirroredRepository;
 use super::upstream_health::UpstreamState;
-use crate::error::Error;
+use crate::error::RegistryError;
 use crate::referrers::ReferrersQuery;
 use crate::tags::Page;
 
@@ -27,7 +27,11 @@ const REMEMBERED_FOR: Duration = Duration::from_hours(168);
 
 impl MirroredRepository {
     /// At most `limit` tags after `last`.
-    pub(crate) async fn tags(&self, last: Option<&str>, limit: usize) -> Result<Page<Tag>, Error> {
+    pub(crate) async fn tags(
+        &self,
+        last: Option<&str>,
+        limit: usize,
+    ) -> Result<Page<Tag>, RegistryError> {
         let stored = || self.mirror.local().tags.list(&self.name, last, limit);
         let after: Option<Tag> = last.and_then(|last| last.parse().ok());
         // A text that is no tag has a place in the order of the store only.
@@ -37,8 +41,10 @@ impl MirroredRepository {
         match self.ask_for_list(self.upstream_tags(after, limit)).await {
             Ok(page) => Ok(page),
             Err(error) => stored().await.map_err(|_none| match error {
-                PullError::NotFound | PullError::Denied(_) => Error::NameUnknown(self.name.clone()),
-                error => Error::Upstream(error),
+                PullError::NotFound | PullError::Denied(_) => {
+                    RegistryError::NameUnknown(self.name.clone())
+                }
+                error => RegistryError::Upstream(error),
             }),
         }
     }
@@ -71,7 +77,7 @@ impl MirroredRepository {
     pub(crate) async fn referrers(
         &self,
         query: ReferrersQuery<'_>,
-    ) -> Result<Page<Descriptor>, Error> {
+    ) -> Result<Page<Descriptor>, RegistryError> {
         let listing = self
             .mirror
             .upstream
@@ -95,7 +101,7 @@ impl MirroredRepository {
             Err(_) if has_referrers.get(&key) == Some(false) => stored,
             Err(error) => stored.and_then(|stored| {
                 if stored.items.is_empty() && query.last.is_none() {
-                    Err(Error::Upstream(error))
+                    Err(RegistryError::Upstream(error))
                 } else {
                     Ok(stored)
                 }

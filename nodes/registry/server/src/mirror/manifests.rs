@@ -7,7 +7,7 @@ use roadstead_upstream::{FetchedManifest, PullError, PullIdentity};
 
 use super::shared_calls::SharedCalls;
 use super::{MirroredRepository, stopping};
-use crate::error::Error;
+use crate::error::RegistryError;
 use crate::manifests::StoredManifest;
 use crate::manifests::push::ManifestPush;
 use crate::memory_budget::SMALL;
@@ -27,7 +27,10 @@ pub(super) struct PulledManifest {
 
 impl MirroredRepository {
     /// The manifest for a client.
-    pub(crate) async fn manifest(&self, reference: &Reference) -> Result<StoredManifest, Error> {
+    pub(crate) async fn manifest(
+        &self,
+        reference: &Reference,
+    ) -> Result<StoredManifest, RegistryError> {
         let (found, is_hit) = match reference {
             Reference::Digest(digest) => self.manifest_by_digest(digest).await?,
             Reference::Tag(tag) => self.manifest_by_tag(tag).await?,
@@ -42,7 +45,7 @@ impl MirroredRepository {
     pub(super) async fn manifest_by_digest(
         &self,
         digest: &Digest,
-    ) -> Result<(StoredManifest, bool), Error> {
+    ) -> Result<(StoredManifest, bool), RegistryError> {
         let reference = Reference::Digest(digest.clone());
         if let Some(cached) = self.cached_manifest(&reference).await {
             return Ok((cached, true));
@@ -57,7 +60,7 @@ impl MirroredRepository {
         let manifests = &self.mirror.local().manifests;
         match manifests.find(&self.name, reference).await {
             Ok(found) => Some(found),
-            Err(Error::ManifestUnknown { .. }) => None,
+            Err(RegistryError::ManifestUnknown { .. }) => None,
             Err(error) => {
                 tracing::warn!(%error, name = %self.name, %reference, "could not look for a manifest in the storage");
                 None
@@ -66,7 +69,10 @@ impl MirroredRepository {
     }
 
     /// A manifest for a client, which may read slowly: a large one counts against a budget, unless the store has it.
-    pub(super) fn pulled_content(&self, pulled: PulledManifest) -> Result<StoredManifest, Error> {
+    pub(super) fn pulled_content(
+        &self,
+        pulled: PulledManifest,
+    ) -> Result<StoredManifest, RegistryError> {
         let PulledManifest {
             digest,
             mut bytes,
@@ -74,7 +80,9 @@ impl MirroredRepository {
         } = pulled;
         if !is_stored && bytes.len() > SMALL {
             let held = self.mirror.unstored_manifests.hold(bytes.into());
-            bytes = held.ok_or(Error::Busy("too many large manifests are being sent"))?;
+            bytes = held.ok_or(RegistryError::Busy(
+                "too many large manifests are being sent",
+            ))?;
         }
         Ok(StoredManifest::fetched(digest, bytes, is_stored))
     }

@@ -9,7 +9,7 @@ mod store_requests;
 
 use roadstead_garbage::CollectError;
 use roadstead_oci::Digest;
-use roadstead_storage::Error as StoreError;
+use roadstead_storage::StoreError;
 use roadstead_upstream::PullError;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
@@ -18,7 +18,7 @@ use super::eviction::MirrorSpaceStatus;
 use super::eviction::requested::CachedImage;
 use super::{MirroredRepository, RepositoryRoute};
 use crate::Registry;
-use crate::error::Error;
+use crate::error::RegistryError;
 pub use image_name::{ImageName, ImageNameError};
 pub use platform::{PlatformError, WantedPlatform};
 pub use store_requests::{MirrorRequestError, MirrorStoreRequest};
@@ -121,7 +121,7 @@ pub(crate) enum OperatorError {
     #[error(transparent)]
     Pull(#[from] PullError),
     #[error(transparent)]
-    Registry(#[from] Error),
+    Registry(#[from] RegistryError),
     #[error(transparent)]
     Store(#[from] StoreError),
     #[error(transparent)]

@@ -8,13 +8,13 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use roadstead_config::{AnonymousPulls, MirrorCredentials};
 use roadstead_oci::{Digest, Name, Reference};
-use roadstead_storage::{Error as StoreError, Put, StorePath};
+use roadstead_storage::{Put, StoreError, StorePath};
 use roadstead_upstream::{PullError, PullIdentity};
 use tokio::time::timeout;
 
 use super::MirroredRepository;
 use super::expiring_map::ExpiringMap;
-use crate::error::Error;
+use crate::error::RegistryError;
 
 /// An answer counts for this time, or for `freshness` if that is longer.
 const VALID_FOR: Duration = Duration::from_mins(5);
@@ -43,7 +43,10 @@ pub(crate) enum RequestedContent {
 
 impl MirroredRepository {
     /// Whether a client without a login may pull this content.
-    pub(crate) async fn is_public(&self, content: &RequestedContent) -> Result<bool, Error> {
+    pub(crate) async fn is_public(
+        &self,
+        content: &RequestedContent,
+    ) -> Result<bool, RegistryError> {
         if !self.mirror.has_secrets() {
             return Ok(true);
         }
@@ -86,12 +89,12 @@ impl MirroredRepository {
                     self.manifest_error(reference, PullError::NotFound)
                 }
                 RequestedContent::Blob(digest) => self.blob_error(digest, PullError::NotFound),
-                RequestedContent::Tags => Error::NameUnknown(self.name.clone()),
+                RequestedContent::Tags => RegistryError::NameUnknown(self.name.clone()),
             }),
             Err(error) => {
                 self.learn::<()>(&Err(error.clone()));
                 if recorded.is_none() {
-                    return Err(Error::Upstream(error));
+                    return Err(RegistryError::Upstream(error));
                 }
                 self.mirror
                     .public

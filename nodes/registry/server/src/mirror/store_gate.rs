@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::backend::Backend;
-use crate::error::Error;
+use crate::error::RegistryError;
 
 /// The pause after the storage refused a write, for example because it is full.
 const PAUSE: Duration = Duration::from_secs(30);
@@ -37,9 +37,9 @@ impl StoreGate {
     }
 
     /// Learns why content could not be stored.
-    pub(super) fn learn(&self, error: &Error) {
+    pub(super) fn learn(&self, error: &RegistryError) {
         tracing::warn!(%error, "mirrored content could not be stored: clients get it directly");
-        if matches!(error, Error::Store(error) if error.is_write_refused()) {
+        if matches!(error, RegistryError::Store(error) if error.is_write_refused()) {
             let until = Instant::now() + PAUSE;
             *self
                 .closed_until

@@ -15,7 +15,7 @@ use super::manifests::PulledManifest;
 use super::shared_calls::SharedCalls;
 use super::upstream_health::UpstreamState;
 use super::{MirroredRepository, stopping};
-use crate::error::Error;
+use crate::error::RegistryError;
 use crate::manifests::StoredManifest;
 
 /// Time that a client waits if the store has an image for the tag. It gets an answer within 5 s.
@@ -32,7 +32,10 @@ pub(super) type CheckedTags = ExpiringMap<(Name, Tag), Digest>;
 
 impl MirroredRepository {
     /// Also returns whether the store had the manifest.
-    pub(super) async fn manifest_by_tag(&self, tag: &Tag) -> Result<(StoredManifest, bool), Error> {
+    pub(super) async fn manifest_by_tag(
+        &self,
+        tag: &Tag,
+    ) -> Result<(StoredManifest, bool), RegistryError> {
         let cached = self.cached_manifest(&Reference::Tag(tag.clone())).await;
         let Some(cached) = cached else {
             let pulled = self.check_tag(tag).await;

@@ -15,7 +15,7 @@ use futures::TryStreamExt as _;
 use roadstead_config::{Config, MirrorSettings};
 use roadstead_metadata::{LocalMetadata, LogLocation, Metadata, system_clock};
 use roadstead_oci::{Digest, Reference};
-use roadstead_storage::{ByteStream, Driver, Error as StoreError, MemoryDriver};
+use roadstead_storage::{ByteStream, Driver, MemoryDriver, StoreError};
 use roadstead_telemetry::metrics::Metrics;
 
 use super::*;
@@ -91,7 +91,7 @@ impl Bench {
     }
 
     /// The digest of a manifest.
-    async fn manifest(&self, repository: &str, reference: &str) -> Result<Digest, Error> {
+    async fn manifest(&self, repository: &str, reference: &str) -> Result<Digest, RegistryError> {
         let reference: Reference = reference.parse().unwrap();
         let found = self.repository(repository).manifest(&reference).await?;
         assert_eq!(
@@ -116,7 +116,7 @@ impl Bench {
         self.registry.blobs().find(&name, digest).await.is_ok()
     }
 
-    async fn blob(&self, repository: &str, digest: &Digest) -> Result<ByteStream, Error> {
+    async fn blob(&self, repository: &str, digest: &Digest) -> Result<ByteStream, RegistryError> {
         let repository = self.repository(repository);
         let found = repository.blob(digest).await?;
         self.open(&repository, found).await
@@ -126,7 +126,7 @@ impl Bench {
         &self,
         repository: &MirroredRepository,
         found: FoundBlob,
-    ) -> Result<ByteStream, Error> {
+    ) -> Result<ByteStream, RegistryError> {
         let size = found.size;
         let opened = self.registry.blobs().open(&repository.name, found).await?;
         Ok(opened.object.read(0..size))

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use roadstead_metadata::{LogClock, Timestamp};
 use roadstead_oci::{Digest, Name};
-use roadstead_storage::{Driver, Error as StoreError, StorePath};
+use roadstead_storage::{Driver, StoreError, StorePath};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 

@@ -5,19 +5,22 @@ use roadstead_retention::Age;
 
 use super::Retention;
 use super::command::ImageReference;
-use super::run::{NO_RULES, Print};
-use crate::error::Error;
+use super::run::{NO_RULES, RetentionOutput};
+use crate::error::RegistryError;
 
 impl Retention {
     /// Marks the images durably. An unknown one is an error, after the others are marked.
     pub(super) async fn mark(
         &self,
         images: &[ImageReference],
-        print: Print<'_>,
-    ) -> Result<(), Error> {
-        let period = self.settings().ok_or(Error::Unsupported(NO_RULES))?.in_use;
+        print: RetentionOutput<'_>,
+    ) -> Result<(), RegistryError> {
+        let period = self
+            .settings()
+            .ok_or(RegistryError::Unsupported(NO_RULES))?
+            .in_use;
         if period.is_zero() {
-            return Err(Error::Unsupported(
+            return Err(RegistryError::Unsupported(
                 "retention.inuse is 0, so a mark would end at once",
             ));
         }
@@ -26,7 +29,7 @@ impl Retention {
             let name = &image.repository;
             match self.manifests.find(name, &image.reference).await {
                 Ok(found) => keys.push(ManifestKey::of(name, &found.digest)),
-                Err(Error::ManifestUnknown { .. }) => {
+                Err(RegistryError::ManifestUnknown { .. }) => {
                     print(format!("{image} is not in the registry"));
                 }
                 Err(error) => return Err(error),
@@ -39,7 +42,7 @@ impl Retention {
             Age(period)
         ));
         if keys.len() < images.len() {
-            return Err(Error::Unsupported(
+            return Err(RegistryError::Unsupported(
                 "some images are unknown; name them without the host of the registry",
             ));
         }

@@ -12,11 +12,11 @@ use roadstead_storage::{StorePath, layout};
 
 use super::Retention;
 use super::planner::{RepositoryWalk, RetentionPlanner};
-use crate::error::Error;
+use crate::error::RegistryError;
 
 impl Retention {
     /// Forgets images that are gone, or are tagged again, and removes the signatures that belonged to them.
-    pub(super) async fn clean_up(&self, planner: &RetentionPlanner) -> Result<(), Error> {
+    pub(super) async fn clean_up(&self, planner: &RetentionPlanner) -> Result<(), RegistryError> {
         let store = &*self.backend.store;
         let lists = removed_tags(store).await.map_err(unreadable)?;
         if lists.is_empty() {
@@ -57,7 +57,7 @@ impl Retention {
     }
 
     /// The released manifests that the garbage collection has removed.
-    async fn collected(&self, tag: &RemovedTag) -> Result<Vec<Digest>, Error> {
+    async fn collected(&self, tag: &RemovedTag) -> Result<Vec<Digest>, RegistryError> {
         let links = tag.released.iter();
         let links = links.map(|digest| layout::revision_link(&tag.repository, digest));
         let links: Vec<StorePath> = links.collect();
@@ -68,7 +68,7 @@ impl Retention {
     }
 
     /// Whether the tag has the image again, or still.
-    async fn is_tagged(&self, tag: &RemovedTag) -> Result<bool, Error> {
+    async fn is_tagged(&self, tag: &RemovedTag) -> Result<bool, RegistryError> {
         let link = layout::tag_current(&tag.repository, &tag.tag);
         Ok(self.backend.read_link(&link).await?.as_ref() == Some(&tag.digest))
     }
@@ -79,7 +79,7 @@ impl Retention {
         walk: &RepositoryWalk,
         name: Name,
         gone: &HashSet<Digest>,
-    ) -> Result<(), Error> {
+    ) -> Result<(), RegistryError> {
         let mut decided = walk.decide(name).await?;
         for (_, decision) in &mut decided.images {
             *decision = match decision {
@@ -95,7 +95,7 @@ impl Retention {
     }
 }
 
-pub(super) fn unreadable(error: CollectError) -> Error {
+pub(super) fn unreadable(error: CollectError) -> RegistryError {
     match error {
         CollectError::Store(error) => error.into(),
         refused @ CollectError::Refused { .. } => Unavailable::because(refused).into(),

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use super::AT_ONCE;
 use super::noted_tags::unreadable;
 use crate::catalog::{RepositoryFilter, RepositoryNames};
-use crate::error::Error;
+use crate::error::RegistryError;
 use crate::manifests::reader::ManifestReader;
 use crate::mirror::eviction::mirror_scope;
 
@@ -89,7 +89,7 @@ struct KnownPulls {
 }
 
 impl KnownPulls {
-    async fn read(store: &dyn Driver) -> Result<Self, Error> {
+    async fn read(store: &dyn Driver) -> Result<Self, RegistryError> {
         let now = store_time(store).await?;
         let times = PullTimes::load(store).await.map_err(unreadable)?;
         let pulls_since = times.recorded_since(Timestamp::from(now)).into();
@@ -129,12 +129,12 @@ impl RetentionPlanner {
         })
     }
 
-    pub async fn walk(&self) -> Result<RepositoryWalk, Error> {
+    pub async fn walk(&self) -> Result<RepositoryWalk, RegistryError> {
         self.walk_after("").await
     }
 
     /// Begins after the repository of this name.
-    pub(crate) async fn walk_after(&self, last: &str) -> Result<RepositoryWalk, Error> {
+    pub(crate) async fn walk_after(&self, last: &str) -> Result<RepositoryWalk, RegistryError> {
         Ok(RepositoryWalk {
             planner: self.clone(),
             names: RepositoryNames::new(None, last),
@@ -156,7 +156,7 @@ fn tagged_image(entry: ScannedEntry) -> Option<TaggedImage> {
 }
 
 impl RepositoryWalk {
-    pub async fn next(&mut self) -> Result<Option<RepositoryDecisions>, Error> {
+    pub async fn next(&mut self) -> Result<Option<RepositoryDecisions>, RegistryError> {
         let RetentionPlanner { store, scope, .. } = &self.planner;
         let Some(name) = self.names.next(&**store, &**scope).await? else {
             return Ok(None);
@@ -167,7 +167,7 @@ impl RepositoryWalk {
         Ok(Some(self.decide(name).await?))
     }
 
-    pub(super) async fn decide(&self, name: Name) -> Result<RepositoryDecisions, Error> {
+    pub(super) async fn decide(&self, name: Name) -> Result<RepositoryDecisions, RegistryError> {
         let RetentionPlanner { store, scope, .. } = &self.planner;
         let read = ScanContent::Unless(layout::LINK_LIMIT, &|_name| None);
         let directory = layout::tags(&name);
@@ -199,7 +199,7 @@ impl RepositoryWalk {
         name: &Name,
         images: &mut [TaggedImage],
         decisions: &[Decision],
-    ) -> Result<(), Error> {
+    ) -> Result<(), RegistryError> {
         let looks_unused = |at: &usize| {
             matches!(
                 decisions[*at],
@@ -209,7 +209,7 @@ impl RepositoryWalk {
         let going = (0..decisions.len()).filter(looks_unused);
         let going: Vec<(usize, Digest)> = going.map(|at| (at, images[at].digest.clone())).collect();
         let trees = stream::iter(going).map(|(at, digest)| async move {
-            Ok::<_, Error>((at, self.planner.reader.tree(&digest).await?))
+            Ok::<_, RegistryError>((at, self.planner.reader.tree(&digest).await?))
         });
         let mut trees = trees.buffer_unordered(AT_ONCE);
         while let Some((at, tree)) = trees.try_next().await? {

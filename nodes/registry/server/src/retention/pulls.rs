@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::noted_tags::unreadable;
-use crate::error::Error;
+use crate::error::RegistryError;
 
 /// The longest time between two saves, if there are pulls. A node that is killed loses only repeated pulls of this time.
 const SAVE_INTERVAL: Duration = Duration::from_mins(5);
@@ -100,7 +100,7 @@ impl PullRecorder {
     }
 
     /// Saves the recent pulls, and marks these manifests as in use.
-    pub(crate) async fn save(&self, marked: &[ManifestKey]) -> Result<(), Error> {
+    pub(crate) async fn save(&self, marked: &[ManifestKey]) -> Result<(), RegistryError> {
         let recent = locked(&self.unsaved).clone();
         // Before the store tells its time, so that a pause makes no pull older.
         let taken = Instant::now();
@@ -147,7 +147,9 @@ impl PullRecorder {
         let has_pulls = !locked(&self.unsaved).is_empty();
         if has_pulls {
             let saved = timeout(LAST_SAVE_WITHIN, self.save(&[])).await;
-            if let Err(error) = saved.unwrap_or(Err(Error::Busy("the storage does not answer"))) {
+            if let Err(error) =
+                saved.unwrap_or(Err(RegistryError::Busy("the storage does not answer")))
+            {
                 report(&error);
             }
         }
@@ -198,6 +200,6 @@ impl PullRecorder {
     }
 }
 
-fn report(error: &Error) {
+fn report(error: &RegistryError) {
     tracing::warn!(%error, "could not save when images were last pulled");
 }

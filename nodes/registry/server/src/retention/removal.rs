@@ -9,12 +9,12 @@ use roadstead_garbage::{RemovedTag, note_removed_tags, store_time};
 use roadstead_metadata::Timestamp;
 use roadstead_oci::{Digest, Name};
 use roadstead_retention::{Decision, TaggedImage};
-use roadstead_storage::{Error as StoreError, Expected, layout};
+use roadstead_storage::{Expected, StoreError, layout};
 
 use super::planner::{GoingTag, RepositoryDecisions};
-use super::run::Print;
+use super::run::RetentionOutput;
 use super::{AT_ONCE, Retention};
-use crate::error::Error;
+use crate::error::RegistryError;
 
 /// Tags that are listed, and then removed, together.
 const BATCH: usize = 1000;
@@ -27,8 +27,8 @@ impl Retention {
     pub(super) async fn remove_tags(
         &self,
         decided: &RepositoryDecisions,
-        print: Print<'_>,
-    ) -> Result<usize, Error> {
+        print: RetentionOutput<'_>,
+    ) -> Result<usize, RegistryError> {
         let name = &decided.name;
         let kept = decided.images.iter();
         let kept = kept.filter(|(_, decision)| matches!(decision, Decision::Keep(_)));
@@ -50,8 +50,8 @@ impl Retention {
         &self,
         name: &Name,
         going: &[GoingTag<'_>],
-        print: Print<'_>,
-    ) -> Result<usize, Error> {
+        print: RetentionOutput<'_>,
+    ) -> Result<usize, RegistryError> {
         let removals = going.iter().map(|(image, _)| self.remove_tag(name, image));
         let removals = join_all(removals).await;
         let mut gone = Vec::new();
@@ -79,7 +79,7 @@ impl Retention {
         repository: &Name,
         going: &[GoingTag<'_>],
         kept: &HashSet<&Digest>,
-    ) -> Result<Vec<RemovedTag>, Error> {
+    ) -> Result<Vec<RemovedTag>, RegistryError> {
         let removed = Timestamp::from(store_time(&*self.backend.store).await?);
         let undo = self.settings().map_or(Duration::ZERO, |it| it.undo);
         let noted = going.iter().map(|(image, _)| async move {
@@ -88,7 +88,7 @@ impl Retention {
             } else {
                 self.manifests.reader.tree(&image.digest).await?
             };
-            Ok::<_, Error>(RemovedTag {
+            Ok::<_, RegistryError>(RemovedTag {
                 repository: repository.clone(),
                 tag: image.tag.clone(),
                 digest: image.digest.clone(),
@@ -103,7 +103,7 @@ impl Retention {
     }
 
     /// Removes a tag, unless it was pushed since it was read. The store compares it again when it removes it.
-    async fn remove_tag(&self, name: &Name, image: &TaggedImage) -> Result<bool, Error> {
+    async fn remove_tag(&self, name: &Name, image: &TaggedImage) -> Result<bool, RegistryError> {
         let link = layout::tag_current(name, &image.tag);
         let Some((seen, content)) = self.tags.read_version(&link).await? else {
             return Ok(false);

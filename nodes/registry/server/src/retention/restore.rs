@@ -12,16 +12,16 @@ use roadstead_storage::{StorePath, layout};
 use super::Retention;
 use super::command::{RetentionCommand, TagSelection};
 use super::noted_tags::unreadable;
-use super::run::Print;
-use crate::error::Error;
+use super::run::RetentionOutput;
+use crate::error::RegistryError;
 
 impl Retention {
     /// Carries out a command, and prints its progress.
     pub async fn carry_out(
         &self,
         command: &RetentionCommand,
-        print: Print<'_>,
-    ) -> Result<(), Error> {
+        print: RetentionOutput<'_>,
+    ) -> Result<(), RegistryError> {
         match command {
             RetentionCommand::Run => self.run_on_request(print).await,
             RetentionCommand::List => self.list_restorable(print).await,
@@ -31,7 +31,7 @@ impl Retention {
     }
 
     /// The tags that can be restored, each as it was removed last.
-    pub(crate) async fn restorable(&self) -> Result<Vec<RemovedTag>, Error> {
+    pub(crate) async fn restorable(&self) -> Result<Vec<RemovedTag>, RegistryError> {
         let store = &*self.backend.store;
         let lists = removed_tags(store).await.map_err(unreadable)?;
         let now = Timestamp::from(store_time(store).await?);
@@ -56,7 +56,7 @@ impl Retention {
             .collect())
     }
 
-    async fn list_restorable(&self, print: Print<'_>) -> Result<(), Error> {
+    async fn list_restorable(&self, print: RetentionOutput<'_>) -> Result<(), RegistryError> {
         let restorable = self.restorable().await?;
         let now = Timestamp::from(store_time(&*self.backend.store).await?);
         for removed in &restorable {
@@ -75,7 +75,11 @@ impl Retention {
     }
 
     /// A tag that was pushed meanwhile keeps its new image.
-    async fn restore(&self, selected: &[TagSelection], print: Print<'_>) -> Result<(), Error> {
+    async fn restore(
+        &self,
+        selected: &[TagSelection],
+        print: RetentionOutput<'_>,
+    ) -> Result<(), RegistryError> {
         let (mut restored, mut failed) = (0, 0);
         for removed in self.restorable().await? {
             let RemovedTag {
@@ -102,13 +106,15 @@ impl Retention {
             }
         }
         if restored + failed == 0 {
-            return Err(Error::Unsupported(
+            return Err(RegistryError::Unsupported(
                 "no removed tag matches; `roadstead retention restore` lists those that can be restored",
             ));
         }
         print(format!("{restored} tags restored, {failed} failed"));
         if failed > 0 {
-            return Err(Error::Unsupported("some tags could not be restored"));
+            return Err(RegistryError::Unsupported(
+                "some tags could not be restored",
+            ));
         }
         Ok(())
     }

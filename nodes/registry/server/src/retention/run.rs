@@ -7,12 +7,12 @@ use roadstead_retention::Age;
 use super::Retention;
 use super::planner::RetentionPlanner;
 use super::state::{RetentionState, identity};
-use crate::error::Error;
+use crate::error::RegistryError;
 
 pub(super) const NO_RULES: &str = "the configuration has no retention.rules";
 
 /// Receives the output line by line.
-pub(super) type Print<'a> = &'a (dyn Fn(String) + Send + Sync);
+pub(super) type RetentionOutput<'a> = &'a (dyn Fn(String) + Send + Sync);
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct TagCount {
@@ -23,7 +23,7 @@ pub(crate) struct TagCount {
 impl Retention {
     /// A run that no operator watches. It removes nothing if the rules are new, or if it would remove unusually many tags:
     /// then it waits for [`run_on_request`](Self::run_on_request).
-    pub(super) async fn run_scheduled(&self) -> Result<(), Error> {
+    pub(super) async fn run_scheduled(&self) -> Result<(), RegistryError> {
         let (Some(planner), Some(settings)) = (&self.planner, self.settings()) else {
             return Ok(());
         };
@@ -47,9 +47,12 @@ impl Retention {
     }
 
     /// Removes all tags that no rule keeps.
-    pub(super) async fn run_on_request(&self, print: Print<'_>) -> Result<(), Error> {
+    pub(super) async fn run_on_request(
+        &self,
+        print: RetentionOutput<'_>,
+    ) -> Result<(), RegistryError> {
         let (Some(planner), Some(settings)) = (&self.planner, self.settings()) else {
-            return Err(Error::Unsupported(NO_RULES));
+            return Err(RegistryError::Unsupported(NO_RULES));
         };
         let mut state = self.begin_run(planner).await?;
         state.rules = Some(identity(settings));
@@ -68,8 +71,8 @@ impl Retention {
         &self,
         planner: &RetentionPlanner,
         limit: usize,
-        print: Print<'_>,
-    ) -> Result<usize, Error> {
+        print: RetentionOutput<'_>,
+    ) -> Result<usize, RegistryError> {
         let (mut walk, mut removed) = (planner.walk().await?, 0);
         while let Some(decided) = walk.next().await? {
             let going = removed + decided.removed().count();
@@ -95,7 +98,7 @@ impl Retention {
     }
 
     /// Saves the pulls of this node, so that they count, and returns the state for a run that begins now.
-    async fn begin_run(&self, planner: &RetentionPlanner) -> Result<RetentionState, Error> {
+    async fn begin_run(&self, planner: &RetentionPlanner) -> Result<RetentionState, RegistryError> {
         let store = &*self.backend.store;
         self.backend.retention_metrics.set_waiting(0);
         self.backend.pulls.save(&[]).await?;
@@ -105,7 +108,7 @@ impl Retention {
         Ok(state)
     }
 
-    async fn end_run(&self, state: &RetentionState) -> Result<(), Error> {
+    async fn end_run(&self, state: &RetentionState) -> Result<(), RegistryError> {
         state.save(&*self.backend.store).await?;
         self.backend.retention_metrics.ran();
         Ok(())
@@ -113,7 +116,7 @@ impl Retention {
 }
 
 impl RetentionPlanner {
-    pub(crate) async fn count(&self) -> Result<TagCount, Error> {
+    pub(crate) async fn count(&self) -> Result<TagCount, RegistryError> {
         let (mut walk, mut counted) = (self.walk().await?, TagCount::default());
         while let Some(decided) = walk.next().await? {
             counted.all += decided.images.len();

@@ -7,7 +7,7 @@ use std::time::Duration;
 use roadstead_config::{RetentionRule, RetentionSettings};
 use roadstead_metadata::Timestamp;
 use roadstead_oci::{Algorithm, Digest};
-use roadstead_storage::{Driver, Error as StoreError, Put, StorePath};
+use roadstead_storage::{Driver, Put, StoreError, StorePath};
 use serde::{Deserialize, Serialize};
 
 const FILE: &str = "/roadstead/retention/state";

@@ -11,12 +11,11 @@ use roadstead_garbage::{MarkPolicy, Marker, MirrorScope, removed_tags, store_tim
 use roadstead_metadata::{LocalMetadata, LogLocation, system_clock};
 use roadstead_oci::{Digest, Name, Reference, Tag};
 use roadstead_storage::{
-    Driver, DriverCall, Error as StoreError, FileStore as _, Intercepted, Interceptor,
-    MemoryDriver, layout,
+    Driver, DriverCall, FileStore as _, Intercepted, Interceptor, MemoryDriver, StoreError, layout,
 };
 
 use super::*;
-use crate::error::Error;
+use crate::error::RegistryError;
 use crate::manifests::push::ManifestPush;
 
 const HOUR: Duration = Duration::from_hours(1);
@@ -85,7 +84,10 @@ pub(super) async fn tagged(registry: &Registry) -> BTreeMap<String, Digest> {
 }
 
 /// The output of a command.
-pub(super) async fn carried_out(registry: &Registry, command: &str) -> Result<String, Error> {
+pub(super) async fn carried_out(
+    registry: &Registry,
+    command: &str,
+) -> Result<String, RegistryError> {
     let lines = Mutex::new(Vec::new());
     let print = |line| lines.lock().unwrap().push(line);
     let command = command.parse().unwrap();
@@ -122,7 +124,10 @@ async fn a_restored_tag_does_not_replace_a_newer_one() {
     carried_out(&registry, "run").await.unwrap();
     let newer = push(&registry, "v1", "newer").await;
     let refused = carried_out(&registry, "restore team/app:v1").await;
-    assert!(matches!(refused, Err(Error::Unsupported(_))), "{refused:?}");
+    assert!(
+        matches!(refused, Err(RegistryError::Unsupported(_))),
+        "{refused:?}"
+    );
     assert_eq!(tagged(&registry).await["v1"], newer);
 }
 

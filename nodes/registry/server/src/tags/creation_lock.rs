@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use roadstead_oci::{Algorithm, Digest, Name};
-use roadstead_storage::{Error as StoreError, Put, StorePath};
+use roadstead_storage::{Put, StoreError, StorePath};
 use tokio::time::{Instant, sleep};
 
 use crate::backend::Backend;
-use crate::error::Error;
+use crate::error::RegistryError;
 
 const DIRECTORY: &str = "/roadstead/immutable";
 
@@ -35,7 +35,11 @@ pub(super) struct CreationLock {
 }
 
 impl CreationLock {
-    pub(super) async fn acquire(backend: &Backend, name: &Name, epoch: u64) -> Result<Self, Error> {
+    pub(super) async fn acquire(
+        backend: &Backend,
+        name: &Name,
+        epoch: u64,
+    ) -> Result<Self, RegistryError> {
         let hash = Digest::of(Algorithm::Sha256, name.as_str().as_bytes());
         let directory = path(&format!("{DIRECTORY}/{}", hash.hex()))?;
         let epoch = backend.collection.store_epoch(epoch);
@@ -59,7 +63,7 @@ impl CreationLock {
             pause = LONGEST_PAUSE.min(pause * 2);
             sleep(Duration::from_millis(fastrand::u64(..pause))).await;
         }
-        Err(Error::Busy(
+        Err(RegistryError::Busy(
             "another node is creating a tag in this repository",
         ))
     }
@@ -96,7 +100,7 @@ async fn remove_abandoned(
     backend: &Backend,
     directory: &StorePath,
     mut files: Vec<String>,
-) -> Result<(), Error> {
+) -> Result<(), RegistryError> {
     for node in backend.metadata.cluster_view().await?.nodes.values() {
         let live = format!("{}-", backend.collection.store_epoch(node.epoch));
         files.retain(|file| !file.starts_with(&live));

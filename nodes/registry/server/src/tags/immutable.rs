@@ -14,7 +14,7 @@ use tokio::sync::{Mutex, MutexGuard, OnceCell};
 use super::Tags;
 use super::creation_lock::CreationLock;
 use crate::collect::admission::Admission;
-use crate::error::Error;
+use crate::error::RegistryError;
 use crate::link::link_to;
 
 /// Number of locks. Repositories with the same lock wait for each other's pushes of immutable tags.
@@ -59,7 +59,7 @@ impl Tags {
         name: &Name,
         digest: &Digest,
         tags: &[Tag],
-    ) -> Result<(), Error> {
+    ) -> Result<(), RegistryError> {
         let immutable = tags.iter().filter(|tag| self.is_immutable(name, tag));
         let immutable: Vec<Tag> = immutable.cloned().collect();
         self.check_free(name, digest, &immutable).await
@@ -70,7 +70,7 @@ impl Tags {
         &self,
         admission: &Admission,
         (name, digest, tags): (&Name, &Digest, &[Tag]),
-    ) -> Result<(), Error> {
+    ) -> Result<(), RegistryError> {
         if tags.is_empty() {
             return Ok(());
         }
@@ -98,7 +98,7 @@ impl Tags {
         &self,
         admission: &Admission,
         name: &Name,
-    ) -> Result<Option<CreationLock>, Error> {
+    ) -> Result<Option<CreationLock>, RegistryError> {
         let (backend, tested) = (&self.backend, &self.creations.creates_once);
         if backend.lease.is_unlimited()
             || *tested
@@ -111,7 +111,12 @@ impl Tags {
         Ok(Some(lock.await?))
     }
 
-    async fn check_free(&self, name: &Name, digest: &Digest, tags: &[Tag]) -> Result<(), Error> {
+    async fn check_free(
+        &self,
+        name: &Name,
+        digest: &Digest,
+        tags: &[Tag],
+    ) -> Result<(), RegistryError> {
         for tag in tags {
             self.check_one(name, digest, tag).await?;
         }
@@ -120,14 +125,19 @@ impl Tags {
 
     /// Fails if the tag has another image. Removes a torn link, which another registry may leave in a crash: it counts as
     /// absent.
-    async fn check_one(&self, name: &Name, digest: &Digest, tag: &Tag) -> Result<(), Error> {
+    async fn check_one(
+        &self,
+        name: &Name,
+        digest: &Digest,
+        tag: &Tag,
+    ) -> Result<(), RegistryError> {
         let link = layout::tag_current(name, tag);
         let Some((seen, content)) = self.read_version(&link).await? else {
             return Ok(());
         };
         match layout::link_target(&content) {
             Some(current) if current == *digest => Ok(()),
-            Some(current) => Err(Error::TagImmutable {
+            Some(current) => Err(RegistryError::TagImmutable {
                 name: name.clone(),
                 tag: tag.clone(),
                 current,

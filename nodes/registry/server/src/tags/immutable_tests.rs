@@ -41,7 +41,7 @@ async fn push(
     tag: &str,
     more: &[&str],
     which: &str,
-) -> Result<PushedManifest, Error> {
+) -> Result<PushedManifest, RegistryError> {
     let push = ManifestPush {
         name: &name(),
         reference: &Reference::Tag(tag.parse().unwrap()),
@@ -64,7 +64,7 @@ async fn an_immutable_tag_keeps_its_image() {
     push(&registry, "v1", &[], "a").await.unwrap();
     let refused = push(&registry, "v1", &["latest"], "b").await.unwrap_err();
     assert!(
-        matches!(&refused, Error::TagImmutable { current, .. } if *current == first),
+        matches!(&refused, RegistryError::TagImmutable { current, .. } if *current == first),
         "{refused}"
     );
     assert_eq!(tagged(&registry, "v1").await, Some(first));

@@ -10,12 +10,12 @@ use std::sync::Arc;
 
 use roadstead_metadata::Unavailable;
 use roadstead_oci::{Digest, Name, Tag};
-use roadstead_storage::{Error as StoreError, Existing, FencedPut, FileVersion, StorePath, layout};
+use roadstead_storage::{Existing, FencedPut, FileVersion, StoreError, StorePath, layout};
 use tokio::task::JoinHandle;
 
 use super::Tags;
 use crate::collect::admission::Admission;
-use crate::error::Error;
+use crate::error::RegistryError;
 use crate::link::link_to;
 
 /// The tags of one push, with their versions at its beginning.
@@ -73,7 +73,7 @@ impl Tags {
         admission: &Admission,
         moves: &mut TagMoves,
         (name, digest, tags): (&Name, &Digest, &[Tag]),
-    ) -> Result<(), Error> {
+    ) -> Result<(), RegistryError> {
         if let Some(versions) = moves.versions.take() {
             moves.seen = versions.await.map_err(Unavailable::because)??;
             // After the versions were read: the store detects what the client pushes elsewhere from then on.

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use roadstead_cache::{CacheKey, CachedDescriptor};
 use roadstead_metadata::{Command, Outcome, Segment, SessionId, SessionOrigin};
 use roadstead_oci::{Digest, Hasher, Name};
-use roadstead_storage::{Error as StoreError, PublishAttempt, StagedUpload, layout};
+use roadstead_storage::{PublishAttempt, StagedUpload, StoreError, layout};
 
 use super::session::{UploadPhase, discard};
 use super::{Chunk, Uploads, refusal};
 use crate::collect::admission::{ADMISSION_ATTEMPTS, Admission, attempts_exhausted, blob_objects};
-use crate::error::Error;
+use crate::error::RegistryError;
 use crate::missing::Missing;
 use crate::receive::hash;
 
@@ -54,7 +54,7 @@ impl Uploads {
         &self,
         origin: &SessionOrigin,
         digest: &Digest,
-    ) -> Result<Option<SealedUpload>, Error> {
+    ) -> Result<Option<SealedUpload>, RegistryError> {
         let segments = self.backend.metadata.segments(origin.session).await?;
         match self.phase(origin, digest.algorithm()).await? {
             // A sealed session gets no more segments: the list is complete.
@@ -62,7 +62,7 @@ impl Uploads {
                 Ok(Some(SealedUpload::repeated(segments)))
             }
             UploadPhase::Completed { digest: done } if done == *digest => Ok(None),
-            _other => Err(Error::UploadUnknown(Missing::UploadFinished)),
+            _other => Err(RegistryError::UploadUnknown(Missing::UploadFinished)),
         }
     }
 
@@ -72,7 +72,7 @@ impl Uploads {
         open: OpenUpload<'_>,
         digest: &Digest,
         chunk: Chunk,
-    ) -> Result<Option<SealedUpload>, Error> {
+    ) -> Result<Option<SealedUpload>, RegistryError> {
         let OpenUpload {
             origin,
             offset,
@@ -101,10 +101,10 @@ impl Uploads {
         if let Err(error) = checked.await {
             self.discard(tail.into_iter().collect());
             // Another request closed the upload and moved its bytes.
-            if matches!(error, Error::Store(StoreError::Damaged)) {
+            if matches!(error, RegistryError::Store(StoreError::Damaged)) {
                 return self.sealed_segments(origin, digest).await;
             }
-            if matches!(error, Error::DigestInvalid(_)) {
+            if matches!(error, RegistryError::DigestInvalid(_)) {
                 self.abandon(origin, offset).await;
             }
             return Err(error);
@@ -150,7 +150,7 @@ impl Uploads {
         &self,
         content: ReceivedContent<'_>,
         digest: &Digest,
-    ) -> Result<(), Error> {
+    ) -> Result<(), RegistryError> {
         let ReceivedContent {
             session,
             offset,
@@ -181,7 +181,7 @@ impl Uploads {
         name: &Name,
         digest: &Digest,
         sealed: &SealedUpload,
-    ) -> Result<(), Error> {
+    ) -> Result<(), RegistryError> {
         let mut admission = self.backend.promise(blob_objects(name, digest));
         for _ in 0..ADMISSION_ATTEMPTS {
             self.backend.admit_upload(&mut admission).await?;
@@ -199,7 +199,7 @@ impl Uploads {
         digest: &Digest,
         sealed: &SealedUpload,
         admission: &Admission,
-    ) -> Result<(), Error> {
+    ) -> Result<(), RegistryError> {
         let SealedUpload { segments, attempt } = sealed;
         let staged: Vec<StagedUpload> = segments
             .iter()
@@ -223,7 +223,7 @@ impl Uploads {
         digest: &Digest,
         size: u64,
         admission: &Admission,
-    ) -> Result<(), Error> {
+    ) -> Result<(), RegistryError> {
         self.backend.link_blob(name, digest, admission).await?;
         self.backend.eviction.stored(name, size);
         let key = CacheKey::blob(name, digest);
@@ -247,11 +247,11 @@ impl Uploads {
     }
 }
 
-pub(super) fn check_digest(content: &Digest, expected: &Digest) -> Result<(), Error> {
+pub(super) fn check_digest(content: &Digest, expected: &Digest) -> Result<(), RegistryError> {
     if content == expected {
         return Ok(());
     }
-    Err(Error::DigestInvalid(format!(
+    Err(RegistryError::DigestInvalid(format!(
         "the content's digest is {content}, not {expected}"
     )))
 }

@@ -8,7 +8,7 @@ use roadstead_storage::Driver;
 
 use super::Uploads;
 use super::small::UNSTAGED;
-use crate::error::Error;
+use crate::error::RegistryError;
 use crate::missing::Missing;
 use crate::token::{self, UploadState};
 
@@ -45,12 +45,16 @@ pub(crate) struct ResumePoint {
 
 impl Uploads {
     /// The bytes of a session that receives more.
-    pub(crate) async fn progress(&self, name: &Name, id: &str) -> Result<ResumePoint, Error> {
+    pub(crate) async fn progress(
+        &self,
+        name: &Name,
+        id: &str,
+    ) -> Result<ResumePoint, RegistryError> {
         let origin = self.origin(name, id)?;
         let UploadPhase::Receiving { offset, hasher } =
             self.phase(&origin, Algorithm::CANONICAL).await?
         else {
-            return Err(Error::UploadUnknown(Missing::UploadFinished));
+            return Err(RegistryError::UploadUnknown(Missing::UploadFinished));
         };
         let mut segments = self.backend.metadata.segments(origin.session).await?;
         // Another node may have added some since.
@@ -71,14 +75,14 @@ impl Uploads {
     }
 
     /// The session that a path names, if a registry with the same secret created it.
-    pub(crate) fn origin(&self, name: &Name, id: &str) -> Result<SessionOrigin, Error> {
+    pub(crate) fn origin(&self, name: &Name, id: &str) -> Result<SessionOrigin, RegistryError> {
         let origin = token::parse_id(id)
             .map(|id| token::origin(id, name))
-            .ok_or(Error::UploadUnknown(Missing::UploadNeverBegun))?;
+            .ok_or(RegistryError::UploadUnknown(Missing::UploadNeverBegun))?;
         if self.keys.is_minted(&origin) {
             Ok(origin)
         } else {
-            Err(Error::UploadUnknown(Missing::UploadSignature))
+            Err(RegistryError::UploadUnknown(Missing::UploadSignature))
         }
     }
 
@@ -88,13 +92,13 @@ impl Uploads {
         name: &Name,
         id: &str,
         state: Option<&str>,
-    ) -> Result<UploadSession, Error> {
+    ) -> Result<UploadSession, RegistryError> {
         let origin = self.origin(name, id)?;
-        let state = state.ok_or(Error::UploadInvalid(
+        let state = state.ok_or(RegistryError::UploadInvalid(
             "the upload's _state is missing: use the Location header unchanged",
         ))?;
         let state = self.keys.verify(&origin, state);
-        let state = state.ok_or(Error::UploadInvalid(
+        let state = state.ok_or(RegistryError::UploadInvalid(
             "the upload's _state was not issued by this registry for this upload",
         ))?;
         Ok(UploadSession { origin, state })
@@ -105,14 +109,14 @@ impl Uploads {
         &self,
         origin: &SessionOrigin,
         algorithm: Algorithm,
-    ) -> Result<UploadPhase, Error> {
+    ) -> Result<UploadPhase, RegistryError> {
         match self.backend.metadata.session(origin.session).await? {
             Some(record) if *record.repository() != origin.repository => {
-                Err(Error::UploadUnknown(Missing::UploadSignature))
+                Err(RegistryError::UploadUnknown(Missing::UploadSignature))
             }
             Some(Record::Receiving { offset, state, .. }) => {
                 let hasher = Hasher::restore(&state)
-                    .map_err(|_damaged| roadstead_storage::Error::Damaged)?;
+                    .map_err(|_damaged| roadstead_storage::StoreError::Damaged)?;
                 Ok(UploadPhase::Receiving {
                     offset,
                     hasher: Box::new(hasher),
@@ -126,19 +130,23 @@ impl Uploads {
                     hasher: Box::new(Hasher::new(algorithm)),
                 })
             }
-            Some(Record::Cancelled { .. }) => Err(Error::UploadUnknown(Missing::UploadCancelled)),
-            None => Err(Error::UploadUnknown(Missing::UploadExpired)),
+            Some(Record::Cancelled { .. }) => {
+                Err(RegistryError::UploadUnknown(Missing::UploadCancelled))
+            }
+            None => Err(RegistryError::UploadUnknown(Missing::UploadExpired)),
         }
     }
 
     /// Ends the session without a blob. Its bytes are removed in the background.
-    pub(crate) async fn end(&self, command: Command) -> Result<(), Error> {
+    pub(crate) async fn end(&self, command: Command) -> Result<(), RegistryError> {
         match self.backend.metadata.propose(command).await? {
             Outcome::Discarded { segments, .. } => {
                 self.discard(segments);
                 Ok(())
             }
-            outcome => Err(Error::UploadUnknown(Missing::upload_after(&outcome))),
+            outcome => Err(RegistryError::UploadUnknown(Missing::upload_after(
+                &outcome,
+            ))),
         }
     }
 

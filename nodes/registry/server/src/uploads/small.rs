@@ -9,13 +9,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use roadstead_metadata::{Command, Outcome, Segment, SessionOrigin};
 use roadstead_oci::{Digest, Hasher};
-use roadstead_storage::{Error as StoreError, PublishAttempt, Put, StagedUpload, layout};
+use roadstead_storage::{PublishAttempt, Put, StagedUpload, StoreError, layout};
 
 use super::session::UploadSession;
 use super::{Chunk, Uploads, refusal};
 use crate::body::Body;
 use crate::collect::admission::{ADMISSION_ATTEMPTS, attempts_exhausted, blob_objects};
-use crate::error::Error;
+use crate::error::RegistryError;
 use crate::receive::hash;
 
 /// Within the memory that each upload may use.
@@ -40,7 +40,7 @@ impl<'a> SmallBlob<'a> {
         body: &mut Body,
         origin: &'a SessionOrigin,
         digest: &'a Digest,
-    ) -> Result<Option<Self>, Error> {
+    ) -> Result<Option<Self>, RegistryError> {
         let whole = body.peek_whole(LARGEST, ARRIVES_WITHIN).await?;
         let Some(bytes) = whole.filter(|bytes| !bytes.is_empty()) else {
             return Ok(None);
@@ -80,7 +80,7 @@ impl Uploads {
         upload: &UploadSession,
         digest: &Digest,
         chunk: &mut Chunk,
-    ) -> Result<bool, Error> {
+    ) -> Result<bool, RegistryError> {
         if upload.state.offset > 0 || chunk.range.is_some() || !chunk.body.is_sending() {
             return Ok(false);
         }
@@ -88,12 +88,12 @@ impl Uploads {
             return Ok(false);
         };
         match self.complete_small(&blob).await {
-            Err(Error::UploadUnknown(_) | Error::RangeInvalid { .. }) => Ok(false),
+            Err(RegistryError::UploadUnknown(_) | RegistryError::RangeInvalid { .. }) => Ok(false),
             completed => completed.map(|()| true),
         }
     }
 
-    async fn complete_small(&self, blob: &SmallBlob<'_>) -> Result<(), Error> {
+    async fn complete_small(&self, blob: &SmallBlob<'_>) -> Result<(), RegistryError> {
         self.publish_small(blob, Some(blob.seal())).await?;
         self.finish(blob.origin.session);
         Ok(())
@@ -104,7 +104,7 @@ impl Uploads {
         &self,
         blob: &SmallBlob<'_>,
         mut seal: Option<Command>,
-    ) -> Result<(), Error> {
+    ) -> Result<(), RegistryError> {
         let (name, digest) = (&blob.origin.repository, blob.digest);
         let mut admission = self.backend.promise(blob_objects(name, digest));
         for _ in 0..ADMISSION_ATTEMPTS {
@@ -129,7 +129,7 @@ impl Uploads {
     }
 
     /// Existing bytes are not replaced: a bucket would fail their readers.
-    async fn store_small(&self, blob: &SmallBlob<'_>) -> Result<(), Error> {
+    async fn store_small(&self, blob: &SmallBlob<'_>) -> Result<(), RegistryError> {
         let (store, path) = (&self.backend.store, layout::blob_data(blob.digest));
         let put = Put {
             path: path.clone(),

@@ -99,8 +99,8 @@ async fn an_upload_that_is_cancelled_or_continued_meanwhile_publishes_nothing() 
             uploads.append(upload.clone(), chunk()).await.unwrap();
         }
         match uploads.complete(upload, &digest, chunk()).await {
-            Err(Error::UploadUnknown(_)) if is_cancelled => {}
-            Err(Error::RangeInvalid { offset: 13 }) if !is_cancelled => {}
+            Err(RegistryError::UploadUnknown(_)) if is_cancelled => {}
+            Err(RegistryError::RangeInvalid { offset: 13 }) if !is_cancelled => {}
             other => panic!("{other:?}"),
         }
         assert_eq!(served(&registry, &digest).await, None);

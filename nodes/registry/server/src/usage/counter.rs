@@ -7,11 +7,11 @@ use futures::future::try_join_all;
 use roadstead_config::{Config, QuotaSettings};
 use roadstead_garbage::MirrorScope;
 use roadstead_oci::{Algorithm, Digest, Manifest, Name, References};
-use roadstead_storage::{Driver, Error as StoreError, ScanContent, layout};
+use roadstead_storage::{Driver, ScanContent, StoreError, layout};
 
 use super::{ContentId, ContentSizes, SpaceUsage, UsageReport};
 use crate::catalog::{RepositoryFilter, RepositoryNames};
-use crate::error::Error;
+use crate::error::RegistryError;
 use crate::manifests::reader::ManifestReader;
 use crate::mirror::eviction::mirror_scope;
 
@@ -102,7 +102,7 @@ impl UsageCounter {
         Self { scope, ..self }
     }
 
-    pub async fn count(&mut self) -> Result<UsageReport, Error> {
+    pub async fn count(&mut self) -> Result<UsageReport, RegistryError> {
         let mut names = RepositoryNames::new(self.scope.prefix.clone(), "");
         let mut first = self.scope.prefix.clone().filter(|it| self.scope.has(it));
         let (mut report, mut total) = (UsageReport::default(), DistinctSum::default());
@@ -132,7 +132,7 @@ impl UsageCounter {
         Ok(report)
     }
 
-    async fn count_repository(&mut self, name: &Name) -> Result<DistinctSum, Error> {
+    async fn count_repository(&mut self, name: &Name) -> Result<DistinctSum, RegistryError> {
         let (mut sum, mut unread) = (DistinctSum::default(), Vec::new());
         for algorithm in Algorithm::ALL {
             let directory = layout::revisions(name).join(algorithm.as_str());
@@ -180,7 +180,7 @@ impl UsageCounter {
         &self,
         digest: &Digest,
         known: &ContentSizes,
-    ) -> Result<(Vec<(ContentId, u64)>, bool), Error> {
+    ) -> Result<(Vec<(ContentId, u64)>, bool), RegistryError> {
         let Some(bytes) = self.reader.bytes(digest).await? else {
             return Ok((Vec::new(), false));
         };

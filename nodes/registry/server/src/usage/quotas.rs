@@ -14,7 +14,7 @@ use super::tracker::TimedCount;
 use super::{ContentId, ContentSizes, UsageCounter, UsageReport, UsageTracker};
 use crate::backend::Backend;
 use crate::catalog::RepositoryFilter as _;
-use crate::error::Error;
+use crate::error::RegistryError;
 
 /// Without counting again, a node admits this part of the free space: other nodes admit pushes, too.
 const SHARES: u64 = 10;
@@ -100,7 +100,7 @@ impl Backend {
         digest: &Digest,
         manifest: &Manifest,
         length: usize,
-    ) -> Result<Option<SpaceReservation>, Error> {
+    ) -> Result<Option<SpaceReservation>, RegistryError> {
         let quotas = self.quotas.of(name);
         let Some(first) = quotas.first() else {
             return Ok(None);
@@ -128,7 +128,7 @@ impl Backend {
     }
 
     /// Spares a client the upload of layers whose manifest would be refused.
-    pub(crate) async fn refuse_if_full(&self, name: &Name) -> Result<(), Error> {
+    pub(crate) async fn refuse_if_full(&self, name: &Name) -> Result<(), RegistryError> {
         for quota in self.quotas.of(name) {
             if quota.full().is_some() {
                 quota.count_again().await?;
@@ -166,15 +166,15 @@ impl Backend {
 
 impl Quota {
     /// If that takes too long, the count before it stays in use.
-    async fn count_again(&self) -> Result<(), Error> {
+    async fn count_again(&self) -> Result<(), RegistryError> {
         let counted = timeout(PATIENCE, self.tracker.count()).await;
         counted.map_or(Ok(()), |counted| counted.map(drop))
     }
 
     /// Admits a push that adds nothing, or fits with the other pushes since the count into one share of the free space.
-    fn admit(&self, push: &Arc<QuotaPush>, shares: u64) -> Result<(), Error> {
+    fn admit(&self, push: &Arc<QuotaPush>, shares: u64) -> Result<(), RegistryError> {
         let mut admitted = self.admitted();
-        let count = self.tracker.latest().ok_or(Error::Busy(
+        let count = self.tracker.latest().ok_or(RegistryError::Busy(
             "the space of this quota is still being counted",
         ))?;
         let uncounted = uncounted(&mut admitted, &count);
@@ -208,8 +208,8 @@ impl Quota {
             .filter(|count| count.report.total.bytes >= self.settings.limit)
     }
 
-    fn refusal(&self, count: &TimedCount, uncounted: u64, needed: u64) -> Error {
-        Error::QuotaExceeded(QuotaRefusal {
+    fn refusal(&self, count: &TimedCount, uncounted: u64, needed: u64) -> RegistryError {
+        RegistryError::QuotaExceeded(QuotaRefusal {
             prefix: self.settings.label(),
             used: count.report.total.bytes + uncounted,
             limit: self.settings.limit,

@@ -7,7 +7,7 @@ use roadstead_metadata::Unavailable;
 use tokio::time::{Instant, timeout};
 
 use super::{UsageCounter, UsageReport};
-use crate::error::Error;
+use crate::error::RegistryError;
 
 /// Unless a quota is nearly reached, counting takes at most this part of the time.
 const REUSE: u32 = 20;
@@ -48,7 +48,7 @@ impl UsageTracker {
     }
 
     /// A count that begins after this call.
-    pub(super) async fn count(&self) -> Result<Arc<TimedCount>, Error> {
+    pub(super) async fn count(&self) -> Result<Arc<TimedCount>, RegistryError> {
         let asked = Instant::now();
         let mut counter = Arc::clone(&self.counter).lock_owned().await;
         if let Some(shared) = self.latest().filter(|it| it.began > asked) {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::ClaimLease;
 use crate::intercepted::Intercepted;
 use crate::interceptor::{DriverCall, Interceptor, Operation};
-use crate::{Driver, Error};
+use crate::{Driver, StoreError};
 
 /// A driver that writes only while the claim on its store holds.
 pub type ClaimedDriver = Intercepted<ClaimGuard>;
@@ -21,7 +21,7 @@ impl ClaimedDriver {
 pub struct ClaimGuard(ClaimLease);
 
 impl Interceptor for ClaimGuard {
-    async fn before(&self, call: &DriverCall<'_>) -> Result<(), Error> {
+    async fn before(&self, call: &DriverCall<'_>) -> Result<(), StoreError> {
         if !writes(call.operation) || self.0.is_held() {
             return Ok(());
         }
@@ -30,7 +30,7 @@ impl Interceptor for ClaimGuard {
             io::ErrorKind::TimedOut,
             "another server may have taken over; writes resume when the claim is confirmed",
         );
-        Err(Error::Io {
+        Err(StoreError::Io {
             what: "the claim on the storage has lapsed".to_owned(),
             source,
         })

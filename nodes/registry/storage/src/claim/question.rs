@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use super::{ClaimError, LIMIT};
 use crate::driver::ScanContent;
-use crate::{Driver, Error, Put, StorePath};
+use crate::{Driver, Put, StoreError, StorePath};
 
 /// A question that was written.
 #[derive(Debug)]
@@ -29,7 +29,7 @@ impl LivenessQuestion {
 
     pub(super) async fn is_answered(&self, store: &dyn Driver) -> Result<bool, ClaimError> {
         match store.get(&self.0, LIMIT).await {
-            Err(Error::NotFound(_)) => Ok(true),
+            Err(StoreError::NotFound(_)) => Ok(true),
             asked => Ok(asked.map(|_| false)?),
         }
     }
@@ -44,7 +44,7 @@ pub(super) async fn answer(store: &dyn Driver) -> Result<(), ClaimError> {
             continue;
         };
         match store.remove(&path).await {
-            Ok(()) | Err(Error::NotFound(_)) => {}
+            Ok(()) | Err(StoreError::NotFound(_)) => {}
             Err(error) => return Err(error.into()),
         }
     }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::{ClaimError, LIMIT};
-use crate::{Driver, Error, Put, StorePath};
+use crate::{Driver, Put, StoreError, StorePath};
 
 /// The first line: kind and version of the file.
 const TITLE: &str = "roadstead server 1";
@@ -65,15 +65,15 @@ pub(super) fn clock() -> StorePath {
 pub(super) async fn read(store: &dyn Driver) -> Result<Option<ClaimRecord>, ClaimError> {
     let path = path();
     let content = match store.get(&path, LIMIT).await {
-        Err(Error::NotFound(_)) => return Ok(None),
-        Err(Error::TooLarge { .. }) => return Err(ClaimError::Strange { path }),
+        Err(StoreError::NotFound(_)) => return Ok(None),
+        Err(StoreError::TooLarge { .. }) => return Err(ClaimError::Strange { path }),
         content => content?,
     };
     let record = str::from_utf8(&content).ok().and_then(ClaimRecord::parse);
     record.map(Some).ok_or(ClaimError::Strange { path })
 }
 
-pub(super) async fn write(store: &dyn Driver, record: &ClaimRecord) -> Result<(), Error> {
+pub(super) async fn write(store: &dyn Driver, record: &ClaimRecord) -> Result<(), StoreError> {
     let content = Bytes::from(record.text());
     let path = path();
     store.put(vec![Put { path, content }]).await

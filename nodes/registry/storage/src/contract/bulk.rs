@@ -1,7 +1,7 @@
 //! Bulk reads: the same file in many directories, and many files at once.
 
 use super::{get, path, put};
-use crate::Error;
+use crate::StoreError;
 use crate::driver::{Driver, ScanContent, ScannedEntry};
 
 pub(super) async fn of_directories(driver: &dyn Driver) {
@@ -75,7 +75,7 @@ async fn many_at_once(driver: &dyn Driver) {
     assert!(
         matches!(
             got.as_slice(),
-            [Ok(one), Err(Error::NotFound(_)), Err(Error::TooLarge { .. })] if one == "x"
+            [Ok(one), Err(StoreError::NotFound(_)), Err(StoreError::TooLarge { .. })] if one == "x"
         ),
         "each has its own answer: {got:?}"
     );

@@ -4,7 +4,7 @@ use futures::future::join_all;
 
 use super::{Fenced, get, is_absent, path, put};
 use crate::driver::{Driver, Put};
-use crate::{Error, Existing, FencedPut, FencingToken};
+use crate::{Existing, FencedPut, FencingToken, StoreError};
 
 const RACES: usize = 20;
 const WRITERS: usize = 8;
@@ -52,7 +52,7 @@ async fn create_under(
     epoch: u64,
     at: &str,
     content: &str,
-) -> Result<(), Error> {
+) -> Result<(), StoreError> {
     let put = Put {
         path: path(at),
         content: content.to_owned().into(),
@@ -79,7 +79,7 @@ pub(super) async fn under_an_epoch(driver: &dyn Driver, fenced: Fenced) {
     if fenced == Fenced::AtOnce {
         let late = create_under(driver, 99, "/t/late/link", "x").await;
         assert!(
-            matches!(late, Err(Error::Fenced)),
+            matches!(late, Err(StoreError::Fenced)),
             "the epoch is over: {late:?}"
         );
         is_absent(driver.stat(&path("/t/late/link"))).await;

@@ -1,7 +1,7 @@
 //! `ensure` and `get_settled`: files that exist already, or that another request has just written.
 
 use super::{is_absent, path, put};
-use crate::Error;
+use crate::StoreError;
 use crate::driver::{Driver, Put};
 
 pub(super) async fn small_files(driver: &dyn Driver) {
@@ -27,5 +27,8 @@ pub(super) async fn small_files(driver: &dyn Driver) {
     }
     is_absent(driver.get_settled(&path("/nowhere"), 4)).await;
     let limited = driver.get_settled(&path("/absent"), 3).await;
-    assert!(matches!(limited, Err(Error::TooLarge { limit: 3, .. })));
+    assert!(matches!(
+        limited,
+        Err(StoreError::TooLarge { limit: 3, .. })
+    ));
 }

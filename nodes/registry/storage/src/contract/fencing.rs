@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 
 use super::{Fenced, get, is_absent, path, put};
 use crate::driver::{Driver, Put};
-use crate::{Error, Existing, FencedPut, FencingToken, RemovalOutcome};
+use crate::{Existing, FencedPut, FencingToken, RemovalOutcome, StoreError};
 
 fn held(epoch: u64) -> FencingToken<'static> {
     let is_held = &|| true;
@@ -59,7 +59,7 @@ pub(super) async fn writes(driver: &dyn Driver, fenced: Fenced) {
                 let write = vec![link(at, "x", existing.clone())];
                 let late = driver.put_fenced(held(epoch), write).await;
                 assert!(
-                    matches!(late, Err(Error::Fenced)),
+                    matches!(late, Err(StoreError::Fenced)),
                     "epoch {epoch} is over: {late:?}"
                 );
             }
@@ -79,7 +79,7 @@ async fn by_expiry(driver: &dyn Driver) {
         let write = vec![link("/f/late", "x", existing)];
         let late = driver.put_fenced(lost, write).await;
         assert!(
-            matches!(late, Err(Error::Fenced)),
+            matches!(late, Err(StoreError::Fenced)),
             "the lease is over: {late:?}"
         );
     }
@@ -102,7 +102,7 @@ pub(super) async fn removals(driver: Arc<dyn Driver>, fenced: Fenced) {
     let no = || std::future::ready(false).boxed();
     let fenced_off = driver.remove_fenced(&all, &no).await;
     assert!(
-        matches!(fenced_off, Err(Error::Fenced)),
+        matches!(fenced_off, Err(StoreError::Fenced)),
         "the caller may not remove: {fenced_off:?}"
     );
     assert_eq!(get(&*driver, "/r/a/data").await, "old");

@@ -1,7 +1,7 @@
 //! Removals, and conditional removals.
 
 use super::{get, is_absent, path, put};
-use crate::Error;
+use crate::StoreError;
 use crate::driver::{Driver, Expected, Put};
 
 /// Rounds of a race between a conditional removal and a new write, which must never be undone.
@@ -125,7 +125,7 @@ pub(super) async fn racing_removals(driver: Box<dyn Driver>) {
         tokio::spawn(async move {
             for _ in 0..100 {
                 match driver.remove(&tree).await {
-                    Ok(()) | Err(Error::NotFound(_)) => tokio::task::yield_now().await,
+                    Ok(()) | Err(StoreError::NotFound(_)) => tokio::task::yield_now().await,
                     Err(error) => panic!("a removal failed: {error}"),
                 }
             }

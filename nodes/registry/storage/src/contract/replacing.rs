@@ -6,7 +6,7 @@ use futures::future::{join_all, try_join};
 
 use super::{Fenced, get, is_absent, path, put};
 use crate::driver::{Driver, Put};
-use crate::{Error, Existing, Expected, FencedPut, FencingToken, FileVersion};
+use crate::{Existing, Expected, FencedPut, FencingToken, FileVersion, StoreError};
 
 const EPOCH: u64 = 7;
 
@@ -122,7 +122,7 @@ async fn is_fenced(driver: &dyn Driver) {
     let late = vec![replacement(put, seen)];
     let late = driver.put_fenced(held(99), late).await;
     assert!(
-        matches!(late, Err(Error::Fenced)),
+        matches!(late, Err(StoreError::Fenced)),
         "the epoch is over: {late:?}"
     );
     is_absent(driver.stat(&path("/t/late"))).await;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::StreamExt as _;
 
 use super::{Removed, is_absent, path, put};
-use crate::Error;
+use crate::StoreError;
 use crate::driver::{Driver, OpenFile, PublishAttempt, PublishOutcome, StagedUpload};
 
 /// Pieces of odd sizes, `length` bytes in all; each byte depends on its position.
@@ -133,7 +133,7 @@ pub(super) async fn publishing_damaged_places(driver: &dyn Driver) {
         .publish(&[lost], &target, PublishAttempt::First)
         .await;
     assert!(
-        matches!(published, Err(Error::Damaged)),
+        matches!(published, Err(StoreError::Damaged)),
         "missing parts are damage"
     );
     is_absent(driver.stat(&target)).await;
@@ -145,7 +145,7 @@ pub(super) async fn publishing_damaged_places(driver: &dyn Driver) {
         .publish(&[short], &target, PublishAttempt::First)
         .await;
     assert!(
-        matches!(published, Err(Error::Damaged)),
+        matches!(published, Err(StoreError::Damaged)),
         "so are short ones"
     );
     is_absent(driver.stat(&target)).await;

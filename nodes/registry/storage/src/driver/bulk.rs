@@ -9,7 +9,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::files::DirectoryEntry;
 use super::{FileStore, scan};
-use crate::{Error, StorePath};
+use crate::{StoreError, StorePath};
 
 /// Requests to a store at a time.
 const CONCURRENCY: usize = 16;
@@ -22,7 +22,7 @@ pub trait BulkReads: FileStore {
         &self,
         paths: &[StorePath],
         limit: usize,
-    ) -> Result<Vec<Result<Bytes, Error>>, Error> {
+    ) -> Result<Vec<Result<Bytes, StoreError>>, StoreError> {
         let mut all = Vec::with_capacity(paths.len());
         for path in paths {
             all.push(self.get(path, limit).await);
@@ -31,11 +31,11 @@ pub trait BulkReads: FileStore {
     }
 
     /// Which of these files and directories exist.
-    async fn which_exist(&self, paths: &[StorePath]) -> Result<Vec<bool>, Error> {
+    async fn which_exist(&self, paths: &[StorePath]) -> Result<Vec<bool>, StoreError> {
         each(paths, |path| async move {
             match self.stat(path).await {
                 Ok(_) => Ok(true),
-                Err(Error::NotFound(_)) => Ok(false),
+                Err(StoreError::NotFound(_)) => Ok(false),
                 Err(error) => Err(error),
             }
         })
@@ -49,19 +49,19 @@ pub trait BulkReads: FileStore {
         directory: &StorePath,
         file: &str,
         names: &[&str],
-    ) -> Result<Vec<bool>, Error> {
+    ) -> Result<Vec<bool>, StoreError> {
         let files = names.iter().map(|name| {
             format!("{}/{name}/{file}", directory.as_str().trim_end_matches('/')).parse()
         });
         let files: Result<Vec<StorePath>, _> = files.collect();
         // Listed names are valid in a path, and so is the caller's `file`.
-        let files = files.map_err(|_malformed| Error::NotFound(directory.clone()))?;
+        let files = files.map_err(|_malformed| StoreError::NotFound(directory.clone()))?;
         self.which_exist(&files).await
     }
 
     /// Whether files that existed moments ago still do, where another process may have removed them and looking costs next to
     /// nothing. A store that would need a request answers yes.
-    async fn are_still_there(&self, _paths: &[StorePath]) -> Result<bool, Error> {
+    async fn are_still_there(&self, _paths: &[StorePath]) -> Result<bool, StoreError> {
         Ok(true)
     }
 
@@ -70,10 +70,10 @@ pub trait BulkReads: FileStore {
         &self,
         directories: &[StorePath],
         limit: usize,
-    ) -> Result<Vec<Vec<DirectoryEntry>>, Error> {
+    ) -> Result<Vec<Vec<DirectoryEntry>>, StoreError> {
         each(directories, |directory| async move {
             match self.list(directory, None, limit).await {
-                Err(Error::NotFound(_)) => Ok(Vec::new()),
+                Err(StoreError::NotFound(_)) => Ok(Vec::new()),
                 listed => listed,
             }
         })
@@ -87,16 +87,16 @@ pub trait BulkReads: FileStore {
         directory: &StorePath,
         file: &str,
         read: ScanContent<'_>,
-    ) -> Result<Vec<ScannedEntry>, Error> {
+    ) -> Result<Vec<ScannedEntry>, StoreError> {
         scan::one_by_one(self, directory, file, read).await
     }
 }
 
 /// Asks the same about each path, [`CONCURRENCY`] at a time.
-pub(super) async fn each<'a, T, F: Future<Output = Result<T, Error>>>(
+pub(super) async fn each<'a, T, F: Future<Output = Result<T, StoreError>>>(
     paths: &'a [StorePath],
     ask: impl Fn(&'a StorePath) -> F,
-) -> Result<Vec<T>, Error> {
+) -> Result<Vec<T>, StoreError> {
     let asked: Vec<F> = paths.iter().map(ask).collect();
     stream::iter(asked)
         .buffered(CONCURRENCY)

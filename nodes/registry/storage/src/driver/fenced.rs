@@ -13,18 +13,19 @@ use futures::future::BoxFuture;
 
 use super::FileStore;
 use super::files::Put;
-use crate::{Error, StorePath};
+use crate::{StoreError, StorePath};
 
 /// Conditional and fenced writes.
 #[async_trait]
 pub trait FencedWrites: FileStore {
     /// Writes a small file if none exists, and returns whether it did. Of several concurrent callers one does. A store that
     /// knows no conditions (some speak S3 without them) keeps the file of the last one.
-    async fn put_new(&self, write: Put) -> Result<bool, Error>;
+    async fn put_new(&self, write: Put) -> Result<bool, StoreError>;
 
     /// Removes a small file if it is the expected one, and returns whether it did. A file that another writer put there
     /// meanwhile stays, or is put back.
-    async fn remove_if(&self, path: &StorePath, expected: Expected<'_>) -> Result<bool, Error>;
+    async fn remove_if(&self, path: &StorePath, expected: Expected<'_>)
+    -> Result<bool, StoreError>;
 
     /// Removes the file of that path from each of these directories if it has this content, and then the directory `beside`
     /// it; returns which it removed. Directories that are empty then go as well. Like [`remove_if`](Self::remove_if), but
@@ -35,7 +36,7 @@ pub trait FencedWrites: FileStore {
         file: &str,
         content: &[u8],
         beside: &str,
-    ) -> Result<Vec<bool>, Error> {
+    ) -> Result<Vec<bool>, StoreError> {
         super::bulk::each(directories, |directory| async move {
             let below = |rest: &str| format!("{directory}/{rest}").parse::<StorePath>();
             let (Ok(file), Ok(beside)) = (below(file), below(beside)) else {
@@ -44,7 +45,7 @@ pub trait FencedWrites: FileStore {
             let removed = self.remove_if(&file, Expected::Content(content)).await?;
             if removed {
                 match self.remove(&beside).await {
-                    Ok(()) | Err(Error::NotFound(_)) => {}
+                    Ok(()) | Err(StoreError::NotFound(_)) => {}
                     Err(error) => return Err(error),
                 }
                 self.prune(directory).await?;
@@ -55,24 +56,24 @@ pub trait FencedWrites: FileStore {
     }
 
     /// Whether the store keeps an existing file in [`put_new`](Self::put_new) and for [`Existing::Keep`], for all writers.
-    async fn creates_once(&self) -> Result<bool, Error> {
+    async fn creates_once(&self) -> Result<bool, StoreError> {
         Ok(true)
     }
 
     /// The present version of each file, for a later write or removal of that version and nothing newer.
-    async fn versions(&self, paths: &[StorePath]) -> Result<Vec<FileVersion>, Error>;
+    async fn versions(&self, paths: &[StorePath]) -> Result<Vec<FileVersion>, StoreError>;
 
     /// Allows writes under an epoch; repeating it is no error. The holder of the epoch's lease calls this once, and writes only
     /// after the metadata service has confirmed the lease *after* this returned. So a holder that was paused in between writes
     /// nothing that [`end_epochs`](Self::end_epochs) missed.
-    async fn begin_epoch(&self, epoch: u64) -> Result<(), Error>;
+    async fn begin_epoch(&self, epoch: u64) -> Result<(), StoreError>;
 
     /// Epochs that were begun and not ended, where the store keeps them.
-    async fn epochs(&self) -> Result<Vec<u64>, Error>;
+    async fn epochs(&self) -> Result<Vec<u64>, StoreError>;
 
     /// Ends epochs: once this returned and the returned time has passed, no write under them takes effect any more. The time
     /// counts for all epochs that were over at the call, also where the store keeps none: so call it with an empty list, too.
-    async fn end_epochs(&self, epochs: &[u64]) -> Result<Duration, Error>;
+    async fn end_epochs(&self, epochs: &[u64]) -> Result<Duration, StoreError>;
 
     /// Writes small files under an epoch, durable at the end. `Fenced` when the epoch has ended: some of the files may exist,
     /// and no more of them appear. An existing file is no proof that the epoch still stands.
@@ -80,7 +81,7 @@ pub trait FencedWrites: FileStore {
         &self,
         token: FencingToken<'_>,
         writes: Vec<FencedPut>,
-    ) -> Result<(), Error>;
+    ) -> Result<(), StoreError>;
 
     /// Removes directories and the content they had when `still` answered yes; all of them for one question, since asking
     /// costs. `Fenced` when the answer is no: then nothing was removed. A file that another request writes there after the
@@ -91,10 +92,10 @@ pub trait FencedWrites: FileStore {
         &self,
         directories: &[StorePath],
         still: StillAllowed<'_>,
-    ) -> Result<Vec<RemovalOutcome>, Error>;
+    ) -> Result<Vec<RemovalOutcome>, StoreError>;
 
     /// Tests whether the fences hold in this store. The error says why garbage collection must not run beside writes.
-    async fn prove_fences(&self) -> Result<(), Error>;
+    async fn prove_fences(&self) -> Result<(), StoreError>;
 }
 
 /// The right to write links and tags.

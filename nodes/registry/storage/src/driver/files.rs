@@ -10,10 +10,10 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 
-use crate::{Error, StorePath};
+use crate::{StoreError, StorePath};
 
 /// Content in pieces, each at most a few hundred KiB.
-pub type ByteStream = BoxStream<'static, Result<Bytes, Error>>;
+pub type ByteStream = BoxStream<'static, Result<Bytes, StoreError>>;
 
 /// Reads and writes files. The promises are those of [`Driver`](crate::Driver).
 #[async_trait]
@@ -21,14 +21,14 @@ pub trait FileStore: Send + Sync + fmt::Debug {
     /// The name under which configurations know the driver.
     fn name(&self) -> &'static str;
 
-    async fn stat(&self, path: &StorePath) -> Result<Stat, Error>;
+    async fn stat(&self, path: &StorePath) -> Result<Stat, StoreError>;
 
     /// A small file, whole.
-    async fn get(&self, path: &StorePath, limit: usize) -> Result<Bytes, Error>;
+    async fn get(&self, path: &StorePath, limit: usize) -> Result<Bytes, StoreError>;
 
     /// A file to read from. The stream gives the content of this moment, also when the file is replaced or removed meanwhile;
     /// where the store keeps nothing for its readers, the stream then ends with an error, never with other bytes or too few.
-    async fn open(&self, path: &StorePath) -> Result<OpenFile, Error>;
+    async fn open(&self, path: &StorePath) -> Result<OpenFile, StoreError>;
 
     /// The names in a directory that sort after `after`, in byte order, at most `limit`.
     /// `NotFound` for a directory that does not exist, where the store can tell.
@@ -37,39 +37,41 @@ pub trait FileStore: Send + Sync + fmt::Debug {
         directory: &StorePath,
         after: Option<&str>,
         limit: usize,
-    ) -> Result<Vec<DirectoryEntry>, Error>;
+    ) -> Result<Vec<DirectoryEntry>, StoreError>;
 
     /// Writes small files and replaces existing ones; each is atomic, all are durable at the end, in no order: after a
     /// failure or a crash any of them may be there.
-    async fn put(&self, writes: Vec<Put>) -> Result<(), Error>;
+    async fn put(&self, writes: Vec<Put>) -> Result<(), StoreError>;
 
     /// Makes files durable that another request may have just written, and their names.
     /// `NotFound` when one is absent.
-    async fn settle(&self, paths: &[StorePath]) -> Result<(), Error>;
+    async fn settle(&self, paths: &[StorePath]) -> Result<(), StoreError>;
 
     /// Removes a file, or a directory with all its content. `NotFound` when it is absent.
-    async fn remove(&self, path: &StorePath) -> Result<(), Error>;
+    async fn remove(&self, path: &StorePath) -> Result<(), StoreError>;
 
     /// Removes a directory, and those in it, if there is no file in them. A store without directories has nothing to do.
-    async fn prune(&self, _directory: &StorePath) -> Result<(), Error> {
+    async fn prune(&self, _directory: &StorePath) -> Result<(), StoreError> {
         Ok(())
     }
 
     /// A small file, whole, that another request may have just written: durable when this returns.
-    async fn get_settled(&self, path: &StorePath, limit: usize) -> Result<Bytes, Error> {
+    async fn get_settled(&self, path: &StorePath, limit: usize) -> Result<Bytes, StoreError> {
         let content = self.get(path, limit).await?;
         self.settle(std::slice::from_ref(path)).await?;
         Ok(content)
     }
 
     /// Like [`put`](Self::put), but a file that has this content already may stay, where looking costs less than writing.
-    async fn ensure(&self, writes: Vec<Put>) -> Result<(), Error> {
+    async fn ensure(&self, writes: Vec<Put>) -> Result<(), StoreError> {
         let mut missing = Vec::new();
         for write in writes {
             let found = self.get_settled(&write.path, write.content.len()).await;
             match found {
                 Ok(content) if content == write.content => {}
-                Ok(_) | Err(Error::NotFound(_) | Error::TooLarge { .. }) => missing.push(write),
+                Ok(_) | Err(StoreError::NotFound(_) | StoreError::TooLarge { .. }) => {
+                    missing.push(write);
+                }
                 Err(error) => return Err(error),
             }
         }
@@ -86,7 +88,7 @@ pub trait FileStore: Send + Sync + fmt::Debug {
         _path: &StorePath,
         _fetch: UrlMethod,
         _valid: Duration,
-    ) -> Result<Option<String>, Error> {
+    ) -> Result<Option<String>, StoreError> {
         Ok(None)
     }
 }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use crate::driver::{DirectoryEntry, FileStore, ScanContent, ScannedEntry, ScannedFile};
-use crate::{Error, StorePath};
+use crate::{StoreError, StorePath};
 
 const PAGE: usize = 1000;
 
@@ -17,11 +17,11 @@ pub(super) async fn one_by_one<D: FileStore + ?Sized>(
     directory: &StorePath,
     file: &str,
     read: ScanContent<'_>,
-) -> Result<Vec<ScannedEntry>, Error> {
+) -> Result<Vec<ScannedEntry>, StoreError> {
     let (mut found, mut after) = (Vec::new(), None::<String>);
     loop {
         let page = match driver.list(directory, after.as_deref(), PAGE).await {
-            Err(Error::NotFound(_)) => return Ok(found),
+            Err(StoreError::NotFound(_)) => return Ok(found),
             page => page?,
         };
         let Some(last) = page.last() else {
@@ -46,7 +46,7 @@ async fn scanned<D: FileStore + ?Sized>(
     entry: DirectoryEntry,
     file: &str,
     read: ScanContent<'_>,
-) -> Result<ScannedEntry, Error> {
+) -> Result<ScannedEntry, StoreError> {
     let DirectoryEntry { name, is_directory } = entry;
     let path = directory.join(&name).and_then(|path| path.join(file));
     let file = match path {
@@ -65,10 +65,10 @@ async fn look<D: FileStore + ?Sized>(
     driver: &D,
     path: &StorePath,
     read: ScanContent<'_>,
-) -> Result<Option<ScannedFile>, Error> {
+) -> Result<Option<ScannedFile>, StoreError> {
     let stat = match driver.stat(path).await {
         Ok(stat) if !stat.is_directory => stat,
-        Ok(_) | Err(Error::NotFound(_)) => return Ok(None),
+        Ok(_) | Err(StoreError::NotFound(_)) => return Ok(None),
         Err(error) => return Err(error),
     };
     let content = match read {
@@ -92,11 +92,11 @@ async fn content<D: FileStore + ?Sized>(
     driver: &D,
     path: &StorePath,
     limit: usize,
-) -> Result<Option<Option<Bytes>>, Error> {
+) -> Result<Option<Option<Bytes>>, StoreError> {
     match driver.get(path, limit).await {
         Ok(content) => Ok(Some(Some(content))),
-        Err(Error::TooLarge { .. }) => Ok(Some(None)),
-        Err(Error::NotFound(_)) => Ok(None),
+        Err(StoreError::TooLarge { .. }) => Ok(Some(None)),
+        Err(StoreError::NotFound(_)) => Ok(None),
         Err(error) => Err(error),
     }
 }

@@ -7,23 +7,27 @@ use async_trait::async_trait;
 use bytes::Bytes;
 
 use super::files::OpenFile;
-use crate::{Error, StorePath};
+use crate::{StoreError, StorePath};
 
 /// Takes the bytes of uploads.
 #[async_trait]
 pub trait UploadStore: Send + Sync + fmt::Debug {
     /// A new place for an upload's bytes, outside of the layout. `hint` becomes part of the place's name:
     /// letters, digits and dashes.
-    async fn stage(&self, hint: &str) -> Result<Box<dyn UploadWriter>, Error>;
+    async fn stage(&self, hint: &str) -> Result<Box<dyn UploadWriter>, StoreError>;
 
     /// Writes and finishes a stage in one call.
-    async fn stage_whole(&self, hint: &str, pieces: Vec<Bytes>) -> Result<StagedUpload, Error> {
+    async fn stage_whole(
+        &self,
+        hint: &str,
+        pieces: Vec<Bytes>,
+    ) -> Result<StagedUpload, StoreError> {
         let mut stage = self.stage(hint).await?;
         stage.write(pieces).await?;
         stage.finish().await
     }
 
-    async fn open_staged(&self, place: &str) -> Result<OpenFile, Error>;
+    async fn open_staged(&self, place: &str) -> Result<OpenFile, StoreError>;
 
     /// Makes the concatenation of `places` the content of `target`, all or nothing, durable. Where `target` has that length
     /// already, it is made durable and the places stay: content is addressed by its digest, so equal names hold equal bytes.
@@ -33,10 +37,10 @@ pub trait UploadStore: Send + Sync + fmt::Debug {
         places: &[StagedUpload],
         target: &StorePath,
         attempt: PublishAttempt,
-    ) -> Result<PublishOutcome, Error>;
+    ) -> Result<PublishOutcome, StoreError>;
 
     /// Removes places; unknown ones are ignored.
-    async fn discard(&self, places: &[String]) -> Result<(), Error>;
+    async fn discard(&self, places: &[String]) -> Result<(), StoreError>;
 
     /// Places without a write since `before`, in byte order, after `after`, at most `limit`: the leftovers of crashes.
     async fn staged(
@@ -44,20 +48,20 @@ pub trait UploadStore: Send + Sync + fmt::Debug {
         before: SystemTime,
         after: Option<&str>,
         limit: usize,
-    ) -> Result<Vec<String>, Error>;
+    ) -> Result<Vec<String>, StoreError>;
 
     /// Removes leftovers of crashes from the driver's own temporary places, older than `before`, and returns their number.
-    async fn sweep(&self, before: SystemTime) -> Result<usize, Error>;
+    async fn sweep(&self, before: SystemTime) -> Result<usize, StoreError>;
 }
 
 /// A place that takes an upload's bytes. Dropping it before it is finished removes them.
 #[async_trait]
 pub trait UploadWriter: Send + fmt::Debug {
     /// Appends all pieces. After an error or a dropped future, the stage is unusable.
-    async fn write(&mut self, pieces: Vec<Bytes>) -> Result<(), Error>;
+    async fn write(&mut self, pieces: Vec<Bytes>) -> Result<(), StoreError>;
 
     /// Makes the bytes durable and closes the place: it is never written again.
-    async fn finish(self: Box<Self>) -> Result<StagedUpload, Error>;
+    async fn finish(self: Box<Self>) -> Result<StagedUpload, StoreError>;
 }
 
 /// A finished place.

@@ -9,7 +9,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use super::FilesystemDriver;
 use super::tree::scan;
 use crate::driver::{BulkReads, DirectoryEntry, ScanContent, ScannedEntry};
-use crate::{Error, StorePath};
+use crate::{StoreError, StorePath};
 
 /// Directories looked into by one thread at a time, and threads at a time.
 const LOOKS: usize = 128;
@@ -21,13 +21,13 @@ impl BulkReads for FilesystemDriver {
         &self,
         paths: &[StorePath],
         limit: usize,
-    ) -> Result<Vec<Result<Bytes, Error>>, Error> {
+    ) -> Result<Vec<Result<Bytes, StoreError>>, StoreError> {
         let paths = paths.to_vec();
         self.on_disk(move |tree| Ok(paths.iter().map(|path| tree.get(path, limit)).collect()))
             .await
     }
 
-    async fn which_exist(&self, paths: &[StorePath]) -> Result<Vec<bool>, Error> {
+    async fn which_exist(&self, paths: &[StorePath]) -> Result<Vec<bool>, StoreError> {
         let looks = paths.chunks(LOOKS).map(|some| {
             let some = some.to_vec();
             self.on_disk(move |tree| tree.which_exist(&some))
@@ -41,7 +41,7 @@ impl BulkReads for FilesystemDriver {
         directory: &StorePath,
         file: &str,
         names: &[&str],
-    ) -> Result<Vec<bool>, Error> {
+    ) -> Result<Vec<bool>, StoreError> {
         let (directory, file): (_, Arc<str>) = (directory.clone(), file.into());
         let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
         let (names, at) = (Arc::new(names), (directory.clone(), Arc::clone(&file)));
@@ -63,7 +63,7 @@ impl BulkReads for FilesystemDriver {
         Ok(known)
     }
 
-    async fn are_still_there(&self, paths: &[StorePath]) -> Result<bool, Error> {
+    async fn are_still_there(&self, paths: &[StorePath]) -> Result<bool, StoreError> {
         if paths
             .iter()
             .all(|path| self.tree.stat_cached(path).is_some())
@@ -80,7 +80,7 @@ impl BulkReads for FilesystemDriver {
         &self,
         directories: &[StorePath],
         limit: usize,
-    ) -> Result<Vec<Vec<DirectoryEntry>>, Error> {
+    ) -> Result<Vec<Vec<DirectoryEntry>>, StoreError> {
         let directories = directories.to_vec();
         self.on_disk(move |tree| {
             let lists = directories
@@ -96,7 +96,7 @@ impl BulkReads for FilesystemDriver {
         directory: &StorePath,
         file: &str,
         read: ScanContent<'_>,
-    ) -> Result<Vec<ScannedEntry>, Error> {
+    ) -> Result<Vec<ScannedEntry>, StoreError> {
         let (path, file): (_, Arc<str>) = (directory.clone(), file.into());
         let limit = match read {
             ScanContent::Nothing => None,

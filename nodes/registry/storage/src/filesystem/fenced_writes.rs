@@ -10,7 +10,7 @@ use super::tree::Tree;
 use crate::driver::{
     Expected, FencedPut, FencedWrites, FencingToken, FileVersion, Put, RemovalOutcome, StillAllowed,
 };
-use crate::{Error, StorePath};
+use crate::{StoreError, StorePath};
 
 /// Directories held open at a time while they are removed.
 const OPEN_AT_ONCE: usize = 256;
@@ -22,11 +22,15 @@ const EMPTIED_AFTER: Duration = Duration::from_secs(10);
 
 #[async_trait]
 impl FencedWrites for FilesystemDriver {
-    async fn put_new(&self, write: Put) -> Result<bool, Error> {
+    async fn put_new(&self, write: Put) -> Result<bool, StoreError> {
         self.on_disk(move |tree| tree.put_new(&write)).await
     }
 
-    async fn remove_if(&self, path: &StorePath, expected: Expected<'_>) -> Result<bool, Error> {
+    async fn remove_if(
+        &self,
+        path: &StorePath,
+        expected: Expected<'_>,
+    ) -> Result<bool, StoreError> {
         let path = path.clone();
         match expected {
             Expected::Content(content) => {
@@ -48,7 +52,7 @@ impl FencedWrites for FilesystemDriver {
         file: &str,
         content: &[u8],
         _beside: &str,
-    ) -> Result<Vec<bool>, Error> {
+    ) -> Result<Vec<bool>, StoreError> {
         let (directories, file, content) =
             (directories.to_vec(), file.to_owned(), content.to_vec());
         let removing = self.on_disk(move |tree| tree.remove_each_if(&directories, &file, &content));
@@ -73,21 +77,21 @@ impl FencedWrites for FilesystemDriver {
         Ok(removed)
     }
 
-    async fn versions(&self, paths: &[StorePath]) -> Result<Vec<FileVersion>, Error> {
+    async fn versions(&self, paths: &[StorePath]) -> Result<Vec<FileVersion>, StoreError> {
         let paths = paths.to_vec();
         self.on_disk(move |tree| paths.iter().map(|path| tree.seen(path)).collect())
             .await
     }
 
-    async fn begin_epoch(&self, epoch: u64) -> Result<(), Error> {
+    async fn begin_epoch(&self, epoch: u64) -> Result<(), StoreError> {
         self.on_disk(move |tree| tree.begin_epoch(epoch)).await
     }
 
-    async fn epochs(&self) -> Result<Vec<u64>, Error> {
+    async fn epochs(&self) -> Result<Vec<u64>, StoreError> {
         self.on_disk(Tree::epochs).await
     }
 
-    async fn end_epochs(&self, epochs: &[u64]) -> Result<Duration, Error> {
+    async fn end_epochs(&self, epochs: &[u64]) -> Result<Duration, StoreError> {
         let epochs = epochs.to_vec();
         let ended = self.on_disk(move |tree| tree.end_epochs(&epochs)).await;
         ended.map(|()| Duration::ZERO)
@@ -97,13 +101,13 @@ impl FencedWrites for FilesystemDriver {
         &self,
         directories: &[StorePath],
         still: StillAllowed<'_>,
-    ) -> Result<Vec<RemovalOutcome>, Error> {
+    ) -> Result<Vec<RemovalOutcome>, StoreError> {
         let mut gone = Vec::with_capacity(directories.len());
         for some in directories.chunks(OPEN_AT_ONCE) {
             let some = some.to_vec();
             let doomed = self.on_disk(move |tree| tree.doom(&some)).await?;
             if !still().await {
-                return Err(Error::Fenced);
+                return Err(StoreError::Fenced);
             }
             gone.extend(
                 self.on_disk(move |tree| tree.remove_doomed(&doomed))
@@ -114,7 +118,7 @@ impl FencedWrites for FilesystemDriver {
     }
 
     /// Fences hold on every file system: see DESIGN.md.
-    async fn prove_fences(&self) -> Result<(), Error> {
+    async fn prove_fences(&self) -> Result<(), StoreError> {
         Ok(())
     }
 
@@ -122,7 +126,7 @@ impl FencedWrites for FilesystemDriver {
         &self,
         token: FencingToken<'_>,
         writes: Vec<FencedPut>,
-    ) -> Result<(), Error> {
+    ) -> Result<(), StoreError> {
         let epoch = token.epoch;
         self.on_disk(move |tree| tree.put_fenced(epoch, writes))
             .await

@@ -11,7 +11,7 @@ use tokio::task::{JoinError, JoinHandle};
 
 use super::cached;
 use crate::driver::{ByteStream, FileContent, OpenFile};
-use crate::error::Error;
+use crate::error::StoreError;
 
 /// Bytes of one piece. With one piece read ahead, a download holds two.
 const PIECE: u64 = 256 * 1024;
@@ -27,8 +27,8 @@ pub(super) struct FileObject {
 }
 
 impl FileObject {
-    pub(super) fn opened(file: File) -> Result<OpenFile, Error> {
-        let metadata = file.metadata().map_err(|source| Error::Io {
+    pub(super) fn opened(file: File) -> Result<OpenFile, StoreError> {
+        let metadata = file.metadata().map_err(|source| StoreError::Io {
             what: "stat".to_owned(),
             source,
         })?;
@@ -67,12 +67,12 @@ struct PieceReader {
     file: Arc<File>,
     /// The range that is not requested from the disk yet.
     range: Range<u64>,
-    ahead: Option<JoinHandle<Result<Bytes, Error>>>,
+    ahead: Option<JoinHandle<Result<Bytes, StoreError>>>,
     began: bool,
 }
 
 impl PieceReader {
-    async fn next(mut self) -> Option<(Result<Bytes, Error>, Self)> {
+    async fn next(mut self) -> Option<(Result<Bytes, StoreError>, Self)> {
         if !self.began {
             self.began = true;
             if let Some(piece) = self.at_hand() {
@@ -98,7 +98,10 @@ impl PieceReader {
     }
 
     /// Nothing comes after an error.
-    fn checked(&mut self, piece: Result<Result<Bytes, Error>, JoinError>) -> Result<Bytes, Error> {
+    fn checked(
+        &mut self,
+        piece: Result<Result<Bytes, StoreError>, JoinError>,
+    ) -> Result<Bytes, StoreError> {
         let piece = super::joined(piece);
         if piece.is_err() {
             self.ahead = None;
@@ -107,7 +110,7 @@ impl PieceReader {
         piece
     }
 
-    fn fetch(&mut self, most: u64) -> Option<JoinHandle<Result<Bytes, Error>>> {
+    fn fetch(&mut self, most: u64) -> Option<JoinHandle<Result<Bytes, StoreError>>> {
         if self.range.is_empty() {
             return None;
         }
@@ -121,8 +124,8 @@ impl PieceReader {
     }
 }
 
-fn piece(file: &File, start: u64, end: u64) -> Result<Bytes, Error> {
-    let failed = |source: std::io::Error| Error::Io {
+fn piece(file: &File, start: u64, end: u64) -> Result<Bytes, StoreError> {
+    let failed = |source: std::io::Error| StoreError::Io {
         what: format!("reading at byte {start}"),
         source,
     };

@@ -139,10 +139,10 @@ pub(super) struct LookupStart {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Listings(Mutex<State>);
+pub(super) struct Listings(Mutex<CachedListings>);
 
 #[derive(Debug, Default)]
-struct State {
+struct CachedListings {
     /// Least recently used first.
     kept: VecDeque<CachedListing>,
     removals: u64,
@@ -249,7 +249,7 @@ impl Listings {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, CachedListings> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

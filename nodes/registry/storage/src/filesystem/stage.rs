@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::tree::{Tree, write_error};
 use super::writeback::{self, Writeback};
 use crate::driver::{StagedUpload, UploadWriter};
-use crate::error::Error;
+use crate::error::StoreError;
 
 /// Slices given to one `writev`.
 const SLICES: usize = 64;
@@ -29,7 +29,7 @@ pub(super) struct FileStage {
 }
 
 impl FileStage {
-    pub(super) fn create(tree: Arc<Tree>, place: String) -> Result<Self, Error> {
+    pub(super) fn create(tree: Arc<Tree>, place: String) -> Result<Self, StoreError> {
         let (file, directory) = tree.create_staged(&place)?;
         Ok(Self {
             tree,
@@ -46,7 +46,7 @@ impl FileStage {
         tree: Arc<Tree>,
         place: String,
         pieces: &[Bytes],
-    ) -> Result<StagedUpload, Error> {
+    ) -> Result<StagedUpload, StoreError> {
         let mut stage = Self::create(tree, place)?;
         if let Some(file) = &stage.file {
             write_all(file, pieces)?;
@@ -68,9 +68,9 @@ impl FileStage {
 
 #[async_trait]
 impl UploadWriter for FileStage {
-    async fn write(&mut self, pieces: Vec<Bytes>) -> Result<(), Error> {
+    async fn write(&mut self, pieces: Vec<Bytes>) -> Result<(), StoreError> {
         let Some(file) = &self.file else {
-            return Err(Error::Damaged);
+            return Err(StoreError::Damaged);
         };
         let (writing, bytes) = (Arc::clone(file), length_of(&pieces));
         self.length += bytes;
@@ -79,9 +79,9 @@ impl UploadWriter for FileStage {
         self.writeback.written(file, bytes).await
     }
 
-    async fn finish(mut self: Box<Self>) -> Result<StagedUpload, Error> {
+    async fn finish(mut self: Box<Self>) -> Result<StagedUpload, StoreError> {
         let Some(file) = self.file.clone() else {
-            return Err(Error::Damaged);
+            return Err(StoreError::Damaged);
         };
         self.writeback.wait().await?;
         let tree = Arc::clone(&self.tree);
@@ -97,17 +97,17 @@ fn length_of(pieces: &[Bytes]) -> u64 {
 }
 
 /// Syncs the content and the name.
-fn settle(tree: &Tree, directory: &str, file: &File) -> Result<(), Error> {
+fn settle(tree: &Tree, directory: &str, file: &File) -> Result<(), StoreError> {
     writeback::sync(file)?;
     // While its client was very slow, the sweep may have removed the file as a leftover.
     let is_named = rustix::fs::fstat(file).is_ok_and(|stat| stat.st_nlink > 0);
     if !is_named {
-        return Err(Error::Damaged);
+        return Err(StoreError::Damaged);
     }
     tree.sync_uploads(directory)
 }
 
-fn write_all(mut file: &File, pieces: &[Bytes]) -> Result<(), Error> {
+fn write_all(mut file: &File, pieces: &[Bytes]) -> Result<(), StoreError> {
     for group in pieces.chunks(SLICES) {
         let mut slices: Vec<IoSlice<'_>> = group.iter().map(|piece| IoSlice::new(piece)).collect();
         let mut rest = slices.as_mut_slice();

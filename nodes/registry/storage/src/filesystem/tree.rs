@@ -33,7 +33,7 @@ use super::durable::KnownDurable;
 use super::listings::Listings;
 use super::{directory, home};
 use crate::driver::{DirectoryEntry, Stat};
-use crate::{Error, StorePath, layout};
+use crate::{StoreError, StorePath, layout};
 use volumes::{Staging, Volumes};
 
 const FILE_MODE: Mode = Mode::from_raw_mode(0o666);
@@ -148,7 +148,7 @@ impl Tree {
         }
     }
 
-    fn prepare(&self) -> Result<(), Error> {
+    fn prepare(&self) -> Result<(), StoreError> {
         self.make_staging(&self.uploads())?;
         for place in [layout::blobs(), layout::repositories()] {
             let directory = self.volume_of(relative(&place)).at(Staging::Temporary);
@@ -160,7 +160,7 @@ impl Tree {
         Ok(())
     }
 
-    pub(super) fn stat(&self, path: &StorePath) -> Result<Stat, Error> {
+    pub(super) fn stat(&self, path: &StorePath) -> Result<Stat, StoreError> {
         let name = relative(path);
         if name == "." {
             // The handle works even when the root is gone.
@@ -178,24 +178,24 @@ impl Tree {
         Some(stat_of(&stat))
     }
 
-    pub(super) fn get(&self, path: &StorePath, limit: usize) -> Result<Bytes, Error> {
+    pub(super) fn get(&self, path: &StorePath, limit: usize) -> Result<Bytes, StoreError> {
         let file = self.open_file(path)?;
         // Checked first, so that a large file is not read, and the buffer fits.
         let length = file.metadata().map_or(0, |metadata| metadata.len());
         if length > limit as u64 {
-            return Err(Error::TooLarge {
+            return Err(StoreError::TooLarge {
                 path: path.clone(),
                 limit,
             });
         }
         let mut content = Vec::with_capacity(usize::try_from(length).unwrap_or(0) + 1);
         let mut bounded = io::Read::take(file, limit as u64 + 1);
-        io::Read::read_to_end(&mut bounded, &mut content).map_err(|source| Error::Io {
+        io::Read::read_to_end(&mut bounded, &mut content).map_err(|source| StoreError::Io {
             what: format!("reading {path}"),
             source,
         })?;
         if content.len() > limit {
-            return Err(Error::TooLarge {
+            return Err(StoreError::TooLarge {
                 path: path.clone(),
                 limit,
             });
@@ -215,14 +215,14 @@ impl Tree {
         Some((file, metadata))
     }
 
-    pub(super) fn open_file(&self, path: &StorePath) -> Result<File, Error> {
+    pub(super) fn open_file(&self, path: &StorePath) -> Result<File, StoreError> {
         let flags = OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NOCTTY | OFlags::NONBLOCK;
         let file = openat(&self.root, relative(path), flags, Mode::empty());
         let file = File::from(file.map_err(|errno| self.read_error(path, errno))?);
         match file.metadata() {
             Ok(metadata) if metadata.is_file() => Ok(file),
-            Ok(_directory) => Err(Error::NotFound(path.clone())),
-            Err(source) => Err(Error::Io {
+            Ok(_directory) => Err(StoreError::NotFound(path.clone())),
+            Err(source) => Err(StoreError::Io {
                 what: format!("stat {path}"),
                 source,
             }),
@@ -234,7 +234,7 @@ impl Tree {
         path: &StorePath,
         after: Option<&str>,
         limit: usize,
-    ) -> Result<Vec<DirectoryEntry>, Error> {
+    ) -> Result<Vec<DirectoryEntry>, StoreError> {
         let opened = self
             .open_directory(relative(path))
             .map_err(|errno| self.read_error(path, errno))?;
@@ -248,7 +248,7 @@ impl Tree {
             Some(listed) => Ok(listed),
             None => directory::list(&opened, after, limit),
         });
-        listed.map_err(|errno| Error::Io {
+        listed.map_err(|errno| StoreError::Io {
             what: format!("listing {path}"),
             source: errno.into(),
         })
@@ -270,21 +270,21 @@ impl Tree {
 
     /// Fails if the configured path does not lead to the opened root any more: writes to an unmounted disk or a moved
     /// directory would be lost.
-    fn check_root(&self) -> Result<(), Error> {
+    fn check_root(&self) -> Result<(), StoreError> {
         let there = statat(rustix::fs::CWD, &self.path, AtFlags::empty());
         match there {
             Ok(stat) if (stat.st_dev, stat.st_ino) == self.identity => self.check_volumes(),
-            _ => Err(Error::Vanished),
+            _ => Err(StoreError::Vanished),
         }
     }
 
-    fn read_error(&self, path: &StorePath, errno: Errno) -> Error {
+    fn read_error(&self, path: &StorePath, errno: Errno) -> StoreError {
         match errno {
             Errno::NOENT | Errno::NOTDIR => match self.check_root() {
-                Ok(()) => Error::NotFound(path.clone()),
+                Ok(()) => StoreError::NotFound(path.clone()),
                 Err(vanished) => vanished,
             },
-            other => Error::Io {
+            other => StoreError::Io {
                 what: format!("reading {path}"),
                 source: other.into(),
             },
@@ -293,11 +293,11 @@ impl Tree {
 }
 
 /// Classifies a failed write by remedy.
-pub(super) fn write_error(what: &str, source: io::Error) -> Error {
+pub(super) fn write_error(what: &str, source: io::Error) -> StoreError {
     match Errno::from_io_error(&source) {
-        Some(Errno::NOSPC | Errno::DQUOT | Errno::FBIG) => Error::Full(source),
-        Some(Errno::ROFS | Errno::ACCESS | Errno::PERM) => Error::ReadOnly(source),
-        _ => Error::Io {
+        Some(Errno::NOSPC | Errno::DQUOT | Errno::FBIG) => StoreError::Full(source),
+        Some(Errno::ROFS | Errno::ACCESS | Errno::PERM) => StoreError::ReadOnly(source),
+        _ => StoreError::Io {
             what: what.to_owned(),
             source,
         },

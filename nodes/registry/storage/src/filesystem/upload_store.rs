@@ -12,7 +12,7 @@ use super::stage::FileStage;
 use crate::driver::{
     OpenFile, PublishAttempt, PublishOutcome, StagedUpload, UploadStore, UploadWriter,
 };
-use crate::{Error, StorePath};
+use crate::{StoreError, StorePath};
 
 fn place_for(hint: &str) -> String {
     format!("{hint}.{}", uuid::Uuid::new_v4().simple())
@@ -20,7 +20,7 @@ fn place_for(hint: &str) -> String {
 
 #[async_trait]
 impl UploadStore for FilesystemDriver {
-    async fn stage(&self, hint: &str) -> Result<Box<dyn UploadWriter>, Error> {
+    async fn stage(&self, hint: &str) -> Result<Box<dyn UploadWriter>, StoreError> {
         let place = place_for(hint);
         let tree = Arc::clone(&self.tree);
         self.on_disk(
@@ -30,14 +30,18 @@ impl UploadStore for FilesystemDriver {
     }
 
     /// By one thread in one go: for something small, changing threads costs more than the work.
-    async fn stage_whole(&self, hint: &str, pieces: Vec<Bytes>) -> Result<StagedUpload, Error> {
+    async fn stage_whole(
+        &self,
+        hint: &str,
+        pieces: Vec<Bytes>,
+    ) -> Result<StagedUpload, StoreError> {
         let place = place_for(hint);
         let tree = Arc::clone(&self.tree);
         self.on_disk(move |_| FileStage::whole(tree, place, &pieces))
             .await
     }
 
-    async fn open_staged(&self, place: &str) -> Result<OpenFile, Error> {
+    async fn open_staged(&self, place: &str) -> Result<OpenFile, StoreError> {
         let place = place.to_owned();
         self.on_disk(move |tree| FileObject::opened(tree.open_staged(&place)?))
             .await
@@ -48,13 +52,13 @@ impl UploadStore for FilesystemDriver {
         places: &[StagedUpload],
         target: &StorePath,
         _attempt: PublishAttempt,
-    ) -> Result<PublishOutcome, Error> {
+    ) -> Result<PublishOutcome, StoreError> {
         let (places, target) = (places.to_vec(), target.clone());
         self.on_disk(move |tree| tree.publish(&places, &target))
             .await
     }
 
-    async fn discard(&self, places: &[String]) -> Result<(), Error> {
+    async fn discard(&self, places: &[String]) -> Result<(), StoreError> {
         let places = places.to_vec();
         self.on_disk(move |tree| places.iter().try_for_each(|place| tree.discard(place)))
             .await
@@ -65,13 +69,13 @@ impl UploadStore for FilesystemDriver {
         before: SystemTime,
         after: Option<&str>,
         limit: usize,
-    ) -> Result<Vec<String>, Error> {
+    ) -> Result<Vec<String>, StoreError> {
         let after = after.map(str::to_owned);
         self.on_disk(move |tree| tree.staged(before, after.as_deref(), limit))
             .await
     }
 
-    async fn sweep(&self, before: SystemTime) -> Result<usize, Error> {
+    async fn sweep(&self, before: SystemTime) -> Result<usize, StoreError> {
         self.on_disk(move |tree| tree.sweep(before)).await
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tokio::task::JoinHandle;
 
 use super::tree::write_error;
-use crate::error::Error;
+use crate::error::StoreError;
 
 /// Bytes after which a sync begins, unless one is under way. Most layers are smaller, and need only their last sync.
 const SYNC_AFTER: u64 = 16 << 20;
@@ -18,11 +18,11 @@ const WAIT_AFTER: u64 = 128 << 20;
 pub(super) struct Writeback {
     /// Bytes since the beginning of the latest sync.
     unsynced: u64,
-    sync: Option<JoinHandle<Result<(), Error>>>,
+    sync: Option<JoinHandle<Result<(), StoreError>>>,
 }
 
 impl Writeback {
-    pub(super) async fn written(&mut self, file: &Arc<File>, bytes: u64) -> Result<(), Error> {
+    pub(super) async fn written(&mut self, file: &Arc<File>, bytes: u64) -> Result<(), StoreError> {
         self.unsynced += bytes;
         let is_idle = self.sync.as_ref().is_none_or(JoinHandle::is_finished);
         if self.unsynced >= if is_idle { SYNC_AFTER } else { WAIT_AFTER } {
@@ -35,7 +35,7 @@ impl Writeback {
     }
 
     /// The kernel reports a failed write to one sync only: a later one would succeed without the bytes.
-    pub(super) async fn wait(&mut self) -> Result<(), Error> {
+    pub(super) async fn wait(&mut self) -> Result<(), StoreError> {
         let Some(sync) = &mut self.sync else {
             return Ok(());
         };
@@ -45,7 +45,7 @@ impl Writeback {
     }
 }
 
-pub(super) fn sync(file: &File) -> Result<(), Error> {
+pub(super) fn sync(file: &File) -> Result<(), StoreError> {
     file.sync_data()
         .map_err(|error| write_error("syncing an upload", error))
 }

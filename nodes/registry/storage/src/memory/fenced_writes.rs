@@ -10,11 +10,11 @@ use crate::driver::{
     Existing, Expected, FencedPut, FencedWrites, FencingToken, FileVersion, Put, RemovalOutcome,
     StillAllowed,
 };
-use crate::{Error, StorePath};
+use crate::{StoreError, StorePath};
 
 #[async_trait]
 impl FencedWrites for MemoryDriver {
-    async fn put_new(&self, write: Put) -> Result<bool, Error> {
+    async fn put_new(&self, write: Put) -> Result<bool, StoreError> {
         let mut store = self.lock();
         let is_new = !store.files.contains_key(write.path.as_str());
         if is_new {
@@ -23,7 +23,11 @@ impl FencedWrites for MemoryDriver {
         Ok(is_new)
     }
 
-    async fn remove_if(&self, path: &StorePath, expected: Expected<'_>) -> Result<bool, Error> {
+    async fn remove_if(
+        &self,
+        path: &StorePath,
+        expected: Expected<'_>,
+    ) -> Result<bool, StoreError> {
         let mut store = self.lock();
         let is_expected = store
             .files
@@ -38,7 +42,7 @@ impl FencedWrites for MemoryDriver {
         Ok(is_expected)
     }
 
-    async fn versions(&self, paths: &[StorePath]) -> Result<Vec<FileVersion>, Error> {
+    async fn versions(&self, paths: &[StorePath]) -> Result<Vec<FileVersion>, StoreError> {
         let (store, at) = (self.lock(), now());
         let seen = paths
             .iter()
@@ -49,16 +53,16 @@ impl FencedWrites for MemoryDriver {
         Ok(seen.collect())
     }
 
-    async fn begin_epoch(&self, epoch: u64) -> Result<(), Error> {
+    async fn begin_epoch(&self, epoch: u64) -> Result<(), StoreError> {
         self.lock().epochs.insert(epoch);
         Ok(())
     }
 
-    async fn epochs(&self) -> Result<Vec<u64>, Error> {
+    async fn epochs(&self) -> Result<Vec<u64>, StoreError> {
         Ok(self.lock().epochs.iter().copied().collect())
     }
 
-    async fn end_epochs(&self, epochs: &[u64]) -> Result<Duration, Error> {
+    async fn end_epochs(&self, epochs: &[u64]) -> Result<Duration, StoreError> {
         self.lock().epochs.retain(|epoch| !epochs.contains(epoch));
         Ok(Duration::ZERO)
     }
@@ -67,14 +71,14 @@ impl FencedWrites for MemoryDriver {
         &self,
         directories: &[StorePath],
         still: StillAllowed<'_>,
-    ) -> Result<Vec<RemovalOutcome>, Error> {
+    ) -> Result<Vec<RemovalOutcome>, StoreError> {
         let seen: Vec<_> = {
             let store = self.lock();
             let seen = directories.iter().map(|directory| store.below(directory));
             seen.collect()
         };
         if !still().await {
-            return Err(Error::Fenced);
+            return Err(StoreError::Fenced);
         }
         let mut store = self.lock();
         let gone = seen.into_iter().zip(directories).map(|(seen, directory)| {
@@ -94,7 +98,7 @@ impl FencedWrites for MemoryDriver {
     }
 
     /// One lock guards epochs and files.
-    async fn prove_fences(&self) -> Result<(), Error> {
+    async fn prove_fences(&self) -> Result<(), StoreError> {
         Ok(())
     }
 
@@ -102,10 +106,10 @@ impl FencedWrites for MemoryDriver {
         &self,
         token: FencingToken<'_>,
         writes: Vec<FencedPut>,
-    ) -> Result<(), Error> {
+    ) -> Result<(), StoreError> {
         let mut store = self.lock();
         if !store.epochs.contains(&token.epoch) {
-            return Err(Error::Fenced);
+            return Err(StoreError::Fenced);
         }
         for FencedPut { put, existing } in writes {
             let now = store.files.get(put.path.as_str());

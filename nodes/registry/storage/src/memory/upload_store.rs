@@ -10,11 +10,11 @@ use super::{File, MemoryDriver, length};
 use crate::driver::{
     OpenFile, PublishAttempt, PublishOutcome, StagedUpload, UploadStore, UploadWriter,
 };
-use crate::{Error, StorePath};
+use crate::{StoreError, StorePath};
 
 #[async_trait]
 impl UploadStore for MemoryDriver {
-    async fn stage(&self, hint: &str) -> Result<Box<dyn UploadWriter>, Error> {
+    async fn stage(&self, hint: &str) -> Result<Box<dyn UploadWriter>, StoreError> {
         let mut store = self.lock();
         store.stages += 1;
         let place = format!("{hint}.{}", store.stages);
@@ -25,13 +25,13 @@ impl UploadStore for MemoryDriver {
         }))
     }
 
-    async fn open_staged(&self, place: &str) -> Result<OpenFile, Error> {
+    async fn open_staged(&self, place: &str) -> Result<OpenFile, StoreError> {
         Ok(self
             .lock()
             .staged
             .get(place)
             .cloned()
-            .ok_or(Error::Damaged)?
+            .ok_or(StoreError::Damaged)?
             .opened())
     }
 
@@ -40,7 +40,7 @@ impl UploadStore for MemoryDriver {
         places: &[StagedUpload],
         target: &StorePath,
         _attempt: PublishAttempt,
-    ) -> Result<PublishOutcome, Error> {
+    ) -> Result<PublishOutcome, StoreError> {
         let mut store = self.lock();
         let total: u64 = places.iter().map(|staged| staged.length).sum();
         if store
@@ -56,9 +56,9 @@ impl UploadStore for MemoryDriver {
             length: expected,
         } in places
         {
-            let file = store.staged.get(place).ok_or(Error::Damaged)?;
+            let file = store.staged.get(place).ok_or(StoreError::Damaged)?;
             if file.size() != *expected {
-                return Err(Error::Damaged);
+                return Err(StoreError::Damaged);
             }
             all.extend_from_slice(&file.pieces);
         }
@@ -68,7 +68,7 @@ impl UploadStore for MemoryDriver {
         Ok(PublishOutcome::New)
     }
 
-    async fn discard(&self, places: &[String]) -> Result<(), Error> {
+    async fn discard(&self, places: &[String]) -> Result<(), StoreError> {
         let mut store = self.lock();
         for place in places {
             store.staged.remove(place);
@@ -81,7 +81,7 @@ impl UploadStore for MemoryDriver {
         before: SystemTime,
         after: Option<&str>,
         limit: usize,
-    ) -> Result<Vec<String>, Error> {
+    ) -> Result<Vec<String>, StoreError> {
         let store = self.lock();
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let places = store.staged.range::<str, _>((from, Bound::Unbounded));
@@ -89,7 +89,7 @@ impl UploadStore for MemoryDriver {
         Ok(old.take(limit).map(|(place, _)| place.clone()).collect())
     }
 
-    async fn sweep(&self, _before: SystemTime) -> Result<usize, Error> {
+    async fn sweep(&self, _before: SystemTime) -> Result<usize, StoreError> {
         Ok(0)
     }
 }
@@ -103,7 +103,7 @@ struct MemoryStage {
 
 #[async_trait]
 impl UploadWriter for MemoryStage {
-    async fn write(&mut self, pieces: Vec<Bytes>) -> Result<(), Error> {
+    async fn write(&mut self, pieces: Vec<Bytes>) -> Result<(), StoreError> {
         // Copied: a piece may be a small part of a large buffer that it would keep alive.
         self.pieces.extend(
             pieces
@@ -114,7 +114,7 @@ impl UploadWriter for MemoryStage {
         Ok(())
     }
 
-    async fn finish(self: Box<Self>) -> Result<StagedUpload, Error> {
+    async fn finish(self: Box<Self>) -> Result<StagedUpload, StoreError> {
         let length = length(&self.pieces);
         self.store
             .lock()

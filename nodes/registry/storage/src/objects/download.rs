@@ -16,7 +16,7 @@ use futures::{StreamExt as _, stream};
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 use tokio::time::Instant;
 
-use crate::{ByteStream, Error};
+use crate::{ByteStream, StoreError};
 
 /// The largest piece of a stream.
 const PIECE: usize = 256 << 10;
@@ -58,7 +58,7 @@ pub type BodyStream = BoxStream<'static, Result<Bytes, BrokenRead>>;
 /// Why no more bytes come.
 #[derive(Debug)]
 pub struct BrokenRead {
-    pub error: Error,
+    pub error: StoreError,
     /// This version of the object is gone: another request cannot succeed.
     pub is_gone: bool,
 }
@@ -81,7 +81,7 @@ struct PartedDownload {
 }
 
 struct DownloadPart {
-    pieces: mpsc::Receiver<Result<Bytes, Error>>,
+    pieces: mpsc::Receiver<Result<Bytes, StoreError>>,
     /// Bytes that the consumer has not taken.
     left: u64,
     _memory: Option<SemaphorePermit<'static>>,
@@ -104,7 +104,7 @@ impl PartedDownload {
         stream::try_unfold(download, Self::next).boxed()
     }
 
-    async fn next(mut self) -> Result<Option<(Bytes, Self)>, Error> {
+    async fn next(mut self) -> Result<Option<(Bytes, Self)>, StoreError> {
         self.request_more();
         let Some(part) = self.parts.front_mut() else {
             return Ok(None);
@@ -156,7 +156,7 @@ impl PartedDownload {
 }
 
 /// Sends pieces to the consumer of a stream.
-type PieceSender = mpsc::Sender<Result<Bytes, Error>>;
+type PieceSender = mpsc::Sender<Result<Bytes, StoreError>>;
 
 /// Reads until the range is complete, or the consumer is gone.
 async fn pump(object: Arc<dyn ObjectVersion>, range: Range<u64>, pieces: PieceSender) {
@@ -217,7 +217,7 @@ async fn read_on(
 
 fn odd(object: &dyn ObjectVersion, message: &str) -> BrokenRead {
     BrokenRead {
-        error: Error::Io {
+        error: StoreError::Io {
             what: object.what(),
             source: io::Error::new(io::ErrorKind::UnexpectedEof, message),
         },

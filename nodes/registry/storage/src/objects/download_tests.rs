@@ -26,7 +26,7 @@ impl ObjectVersion for SlowObject {
     async fn request(&self, range: Range<u64>) -> Result<BodyStream, BrokenRead> {
         if self.is_replaced && self.breaks_at == Some(range.start) {
             return Err(BrokenRead {
-                error: Error::Damaged,
+                error: StoreError::Damaged,
                 is_gone: true,
             });
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 
-use crate::{Error, ScanContent, ScannedEntry, ScannedFile, StorePath};
+use crate::{ScanContent, ScannedEntry, ScannedFile, StoreError, StorePath};
 
 /// Files read at a time, of one directory.
 const READ_AT_ONCE: usize = 1024;
@@ -88,9 +88,9 @@ impl<'a> ObjectScan<'a> {
         self,
         at_once: usize,
         read: impl Fn(StorePath, usize) -> F,
-    ) -> Result<Vec<ScannedEntry>, Error>
+    ) -> Result<Vec<ScannedEntry>, StoreError>
     where
-        F: Future<Output = Result<Bytes, Error>>,
+        F: Future<Output = Result<Bytes, StoreError>>,
     {
         let Self {
             mut leaves, unread, ..
@@ -109,8 +109,8 @@ impl<'a> ObjectScan<'a> {
                             file.content = Some(content);
                         }
                     }
-                    Err(Error::NotFound(_)) => leaves[at].file = None,
-                    Err(Error::TooLarge { .. }) => {}
+                    Err(StoreError::NotFound(_)) => leaves[at].file = None,
+                    Err(StoreError::TooLarge { .. }) => {}
                     Err(error) => return Err(error),
                 }
             }

@@ -12,7 +12,7 @@ use anyhow::{Result, anyhow};
 use bytes::Bytes;
 use roadstead_auth::HtpasswdFile;
 use roadstead_metadata::Metadata;
-use roadstead_storage::{Driver, Error, Put, StorePath};
+use roadstead_storage::{Driver, Put, StoreError, StorePath};
 
 /// Beside the id of the storage.
 const PLACE: &str = "/roadstead/users";
@@ -85,7 +85,7 @@ impl UserComparison {
             .map_err(|_malformed| anyhow!("{PLACE} is not a path"))?;
         let found = match self.store.get(&path, LONGEST).await {
             Ok(found) => String::from_utf8_lossy(&found).into_owned(),
-            Err(Error::NotFound(_)) => String::new(),
+            Err(StoreError::NotFound(_)) => String::new(),
             Err(error) => return Err(error.into()),
         };
         let fleet = self.metadata.cluster_view().await?;

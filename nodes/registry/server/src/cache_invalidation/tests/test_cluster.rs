@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use roadstead_cache::{Cache, CacheObserver, Descriptors, Options as CacheOptions};
+use roadstead_cache::{Cache, CacheObserver, CacheOptions, Descriptors};
 use roadstead_config::Config;
 use roadstead_metadata::{
     ClusterCommand, Command, ConfigFingerprint, GcObject, LeaseHooks, LeaseKeeper, LocalMetadata,
@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use crate::Registry;
 use crate::body::Body;
 use crate::collect::admission::Admission;
-use crate::error::Error;
+use crate::error::RegistryError;
 use crate::manifests::push::ManifestPush;
 
 const SOON: Duration = Duration::from_mins(1);
@@ -179,12 +179,12 @@ impl Node {
     pub(crate) async fn has(&self, content: &str) -> bool {
         match self.registry.blobs().find(&name(), &digest(content)).await {
             Ok(_found) => true,
-            Err(Error::BlobUnknown { .. }) => false,
+            Err(RegistryError::BlobUnknown { .. }) => false,
             Err(error) => panic!("{error}"),
         }
     }
 
-    pub(crate) async fn remove(&self, content: &str) -> Result<(), Error> {
+    pub(crate) async fn remove(&self, content: &str) -> Result<(), RegistryError> {
         self.registry
             .blobs()
             .delete(&name(), &digest(content))

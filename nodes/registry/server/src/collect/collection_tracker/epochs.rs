@@ -4,7 +4,7 @@
 use roadstead_metadata::{SINGLE_NODE_EPOCH, Unavailable};
 
 use super::CollectionTracker;
-use crate::error::Error;
+use crate::error::RegistryError;
 
 impl CollectionTracker {
     /// Sets the cluster to which this node's epochs belong.
@@ -41,7 +41,7 @@ impl CollectionTracker {
     }
 
     /// Ends the epochs of expired leases. No link or tag of theirs appears afterwards.
-    pub(crate) async fn end_epochs(&self) -> Result<(), Error> {
+    pub(crate) async fn end_epochs(&self) -> Result<(), RegistryError> {
         let late_writes = self
             .0
             .store
@@ -52,7 +52,7 @@ impl CollectionTracker {
     }
 
     /// Ends the epochs of expired leases, but does not wait for writes that a bucket may still carry out.
-    pub(crate) async fn end_epochs_without_waiting(&self) -> Result<(), Error> {
+    pub(crate) async fn end_epochs_without_waiting(&self) -> Result<(), RegistryError> {
         let expired = self.expired_epochs().await?;
         if !expired.is_empty() {
             self.0.store.end_epochs(&expired).await?;
@@ -61,7 +61,7 @@ impl CollectionTracker {
     }
 
     /// Lists the store's epochs before it reads the leases: an epoch that begins in between is not listed.
-    async fn expired_epochs(&self) -> Result<Vec<u64>, Error> {
+    async fn expired_epochs(&self) -> Result<Vec<u64>, RegistryError> {
         let mut epochs = self.0.store.epochs().await?;
         if epochs.is_empty() {
             return Ok(epochs);

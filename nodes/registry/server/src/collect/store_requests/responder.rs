@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use roadstead_metadata::SINGLE_NODE_EPOCH;
-use roadstead_storage::{Driver, Error as StoreError, Expected, StorePath};
+use roadstead_storage::{Driver, Expected, StoreError, StorePath};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout_at};

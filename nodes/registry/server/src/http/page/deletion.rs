@@ -18,7 +18,7 @@ use super::form::Form;
 use super::{PageError, PageResult, content, html_response};
 use crate::body::Body as Incoming;
 use crate::browse::TagQuery;
-use crate::error::Error;
+use crate::error::RegistryError;
 use crate::manifests::DeletedContent;
 
 /// Tags that the page names before a repository is deleted.
@@ -140,7 +140,7 @@ async fn delete_tags(
                 failed.push(UndeletedTag { tag, why });
             }
             // Another visitor was faster.
-            Err(Error::ManifestUnknown { .. }) => {}
+            Err(RegistryError::ManifestUnknown { .. }) => {}
             Err(error) => {
                 tracing::warn!(%name, %tag, %error, "could not delete a tag");
                 let why = "the registry is busy: try again".to_owned();
@@ -193,7 +193,7 @@ async fn delete_repository(
             result?;
             false
         }
-        Ok(Err(_stopping)) => return Err(Error::Busy("the registry is stopping").into()),
+        Ok(Err(_stopping)) => return Err(RegistryError::Busy("the registry is stopping").into()),
         Err(_elapsed) => true,
     };
     let view = DeletionAnswer {

@@ -16,7 +16,7 @@ use super::form::Form;
 use super::{PageError, PageResult, html_response, message, redirect};
 use crate::body::Body as Incoming;
 use crate::browse::ROWS;
-use crate::error::Error;
+use crate::error::RegistryError;
 use crate::retention::{RetentionCommand, RetentionPlanner};
 
 /// Interval at which a run looks whether the registry is stopping.
@@ -58,7 +58,7 @@ async fn add_decisions(
     view: &mut RetentionView<'_>,
     planner: &RetentionPlanner,
     request: &ApiRequest,
-) -> Result<(), Error> {
+) -> Result<(), RegistryError> {
     let mut after = request.query.get("after").unwrap_or_default().to_owned();
     let from = request.query.get("from").and_then(|from| from.parse().ok());
     let (mut walk, mut from) = (planner.walk_after(&after).await?, from.unwrap_or(0));
@@ -131,14 +131,14 @@ pub(super) async fn answer(
         .spawn(run(Arc::clone(api)).in_current_span());
     let text = match timeout(ANSWER_WITHIN, running).await {
         Ok(Ok(summary)) => format!("{}.", summary?),
-        Ok(Err(_stopping)) => return Err(Error::Busy("the registry is stopping").into()),
+        Ok(Err(_stopping)) => return Err(RegistryError::Busy("the registry is stopping").into()),
         Err(_elapsed) => "The run goes on in the background.".to_owned(),
     };
     Ok(message(frame, StatusCode::OK, "Retention", &text))
 }
 
 /// Returns the last line of the output. A run may end anywhere, and does when the registry stops.
-async fn run(api: Arc<Api>) -> Result<String, Error> {
+async fn run(api: Arc<Api>) -> Result<String, RegistryError> {
     let retention = api
         .registry
         .retention()
@@ -155,5 +155,5 @@ async fn run(api: Arc<Api>) -> Result<String, Error> {
             return Ok(last_line.borrow().clone());
         }
     }
-    Err(Error::Busy("the registry is stopping"))
+    Err(RegistryError::Busy("the registry is stopping"))
 }

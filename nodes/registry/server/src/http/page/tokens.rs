@@ -15,7 +15,7 @@ use super::form::Form;
 use super::{PageError, PageResult, html_response, redirect};
 use crate::access_tokens::{AccessTokenError, NewAccessToken};
 use crate::body::Body as Incoming;
-use crate::error::Error;
+use crate::error::RegistryError;
 
 /// As in the other lists.
 const ROWS: usize = 100;
@@ -257,7 +257,7 @@ fn row(id: AccessTokenId, record: &AccessTokenRecord, now: SystemTime) -> TokenR
 impl From<AccessTokenError> for PageError {
     fn from(error: AccessTokenError) -> Self {
         match error {
-            AccessTokenError::Unavailable(error) => Error::from(error).into(),
+            AccessTokenError::Unavailable(error) => RegistryError::from(error).into(),
             refused => Self::Refused(
                 StatusCode::BAD_REQUEST,
                 "This did not work",

@@ -9,7 +9,7 @@
 use std::fmt::Write as _;
 
 use roadstead_oci::Digest;
-use roadstead_storage::{Driver, Error as StoreError, PathError, Put, StorePath};
+use roadstead_storage::{Driver, PathError, Put, StoreError, StorePath};
 
 const DIRECTORY: &str = "/roadstead/mirror/evicted";
 const HEADER: &str = "roadstead evicted 1\n";

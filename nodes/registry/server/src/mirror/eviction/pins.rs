@@ -11,7 +11,7 @@ use std::collections::HashMap;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_garbage::{DigestId, Marker};
 use roadstead_oci::{Algorithm, Digest, Name, Reference};
-use roadstead_storage::{Driver, Error as StoreError, PathError, Put, StorePath, layout};
+use roadstead_storage::{Driver, PathError, Put, StoreError, StorePath, layout};
 
 use crate::mirror::operator::ImageName;
 

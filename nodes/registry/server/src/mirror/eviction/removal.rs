@@ -7,7 +7,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::{EvictedRepository, Eviction};
 use crate::blobs::Blobs;
-use crate::error::Error;
+use crate::error::RegistryError;
 use crate::manifests::Manifests;
 
 /// Links removed at a time. In a cluster, each removal waits for all nodes.
@@ -23,7 +23,10 @@ pub(crate) struct Evictor {
 
 impl Evictor {
     /// Removes the links of images that expired or were not used for longest.
-    pub(crate) async fn evict_unused(&self, links: &[EvictedRepository]) -> Result<(), Error> {
+    pub(crate) async fn evict_unused(
+        &self,
+        links: &[EvictedRepository],
+    ) -> Result<(), RegistryError> {
         for links in links {
             tracing::info!(
                 repository = %links.name,
@@ -38,7 +41,10 @@ impl Evictor {
 
     /// Removes manifests with their tags, and then the layers. Links that are gone already are no error: another node
     /// may have evicted them.
-    pub(crate) async fn remove_links(&self, links: &EvictedRepository) -> Result<(), Error> {
+    pub(crate) async fn remove_links(
+        &self,
+        links: &EvictedRepository,
+    ) -> Result<(), RegistryError> {
         let EvictedRepository {
             name,
             manifests,
@@ -55,7 +61,9 @@ impl Evictor {
 }
 
 /// Waits for all removals, some at a time.
-async fn all(removals: Vec<impl Future<Output = Result<Option<()>, Error>>>) -> Result<(), Error> {
+async fn all(
+    removals: Vec<impl Future<Output = Result<Option<()>, RegistryError>>>,
+) -> Result<(), RegistryError> {
     let mut removals = stream::iter(removals).buffer_unordered(AT_ONCE);
     while removals.try_next().await?.is_some() {}
     Ok(())

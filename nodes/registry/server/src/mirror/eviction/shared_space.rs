@@ -9,7 +9,7 @@ use std::time::Duration;
 use roadstead_config::Config;
 use roadstead_metadata::system_clock;
 use roadstead_oci::Name;
-use roadstead_storage::{Driver, Error as StoreError, StorePath};
+use roadstead_storage::{Driver, StoreError, StorePath};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;

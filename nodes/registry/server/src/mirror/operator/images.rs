@@ -6,7 +6,7 @@ use roadstead_oci::{Name, Reference};
 
 use super::{ImageName, ImageOutcome, ImageResult, MirrorReply, OperatorError, Replies, done};
 use crate::Registry;
-use crate::error::Error;
+use crate::error::RegistryError;
 use crate::mirror::eviction::pins::{self, PinnedImages};
 use crate::mirror::eviction::requested::{
     CachedImage, ReadRepositories, RequestedEviction, TaggedImages,
@@ -17,14 +17,17 @@ use crate::mirror::eviction::{CachedAmount, MirrorSpaceStatus};
 const TAGS_AT_ONCE: usize = 16;
 
 impl Registry {
-    pub(super) async fn tagged_images(&self, repository: &Name) -> Result<TaggedImages, Error> {
+    pub(super) async fn tagged_images(
+        &self,
+        repository: &Name,
+    ) -> Result<TaggedImages, RegistryError> {
         let tags = match self.tags.list(repository, None, usize::MAX).await {
-            Err(Error::NameUnknown(_)) => return Ok(Vec::new()),
+            Err(RegistryError::NameUnknown(_)) => return Ok(Vec::new()),
             tags => tags?.items,
         };
         let reads = tags.into_iter().map(|tag| async move {
             let digest = self.backend.tagged(repository, &tag).await?;
-            Ok::<_, Error>(digest.map(|digest| (tag, digest)))
+            Ok::<_, RegistryError>(digest.map(|digest| (tag, digest)))
         });
         let reads: Vec<_> = reads.collect();
         let reads = stream::iter(reads).buffered(TAGS_AT_ONCE);

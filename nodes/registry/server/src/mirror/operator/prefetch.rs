@@ -75,7 +75,7 @@ impl MirroredRepository {
                 return Err(OperatorError::NotStored);
             }
             let manifest = Manifest::parse(&found.content, None);
-            let manifest = manifest.map_err(crate::Error::from)?;
+            let manifest = manifest.map_err(crate::RegistryError::from)?;
             if let Shape::Index { .. } = manifest.shape {
                 pending.extend(chosen_images(&found.content, wanted)?);
                 continue;

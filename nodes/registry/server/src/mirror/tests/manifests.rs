@@ -73,7 +73,7 @@ async fn cached_tags_do_not_wait_for_a_failing_registry() {
     let missing = bench.manifest("a/b", "v2").await;
     let limited = Err(PullError::RateLimited { retry_after: None });
     assert!(
-        matches!(missing, Err(Error::Upstream(error)) if Err::<(), _>(error.clone()) == limited)
+        matches!(missing, Err(RegistryError::Upstream(error)) if Err::<(), _>(error.clone()) == limited)
     );
 
     bench.upstream.fail(None);
@@ -94,7 +94,7 @@ async fn missing_manifests_are_no_failure() {
     let missing = bench.manifest("a/b", "v1").await;
     assert!(matches!(
         missing,
-        Err(Error::ManifestUnknown {
+        Err(RegistryError::ManifestUnknown {
             why: Missing::NotUpstream,
             ..
         })
@@ -110,7 +110,10 @@ async fn stored_manifests_belong_to_their_repositories() {
     let digest = bench.upstream.tag("a/b", "v1", &index("one"));
     bench.manifest("a/b", "v1").await.unwrap();
     let elsewhere = bench.manifest("a/c", &digest.to_string()).await;
-    assert!(matches!(elsewhere, Err(Error::ManifestUnknown { .. })));
+    assert!(matches!(
+        elsewhere,
+        Err(RegistryError::ManifestUnknown { .. })
+    ));
     bench.upstream.add("a/c", index("one"));
     bench.upstream.requests();
     assert_eq!(

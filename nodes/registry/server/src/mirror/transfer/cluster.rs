@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use super::super::claims::{ClaimOutcome, ClaimedUpload, FetchClaim};
 use super::TransferState;
 use super::download::{Download, DownloadStep, abandoned, claim_key};
-use crate::error::Error;
+use crate::error::RegistryError;
 use crate::missing::Missing;
 use crate::uploads::Chunk;
 use crate::uploads::session::UploadSession;
@@ -59,7 +59,10 @@ impl Download {
     }
 
     /// Downloads the blob, or follows the node that does. `upload` is the session that was read last.
-    async fn share(&self, upload: &mut Option<ClaimedUpload>) -> Result<DownloadStep, Error> {
+    async fn share(
+        &self,
+        upload: &mut Option<ClaimedUpload>,
+    ) -> Result<DownloadStep, RegistryError> {
         let claims = &self.shared().claims;
         let wanted = match upload.clone() {
             Some(known) => known,
@@ -89,7 +92,7 @@ impl Download {
         step
     }
 
-    async fn new_upload(&self) -> Result<ClaimedUpload, Error> {
+    async fn new_upload(&self) -> Result<ClaimedUpload, RegistryError> {
         let (name, digest) = (&self.repository.name, &self.transfer().digest);
         let session = self.uploads().open(name, digest.algorithm()).await?;
         Ok(ClaimedUpload {
@@ -103,19 +106,21 @@ impl Download {
         &self,
         session: &ClaimedUpload,
         upload: &mut Option<ClaimedUpload>,
-    ) -> Result<DownloadStep, Error> {
+    ) -> Result<DownloadStep, RegistryError> {
         let progress = self
             .uploads()
             .progress(&session.repository, &session.session);
         let step = match progress.await {
             Ok(progress) => self.store(progress).await,
-            Err(Error::UploadUnknown(Missing::UploadFinished)) => self.finish(session).await?,
+            Err(RegistryError::UploadUnknown(Missing::UploadFinished)) => {
+                self.finish(session).await?
+            }
             // The session was removed, for example since its bytes were wrong.
-            Err(Error::UploadUnknown(_)) if self.transfer().has_segments() => {
+            Err(RegistryError::UploadUnknown(_)) if self.transfer().has_segments() => {
                 let removed = "the download was removed".to_owned();
                 DownloadStep::Ended(TransferState::Failed(PullError::Unavailable(removed)))
             }
-            Err(Error::UploadUnknown(_)) => {
+            Err(RegistryError::UploadUnknown(_)) => {
                 *upload = None;
                 DownloadStep::Overtaken
             }
@@ -128,13 +133,13 @@ impl Download {
     }
 
     /// Publishes the blob of a session that another node has closed.
-    async fn finish(&self, session: &ClaimedUpload) -> Result<DownloadStep, Error> {
+    async fn finish(&self, session: &ClaimedUpload) -> Result<DownloadStep, RegistryError> {
         let (uploads, digest) = (self.uploads(), &self.transfer().digest);
         let origin = uploads.origin(&session.repository, &session.session)?;
         let session = UploadSession::at(0, origin, digest.algorithm());
         match uploads.complete(session, digest, Chunk::empty()).await {
             Ok(()) => Ok(DownloadStep::Ended(TransferState::Complete)),
-            Err(Error::UploadUnknown(_) | Error::RangeInvalid { .. }) => {
+            Err(RegistryError::UploadUnknown(_) | RegistryError::RangeInvalid { .. }) => {
                 Ok(DownloadStep::Overtaken)
             }
             Err(error) => Err(error),
@@ -153,7 +158,7 @@ impl Download {
         &self,
         claim: &FetchClaim,
         session: &ClaimedUpload,
-    ) -> Result<DownloadStep, Error> {
+    ) -> Result<DownloadStep, RegistryError> {
         let shared = self.shared();
         let metadata = &shared.local.backend.metadata;
         let origin = self
@@ -177,7 +182,7 @@ impl Download {
                             self.advance(progress);
                             progress_at = Instant::now();
                         }
-                        Err(Error::UploadUnknown(_)) => {}
+                        Err(RegistryError::UploadUnknown(_)) => {}
                         Err(error) => return Err(error),
                     }
                 }

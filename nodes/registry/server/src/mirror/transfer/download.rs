@@ -13,7 +13,7 @@ use super::super::{MirroredRepository, SharedByMirrors};
 use super::left_upload::LeftUpload;
 use super::segments::SegmentSource;
 use super::{RegisteredTransfer, Transfer, TransferState};
-use crate::error::Error;
+use crate::error::RegistryError;
 use crate::uploads::session::{ResumePoint, UploadSession};
 use crate::uploads::{AppendedChunk, Chunk, Uploads};
 
@@ -242,7 +242,7 @@ impl Download {
             }
             (Err(_), Some(error)) => DownloadStep::Ended(TransferState::Failed(error)),
             // The session has ended with that.
-            (Err(Error::DigestInvalid(why)), None) => {
+            (Err(RegistryError::DigestInvalid(why)), None) => {
                 self.lock().upload = None;
                 let wrong = PullError::Invalid(why);
                 self.repository.report(&wrong);
@@ -252,15 +252,18 @@ impl Download {
         }
     }
 
-    fn not_stored(&self, error: &Error) -> DownloadStep {
-        if matches!(error, Error::RangeInvalid { .. } | Error::UploadUnknown(_)) {
+    fn not_stored(&self, error: &RegistryError) -> DownloadStep {
+        if matches!(
+            error,
+            RegistryError::RangeInvalid { .. } | RegistryError::UploadUnknown(_)
+        ) {
             self.lock().upload = None;
             return DownloadStep::Overtaken;
         }
         DownloadStep::Ended(self.interrupted(error))
     }
 
-    pub(super) fn interrupted(&self, error: &Error) -> TransferState {
+    pub(super) fn interrupted(&self, error: &RegistryError) -> TransferState {
         self.shared().gate.learn(error);
         self.passed_on()
     }

@@ -3,7 +3,7 @@
 use roadstead_metadata::{Command, SessionId, SessionOrigin, SessionStatus, Timestamp};
 
 use crate::Registry;
-use crate::error::Error;
+use crate::error::RegistryError;
 use crate::uploads::Chunk;
 use crate::uploads::session::UploadSession;
 
@@ -36,7 +36,7 @@ impl Registry {
         &self,
         origin: SessionOrigin,
         status: SessionStatus,
-    ) -> Result<(), Error> {
+    ) -> Result<(), RegistryError> {
         match status {
             SessionStatus::Sealed { digest, .. } => {
                 let upload = UploadSession::at(0, origin, digest.algorithm());

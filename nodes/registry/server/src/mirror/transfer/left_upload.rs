@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use super::super::MirroredRepository;
 use super::Transfer;
 use super::download::claim_key;
-use crate::error::Error;
+use crate::error::RegistryError;
 use crate::uploads::Chunk;
 use crate::uploads::session::UploadSession;
 
@@ -58,7 +58,7 @@ impl LeftUpload {
             let upload = self.upload.clone();
             match uploads.complete(upload, digest, Chunk::empty()).await {
                 // Published, or purged.
-                Ok(()) | Err(Error::UploadUnknown(_)) => return,
+                Ok(()) | Err(RegistryError::UploadUnknown(_)) => return,
                 Err(error) => {
                     tracing::debug!(%error, %digest, "could not publish a mirrored blob yet");
                 }

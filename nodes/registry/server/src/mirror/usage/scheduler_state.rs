@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 
 use roadstead_metadata::Timestamp;
 use roadstead_oci::{Digest, Name};
-use roadstead_storage::{Driver, Error as StoreError, StorePath};
+use roadstead_storage::{Driver, StoreError, StorePath};
 use serde::Deserialize;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;

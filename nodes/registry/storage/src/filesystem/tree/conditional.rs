@@ -12,11 +12,11 @@ use super::volumes::{Staging, is_apart};
 use super::write::{ATTEMPTS, Trash};
 use super::{Tree, parent, relative, write_error};
 use crate::driver::Put;
-use crate::{Error, StorePath};
+use crate::{StoreError, StorePath};
 
 impl Tree {
     /// Creates a file, durable; false if one exists.
-    pub(in super::super) fn put_new(&self, write: &Put) -> Result<bool, Error> {
+    pub(in super::super) fn put_new(&self, write: &Put) -> Result<bool, StoreError> {
         let is_new = self.on_volume_of(relative(&write.path), |volume| {
             let temporary = self.write_in(&volume.at(Staging::Temporary), &write.content)?;
             let linked = self.link(&temporary, &write.path);
@@ -31,7 +31,7 @@ impl Tree {
 
     /// Creates files under an epoch, durable; existing ones stay, and are durable as well. An epoch that has ended took
     /// the staged files with it, so that nothing is left to link.
-    pub(super) fn create_under(&self, epoch: u64, writes: &[Put]) -> Result<(), Error> {
+    pub(super) fn create_under(&self, epoch: u64, writes: &[Put]) -> Result<(), StoreError> {
         for Put { path, content } in writes {
             self.on_volume_of(relative(path), |volume| {
                 let staged = self.write_in(&volume.at(Staging::Epoch(epoch)), content)?;
@@ -49,7 +49,7 @@ impl Tree {
         &self,
         path: &StorePath,
         content: &[u8],
-    ) -> Result<bool, Error> {
+    ) -> Result<bool, StoreError> {
         self.remove_where(path, |path| self.holds(path, content))
     }
 
@@ -57,15 +57,15 @@ impl Tree {
     pub(super) fn remove_where(
         &self,
         path: &StorePath,
-        is_it: impl Fn(&StorePath) -> Result<bool, Error>,
-    ) -> Result<bool, Error> {
+        is_it: impl Fn(&StorePath) -> Result<bool, StoreError>,
+    ) -> Result<bool, StoreError> {
         if !is_it(path)? {
             return Ok(false);
         }
         self.check_root()?;
         let aside = match self.set_aside(path) {
             Ok(aside) => StorePath::of(format_args!("/{aside}")),
-            Err(Error::NotFound(_)) => return Ok(false),
+            Err(StoreError::NotFound(_)) => return Ok(false),
             Err(error) => return Err(error),
         };
         self.listings.forget_files();
@@ -89,7 +89,7 @@ impl Tree {
         directories: &[StorePath],
         file: &str,
         content: &[u8],
-    ) -> Result<(Vec<bool>, Vec<Trash>), Error> {
+    ) -> Result<(Vec<bool>, Vec<Trash>), StoreError> {
         let (mut removed, mut trash) = (Vec::with_capacity(directories.len()), Vec::new());
         for directory in directories {
             let link = StorePath::of(format_args!("{directory}/{file}"));
@@ -99,7 +99,7 @@ impl Tree {
             }
             let aside = match self.set_aside(directory) {
                 Ok(aside) => aside,
-                Err(Error::NotFound(_)) => {
+                Err(StoreError::NotFound(_)) => {
                     removed.push(false);
                     continue;
                 }
@@ -129,21 +129,21 @@ impl Tree {
         Ok((removed, trash))
     }
 
-    fn holds(&self, path: &StorePath, content: &[u8]) -> Result<bool, Error> {
+    fn holds(&self, path: &StorePath, content: &[u8]) -> Result<bool, StoreError> {
         match self.get(path, content.len()) {
             Ok(found) => Ok(found == content),
-            Err(Error::NotFound(_) | Error::TooLarge { .. }) => Ok(false),
+            Err(StoreError::NotFound(_) | StoreError::TooLarge { .. }) => Ok(false),
             Err(error) => Err(error),
         }
     }
 
     /// A newer file stays.
-    fn put_back(&self, aside: &StorePath, path: &StorePath) -> Result<(), Error> {
+    fn put_back(&self, aside: &StorePath, path: &StorePath) -> Result<(), StoreError> {
         self.link(relative(aside), path).map(drop)
     }
 
     /// Gives a file another name, unless that exists. A file system without links moves the file instead.
-    fn link(&self, from: &str, to: &StorePath) -> Result<bool, Error> {
+    fn link(&self, from: &str, to: &StorePath) -> Result<bool, StoreError> {
         let (target, flags) = (relative(to), AtFlags::empty());
         for _attempt in 0..ATTEMPTS {
             self.make_directories(parent(target))?;
@@ -163,24 +163,24 @@ impl Tree {
 
     /// Moves a file, unless the target exists. Where the file system cannot tell either, the file of the later of two
     /// concurrent callers stays.
-    fn move_new(&self, from: &str, to: &StorePath) -> Result<bool, Error> {
+    fn move_new(&self, from: &str, to: &StorePath) -> Result<bool, StoreError> {
         let (root, target) = (&self.root, relative(to));
         match renameat_with(root, from, root, target, RenameFlags::NOREPLACE) {
             Ok(()) => Ok(true),
             Err(Errno::EXIST) => Ok(false),
             Err(_not_supported) => match self.stat(to) {
                 Ok(_) => Ok(false),
-                Err(Error::NotFound(_)) => self.rename(from, to).map(|()| true),
+                Err(StoreError::NotFound(_)) => self.rename(from, to).map(|()| true),
                 Err(error) => Err(error),
             },
         }
     }
 
-    fn sync_parent(&self, path: &StorePath) -> Result<(), Error> {
+    fn sync_parent(&self, path: &StorePath) -> Result<(), StoreError> {
         self.sync_names_in(parent(relative(path)))
     }
 
-    fn sync_names_in(&self, directory: &str) -> Result<(), Error> {
+    fn sync_names_in(&self, directory: &str) -> Result<(), StoreError> {
         match self.open_directory(directory) {
             Ok(parent) => self.sync_directory(&parent),
             // Another request removed the directory as well, and syncs that.
@@ -190,10 +190,10 @@ impl Tree {
     }
 
     /// Removes directories without files, innermost first.
-    pub(in super::super) fn prune(&self, directory: &StorePath) -> Result<(), Error> {
+    pub(in super::super) fn prune(&self, directory: &StorePath) -> Result<(), StoreError> {
         let entries = match self.list(directory, None, usize::MAX) {
             Ok(entries) => entries,
-            Err(Error::NotFound(_)) => return Ok(()),
+            Err(StoreError::NotFound(_)) => return Ok(()),
             Err(error) => return Err(error),
         };
         for entry in entries.iter().filter(|entry| entry.is_directory) {

@@ -15,7 +15,7 @@ use uuid::Uuid;
 use super::volumes::Staging;
 use super::{Tree, parent, relative, write_error};
 use crate::driver::DirectoryEntry;
-use crate::{Error, StorePath};
+use crate::{StoreError, StorePath};
 
 /// Prefix of an ended epoch's directory that is not empty yet.
 const ENDED: &str = "ended-";
@@ -30,7 +30,7 @@ const PATH_LIMIT: usize = 4096;
 const ATTEMPTS: usize = 1000;
 
 impl Tree {
-    pub(in super::super) fn begin_epoch(&self, epoch: u64) -> Result<(), Error> {
+    pub(in super::super) fn begin_epoch(&self, epoch: u64) -> Result<(), StoreError> {
         self.find_volumes()?;
         let directory = self.epoch(epoch);
         self.make_staging(&directory)?;
@@ -39,7 +39,7 @@ impl Tree {
                 self.write_elsewhere(&directory, &elsewhere)?;
                 match self.make_staging(&elsewhere) {
                     // No write goes to a read-only file system.
-                    Ok(()) | Err(Error::ReadOnly(_)) => {}
+                    Ok(()) | Err(StoreError::ReadOnly(_)) => {}
                     Err(error) => return Err(error),
                 }
             }
@@ -57,7 +57,7 @@ impl Tree {
     }
 
     /// Records the epoch's directory on another file system, durable.
-    fn write_elsewhere(&self, directory: &str, elsewhere: &str) -> Result<(), Error> {
+    fn write_elsewhere(&self, directory: &str, elsewhere: &str) -> Result<(), StoreError> {
         let known = self.elsewhere(directory)?;
         if known.iter().any(|one| one == elsewhere) {
             return Ok(());
@@ -69,7 +69,7 @@ impl Tree {
         self.sync_directory(&self.open_directory(directory).map_err(failed)?)
     }
 
-    fn elsewhere(&self, directory: &str) -> Result<Vec<String>, Error> {
+    fn elsewhere(&self, directory: &str) -> Result<Vec<String>, StoreError> {
         let directory = StorePath::of(format_args!("/{directory}"));
         let mut found = Vec::new();
         for DirectoryEntry { name, .. } in self.list_if_there(&directory, usize::MAX)? {
@@ -77,7 +77,7 @@ impl Tree {
                 let file = StorePath::of(format_args!("{directory}/{name}"));
                 let path = match self.get(&file, PATH_LIMIT) {
                     // Another process ends the epoch as well, and has removed the file.
-                    Err(Error::NotFound(_)) => continue,
+                    Err(StoreError::NotFound(_)) => continue,
                     path => String::from_utf8_lossy(&path?).into_owned(),
                 };
                 // The path must not lead out of the store.
@@ -90,7 +90,7 @@ impl Tree {
     }
 
     /// Includes epochs whose end was interrupted.
-    pub(in super::super) fn epochs(&self) -> Result<Vec<u64>, Error> {
+    pub(in super::super) fn epochs(&self) -> Result<Vec<u64>, StoreError> {
         let epochs = StorePath::of(format_args!("/{}", self.all_epochs()));
         let entries = self.list_if_there(&epochs, usize::MAX)?;
         let mut epochs: Vec<u64> = entries.iter().filter_map(|it| epoch_of(&it.name)).collect();
@@ -99,7 +99,7 @@ impl Tree {
         Ok(epochs)
     }
 
-    pub(in super::super) fn end_epochs(&self, epochs: &[u64]) -> Result<(), Error> {
+    pub(in super::super) fn end_epochs(&self, epochs: &[u64]) -> Result<(), StoreError> {
         for epoch in epochs {
             self.move_away_epoch(&self.epoch(*epoch), *epoch)?;
         }
@@ -116,7 +116,7 @@ impl Tree {
     }
 
     /// Renames it within its parent, and syncs that: a power cut must not bring the epoch back.
-    fn move_away_epoch(&self, directory: &str, epoch: u64) -> Result<(), Error> {
+    fn move_away_epoch(&self, directory: &str, epoch: u64) -> Result<(), StoreError> {
         let above = parent(directory);
         let ended = format!("{above}/{ENDED}{epoch}-{}", Uuid::new_v4().simple());
         let failed = |errno: Errno| write_error("ending an epoch", errno.into());
@@ -128,7 +128,7 @@ impl Tree {
     }
 
     /// Moved directories of these epochs that are not empty yet, of this process or another.
-    fn ended(&self, above: &str, epochs: &[u64]) -> Result<Vec<(String, u64)>, Error> {
+    fn ended(&self, above: &str, epochs: &[u64]) -> Result<Vec<(String, u64)>, StoreError> {
         let entries = self.list_if_there(&StorePath::of(format_args!("/{above}")), usize::MAX)?;
         let ended = entries.into_iter().filter(|it| it.name.starts_with(ENDED));
         let ended = ended.filter_map(|DirectoryEntry { name, .. }| {
@@ -139,7 +139,7 @@ impl Tree {
     }
 
     /// Empties and removes the directory.
-    fn empty_out(&self, aside: &str) -> Result<(), Error> {
+    fn empty_out(&self, aside: &str) -> Result<(), StoreError> {
         let directory = StorePath::of(format_args!("/{aside}"));
         for _attempt in 0..ATTEMPTS {
             let names = self.list_if_there(&directory, usize::MAX)?;
@@ -159,7 +159,7 @@ impl Tree {
                 return Ok(());
             }
         }
-        Err(Error::Io {
+        Err(StoreError::Io {
             what: format!("emptying {aside}"),
             source: Errno::NOTEMPTY.into(),
         })
@@ -170,8 +170,8 @@ impl Tree {
         &self,
         epoch: u64,
         paths: &[&StorePath],
-        error: Error,
-    ) -> Result<(), Error> {
+        error: StoreError,
+    ) -> Result<(), StoreError> {
         if self.is_there(&self.epoch(epoch))? {
             return paths
                 .iter()
@@ -182,20 +182,20 @@ impl Tree {
                     }
                     // The file system was found after the epoch began, or is not writable.
                     self.make_staging(&volume.at(Staging::Temporary))?;
-                    Err(Error::NotBegun)
+                    Err(StoreError::NotBegun)
                 })
                 .and(Err(error));
         }
         self.check_root()?;
         // Ending an epoch leaves the parent directory; emptying the root does not.
         Err(if self.is_there(&self.all_epochs())? {
-            Error::Fenced
+            StoreError::Fenced
         } else {
-            Error::NotBegun
+            StoreError::NotBegun
         })
     }
 
-    pub(super) fn is_there(&self, directory: &str) -> Result<bool, Error> {
+    pub(super) fn is_there(&self, directory: &str) -> Result<bool, StoreError> {
         match statat(&self.root, directory, AtFlags::empty()) {
             Ok(_) => Ok(true),
             Err(Errno::NOENT | Errno::STALE) => Ok(false),
@@ -248,7 +248,7 @@ mod tests {
         assert!(tree.rename(&staged, &target()).is_err());
         tree.begin_epoch(8).unwrap();
         assert!(tree.rename(&staged, &target()).is_err());
-        assert!(matches!(tree.stat(&target()), Err(Error::NotFound(_))));
+        assert!(matches!(tree.stat(&target()), Err(StoreError::NotFound(_))));
     }
 
     /// As in a system call that resolved the directory before the end and continues afterwards.

@@ -7,7 +7,7 @@ use rustix::io::Errno;
 
 use super::{Tree, parent, relative, write_error};
 use crate::driver::RemovalOutcome;
-use crate::{Error, StorePath};
+use crate::{StoreError, StorePath};
 
 /// A directory to remove, opened; `None` if it did not exist.
 #[derive(Debug)]
@@ -17,7 +17,10 @@ pub(in super::super) struct Doomed {
 }
 
 impl Tree {
-    pub(in super::super) fn doom(&self, directories: &[StorePath]) -> Result<Vec<Doomed>, Error> {
+    pub(in super::super) fn doom(
+        &self,
+        directories: &[StorePath],
+    ) -> Result<Vec<Doomed>, StoreError> {
         self.check_root()?;
         let open = |path: &StorePath| {
             let found = match self.open_directory(relative(path)) {
@@ -36,7 +39,7 @@ impl Tree {
     pub(in super::super) fn remove_doomed(
         &self,
         doomed: &[Doomed],
-    ) -> Result<Vec<RemovalOutcome>, Error> {
+    ) -> Result<Vec<RemovalOutcome>, StoreError> {
         let mut gone = Vec::with_capacity(doomed.len());
         for Doomed { path, found } in doomed {
             if let Some(found) = found {

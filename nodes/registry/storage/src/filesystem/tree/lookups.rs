@@ -7,12 +7,15 @@ use rustix::io::Errno;
 
 use super::{Tree, relative};
 use crate::driver::DirectoryEntry;
-use crate::{Error, StorePath};
+use crate::{StoreError, StorePath};
 
 impl Tree {
     /// Which of these exist. Starts at their common directory, so that the kernel resolves that once: this halves the time
     /// for ten thousand tags.
-    pub(in super::super) fn which_exist(&self, paths: &[StorePath]) -> Result<Vec<bool>, Error> {
+    pub(in super::super) fn which_exist(
+        &self,
+        paths: &[StorePath],
+    ) -> Result<Vec<bool>, StoreError> {
         let names: Vec<&str> = paths.iter().map(relative).collect();
         let common = common_directory(&names);
         let above = match common.trim_end_matches('/') {
@@ -36,7 +39,7 @@ impl Tree {
         &self,
         opened: &OwnedFd,
         paths: impl Iterator<Item = String>,
-    ) -> Result<Vec<bool>, Error> {
+    ) -> Result<Vec<bool>, StoreError> {
         let is_there = |path: String| match statat(opened, path.as_str(), AtFlags::empty()) {
             Ok(_) => Ok(true),
             Err(Errno::NOENT | Errno::NOTDIR) => Ok(false),
@@ -70,7 +73,7 @@ impl Tree {
         directory: &StorePath,
         file: &str,
         names: &[String],
-    ) -> Result<Vec<bool>, Error> {
+    ) -> Result<Vec<bool>, StoreError> {
         let opened = match self.open_directory(relative(directory)) {
             Ok(opened) => opened,
             Err(Errno::NOENT | Errno::NOTDIR) => {
@@ -91,16 +94,16 @@ impl Tree {
         &self,
         directory: &StorePath,
         limit: usize,
-    ) -> Result<Vec<DirectoryEntry>, Error> {
+    ) -> Result<Vec<DirectoryEntry>, StoreError> {
         match self.list(directory, None, limit) {
-            Err(Error::NotFound(_)) => Ok(Vec::new()),
+            Err(StoreError::NotFound(_)) => Ok(Vec::new()),
             listed => listed,
         }
     }
 }
 
-fn asking(name: &str, errno: Errno) -> Error {
-    Error::Io {
+fn asking(name: &str, errno: Errno) -> StoreError {
+    StoreError::Io {
         what: format!("stat {name}"),
         source: errno.into(),
     }

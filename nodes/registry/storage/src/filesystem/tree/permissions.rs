@@ -6,7 +6,7 @@ use rustix::fs::{Access, AtFlags, accessat};
 use rustix::io::Errno;
 
 use super::{Tree, parent, write_error};
-use crate::Error;
+use crate::StoreError;
 
 /// Every push creates directories in these.
 const WRITTEN: [&str; 2] = [
@@ -46,11 +46,11 @@ impl Tree {
 }
 
 /// The error of a write to this path. A refused one names the path, whose permissions an operator has to change.
-pub(super) fn write_error_at(path: &str, what: &str, errno: Errno) -> Error {
+pub(super) fn write_error_at(path: &str, what: &str, errno: Errno) -> StoreError {
     match write_error(what, errno.into()) {
-        Error::ReadOnly(cause) => {
+        StoreError::ReadOnly(cause) => {
             let named = format!("{path}: {cause}");
-            Error::ReadOnly(io::Error::new(cause.kind(), named))
+            StoreError::ReadOnly(io::Error::new(cause.kind(), named))
         }
         other => other,
     }

@@ -27,7 +27,7 @@ use super::super::directory;
 use super::volumes::Staging;
 use super::{Tree, modified, parent, relative, write_error};
 use crate::driver::{DirectoryEntry, Existing, FencedPut, FileVersion, Put};
-use crate::{Error, StorePath};
+use crate::{StoreError, StorePath};
 
 /// Attempts while other writers claim the same path. From claim to rename takes some 50 µs.
 const ATTEMPTS: u32 = 24;
@@ -44,18 +44,18 @@ struct Replacement {
 
 impl Tree {
     /// Keeps the file open, so that its inode number is not reused.
-    pub(in super::super) fn seen(&self, path: &StorePath) -> Result<FileVersion, Error> {
+    pub(in super::super) fn seen(&self, path: &StorePath) -> Result<FileVersion, StoreError> {
         let at = self.time(path)?;
         match self.open_file(path) {
             Ok(file) => Ok(FileVersion::file(file, at)),
-            Err(Error::NotFound(_)) => Ok(FileVersion::nothing(at)),
+            Err(StoreError::NotFound(_)) => Ok(FileVersion::nothing(at)),
             Err(error) => Err(error),
         }
     }
 
     /// The file system's clock, which may be a server's: the time of a directory that was just touched. This machine's clock
     /// where times cannot be set.
-    fn time(&self, path: &StorePath) -> Result<SystemTime, Error> {
+    fn time(&self, path: &StorePath) -> Result<SystemTime, StoreError> {
         let volume = self.volume_of(parent(relative(path)));
         let touched = volume.at(Staging::Temporary);
         let now = Timespec {
@@ -76,7 +76,7 @@ impl Tree {
         &self,
         epoch: u64,
         writes: Vec<FencedPut>,
-    ) -> Result<(), Error> {
+    ) -> Result<(), StoreError> {
         let (mut puts, mut ensured, mut replacements) = (Vec::new(), Vec::new(), Vec::new());
         let mut created = Vec::new();
         for FencedPut { put, existing } in writes {
@@ -104,7 +104,7 @@ impl Tree {
         epoch: u64,
         puts: &[Put],
         replacements: &[Replacement],
-    ) -> Result<(), Error> {
+    ) -> Result<(), StoreError> {
         let mut placed = self.place(Staging::Epoch(epoch), puts)?;
         for replacement in replacements {
             let path = &replacement.put.path;
@@ -117,7 +117,7 @@ impl Tree {
     }
 
     /// Replaces one file. `epoch` is the epoch's directory on the file system of the path.
-    fn replace_one(&self, epoch: &str, replacement: &Replacement) -> Result<(), Error> {
+    fn replace_one(&self, epoch: &str, replacement: &Replacement) -> Result<(), StoreError> {
         let path = &replacement.put.path;
         let claims = claims_on(path);
         for attempt in 0..ATTEMPTS {
@@ -128,7 +128,7 @@ impl Tree {
             match self.take_place(&claims, &claim, replacement) {
                 Ok(true) => return Ok(()),
                 // Another writer unlinked the claim. An epoch that ended takes all claims with it.
-                Err(Error::Damaged) if self.is_there(epoch)? => pause(attempt),
+                Err(StoreError::Damaged) if self.is_there(epoch)? => pause(attempt),
                 given_up => {
                     let _gone_with_the_epoch = self.unlink(&claim);
                     return given_up.map(|_is_replaced| {
@@ -137,7 +137,7 @@ impl Tree {
                 }
             }
         }
-        Err(Error::Io {
+        Err(StoreError::Io {
             what: format!("replacing {path}, which other writers replace all the time"),
             source: Errno::BUSY.into(),
         })
@@ -149,7 +149,7 @@ impl Tree {
         claims: &str,
         claim: &str,
         Replacement { put, seen }: &Replacement,
-    ) -> Result<bool, Error> {
+    ) -> Result<bool, StoreError> {
         self.date(claim, seen.at());
         self.unlink_others(claims, claim)?;
         if self.is_newer(&put.path, seen)? {
@@ -159,7 +159,7 @@ impl Tree {
     }
 
     /// Unlinks all other claims on the path: of other nodes, and of other requests of this one.
-    fn unlink_others(&self, claims: &str, own: &str) -> Result<(), Error> {
+    fn unlink_others(&self, claims: &str, own: &str) -> Result<(), StoreError> {
         let epochs = parent(parent(own));
         for epoch in self.fresh_names(epochs)? {
             let directory = format!("{epochs}/{}", epoch.name);
@@ -179,7 +179,7 @@ impl Tree {
     }
 
     /// Lists a directory without the client cache of a network file system, which may be half a minute old.
-    fn fresh_names(&self, name: &str) -> Result<Vec<DirectoryEntry>, Error> {
+    fn fresh_names(&self, name: &str) -> Result<Vec<DirectoryEntry>, StoreError> {
         let listed = self.open_directory(name).and_then(|opened| {
             let now = AtFlags::EMPTY_PATH | AtFlags::STATX_FORCE_SYNC;
             let _unknown_to_old_kernels = statx(&opened, c"", now, StatxFlags::CTIME);
@@ -194,10 +194,10 @@ impl Tree {
 
     /// Whether the path has a different file than the one seen, from a writer that looked later. A removed file is not
     /// newer.
-    fn is_newer(&self, path: &StorePath, seen: &FileVersion) -> Result<bool, Error> {
+    fn is_newer(&self, path: &StorePath, seen: &FileVersion) -> Result<bool, StoreError> {
         let now = match self.open_file(path) {
             Ok(now) => now,
-            Err(Error::NotFound(_)) => return Ok(false),
+            Err(StoreError::NotFound(_)) => return Ok(false),
             Err(error) => return Err(error),
         };
         let failed = |error| write_error("comparing a file", error);
@@ -230,10 +230,10 @@ impl Tree {
         &self,
         path: &StorePath,
         seen: &FileVersion,
-    ) -> Result<bool, Error> {
+    ) -> Result<bool, StoreError> {
         self.remove_where(path, |path| match self.open_file(path) {
             Ok(now) => is_seen(&now, seen),
-            Err(Error::NotFound(_)) => Ok(false),
+            Err(StoreError::NotFound(_)) => Ok(false),
             Err(error) => Err(error),
         })
     }
@@ -241,7 +241,7 @@ impl Tree {
 
 /// Whether this is the file that was seen. Equal inode numbers prove it; different ones prove nothing on file systems that
 /// make them up.
-fn is_seen(now: &File, seen: &FileVersion) -> Result<bool, Error> {
+fn is_seen(now: &File, seen: &FileVersion) -> Result<bool, StoreError> {
     let Some(before) = seen.version::<File>() else {
         return Ok(false);
     };

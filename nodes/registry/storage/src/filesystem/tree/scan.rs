@@ -9,25 +9,25 @@ use rustix::io::Errno;
 
 use super::{Tree, directory, modified, relative};
 use crate::driver::{DirectoryEntry, ScannedEntry, ScannedFile};
-use crate::{Error, StorePath};
+use crate::{StoreError, StorePath};
 
 impl Tree {
     /// A directory and all names in it; `None` when there is none.
     pub(in super::super) fn names(
         &self,
         path: &StorePath,
-    ) -> Result<Option<(OwnedFd, Vec<DirectoryEntry>)>, Error> {
+    ) -> Result<Option<(OwnedFd, Vec<DirectoryEntry>)>, StoreError> {
         let opened = match self.open_directory(relative(path)) {
             Ok(opened) => opened,
             Err(errno) => {
                 return match self.read_error(path, errno) {
-                    Error::NotFound(_) => Ok(None),
+                    StoreError::NotFound(_) => Ok(None),
                     error => Err(error),
                 };
             }
         };
         let listed = directory::list(&opened, None, usize::MAX);
-        let listed = listed.map_err(|errno| Error::Io {
+        let listed = listed.map_err(|errno| StoreError::Io {
             what: format!("listing {path}"),
             source: errno.into(),
         })?;
@@ -41,7 +41,7 @@ pub(in super::super) fn look(
     entries: Vec<DirectoryEntry>,
     file: &str,
     limit: Option<usize>,
-) -> Result<Vec<ScannedEntry>, Error> {
+) -> Result<Vec<ScannedEntry>, StoreError> {
     let look = |DirectoryEntry { name, is_directory }| {
         let file = if is_directory {
             let path = format!("{name}/{file}");
@@ -49,7 +49,7 @@ pub(in super::super) fn look(
                 None => known(opened, &path),
                 Some(limit) => content(opened, &path, limit),
             };
-            found.map_err(|errno| Error::Io {
+            found.map_err(|errno| StoreError::Io {
                 what: format!("reading {path}"),
                 source: errno.into(),
             })?

@@ -9,10 +9,10 @@ use rustix::io::Errno;
 use super::super::durable::InodeId;
 use super::{Tree, parent, relative, write_error};
 use crate::driver::Put;
-use crate::{Error, StorePath};
+use crate::{StoreError, StorePath};
 
 impl Tree {
-    pub(in super::super) fn settle(&self, path: &StorePath) -> Result<(), Error> {
+    pub(in super::super) fn settle(&self, path: &StorePath) -> Result<(), StoreError> {
         let file = self.open_file(path)?;
         if InodeId::of(&file).is_some_and(|identity| self.durable.contains(&identity)) {
             return Ok(());
@@ -29,14 +29,16 @@ impl Tree {
     }
 
     /// The files that do not exist with this content. The others are made durable.
-    pub(in super::super) fn absent(&self, writes: Vec<Put>) -> Result<Vec<Put>, Error> {
+    pub(in super::super) fn absent(&self, writes: Vec<Put>) -> Result<Vec<Put>, StoreError> {
         let mut absent = Vec::new();
         for write in writes {
             let there = self.get(&write.path, write.content.len());
             let there = there.and_then(|content| self.settle(&write.path).map(|()| content));
             match there {
                 Ok(content) if content == write.content => {}
-                Ok(_) | Err(Error::NotFound(_) | Error::TooLarge { .. }) => absent.push(write),
+                Ok(_) | Err(StoreError::NotFound(_) | StoreError::TooLarge { .. }) => {
+                    absent.push(write);
+                }
                 Err(error) => return Err(error),
             }
         }
@@ -44,7 +46,7 @@ impl Tree {
     }
 
     /// Makes the names of synced files durable. Each directory is synced once.
-    pub(super) fn settle_names(&self, paths: &[&StorePath]) -> Result<(), Error> {
+    pub(super) fn settle_names(&self, paths: &[&StorePath]) -> Result<(), StoreError> {
         let mut directories: Vec<&str> = paths.iter().map(|path| parent(relative(path))).collect();
         directories.sort_unstable();
         directories.dedup();
@@ -57,7 +59,7 @@ impl Tree {
         for directory in directories {
             let opened = match self.settle_directory(directory) {
                 // Another request removed it after this write: a valid order.
-                Err(Error::NotFound(_)) => continue,
+                Err(StoreError::NotFound(_)) => continue,
                 opened => opened?,
             };
             self.sync_directory(&opened)?;
@@ -70,7 +72,7 @@ impl Tree {
 
     /// Makes the names in a directory durable, where its file system can: Windows shares and some FUSE file systems refuse
     /// it, and are used all the same.
-    pub(super) fn sync_directory(&self, directory: &OwnedFd) -> Result<(), Error> {
+    pub(super) fn sync_directory(&self, directory: &OwnedFd) -> Result<(), StoreError> {
         match fsync(directory) {
             Err(Errno::INVAL | Errno::OPNOTSUPP | Errno::NOSYS) => {
                 if !self.is_unsynced_told.swap(true, Ordering::Relaxed) {
@@ -87,8 +89,8 @@ impl Tree {
     }
 
     /// Makes a directory's name durable, and the names of all directories above it.
-    pub(super) fn settle_directory(&self, directory: &str) -> Result<OwnedFd, Error> {
-        let not_found = || Error::NotFound(StorePath::of(format_args!("/{directory}")));
+    pub(super) fn settle_directory(&self, directory: &str) -> Result<OwnedFd, StoreError> {
+        let not_found = || StoreError::NotFound(StorePath::of(format_args!("/{directory}")));
         let opened = match self.open_directory(directory) {
             Ok(opened) => opened,
             Err(Errno::NOENT) => return self.check_root().and_then(|()| Err(not_found())),

@@ -10,7 +10,7 @@ use rustix::io::Errno;
 use super::volumes::{Staging, is_apart};
 use super::{Tree, modified, relative, write_error};
 use crate::driver::{PublishOutcome, StagedUpload};
-use crate::{Error, StorePath, layout};
+use crate::{StoreError, StorePath, layout};
 
 /// Names per page of a listing.
 const PAGE: usize = 1000;
@@ -23,18 +23,21 @@ impl Tree {
     }
 
     /// Returns the directory as well; a sync of it makes the name durable.
-    pub(in super::super) fn create_staged(&self, place: &str) -> Result<(File, String), Error> {
+    pub(in super::super) fn create_staged(
+        &self,
+        place: &str,
+    ) -> Result<(File, String), StoreError> {
         let directory = self.uploads();
         let file = self.create(&format!("{directory}/{}", checked(place)?))?;
         Ok((file, directory))
     }
 
-    pub(in super::super) fn open_staged(&self, place: &str) -> Result<File, Error> {
+    pub(in super::super) fn open_staged(&self, place: &str) -> Result<File, StoreError> {
         self.find_staged(place).map(|(file, _)| file)
     }
 
     /// Returns the path as well. An upload may be older than the disk that is mounted on its directory now.
-    fn find_staged(&self, place: &str) -> Result<(File, String), Error> {
+    fn find_staged(&self, place: &str) -> Result<(File, String), StoreError> {
         let place = checked(place)?;
         for directory in self.all_at(Staging::Uploads) {
             let name = format!("{directory}/{place}");
@@ -43,17 +46,17 @@ impl Tree {
                 Ok(file) => return Ok((file.into(), name)),
                 Err(Errno::NOENT) => {}
                 Err(errno) => {
-                    return Err(Error::Io {
+                    return Err(StoreError::Io {
                         what: "opening an upload's bytes".to_owned(),
                         source: errno.into(),
                     });
                 }
             }
         }
-        self.check_root().and(Err(Error::Damaged))
+        self.check_root().and(Err(StoreError::Damaged))
     }
 
-    pub(in super::super) fn sync_uploads(&self, directory: &str) -> Result<(), Error> {
+    pub(in super::super) fn sync_uploads(&self, directory: &str) -> Result<(), StoreError> {
         let uploads = self.settle_directory(directory)?;
         self.sync_directory(&uploads)
     }
@@ -62,7 +65,7 @@ impl Tree {
         &self,
         places: &[StagedUpload],
         target: &StorePath,
-    ) -> Result<PublishOutcome, Error> {
+    ) -> Result<PublishOutcome, StoreError> {
         let total: u64 = places.iter().map(|staged| staged.length).sum();
         if self.is_settled(target, total)? {
             return Ok(PublishOutcome::Existed);
@@ -78,7 +81,9 @@ impl Tree {
         };
         match moved {
             // Another request may have published the same session, by moving its file.
-            Err(Error::Damaged | Error::NotFound(_)) if self.is_settled(target, total)? => {
+            Err(StoreError::Damaged | StoreError::NotFound(_))
+                if self.is_settled(target, total)? =>
+            {
                 return Ok(PublishOutcome::Existed);
             }
             moved => moved?,
@@ -88,7 +93,7 @@ impl Tree {
     }
 
     /// Whether the target has this length; if so, it is durable.
-    fn is_settled(&self, target: &StorePath, length: u64) -> Result<bool, Error> {
+    fn is_settled(&self, target: &StorePath, length: u64) -> Result<bool, StoreError> {
         let settled = self.stat(target).and_then(|stat| {
             let is_whole = !stat.is_directory && stat.size == length;
             if is_whole {
@@ -98,17 +103,17 @@ impl Tree {
             }
         });
         match settled {
-            Err(Error::NotFound(_)) => Ok(false),
+            Err(StoreError::NotFound(_)) => Ok(false),
             settled => settled,
         }
     }
 
     /// Checks the length, and returns the path.
-    fn whole(&self, expected: &StagedUpload) -> Result<String, Error> {
+    fn whole(&self, expected: &StagedUpload) -> Result<String, StoreError> {
         let (file, name) = self.find_staged(&expected.place)?;
         let length = file
             .metadata()
-            .map_err(|source| Error::Io {
+            .map_err(|source| StoreError::Io {
                 what: "stat".to_owned(),
                 source,
             })?
@@ -116,12 +121,12 @@ impl Tree {
         if length == expected.length {
             Ok(name)
         } else {
-            Err(Error::Damaged)
+            Err(StoreError::Damaged)
         }
     }
 
     /// Concatenates the places into one file, and moves that to the target.
-    fn join(&self, places: &[StagedUpload], target: &StorePath) -> Result<(), Error> {
+    fn join(&self, places: &[StagedUpload], target: &StorePath) -> Result<(), StoreError> {
         self.on_volume_of(relative(target), |volume| {
             let joined = self.join_in(&volume.at(Staging::Temporary), places)?;
             self.rename(&joined, target).inspect_err(|_| {
@@ -131,7 +136,7 @@ impl Tree {
     }
 
     /// Concatenates the places into a synced temporary file. Copies in the kernel where it can.
-    fn join_in(&self, directory: &str, places: &[StagedUpload]) -> Result<String, Error> {
+    fn join_in(&self, directory: &str, places: &[StagedUpload]) -> Result<String, StoreError> {
         let (name, mut joined) = self.create_in(directory)?;
         let copied = places.iter().try_for_each(|place| {
             let mut segment = self.open_staged(&place.place)?;
@@ -140,7 +145,7 @@ impl Tree {
             if length == place.length {
                 Ok(())
             } else {
-                Err(Error::Damaged)
+                Err(StoreError::Damaged)
             }
         });
         let synced = copied.and_then(|()| {
@@ -155,7 +160,7 @@ impl Tree {
         Ok(name)
     }
 
-    pub(in super::super) fn discard(&self, place: &str) -> Result<(), Error> {
+    pub(in super::super) fn discard(&self, place: &str) -> Result<(), StoreError> {
         let place = checked(place)?;
         for directory in self.all_at(Staging::Uploads) {
             let name = format!("{directory}/{place}");
@@ -172,14 +177,14 @@ impl Tree {
         before: SystemTime,
         after: Option<&str>,
         limit: usize,
-    ) -> Result<Vec<String>, Error> {
+    ) -> Result<Vec<String>, StoreError> {
         let mut all = Vec::new();
         for directory in self.all_at(Staging::Uploads) {
             let (mut after, end) = (after.map(str::to_owned), all.len() + limit);
             let listed = StorePath::of(format_args!("/{directory}"));
             while all.len() < end {
                 let page = match self.list(&listed, after.as_deref(), PAGE) {
-                    Err(Error::NotFound(_)) => break,
+                    Err(StoreError::NotFound(_)) => break,
                     page => page?,
                 };
                 let Some(last) = page.last() else { break };
@@ -193,7 +198,7 @@ impl Tree {
         Ok(all)
     }
 
-    pub(in super::super) fn sweep(&self, before: SystemTime) -> Result<usize, Error> {
+    pub(in super::super) fn sweep(&self, before: SystemTime) -> Result<usize, StoreError> {
         let mut swept = 0;
         for directory in self.all_at(Staging::Temporary) {
             let listed = StorePath::of(format_args!("/{directory}"));
@@ -229,8 +234,8 @@ impl Tree {
 }
 
 /// Checks the name of a place, which comes from the metadata log.
-fn checked(place: &str) -> Result<&str, Error> {
+fn checked(place: &str) -> Result<&str, StoreError> {
     let allowed = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'-');
     let is_right = !place.is_empty() && place.bytes().all(allowed) && !place.starts_with('.');
-    is_right.then_some(place).ok_or(Error::Damaged)
+    is_right.then_some(place).ok_or(StoreError::Damaged)
 }

@@ -12,7 +12,7 @@ use rustix::io::Errno;
 use uuid::Uuid;
 
 use super::{Tree, home, parent, write_error};
-use crate::{Error, StorePath};
+use crate::{StoreError, StorePath};
 
 /// Roadstead's own directory at the top of a file system that is not the root's.
 const OWN: &str = "_roadstead";
@@ -87,8 +87,8 @@ impl Tree {
     pub(super) fn on_volume_of<T>(
         &self,
         place: &str,
-        mut work: impl FnMut(&Volume) -> Result<T, Error>,
-    ) -> Result<T, Error> {
+        mut work: impl FnMut(&Volume) -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
         let known = self.volume_of(parent(place));
         match work(&known) {
             Err(error) if is_apart(&error) => {
@@ -120,7 +120,7 @@ impl Tree {
     }
 
     /// Finds all file systems below the root.
-    pub(super) fn find_volumes(&self) -> Result<(), Error> {
+    pub(super) fn find_volumes(&self) -> Result<(), StoreError> {
         self.find_volume(".")?;
         let mounted = self.mounted();
         let places = USUAL.into_iter().chain(mounted.iter().map(String::as_str));
@@ -131,7 +131,7 @@ impl Tree {
     }
 
     /// Finds the file system of a directory; for a missing one, of its nearest existing parent.
-    fn find_volume(&self, directory: &str) -> Result<Arc<Volume>, Error> {
+    fn find_volume(&self, directory: &str) -> Result<Arc<Volume>, StoreError> {
         let mut top = directory;
         while top != "." && self.identity_of(top)?.is_none() {
             top = parent(top);
@@ -149,7 +149,7 @@ impl Tree {
                 }
             }
         } else {
-            found.identity = self.identity_of(top)?.ok_or(Error::Vanished)?;
+            found.identity = self.identity_of(top)?.ok_or(StoreError::Vanished)?;
             top.clone_into(&mut found.top);
             found.own = match top {
                 home::USUAL => top.to_owned(),
@@ -179,17 +179,17 @@ impl Tree {
 
     /// Whether two directories lie on different file systems. Tries to move a file that does not exist: the kernel checks
     /// the mounts first. Subvolumes of btrfs in one mount have different device numbers.
-    fn are_apart(&self, one: &str, other: &str) -> Result<bool, Error> {
+    fn are_apart(&self, one: &str, other: &str) -> Result<bool, StoreError> {
         let nothing = Uuid::new_v4().simple();
         let (from, to) = (format!("{one}/{nothing}"), format!("{other}/{nothing}"));
         if renameat(&self.root, from, &self.root, to) == Err(Errno::XDEV) {
             return Ok(true);
         }
-        let device = |name| Ok::<_, Error>(self.identity_of(name)?.map(|(device, _)| device));
+        let device = |name| Ok::<_, StoreError>(self.identity_of(name)?.map(|(device, _)| device));
         Ok(device(one)? != device(other)?)
     }
 
-    fn identity_of(&self, name: &str) -> Result<Option<(u64, u64)>, Error> {
+    fn identity_of(&self, name: &str) -> Result<Option<(u64, u64)>, StoreError> {
         match statat(&self.root, name, AtFlags::empty()) {
             Ok(stat) => Ok(Some((stat.st_dev, stat.st_ino))),
             Err(Errno::NOENT | Errno::NOTDIR) => Ok(None),
@@ -198,7 +198,7 @@ impl Tree {
     }
 
     /// Fails if a file system is not mounted any more: writes to the directory below it would be lost.
-    pub(super) fn check_volumes(&self) -> Result<(), Error> {
+    pub(super) fn check_volumes(&self) -> Result<(), StoreError> {
         let all = self.volumes.all();
         let mut below = all.iter().filter(|volume| volume.top != ".");
         let is_there = |volume: &Arc<Volume>| {
@@ -208,7 +208,7 @@ impl Tree {
         if below.all(is_there) {
             Ok(())
         } else {
-            Err(Error::Vanished)
+            Err(StoreError::Vanished)
         }
     }
 
@@ -230,6 +230,6 @@ impl Tree {
 }
 
 /// Whether a move failed because the target is on another file system.
-pub(super) fn is_apart(error: &Error) -> bool {
-    matches!(error, Error::Io { source, .. } if Errno::from_io_error(source) == Some(Errno::XDEV))
+pub(super) fn is_apart(error: &StoreError) -> bool {
+    matches!(error, StoreError::Io { source, .. } if Errno::from_io_error(source) == Some(Errno::XDEV))
 }

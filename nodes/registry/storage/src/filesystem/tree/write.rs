@@ -13,7 +13,7 @@ use super::permissions::write_error_at;
 use super::volumes::{Staging, is_apart};
 use super::{DIRECTORY_MODE, FILE_MODE, Tree, parent, relative, write_error};
 use crate::driver::Put;
-use crate::{Error, StorePath};
+use crate::{StoreError, StorePath};
 
 /// How often a write tries again while other requests remove its directory.
 pub(super) const ATTEMPTS: usize = 32;
@@ -23,7 +23,7 @@ pub(super) const ATTEMPTS: usize = 32;
 pub(in super::super) struct Trash(pub(super) String);
 
 impl Tree {
-    pub(in super::super) fn put(&self, writes: &[Put]) -> Result<(), Error> {
+    pub(in super::super) fn put(&self, writes: &[Put]) -> Result<(), StoreError> {
         let placed = self.place(Staging::Temporary, writes)?;
         self.settle_names(&placed)
     }
@@ -33,7 +33,7 @@ impl Tree {
         &self,
         staging: Staging,
         writes: &'a [Put],
-    ) -> Result<Vec<&'a StorePath>, Error> {
+    ) -> Result<Vec<&'a StorePath>, StoreError> {
         let mut placed = Vec::new();
         for Put { path, content } in writes {
             self.on_volume_of(relative(path), |volume| {
@@ -49,7 +49,7 @@ impl Tree {
 
     /// Removes a file or a directory, durably. The content of a directory goes to a temporary path, which is returned for
     /// [`Tree::empty`]: emptying may take long.
-    pub(in super::super) fn remove(&self, path: &StorePath) -> Result<Option<Trash>, Error> {
+    pub(in super::super) fn remove(&self, path: &StorePath) -> Result<Option<Trash>, StoreError> {
         self.check_root()?;
         let (name, mut trash) = (relative(path), None);
         match unlinkat(&self.root, name, AtFlags::empty()) {
@@ -70,7 +70,7 @@ impl Tree {
 
     /// Moves the directory away in one step, so that no reader sees half of it. A directory that cannot be moved is emptied
     /// in place: one in a lower layer of a container's image, or the top of a file system.
-    fn move_away(&self, path: &StorePath) -> Result<Option<Trash>, Error> {
+    fn move_away(&self, path: &StorePath) -> Result<Option<Trash>, StoreError> {
         match self.set_aside(path) {
             Ok(aside) => Ok(Some(Trash(aside))),
             Err(error) if is_apart(&error) => {
@@ -85,7 +85,7 @@ impl Tree {
     }
 
     /// Moves a file or a directory to a temporary place on its file system.
-    pub(super) fn set_aside(&self, path: &StorePath) -> Result<String, Error> {
+    pub(super) fn set_aside(&self, path: &StorePath) -> Result<String, StoreError> {
         self.on_volume_of(relative(path), |volume| {
             let directory = volume.at(Staging::Temporary);
             let aside = format!("{directory}/{}", Uuid::new_v4().simple());
@@ -112,14 +112,14 @@ impl Tree {
         }
     }
 
-    pub(super) fn create_in(&self, directory: &str) -> Result<(String, File), Error> {
+    pub(super) fn create_in(&self, directory: &str) -> Result<(String, File), StoreError> {
         let name = format!("{directory}/{}", Uuid::new_v4().simple());
         let file = self.create(&name)?;
         Ok((name, file))
     }
 
     /// Creates a file. Its staging directory is created again if the root was emptied, but an epoch's never is.
-    pub(super) fn create(&self, name: &str) -> Result<File, Error> {
+    pub(super) fn create(&self, name: &str) -> Result<File, StoreError> {
         self.check_root()?;
         let flags = OFlags::RDWR | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
         let create = || openat(&self.root, name, flags, FILE_MODE);
@@ -135,13 +135,13 @@ impl Tree {
     }
 
     /// Creates one of Roadstead's own directories, durably.
-    pub(super) fn make_staging(&self, directory: &str) -> Result<(), Error> {
+    pub(super) fn make_staging(&self, directory: &str) -> Result<(), StoreError> {
         self.make_directories(directory)?;
         self.settle_directory(directory).map(drop)
     }
 
     /// Creates a file with this content, synced, but not its name.
-    pub(super) fn write_in(&self, directory: &str, content: &[u8]) -> Result<String, Error> {
+    pub(super) fn write_in(&self, directory: &str, content: &[u8]) -> Result<String, StoreError> {
         let (name, mut file) = self.create_in(directory)?;
         let written = file.write_all(content).and_then(|()| file.sync_data());
         if let Err(error) = written {
@@ -151,39 +151,39 @@ impl Tree {
         Ok(name)
     }
 
-    pub(super) fn unlink(&self, name: &str) -> Result<(), Error> {
+    pub(super) fn unlink(&self, name: &str) -> Result<(), StoreError> {
         unlinkat(&self.root, name, AtFlags::empty())
             .map_err(|errno| write_error("removing", errno.into()))
     }
 
     /// Moves a synced file to its place, and creates directories as needed.
-    pub(super) fn rename(&self, from: &str, to: &StorePath) -> Result<(), Error> {
+    pub(super) fn rename(&self, from: &str, to: &StorePath) -> Result<(), StoreError> {
         let target = relative(to);
         for _attempt in 0..ATTEMPTS {
             match renameat(&self.root, from, &self.root, target) {
                 Ok(()) => return Ok(()),
                 Err(Errno::NOENT) => {
                     if let Err(Errno::NOENT) = statat(&self.root, from, AtFlags::empty()) {
-                        return self.check_root().and(Err(Error::Damaged));
+                        return self.check_root().and(Err(StoreError::Damaged));
                     }
                     self.make_directories(parent(target))?;
                 }
                 Err(errno) => return Err(write_error_at(target, "publishing", errno)),
             }
         }
-        Err(Error::Io {
+        Err(StoreError::Io {
             what: format!("publishing {to}"),
             source: Errno::NOENT.into(),
         })
     }
 
-    pub(super) fn make_directories(&self, directory: &str) -> Result<(), Error> {
+    pub(super) fn make_directories(&self, directory: &str) -> Result<(), StoreError> {
         self.check_root()?;
         self.make_directory(directory)
     }
 
     /// Starts at the innermost directory: usually only that is missing, and creating an existing one locks its parent.
-    fn make_directory(&self, directory: &str) -> Result<(), Error> {
+    fn make_directory(&self, directory: &str) -> Result<(), StoreError> {
         let failed = |errno| write_error_at(directory, "making a directory", errno);
         match mkdirat(&self.root, directory, DIRECTORY_MODE) {
             Ok(()) | Err(Errno::EXIST) => return Ok(()),
