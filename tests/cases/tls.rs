@@ -1,5 +1,7 @@
 //! TLS: the certificate, its renewal under load, client certificates, and Unix sockets.
 
+mod kernel;
+
 use std::io::{Read as _, Write as _};
 use std::net::SocketAddr;
 use std::path::Path;

@@ -90,7 +90,7 @@ impl HttpSettings {
         let default = Self::default();
         Self {
             addr: listen(http),
-            tls: TlsSettings::read(&mut http.below("tls")),
+            tls: TlsSettings::read_for_registry(&mut http.below("tls")),
             host: host(http),
             prefix: prefix(http).unwrap_or(default.prefix),
             secret: http.secret("secret"),

@@ -20,6 +20,8 @@ pub struct TlsSettings {
     /// `ciphersuites`: the suites of TLS 1.2, in addition to the three of TLS 1.3; preferred ones first. Default:
     /// all.
     pub cipher_suites: Vec<CipherSuite>,
+    /// `kernel`, under `http.tls` only: the kernel encrypts connections, if it can. Default: false.
+    pub in_kernel: bool,
 }
 
 /// The source of a server's certificate.
@@ -211,7 +213,19 @@ impl TlsSettings {
             clients: None,
             minimum: TlsVersion::default(),
             cipher_suites: CipherSuite::ALL.to_vec(),
+            // Whether it is faster depends on kernel, processor and network card.
+            in_kernel: false,
         }
+    }
+
+    /// As [`read`](Self::read), with the keys that only a registry has.
+    pub(crate) fn read_for_registry(tls: &mut SettingReader<'_>) -> Option<Self> {
+        let in_kernel = tls.read("kernel", scalar::boolean);
+        let settings = Self::read(tls)?;
+        Some(Self {
+            in_kernel: in_kernel.unwrap_or(settings.in_kernel),
+            ..settings
+        })
     }
 
     /// A section with a missing path is a mistake: it must not mean plain text.
@@ -223,10 +237,10 @@ impl TlsSettings {
             return None;
         }
         Some(Self {
-            identity: identity(tls)?,
             clients,
             minimum,
             cipher_suites,
+            ..Self::new(identity(tls)?)
         })
     }
 }

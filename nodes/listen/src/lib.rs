@@ -18,6 +18,6 @@ pub use prefixed_stream::{
 };
 pub use stream::Stream;
 pub use tls::{
-    AcceptError, ChallengeCertificate, ClientCertificate, PLAIN_HTTP_ANSWER, PlainHttp, ServerTls,
-    SuppliedCertificate, TlsError, TlsOptions, TlsStream,
+    AcceptError, ChallengeCertificate, ClientCertificate, KernelTlsStream, PLAIN_HTTP_ANSWER,
+    PlainHttp, RecordReader, ServerTls, SuppliedCertificate, TlsError, TlsOptions, TlsStream,
 };

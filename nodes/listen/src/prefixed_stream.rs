@@ -92,6 +92,11 @@ impl<S> PrefixedStream<S> {
     pub fn get_ref(&self) -> &S {
         &self.stream
     }
+
+    /// The inner stream, once the prefix has been read again.
+    pub(crate) fn into_inner(self) -> S {
+        self.stream
+    }
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for PrefixedStream<S> {

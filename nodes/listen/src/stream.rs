@@ -7,6 +7,8 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 
+use crate::KernelTlsStream;
+
 /// An accepted connection.
 #[derive(Debug)]
 pub enum Stream {
@@ -14,24 +16,28 @@ pub enum Stream {
     Tcp(TcpStream),
     /// A unix socket.
     Unix(UnixStream),
+    /// TCP after a TLS handshake; the kernel encrypts.
+    KernelTls(Box<KernelTlsStream>),
 }
 
 impl Stream {
-    /// Moves the connection to the current runtime.
+    /// Moves a new connection to the current runtime.
     pub fn move_here(self) -> io::Result<Self> {
         Ok(match self {
             Self::Tcp(stream) => Self::Tcp(TcpStream::from_std(stream.into_std()?)?),
             Self::Unix(stream) => Self::Unix(UnixStream::from_std(stream.into_std()?)?),
+            Self::KernelTls(_) => self,
         })
     }
 }
 
-/// Calls the same method of either stream.
+/// Calls the same method of each stream.
 macro_rules! forward {
     ($stream:ident, $call:ident $(, $argument:expr)*) => {
         match $stream.get_mut() {
             Self::Tcp(stream) => Pin::new(stream).$call($($argument),*),
             Self::Unix(stream) => Pin::new(stream).$call($($argument),*),
+            Self::KernelTls(stream) => Pin::new(stream).$call($($argument),*),
         }
     };
 }
@@ -75,6 +81,7 @@ impl AsyncWrite for Stream {
         match self {
             Self::Tcp(stream) => stream.is_write_vectored(),
             Self::Unix(stream) => stream.is_write_vectored(),
+            Self::KernelTls(stream) => stream.is_write_vectored(),
         }
     }
 }

@@ -5,6 +5,7 @@ mod client_auth;
 mod error;
 mod expiry;
 mod files;
+mod kernel;
 mod parsed_certificate;
 mod reload;
 mod server_certificate;
@@ -24,6 +25,7 @@ use tokio::sync::Mutex;
 pub use accept::{AcceptError, PLAIN_HTTP_ANSWER, PlainHttp, TlsStream};
 pub use client_auth::ClientCertificate;
 pub use error::TlsError;
+pub use kernel::{KernelTlsStream, RecordReader};
 pub use supplied::{ChallengeCertificate, SuppliedCertificate};
 
 use reload::ReloadState;
@@ -81,7 +83,8 @@ struct ServerTlsState {
 
 impl ServerTls {
     /// Reads the files and checks that they match. Blocks.
-    pub fn load(options: TlsOptions) -> Result<Self, TlsError> {
+    pub fn load(mut options: TlsOptions) -> Result<Self, TlsError> {
+        options.settings.in_kernel = options.settings.in_kernel && kernel::is_available();
         let (state, serving_config) = ReloadState::first(&options)?;
         Ok(Self(Arc::new(ServerTlsState {
             options,

@@ -18,6 +18,7 @@ use std::task::{Context, Poll, ready};
 use bytes::Buf;
 use roadstead_listen::Stream;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
+use tokio::net::TcpStream;
 
 /// The file parts that a connection has to send. Cheap to clone.
 #[derive(Debug, Clone, Default)]
@@ -144,7 +145,7 @@ impl PendingWrites {
         self.0.load(Ordering::Relaxed)
     }
 
-    fn note(&self, written: &Poll<io::Result<usize>>) {
+    fn note<T>(&self, written: &Poll<T>) {
         self.0.store(written.is_pending(), Ordering::Relaxed);
     }
 }
@@ -167,12 +168,16 @@ impl SendfileStream {
     }
 
     /// Sends as much of the part as the socket takes.
-    fn poll_send(&self, context: &mut Context<'_>, token: &PartToken) -> Poll<io::Result<usize>> {
+    fn poll_send(
+        &mut self,
+        context: &mut Context<'_>,
+        token: &PartToken,
+    ) -> Poll<io::Result<usize>> {
         loop {
-            let sent = match &self.stream {
-                Stream::Tcp(socket) => {
-                    ready!(socket.poll_write_ready(context))?;
-                    socket.try_io(Interest::WRITABLE, || token.send(socket))
+            let sent = match &mut self.stream {
+                Stream::Tcp(socket) => ready!(token.poll_send_tcp(context, socket)),
+                Stream::KernelTls(tls) => {
+                    ready!(token.poll_send_tcp(context, tls.socket_to_write()))
                 }
                 Stream::Unix(socket) => {
                     ready!(socket.poll_write_ready(context))?;
@@ -217,6 +222,15 @@ impl SendfileStream {
 }
 
 impl PartToken {
+    fn poll_send_tcp(
+        &self,
+        context: &mut Context<'_>,
+        socket: &TcpStream,
+    ) -> Poll<io::Result<usize>> {
+        ready!(socket.poll_write_ready(context))?;
+        Poll::Ready(socket.try_io(Interest::WRITABLE, || self.send(socket)))
+    }
+
     fn send(&self, socket: &impl AsFd) -> io::Result<usize> {
         let mut next = self.next.load(Ordering::Relaxed);
         let left = self.left.load(Ordering::Relaxed);
@@ -266,7 +280,12 @@ impl AsyncWrite for SendfileStream {
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         this.files.check()?;
-        Pin::new(&mut this.stream).poll_flush(context)
+        let flushed = Pin::new(&mut this.stream).poll_flush(context);
+        // Other sockets have nothing to flush.
+        if matches!(this.stream, Stream::KernelTls(_)) {
+            this.unwritten.note(&flushed);
+        }
+        flushed
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -39,6 +39,7 @@ use server::{Certificate, Server, ServerKind};
 /// Compares Roadstead with docker-registry, nginx, haproxy and further registries
 #[derive(Debug, Parser)]
 #[command(name = "roadstead-bench")]
+#[expect(clippy::struct_excessive_bools, reason = "flags of the command line")]
 struct Options {
     /// Rows to run, by the beginning of their names; all of them if none is named
     rows: Vec<String>,
@@ -81,6 +82,9 @@ struct Options {
     /// Does not drop the page cache before rows that write
     #[arg(long)]
     keep_caches: bool,
+    /// Roadstead and nginx use kernel TLS in the rows `tls`
+    #[arg(long)]
+    kernel_tls: bool,
     /// Path of the report; `.json` and `.svg` files are written beside it
     #[arg(long, default_value = "roadstead-bench")]
     output: PathBuf,
@@ -222,7 +226,11 @@ fn bench(options: &Options, directory: &Path) -> Result<Bench> {
             roadstead.display()
         );
     }
+    if options.kernel_tls && !Path::new("/proc/net/tls_stat").is_file() {
+        bail!("--kernel-tls: this kernel has no TLS; try `modprobe tls`");
+    }
     Ok(Bench {
+        kernel_tls: options.kernel_tls,
         roadstead: roadstead.display().to_string(),
         weed: store::program(),
         directory: directory.to_owned(),

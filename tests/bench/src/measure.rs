@@ -47,6 +47,7 @@ pub(crate) struct Bench {
     /// The duration of rows that count requests per time.
     pub(crate) time: Duration,
     pub(crate) certificate: Certificate,
+    pub(crate) kernel_tls: bool,
     pub(crate) drops_caches: bool,
     pub(crate) is_quick: bool,
 }
@@ -115,6 +116,7 @@ impl Bench {
         let mut setting = self.setting(root, ready);
         setting.upstream = upstream.as_ref().map(|node| node.target.addr);
         setting.tls = row.tls().then_some(&self.certificate);
+        setting.kernel_tls = self.kernel_tls && row.field() == Field::Tls;
         setting.bucket = store.as_ref().map(|store| store.addr);
         if row.has_limited_upstream() || row.work == Work::LimitedPull {
             setting.upstream = setting.upstream.map(link::to).transpose()?;
@@ -165,6 +167,7 @@ impl Bench {
             bucket: None,
             upstream: None,
             tls: None,
+            kernel_tls: false,
             ready,
             corks: true,
             connections: 1024,

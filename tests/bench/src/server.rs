@@ -108,6 +108,8 @@ pub(crate) struct ServerOptions<'a> {
     /// The upstream of a proxy or a mirror.
     pub(crate) upstream: Option<SocketAddr>,
     pub(crate) tls: Option<&'a Certificate>,
+    /// Roadstead and nginx leave the encryption to the kernel.
+    pub(crate) kernel_tls: bool,
     /// The path that must return 200 before the server counts as started.
     pub(crate) ready: &'a str,
     /// nginx's `tcp_nopush`, as Debian sets it. It delays each range of 64 KiB by 40 ms.
@@ -304,9 +306,14 @@ fn tls_setting(setting: ServerOptions<'_>, home: &Path) -> Result<String> {
         None => String::new(),
         Some((certificate, key)) => {
             format!(
-                "  tls: {{certificate: {}, key: {}}}\n",
+                "  tls: {{certificate: {}, key: {}{}}}\n",
                 certificate.display(),
-                key.display()
+                key.display(),
+                if setting.kernel_tls {
+                    ", kernel: true"
+                } else {
+                    ""
+                }
             )
         }
     })
@@ -375,9 +382,14 @@ fn listen(setting: ServerOptions<'_>, port: u16, home: &Path) -> Result<String> 
     Ok(match certificate(setting, home)? {
         None => format!("listen 127.0.0.1:{port};"),
         Some((certificate, key)) => format!(
-            "listen 127.0.0.1:{port} ssl; ssl_protocols TLSv1.3; ssl_certificate {}; ssl_certificate_key {};",
+            "listen 127.0.0.1:{port} ssl; ssl_protocols TLSv1.3; ssl_certificate {}; ssl_certificate_key {};{}",
             certificate.display(),
-            key.display()
+            key.display(),
+            if setting.kernel_tls {
+                " ssl_conf_command Options KTLS;"
+            } else {
+                ""
+            }
         ),
     })
 }

@@ -88,7 +88,7 @@ pub(super) const KEYS: &[KeyRow] = &[
     used("http.tls.letsencrypt.{email,hosts[],directoryurl}"),
     used("http.tls.letsencrypt.cachefile").file(),
     // Roadstead's own.
-    used("http.{keepalive,lameduck}"),
+    used("http.{keepalive,lameduck,tls.kernel}"),
     used("http.tls.letsencrypt.{challenge,challengeaddr,eab.keyid}"),
     used("http.tls.letsencrypt.directoryca").file(),
     used("http.tls.letsencrypt.{encryptionkey,eab.key}").secret(),

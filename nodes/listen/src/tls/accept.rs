@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use rustls::AlertDescription;
 use rustls::server::Acceptor;
+use rustls::{AlertDescription, ServerConnection};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_rustls::server::TlsStream as ServerStream;
@@ -160,6 +160,12 @@ impl<S> TlsStream<S> {
     /// The inner stream.
     pub fn get_ref(&self) -> &S {
         self.inner.get_ref().0.get_ref()
+    }
+
+    /// The inner stream, and the state of TLS on it.
+    pub(super) fn into_parts(self) -> (S, ServerConnection) {
+        let (stream, connection) = self.inner.into_inner();
+        (stream.into_inner(), connection)
     }
 }
 

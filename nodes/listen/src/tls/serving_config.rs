@@ -42,6 +42,7 @@ impl ServingConfig {
             config.session_storage = Arc::new(NoServerSessionStorage {});
             config.send_tls13_tickets = 0;
         }
+        config.enable_secret_extraction = options.settings.in_kernel;
         config.alpn_protocols = if options.http2 {
             vec![b"h2".to_vec(), b"http/1.1".to_vec()]
         } else {

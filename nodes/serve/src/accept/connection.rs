@@ -27,7 +27,7 @@ pub(super) struct Connection {
     pub(super) permit: ConnectionPermit,
     pub(super) peer: Peer,
     pub(super) context: ServerContext,
-    /// Parts of files that are sent with `sendfile`; `None` with TLS.
+    /// Parts of files that are sent with `sendfile`; `None` if this process encrypts.
     pub(super) files: Option<FileParts>,
     /// Whether the socket still has to take bytes that were written.
     pub(super) unwritten: PendingWrites,
@@ -50,9 +50,13 @@ impl Connection {
         if let Stream::Tcp(socket) = &stream {
             enable_tcp_keepalive(socket);
         }
+        let Some(stream) = self.kernel_handshake(stream).await else {
+            return;
+        };
+        let encrypts = self.context.tls.is_some() && !matches!(stream, Stream::KernelTls(_));
         let stream = SendfileStream::new(stream);
         self.unwritten = stream.unwritten();
-        if self.context.tls.is_none() {
+        if !encrypts {
             self.files = Some(stream.files());
         }
         let mut stream = TimeoutStream::new(stream);
@@ -74,31 +78,57 @@ impl Connection {
         }
     }
 
+    /// The stream after its handshake if the kernel encrypts it, else unchanged. `None` if the handshake failed.
+    async fn kernel_handshake(&self, stream: Stream) -> Option<Stream> {
+        let tls = self.context.tls.as_ref().filter(|tls| tls.is_in_kernel());
+        match (tls, stream) {
+            // A PROXY header would come before the handshake.
+            (Some(tls), Stream::Tcp(socket)) if self.context.options.proxy_protocol.is_none() => {
+                let handshake = Box::pin(tls.accept_in_kernel(socket, HANDSHAKE_TIMEOUT));
+                self.established(handshake).await
+            }
+            (_, stream) => Some(stream),
+        }
+    }
+
+    /// Begins with a handshake if this process encrypts.
     async fn tls_handshake<S>(self, stream: S)
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let Some(tls) = self.context.tls.clone() else {
+        let Some(tls) = self.context.tls.clone().filter(|_| self.files.is_none()) else {
             return self.detect_http(stream).await;
         };
         let handshake = Box::pin(tls.accept(stream, HANDSHAKE_TIMEOUT));
-        let Some(result) = self.unless_closing(handshake).await else {
-            return;
+        if let Some(stream) = Box::pin(self.established(handshake)).await {
+            Box::pin(self.detect_http(stream)).await;
+        }
+    }
+
+    /// Waits for a handshake, and reports its failure.
+    async fn established<T, S>(
+        &self,
+        handshake: Pin<Box<impl Future<Output = Result<T, AcceptError<S>>> + Send>>,
+    ) -> Option<T>
+    where
+        S: AsyncRead + AsyncWrite + Unpin,
+    {
+        let error = match self.unless_closing(handshake).await? {
+            Ok(stream) => return Some(stream),
+            Err(error) => error,
         };
-        match result {
-            Ok(stream) => Box::pin(self.detect_http(stream)).await,
-            Err(AcceptError::PlainHttp(client)) => {
+        match error {
+            AcceptError::PlainHttp(client) => {
                 tracing::debug!(peer = %self.peer, "a client sent plain HTTP to a TLS port");
-                client.refuse(HANDSHAKE_TIMEOUT).await;
+                Box::pin(client.refuse(HANDSHAKE_TIMEOUT)).await;
             }
-            Err(AcceptError::Validated) => {
+            AcceptError::Validated => {
                 tracing::info!(peer = %self.peer, "a certificate authority validated a TLS-ALPN-01 challenge");
             }
-            Err(AcceptError::Distrusted) => self.context.distrust_log.log(&self.peer),
-            Err(error) => {
-                tracing::debug!(peer = %self.peer, %error, "TLS handshake failed");
-            }
+            AcceptError::Distrusted => self.context.distrust_log.log(&self.peer),
+            error => tracing::debug!(peer = %self.peer, %error, "TLS handshake failed"),
         }
+        None
     }
 
     /// Waits for the first byte as for any other request, then until the bytes tell which version of HTTP the client

@@ -13,6 +13,7 @@ use crate::{
 
 fn tls() -> TlsSettings {
     TlsSettings {
+        in_kernel: false,
         identity: CertificateSource::Files(CertificateFiles {
             certificate: PathBuf::from("/certs/domain.crt"),
             key: PathBuf::from("/certs/domain.key"),
