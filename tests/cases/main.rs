@@ -36,6 +36,7 @@ mod secrets;
 mod seeds;
 mod start;
 mod tls;
+mod type_names;
 mod units;
 mod uploads;
 mod web;
