@@ -84,7 +84,7 @@ autoscaling:
   enabled: false
   minReplicas: 2
   maxReplicas: 12
-  # Of resources.requests.cpu: set that to what a node should use, such as 500m.
+  # Of resources.requests.cpu: set that to a node's intended usage, such as 500m.
   targetCPUUtilizationPercentage: 70
   targetMemoryUtilizationPercentage:
   behavior:

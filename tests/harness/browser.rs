@@ -33,7 +33,7 @@ pub struct Browser {
     messages: Receiver<Value>,
     sent: u64,
     page: Value,
-    /// What the browser complains about: scripts that fail, and everything that the page's policy forbids.
+    /// The browser's errors: scripts that fail, and everything that the page's policy forbids.
     problems: Vec<String>,
     process: Process,
     _home: TempDir,

@@ -193,7 +193,7 @@ impl Answer {
     #[track_caller]
     #[expect(
         clippy::return_self_not_must_use,
-        reason = "it is an assertion by itself"
+        reason = "the call is an assertion by itself"
     )]
     pub fn expect_status(self, status: u16) -> Self {
         assert_eq!(

@@ -1,4 +1,4 @@
-{{/* What all pods have in common: `list . NAME VALUES`, with the values of this kind of pod. */}}
+{{/* Settings common to all pods: `list . NAME VALUES`, with the values of this kind of pod. */}}
 {{- define "roadstead.pod" -}}
 {{- $root := index . 0 }}
 {{- $name := index . 1 }}
@@ -43,7 +43,7 @@ labels:
 annotations: {{ merge (dict "checksum/config" $checksum) $values.podAnnotations | toJson }}
 {{- end -}}
 
-{{/* What all containers have in common. */}}
+{{/* Settings common to all containers. */}}
 {{- define "roadstead.container" -}}
 {{- $tag := default .Chart.AppVersion .Values.image.tag -}}
 image: {{ .Values.image.repository }}{{ ternary "@" ":" (hasPrefix "sha256:" $tag) }}{{ $tag }}

@@ -70,7 +70,7 @@ pub enum TlsVersion {
 /// The supported cipher suites: the three of TLS 1.3, and the six of TLS 1.2 with forward secrecy and authenticated
 /// encryption.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "their names are all there is to say")]
+#[expect(missing_docs, reason = "the names are self-explanatory")]
 pub enum CipherSuite {
     EcdheEcdsaAes128GcmSha256,
     EcdheRsaAes128GcmSha256,

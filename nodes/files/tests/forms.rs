@@ -3,7 +3,7 @@
 #![expect(
     clippy::unwrap_used,
     clippy::panic,
-    reason = "a helper fails its test where it stands"
+    reason = "a failing helper fails its test"
 )]
 
 use std::path::Path;

@@ -106,7 +106,7 @@ fn a_registry_starts_before_its_upstream() {
 
 /// containerd goes on with the next host after any error, and repeats a request five times after a 429.
 #[test]
-fn what_is_not_cached_gets_the_upstreams_error() {
+fn uncached_content_gets_the_upstreams_error() {
     let image = Image::new(112).build();
     let hub = hub(&image);
     hub.limit_pulls(0);

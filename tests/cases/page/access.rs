@@ -1,4 +1,4 @@
-//! Who sees what, the login, and forged requests.
+//! Visibility per user, the login, and forged requests.
 
 use roadstead_tests::{Image, Options, Registry};
 

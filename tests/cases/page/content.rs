@@ -1,4 +1,4 @@
-//! What the pages show.
+//! The content of the pages.
 
 use roadstead_tests::{Client, Content, Family, Image, Options, Registry};
 use serde_json::json;

@@ -173,7 +173,7 @@ impl Request {
                 && all.len() >= *length
             {
                 request.body = all;
-                return Ok(head.expect("it was read").0);
+                return Ok(head.expect("the head is parsed").0);
             }
             let read = client.read(&mut piece)?;
             if read == 0 {

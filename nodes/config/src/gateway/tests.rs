@@ -150,7 +150,7 @@ fn a_gateway_needs_no_storage() {
     assert!(Config::load(text, []).is_err());
     assert!(Config::load_for_gateway(text, []).is_ok());
     let mistake = Config::load_for_gateway("version: 0.1\nstorage: nowhere\n", []);
-    assert!(mistake.is_err(), "what is there is read as by everybody");
+    assert!(mistake.is_err(), "a storage section is still validated");
 }
 
 #[test]

@@ -286,7 +286,7 @@ fn wrong_bytes_cancel_a_session_only_at_their_offset() {
     assert_eq!(
         machine.places().count(),
         1,
-        "what was acknowledged meanwhile stays"
+        "changes acknowledged meanwhile stay"
     );
     let gone = Outcome::Discarded {
         sessions: 1,

@@ -63,7 +63,7 @@ macro_rules! forms {
             encode(WIRE, value)
         }
 
-        #[doc = concat!("What [`", stringify!($encode), "`] has written.")]
+        #[doc = concat!("Decodes the output of [`", stringify!($encode), "`].")]
         pub fn $decode(bytes: &[u8]) -> Result<$form, FormatError> {
             let (_version, rest) = split(bytes, WIRE)?;
             Ok(postcard::from_bytes(rest)?)

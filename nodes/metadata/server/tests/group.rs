@@ -206,7 +206,7 @@ async fn a_member_that_missed_the_log_receives_a_snapshot() {
     let status = tokio::time::timeout(DEADLINE, caught_up).await.unwrap();
     assert!(
         status.snapshot >= Some(snapshot),
-        "it began with a snapshot of the leader: {status:?}"
+        "the member began with the leader's snapshot: {status:?}"
     );
     // The restarted member counts in the quorum: the group works without the other follower.
     let other = peers
@@ -282,7 +282,7 @@ async fn members_can_be_removed_only_while_a_quorum_remains() {
     let mut others = peers.keys().copied().filter(|id| *id != leader);
     let (away, there) = (others.next().unwrap(), others.next().unwrap());
     let late = rejoin(&peers[&leader], there, &peers[&there], [9; 16]).await;
-    let late = late.expect_err("that disk is nowhere");
+    let late = late.expect_err("the disk is unknown");
     assert!(late.message().contains("with that disk"), "{late:?}");
     stop(running.remove(&away).unwrap()).await;
     let refused = remote.remove(there).await.expect_err("two would be left");
@@ -298,7 +298,7 @@ async fn members_can_be_removed_only_while_a_quorum_remains() {
         .await
         .expect("the last one decides alone");
     assert_eq!(voters(&remote, &peers[&leader]).await, [leader]);
-    let none = remote.remove(away).await.expect_err("it is gone");
+    let none = remote.remove(away).await.expect_err("already removed");
     assert!(none.0.contains("is no member"), "{none}");
     let last = remote
         .remove(leader)

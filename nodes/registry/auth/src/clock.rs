@@ -10,7 +10,7 @@ pub type WallClock = Arc<dyn Fn() -> SystemTime + Send + Sync>;
 pub fn system_clock() -> WallClock {
     #[expect(
         clippy::disallowed_methods,
-        reason = "the one place where this room asks for the time of day"
+        reason = "the crate's only read of the system clock"
     )]
     Arc::new(SystemTime::now)
 }

@@ -273,7 +273,7 @@ async fn wrong_credentials_get_no_token_and_are_limited() {
 
 /// Docker sends the login for another registry.
 #[tokio::test]
-async fn wrong_credentials_get_an_anonymous_token_for_what_everybody_may_pull() {
+async fn wrong_credentials_get_an_anonymous_token_for_public_repositories() {
     let it = service(true).await;
     let service = it.it.token_service().unwrap();
     let login = || TokenCredentials::Form {

@@ -63,7 +63,7 @@ pub struct OidcRedirect {
 
 /// The request with which the browser returns. Missing values are empty.
 #[derive(Clone, Copy)]
-#[expect(missing_debug_implementations, reason = "its values are secrets")]
+#[expect(missing_debug_implementations, reason = "holds secrets")]
 pub struct OidcCallback<'a> {
     /// The cookie of [`OidcRedirect`].
     pub pending: &'a str,

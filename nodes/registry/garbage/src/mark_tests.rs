@@ -148,7 +148,7 @@ impl TestStore {
 
     #[expect(
         clippy::disallowed_methods,
-        reason = "the age of files, as the file system tells it"
+        reason = "compared with the modification times of files"
     )]
     pub(crate) async fn try_mark(
         &mut self,

@@ -194,7 +194,7 @@ impl<'a> ManifestGraph<'a> {
         rules.is_young(self.repository.revisions[at].modified)
     }
 
-    /// Whether the manifest stays although nothing leads to it. What refers to a released manifest goes with it.
+    /// Whether the manifest stays although nothing leads to it. Referrers of a released manifest go with it.
     fn stays_untagged(&self, at: usize, rules: &MarkRules) -> bool {
         let subjects = self.refs[at].map_or(&[][..], ManifestRefs::subjects);
         let mut subjects = subjects.iter();

@@ -1,4 +1,4 @@
-//! What a page shows of an image's configuration (OCI image specification, "Image Configuration").
+//! The displayed fields of an image's configuration (OCI image specification, "Image Configuration").
 
 use std::collections::BTreeMap;
 use std::time::SystemTime;
@@ -11,7 +11,7 @@ use time::format_description::well_known::Rfc3339;
 use crate::format::cut;
 use crate::manifest::platform_name;
 
-/// Bytes of a name or value that a page shows. Signatures and build records are longer, and nobody reads them there.
+/// Bytes of a name or value that a page shows. Signatures and build records are longer, and not meant to be read there.
 const SHOWN: usize = 4096;
 
 /// A named value: a label, an annotation, a part of the configuration.

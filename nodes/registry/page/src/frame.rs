@@ -1,4 +1,4 @@
-//! What all pages show around their content.
+//! The frame around the content of every page.
 
 use std::time::SystemTime;
 

@@ -1,4 +1,4 @@
-//! What a page shows of a manifest. Unlike a push, it accepts all that other registries stored.
+//! The displayed fields of a manifest. Unlike a push, the parser accepts anything that other registries stored.
 
 use std::collections::BTreeMap;
 

@@ -2,7 +2,7 @@
 //! user who may see one repository, and the referrers of a manifest after a push to a large repository: `cargo run
 //! --release -p roadstead-registry --example growth -- [REPOSITORIES [RULES [MANIFESTS]]]`.
 
-#![expect(clippy::print_stdout, reason = "it tells what it measured")]
+#![expect(clippy::print_stdout, reason = "prints its measurements")]
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Measures the page for browsers in a directory with many tags and repositories: `cargo run --release -p
 //! roadstead-registry --example page_times -- [COUNT]`. The default of 100,000 takes about 6 GB in `TMPDIR`.
 
-#![expect(clippy::print_stdout, reason = "it tells what it measured")]
+#![expect(clippy::print_stdout, reason = "prints its measurements")]
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! What the page for browsers shows. Everything is read from the store in pages, so that a view of a very large registry
-//! costs about as much as that of a small one.
+//! The data of the page for browsers. Everything is read from the store in pages, so that a view of a very large
+//! registry costs about as much as that of a small one.
 
 mod image_summary;
 mod levels;

@@ -85,13 +85,13 @@ pub async fn check_with(make: &(dyn Fn() -> Box<dyn Driver> + Sync), promises: P
     uploads::reading(&*make(), promises.removed).await;
     atomicity(make()).await;
     removing::racing_removals(make()).await;
-    removing::removal_of_what_was_seen(&*make()).await;
+    removing::conditional_removal(&*make()).await;
     removing::removal_of_many(&*make()).await;
     bulk::of_directories(&*make()).await;
     fencing::writes(&*make(), promises.fenced).await;
     creating::under_an_epoch(&*make(), promises.fenced).await;
     fencing::removals(make().into(), promises.fences_removals).await;
-    replacing::what_was_seen(&*make(), promises.fenced).await;
+    replacing::conditional_replacement(&*make(), promises.fenced).await;
     replacing::races(make().into()).await;
     if promises.forgets_empty_directories {
         removing::empty_directories(&*make()).await;
@@ -164,7 +164,7 @@ async fn small_files(driver: &dyn Driver) {
     driver
         .settle(&[path("/a/b/c"), path("/a/empty")])
         .await
-        .expect("what is there can be settled");
+        .expect("existing files can be settled");
     let many = (0..20)
         .map(|n| Put {
             path: path(&format!("/many/{n}/x")),
@@ -192,7 +192,7 @@ async fn absence(driver: &dyn Driver) {
     driver
         .discard(&["nothing".to_owned()])
         .await
-        .expect("giving up what is not there is no error");
+        .expect("discarding an absent stage is no error");
 }
 
 async fn listing(driver: &dyn Driver) {
@@ -242,7 +242,7 @@ async fn listing(driver: &dyn Driver) {
         driver
             .list(&path("/l"), None, 0)
             .await
-            .expect("nothing asked"),
+            .expect("a page of size 0"),
         []
     );
 }
@@ -278,7 +278,7 @@ async fn atomicity(driver: Box<dyn Driver>) {
         let read = driver
             .get(&target, 1 << 20)
             .await
-            .expect("there at every moment");
+            .expect("the file always exists");
         assert_eq!(read.len(), 5000, "never half a file");
         assert!(read.iter().all(|b| *b == read[0]), "never a mix of two");
         tokio::task::yield_now().await;

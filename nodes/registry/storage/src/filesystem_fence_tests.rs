@@ -20,7 +20,7 @@ const DEADLINE: Duration = Duration::from_mins(1);
 
 const ROUNDS: u64 = 30;
 
-#[expect(clippy::disallowed_methods, reason = "how the test below tells it")]
+#[expect(clippy::disallowed_methods, reason = "set by the parent test")]
 fn told(key: &str) -> String {
     std::env::var(key).expect("is run by the test below")
 }

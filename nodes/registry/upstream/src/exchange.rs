@@ -144,7 +144,7 @@ impl Exchange {
         Err(RequestError::TooManyRedirects.into())
     }
 
-    /// Sends a request with the authorization that this server asks for. One that it refuses is renewed once.
+    /// Sends a request with the authorization that this server asks for. A refused authorization is renewed once.
     async fn authorized(
         &self,
         identity: PullIdentity,

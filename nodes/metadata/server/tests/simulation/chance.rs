@@ -99,7 +99,7 @@ impl RngCore for Seeded {
 /// Replaces the C library's function: the program's own symbol is linked first.
 #[expect(
     unsafe_code,
-    reason = "a symbol of the C library, of which the caller says how long the buffer is"
+    reason = "a symbol of the C library; the caller passes the buffer's length"
 )]
 #[unsafe(no_mangle)]
 extern "C" fn getrandom(buffer: *mut u8, length: usize, _flags: u32) -> isize {

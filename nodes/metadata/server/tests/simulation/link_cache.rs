@@ -133,9 +133,7 @@ impl LinkCache {
         if let Some(link) = known.believed.intersection(&stored.gone).next()
             && !is_silent
         {
-            truth::violated(format_args!(
-                "{name} believes in link {link}, which is gone"
-            ));
+            truth::violated(format_args!("{name} still caches the removed link {link}"));
         }
     }
 

@@ -166,7 +166,7 @@ async fn settles(world: &mut World) {
     .await;
     world.end();
     until(world, |world| {
-        (!world.all_ended()).then(|| "not all have ended".to_owned())
+        (!world.all_ended()).then(|| "some nodes still run".to_owned())
     })
     .await;
     until(world, World::compare).await;
@@ -186,7 +186,7 @@ async fn until(world: &mut World, trouble: impl Fn(&World) -> Option<String>) {
             return;
         }
         if Instant::now() > deadline {
-            truth::violated(format_args!("it does not settle: {trouble}"));
+            truth::violated(format_args!("the cluster does not settle: {trouble}"));
             return;
         }
         sleep(STEP).await;

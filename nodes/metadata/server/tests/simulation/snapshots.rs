@@ -91,10 +91,10 @@ fn a_snapshot_delays_no_heartbeat() {
             lasted,
             terms,
         } = on_a_thread(seed, None, send);
-        assert!(has_arrived, "seed {seed}: it is sent in {terms:?}");
+        assert!(has_arrived, "seed {seed}: no snapshot in {terms:?}");
         assert!(
             lasted > Duration::from_secs(4),
-            "it had to be sent: {lasted:?}"
+            "the transfer was too short: {lasted:?}"
         );
         assert_eq!(terms.len(), 1, "seed {seed}: {terms:?}");
     }

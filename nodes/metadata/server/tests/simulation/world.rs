@@ -242,7 +242,7 @@ impl World {
         let group = self.of_group();
         let applied: Vec<_> = group.iter().map(|at| self.members[*at].applied()).collect();
         if applied.windows(2).any(|two| two[0] != two[1]) {
-            return Some(format!("not all have applied the same: {applied:?}"));
+            return Some(format!("members differ in applied entries: {applied:?}"));
         }
         for member in group.into_iter().map(|at| &self.members[at]) {
             if let (Some(running), Some(index)) = (&member.running, member.applied()) {

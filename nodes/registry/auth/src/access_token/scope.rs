@@ -21,7 +21,7 @@ impl TokenScopes {
         Self(Mutex::new(LruCache::new(size)))
     }
 
-    /// What the token allows. `None` allows nothing: a later release may have stored a scope that this one does not know.
+    /// The token's permissions. `None` allows nothing: a later release may have stored a scope unknown to this one.
     pub(crate) fn of(&self, token: &AccessToken) -> Option<Arc<RuleBook>> {
         let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let compiled = kept.get_or_insert(token.id, || {

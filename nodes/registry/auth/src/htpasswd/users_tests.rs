@@ -301,7 +301,7 @@ async fn a_verification_survives_its_cancelled_request() {
     };
     go.send(()).unwrap();
     assert!(it.login("ann", "secret").await.is_ok());
-    assert!(began.try_recv().is_err(), "it was done twice");
+    assert!(began.try_recv().is_err(), "verified twice");
 }
 
 #[tokio::test]

@@ -93,12 +93,12 @@ impl Server {
     }
 
     pub(crate) fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(&self.child), signal).expect("it can be signalled");
+        kill_process(Pid::from_child(&self.child), signal).expect("the signal is sent");
     }
 
     pub(crate) fn kill(&mut self) {
-        self.child.kill().expect("it can be killed");
-        self.child.wait().expect("it ends");
+        self.child.kill().expect("the server is killed");
+        self.child.wait().expect("the server exits");
     }
 
     /// After [`kill`](Self::kill), with what it had saved.

@@ -26,7 +26,7 @@ impl Server {
     async fn with<T: Send + 'static>(&self, act: impl FnOnce(&Azurite) -> T + Send + 'static) -> T {
         let azurite = Arc::clone(&self.azurite);
         let acted = tokio::task::spawn_blocking(move || act(&azurite)).await;
-        acted.expect("it does not panic")
+        acted.expect("the task does not panic")
     }
 
     fn settings(&self, root: &str) -> AzureSettings {
@@ -84,7 +84,7 @@ pub(crate) async fn refusals(server: &Server) {
     let good = server.settings("refused");
     let said = async |settings: AzureSettings| {
         let refused = connect(&settings).await;
-        let said = refused.expect_err("it is refused").to_string();
+        let said = refused.expect_err("a refusal").to_string();
         assert!(!said.contains("sig=") && !said.contains(KEY), "{said}");
         said
     };

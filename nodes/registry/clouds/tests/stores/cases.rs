@@ -92,7 +92,7 @@ pub(crate) async fn contract(store: &dyn Store) {
 pub(crate) async fn fences(store: &dyn Store) {
     let driver = store.driver("fences").await;
     let proved = driver.prove_fences().await;
-    proved.expect("what comes late is refused");
+    proved.expect("late requests are refused");
     let gone = driver.stat(&path("/roadstead/fence")).await;
     assert!(matches!(gone, Err(StoreError::NotFound(_))), "{gone:?}");
     let all: Vec<StorePath> = (0..20).map(|n| path(&format!("/f/{n}"))).collect();

@@ -57,7 +57,7 @@ pub(crate) async fn refusals(server: &Server) {
     let good = server.settings("refused");
     let said = async |settings: GcsSettings| {
         let refused = server.connect(&settings).await;
-        refused.expect_err("it is refused").to_string()
+        refused.expect_err("a refusal").to_string()
     };
     let other = said(GcsSettings {
         bucket: "elsewhere".to_owned(),
@@ -103,7 +103,7 @@ pub(crate) async fn federated(server: &Server) {
     assert_eq!(exchange.exchanged(), 1);
     give("another");
     let refused = CloudDriver::gcs(&settings, &variables).await;
-    let refused = refused.expect_err("it is refused").to_string();
+    let refused = refused.expect_err("a refusal").to_string();
     assert!(
         refused.starts_with("storage.gcs.credentials: ")
             && refused.contains("/v1/token answered with 400"),
@@ -140,7 +140,7 @@ pub(crate) async fn without_signatures(server: &Server) {
         .await;
     assert_eq!(url.expect("no error"), None);
     let refused = driver.require_fences().await;
-    let refused = refused.expect_err("it cannot sign").to_string();
+    let refused = refused.expect_err("no signing key").to_string();
     assert!(
         refused.starts_with("storage.gcs.credentials: the nodes of a cluster"),
         "{refused}"

@@ -3,7 +3,7 @@
 #![expect(
     clippy::unwrap_used,
     clippy::panic,
-    reason = "what helps tests may fail as tests do"
+    reason = "a failing helper fails its test"
 )]
 
 mod endpoints;

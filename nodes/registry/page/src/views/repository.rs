@@ -141,7 +141,7 @@ impl TagRow {
         self.platforms.len().saturating_sub(PLATFORMS)
     }
 
-    /// What it is, if it is no image.
+    /// The kind of artifact, unless the manifest is an image.
     fn artifact(&self) -> Option<&str> {
         match &self.kind {
             Some(ArtifactKind::HelmChart) => Some("Helm chart"),

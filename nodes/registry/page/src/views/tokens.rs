@@ -51,7 +51,7 @@ pub struct TokensView<'a> {
 
 #[derive(Template)]
 #[template(path = "token.html")]
-#[expect(missing_debug_implementations, reason = "it has a secret")]
+#[expect(missing_debug_implementations, reason = "holds a secret")]
 pub struct TokenSecretView<'a> {
     pub frame: &'a Frame,
     pub name: &'a str,

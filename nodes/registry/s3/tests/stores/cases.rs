@@ -112,7 +112,7 @@ pub(crate) async fn fences(make: Make<'_>) {
     driver
         .prove_fences()
         .await
-        .expect("what expired is refused");
+        .expect("expired requests are refused");
     let gone = driver.stat(&path("/roadstead/fence")).await;
     assert!(matches!(gone, Err(StoreError::NotFound(_))), "{gone:?}");
     let all: Vec<StorePath> = (0..20).map(|n| path(&format!("/f/{n}"))).collect();
@@ -245,7 +245,7 @@ pub(crate) async fn killed<T: std::fmt::Debug + Send + 'static>(
         () = until => {}
     }
     let killed = tokio::task::spawn_blocking(move || process.shutdown_timeout(SOON));
-    killed.await.expect("it ends");
+    killed.await.expect("the runtime stops");
 }
 
 pub(crate) fn publishing(
@@ -327,7 +327,7 @@ pub(crate) async fn abandoned_uploads(make: Make<'_>) {
     assert_eq!(left().await, [""; 0]);
     // More than fits into the window, so that the driver waits for some.
     let late = killed.write(vec![pattern(0, 33 * MIB)]).await;
-    assert!(late.is_err(), "who wakes up late writes nowhere");
+    assert!(late.is_err(), "a discarded stage refuses writes");
     assert_eq!(left().await, [""; 0]);
 }
 

@@ -63,7 +63,7 @@ pub(crate) async fn replaced_while_read(seaweed: &Seaweed) {
     let read = read(opened).await;
     assert!(
         matches!(read, Err(StoreError::Io { .. })),
-        "it is not what was opened"
+        "the object changed after opening"
     );
     let opened = direct.open(&target).await.expect("opened");
     let mut stream = opened.object.read(0..opened.size + 1);
@@ -150,7 +150,7 @@ pub(crate) async fn unreachable() {
         .await
         .get(&path("/x"), 100)
         .await
-        .expect_err("nobody");
+        .expect_err("no server listens");
     assert!(!error.is_not_found(), "{error}");
     assert!(error.to_string().contains("refused"), "{error}");
 }

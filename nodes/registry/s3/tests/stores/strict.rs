@@ -63,7 +63,7 @@ struct Hold {
 
 #[expect(
     clippy::disallowed_methods,
-    reason = "the age of an object, as a store tells it"
+    reason = "a store stamps objects with the system time"
 )]
 fn now() -> SystemTime {
     SystemTime::now()

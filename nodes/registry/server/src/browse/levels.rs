@@ -38,8 +38,8 @@ impl RepositoryLevel {
 }
 
 impl Browser {
-    /// What is below a namespace and after `after`: all repositories, if they fit on one page, else one level of the
-    /// tree.
+    /// The entries below a namespace and after `after`: all repositories, if they fit on one page, else one level of
+    /// the tree.
     pub(crate) async fn level(
         &self,
         namespace: Option<&Name>,

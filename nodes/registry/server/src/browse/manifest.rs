@@ -26,7 +26,7 @@ const REFERRERS: usize = 50;
 /// The first search after a start reads all manifests of a repository. It continues where it stopped.
 const REFERRERS_WITHIN: Duration = Duration::from_secs(1);
 
-/// What a page shows of one image.
+/// The displayed details of one image.
 #[derive(Debug)]
 pub(crate) struct ImageContent {
     pub(crate) digest: Digest,

@@ -40,7 +40,7 @@ pub(super) enum ApiEndpoint {
     Root,
     Live,
     Ready,
-    /// What follows the page's own path.
+    /// A path below the page's own.
     Page {
         path: String,
     },

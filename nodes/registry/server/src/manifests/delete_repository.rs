@@ -11,7 +11,7 @@ use crate::error::RegistryError;
 const PAGE: usize = 1000;
 const AT_ONCE: usize = 8;
 
-/// What a deletion has removed so far.
+/// The tags and manifests that a deletion has removed so far.
 #[derive(Debug, Default)]
 pub(crate) struct DeletedContent {
     pub(crate) tags: Vec<Tag>,
@@ -20,8 +20,8 @@ pub(crate) struct DeletedContent {
 
 impl Manifests {
     /// Removes each tag and each manifest as a request of its own would, so that the same fences hold for concurrent
-    /// pushes. What is pushed meanwhile may stay, and then the repository stays. Ends early when `is_stopping`; it can
-    /// be repeated.
+    /// pushes. Content pushed meanwhile may stay, and then the repository stays. Ends early when `is_stopping`; the
+    /// call can be repeated.
     pub(crate) async fn delete_repository(
         &self,
         name: &Name,

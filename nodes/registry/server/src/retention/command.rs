@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use roadstead_oci::{Name, Reference, Tag};
 
-/// What an operator asks for.
+/// An operator's retention request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RetentionCommand {
     /// Removes tags now: also if the rules are new, and any number.

@@ -110,10 +110,7 @@ async fn a_paused_server_writes_only_after_checking_its_claim() {
     let path = "/x".parse().unwrap();
     assert_eq!(held.get(&path, 10).await.unwrap(), "before", "reads go on");
     let kept = timeout(BEAT * 2, claim.keep()).await;
-    assert!(
-        kept.is_err(),
-        "it checked, and no other server had claimed the store"
-    );
+    assert!(kept.is_err(), "the check found no other server's claim");
     held.put(put("after")).await.unwrap();
 }
 
@@ -157,7 +154,7 @@ async fn of_two_concurrent_claims_one_stays() {
     let refused = one.unwrap_err();
     assert!(matches!(refused, ClaimError::InUse { host } if host == "elsewhere"));
     let found = record::read(&*store).await.unwrap();
-    assert_eq!(found, Some(other), "it is left alone");
+    assert_eq!(found, Some(other), "the other claim stays");
 }
 
 #[tokio::test(start_paused = true)]
@@ -202,7 +199,7 @@ async fn a_paused_server_is_replaced_and_ends_when_it_wakes_up() {
     let next = Claim::take(Arc::clone(&store), answering(Some("b"), "2"));
     next.await.unwrap();
     assert!(began.elapsed() >= DEAD_AFTER, "{:?}", began.elapsed());
-    assert!(!paused.lease().is_held(), "it wrote nothing meanwhile");
+    assert!(!paused.lease().is_held(), "the paused lease expired");
     let lost = paused.keep().await;
     assert!(matches!(lost, ClaimError::InUse { host } if host == "host-of-2"));
 }
@@ -222,7 +219,7 @@ async fn an_answer_in_the_last_moment_keeps_the_claim() {
     };
     let (refused, ()) = tokio::join!(next, wakes_up);
     assert!(matches!(refused, Err(ClaimError::InUse { host }) if host == "host-of-1"));
-    assert!(timeout(BEAT * 2, first.keep()).await.is_err(), "it goes on");
+    assert!(timeout(BEAT * 2, first.keep()).await.is_err(), "still held");
 }
 
 /// Servers of the previous release renew their claim, and take one that is not renewed for a dead server's.

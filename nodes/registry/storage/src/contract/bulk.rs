@@ -22,31 +22,31 @@ pub(super) async fn of_directories(driver: &dyn Driver) {
         ScanContent::Unless(256, &guess),
     ] {
         let leaves = driver.scan(&directory, "in/link", read).await;
-        let mut leaves = leaves.expect("a directory is looked through");
+        let mut leaves = leaves.expect("a directory is scanned");
         leaves.sort_by(|one, other| one.name.cmp(&other.name));
         let named = |name: &str| -> &ScannedEntry {
             let at = leaves.binary_search_by(|leaf| leaf.name.as_str().cmp(name));
-            &leaves[at.unwrap_or_else(|_| panic!("{name} is told with {read:?}"))]
+            &leaves[at.unwrap_or_else(|_| panic!("{name} is listed with {read:?}"))]
         };
-        assert_eq!(leaves.len(), 145, "each name is told once");
+        assert_eq!(leaves.len(), 145, "each name is listed once");
         assert!(!named("file").is_directory);
         for without in ["file", "other", "none", "deeper"] {
             assert_eq!(named(without).file, None, "{without} holds no such file");
         }
         let content = |name: &str| {
-            let file = named(name).file.as_ref().expect("the file is told");
+            let file = named(name).file.as_ref().expect("the file is listed");
             (file.size, file.content.clone())
         };
         let text = (!matches!(read, ScanContent::Nothing)).then(|| "sixteen letters!".into());
         for name in ["0000", "0007", "0139"] {
             assert_eq!(content(name), (16, text.clone()), "{name} with {read:?}");
         }
-        assert_eq!(content("long"), (300, None), "what is too long is not read");
+        assert_eq!(content("long"), (300, None), "a long file is not read");
     }
     let absent = driver
         .scan(&path("/absent"), "link", ScanContent::Nothing)
         .await;
-    assert_eq!(absent.expect("nothing is there"), []);
+    assert_eq!(absent.expect("an absent directory"), []);
     holding(driver).await;
     many_at_once(driver).await;
 }
@@ -56,11 +56,11 @@ async fn holding(driver: &dyn Driver) {
     let names = ["0000", "0139", "file", "long", "none", "nowhere", "other"];
     let holds = driver.which_hold(&path("/l"), "in/link", &names).await;
     assert_eq!(
-        holds.expect("asked of each"),
+        holds.expect("each name is checked"),
         [true, true, false, true, false, false, false]
     );
     let absent = driver.which_hold(&path("/absent"), "link", &["a"]).await;
-    assert_eq!(absent.expect("nothing is there"), [false]);
+    assert_eq!(absent.expect("an absent directory"), [false]);
 }
 
 /// Uses the files of [`of_directories`].
@@ -71,19 +71,19 @@ async fn many_at_once(driver: &dyn Driver) {
         path("/l/long/in/link"),
     ];
     let got = driver.get_each(&paths, 256).await;
-    let got = got.expect("each is asked for");
+    let got = got.expect("each file is requested");
     assert!(
         matches!(
             got.as_slice(),
             [Ok(one), Err(StoreError::NotFound(_)), Err(StoreError::TooLarge { .. })] if one == "x"
         ),
-        "each has its own answer: {got:?}"
+        "one result per path: {got:?}"
     );
     let far = path("/absent/for/long");
     let asked = [&paths[..], &[far, path("/l/none"), path("/")]].concat();
     let there = driver.which_exist(&asked).await;
     assert_eq!(
-        there.expect("a store can tell"),
+        there.expect("existence is checked"),
         [true, false, true, false, true, true],
         "files and directories are there or not"
     );
@@ -94,7 +94,7 @@ async fn many_at_once(driver: &dyn Driver) {
         [false; 2]
     );
     let nothing = driver.which_exist(&[]).await;
-    assert!(nothing.expect("nothing is asked").is_empty());
+    assert!(nothing.expect("an empty request").is_empty());
     let directories = [
         path("/l/none"),
         path("/absent"),
@@ -110,7 +110,7 @@ async fn many_at_once(driver: &dyn Driver) {
     assert_eq!(
         names,
         [vec!["link"], vec![], vec!["0000", "0001"], vec!["in"]],
-        "each has its own list"
+        "one list per directory"
     );
     assert_eq!(get(driver, "/l/none/link").await, "x");
 }

@@ -15,9 +15,9 @@ pub(super) async fn small_files(driver: &dyn Driver) {
         content: content.into(),
     };
     let made = driver.put_new(write(b"first")).await;
-    assert!(made.expect("it is written"), "nothing was there");
+    assert!(made.expect("put_new succeeds"), "the path was free");
     let made = driver.put_new(write(b"second")).await;
-    assert!(!made.expect("it is looked at"), "the first one is there");
+    assert!(!made.expect("put_new succeeds"), "the file exists");
     assert_eq!(get(driver, "/new/in/a/directory").await, "first");
     put(driver, "/new/in/a/directory", b"third").await;
     assert_eq!(get(driver, "/new/in/a/directory").await, "third");
@@ -33,13 +33,13 @@ pub(super) async fn races(driver: &dyn Driver) {
             };
             async move {
                 let made = driver.put_new(write).await;
-                made.expect("it is tried").then_some(writer)
+                made.expect("put_new succeeds").then_some(writer)
             }
         };
         let made = join_all((0..WRITERS).map(write)).await;
         let made: Vec<usize> = made.into_iter().flatten().collect();
         let [winner] = made.as_slice() else {
-            panic!("race {race}: {made:?} each made it");
+            panic!("race {race}: {made:?} each created the file");
         };
         assert_eq!(get(driver, &at).await, format!("writer {winner}"), "{at}");
     }
@@ -74,7 +74,7 @@ pub(super) async fn under_an_epoch(driver: &dyn Driver, fenced: Fenced) {
     }
     driver.remove(&path("/t/once")).await.expect("removed");
     let created = create_under(driver, EPOCH, "/t/once/link", "third").await;
-    created.expect("it is created again");
+    created.expect("the file is created again");
     assert_eq!(get(driver, "/t/once/link").await, "third");
     if fenced == Fenced::AtOnce {
         let late = create_under(driver, 99, "/t/late/link", "x").await;
@@ -89,7 +89,10 @@ pub(super) async fn under_an_epoch(driver: &dyn Driver, fenced: Fenced) {
 /// Each writer reads the file after its write, and all find the same.
 pub(super) async fn races_under_an_epoch(driver: &dyn Driver) {
     let is_once = driver.creates_once().await;
-    assert!(is_once.expect("the store is tested"), "it makes one");
+    assert!(
+        is_once.expect("the store is tested"),
+        "creation is exclusive"
+    );
     driver.begin_epoch(EPOCH).await.expect("an epoch begins");
     for race in 0..RACES {
         let at = &format!("/races-under/{race}/link");

@@ -30,7 +30,7 @@ pub(super) async fn writes(driver: &dyn Driver, fenced: Fenced) {
         link("/f/g/two", "2", Existing::Replace),
     ];
     let written = driver.put_fenced(held(7), both).await;
-    written.expect("what is written under an epoch is there");
+    written.expect("a write under an epoch succeeds");
     assert_eq!(
         (get(driver, "/f/one").await, get(driver, "/f/g/two").await),
         ("1".into(), "2".into())
@@ -38,11 +38,11 @@ pub(super) async fn writes(driver: &dyn Driver, fenced: Fenced) {
     let ensured = driver
         .put_fenced(held(7), vec![link("/f/one", "1", Existing::KeepEqual)])
         .await;
-    ensured.expect("what is there may stay");
+    ensured.expect("an equal file may stay");
     let ensured = driver
         .put_fenced(held(7), vec![link("/f/one", "3", Existing::KeepEqual)])
         .await;
-    ensured.expect("what is different is written");
+    ensured.expect("a different file is replaced");
     assert_eq!(get(driver, "/f/one").await, "3");
     if fenced == Fenced::ByExpiry {
         return by_expiry(driver).await;
@@ -87,7 +87,7 @@ async fn by_expiry(driver: &dyn Driver) {
     let wait = driver
         .end_epochs(&[])
         .await
-        .expect("what was signed expires");
+        .expect("signed requests expire");
     assert!(
         !wait.is_zero(),
         "requests that were signed before may still come"
@@ -146,10 +146,10 @@ pub(super) async fn removals(driver: Arc<dyn Driver>, fenced: Fenced) {
         RemovalOutcome::Removed,
         RemovalOutcome::Removed,
     ];
-    assert_eq!(gone.expect("what was seen is gone"), left);
+    assert_eq!(gone.expect("the old files are gone"), left);
     assert_eq!(
         get(&*driver, "/r/a/data").await,
         "new",
-        "what was put again stays"
+        "a rewritten file stays"
     );
 }

@@ -7,21 +7,21 @@ use crate::driver::{Driver, Expected, Put};
 /// Rounds of a race between a conditional removal and a new write, which must never be undone.
 const RACES: usize = 50;
 
-pub(super) async fn removal_of_what_was_seen(driver: &dyn Driver) {
+pub(super) async fn conditional_removal(driver: &dyn Driver) {
     let file = path("/a/t/current/link");
     let removed = driver.remove_if(&file, Expected::Content(b"old")).await;
-    assert!(!removed.expect("it is looked for"), "what is absent");
+    assert!(!removed.expect("no error"), "an absent file is skipped");
     put(driver, "/a/t/current/link", b"new").await;
     for other in [b"old".as_slice(), b"new and more", b"ne", b""] {
         let removed = driver.remove_if(&file, Expected::Content(other)).await;
         assert!(
-            !removed.expect("it is looked at"),
-            "what holds something else"
+            !removed.expect("no error"),
+            "a file with other content stays"
         );
     }
     assert_eq!(get(driver, "/a/t/current/link").await, "new");
     let removed = driver.remove_if(&file, Expected::Content(b"new")).await;
-    assert!(removed.expect("it is removed"), "what was meant");
+    assert!(removed.expect("no error"), "a matching file is removed");
     is_absent(driver.stat(&file)).await;
 }
 
@@ -36,7 +36,7 @@ pub(super) async fn removal_of_many(driver: &dyn Driver) {
     put(driver, "/many/e/index/x/link", b"old").await;
     let all = ["a", "b", "c", "d", "e", "f"].map(directory);
     let removed = driver.remove_each_if(&all, "current/link", b"old", "index");
-    let removed = removed.await.expect("they are looked at");
+    let removed = removed.await.expect("remove_each_if succeeds");
     assert_eq!(removed, [true, false, true, false, false, false]);
     for name in ["a", "c"] {
         for file in ["current/link", "index/x/link"] {
@@ -51,14 +51,14 @@ pub(super) async fn removal_of_many(driver: &dyn Driver) {
 pub(super) async fn empty_directories(driver: &dyn Driver) {
     put(driver, "/a/t/current/link", b"one").await;
     put(driver, "/a/u/link", b"two").await;
-    driver.prune(&path("/a/t")).await.expect("it is looked at");
+    driver.prune(&path("/a/t")).await.expect("no error");
     assert_eq!(get(driver, "/a/t/current/link").await, "one");
     let removed = driver
         .remove_if(&path("/a/t/current/link"), Expected::Content(b"one"))
         .await;
-    assert!(removed.expect("it is removed"));
-    driver.prune(&path("/a/t")).await.expect("it is removed");
-    driver.prune(&path("/a/t")).await.expect("it is gone");
+    assert!(removed.expect("the link is removed"));
+    driver.prune(&path("/a/t")).await.expect("a pruning");
+    driver.prune(&path("/a/t")).await.expect("a repetition");
     let left = driver.list(&path("/a"), None, 10).await;
     let left: Vec<String> = left
         .expect("a directory")
@@ -77,7 +77,7 @@ pub(super) async fn racing_replacements(driver: &dyn Driver) {
             put(driver, "/r/link", b"new"),
         )
         .await;
-        removed.expect("it is looked at");
+        removed.expect("no error");
         assert_eq!(get(driver, "/r/link").await, "new", "race {race}");
         put(driver, "/r/link", b"old").await;
         let directory = [path("/r")];
@@ -86,7 +86,7 @@ pub(super) async fn racing_replacements(driver: &dyn Driver) {
             put(driver, "/r/link", b"new"),
         )
         .await;
-        removed.expect("it is looked at");
+        removed.expect("no error");
         assert_eq!(get(driver, "/r/link").await, "new", "race {race} of many");
     }
 }
@@ -112,7 +112,7 @@ pub(super) async fn removal(driver: &dyn Driver) {
     assert_eq!(
         get(driver, "/r/tree/x/y").await,
         "5",
-        "what was removed can be written again"
+        "a removed path can be written again"
     );
 }
 

@@ -23,7 +23,7 @@ fn replacement(put: Put, seen: FileVersion) -> FencedPut {
 async fn seen(driver: &dyn Driver, at: &str) -> FileVersion {
     let seen = driver.versions(&[path(at)]).await;
     let mut seen = seen.expect("each path has a version");
-    seen.pop().expect("one for each path")
+    seen.pop().expect("one version per path")
 }
 
 async fn replace(driver: &dyn Driver, at: &str, seen: FileVersion, content: &str) {
@@ -33,10 +33,10 @@ async fn replace(driver: &dyn Driver, at: &str, seen: FileVersion, content: &str
     };
     let replaced = driver.put_fenced(held(EPOCH), vec![replacement(put, seen)]);
     let replaced = replaced.await;
-    replaced.expect("what came too late is no error");
+    replaced.expect("a late write is no error");
 }
 
-pub(super) async fn what_was_seen(driver: &dyn Driver, fenced: Fenced) {
+pub(super) async fn conditional_replacement(driver: &dyn Driver, fenced: Fenced) {
     driver.begin_epoch(EPOCH).await.expect("an epoch begins");
     let before = seen(driver, "/t/link").await;
     let written = |at: &str, content: &'static str| Put {
@@ -46,25 +46,25 @@ pub(super) async fn what_was_seen(driver: &dyn Driver, fenced: Fenced) {
     let first = replacement(written("/t/link", "1"), before.clone());
     let both = vec![first, written("/t/index/link", "1").into()];
     let replaced = driver.put_fenced(held(EPOCH), both);
-    replaced.await.expect("nothing was there, and nothing is");
+    replaced.await.expect("an absent file is created");
     assert_eq!(get(driver, "/t/link").await, "1");
     assert_eq!(get(driver, "/t/index/link").await, "1");
     replace(driver, "/t/link", before, "0").await;
-    assert_eq!(get(driver, "/t/link").await, "1", "one came since");
+    assert_eq!(get(driver, "/t/link").await, "1", "a new file stays");
 
     let one = seen(driver, "/t/link").await;
     replace(driver, "/t/link", one.clone(), "2").await;
     assert_eq!(get(driver, "/t/link").await, "2");
     replace(driver, "/t/link", one.clone(), "late").await;
-    assert_eq!(get(driver, "/t/link").await, "2", "a newer one stays");
+    assert_eq!(get(driver, "/t/link").await, "2", "a newer file stays");
     put(driver, "/t/link", b"1").await;
     if fenced == Fenced::AtOnce {
         replace(driver, "/t/link", one.clone(), "late").await;
-        assert_eq!(get(driver, "/t/link").await, "1", "back is newer, too");
+        assert_eq!(get(driver, "/t/link").await, "1", "a revert is newer");
     }
     driver.remove(&path("/t/link")).await.expect("removed");
     replace(driver, "/t/link", one, "3").await;
-    assert_eq!(get(driver, "/t/link").await, "3", "it was removed");
+    assert_eq!(get(driver, "/t/link").await, "3", "created again");
     removal(driver, fenced).await;
     if fenced == Fenced::AtOnce {
         the_later_look_wins(driver).await;
@@ -99,16 +99,16 @@ async fn removal(driver: &dyn Driver, fenced: Fenced) {
     if fenced == Fenced::AtOnce {
         put(driver, "/t/link", b"3").await;
         let removed = driver.remove_if(&link, Expected::Version(&before)).await;
-        assert!(!removed.expect("it is looked at"), "it was put there again");
+        assert!(!removed.expect("no error"), "a rewritten file stays");
     }
     put(driver, "/t/link", b"4").await;
     let removed = driver.remove_if(&link, Expected::Version(&before)).await;
-    assert!(!removed.expect("it is looked at"), "another one is there");
+    assert!(!removed.expect("no error"), "a different file stays");
     assert_eq!(get(driver, "/t/link").await, "4");
     let now = seen(driver, "/t/link").await;
     for is_there in [true, false] {
         let removed = driver.remove_if(&link, Expected::Version(&now)).await;
-        assert_eq!(removed.expect("it is looked at"), is_there);
+        assert_eq!(removed.expect("no error"), is_there);
     }
     is_absent(driver.stat(&link)).await;
 }
@@ -152,6 +152,6 @@ pub(super) async fn races(driver: Arc<dyn Driver>) {
         let both = try_join(late, moved).await;
         both.expect("no writer panics");
         let left = get(&*driver, "/race/link").await;
-        assert_eq!(left, format!("last {round}"), "what came last stays");
+        assert_eq!(left, format!("last {round}"), "the last write stays");
     }
 }

@@ -53,7 +53,7 @@ async fn places(driver: &dyn Driver) -> Vec<String> {
     driver
         .staged(future, None, 100)
         .await
-        .expect("a listing of what is staged")
+        .expect("a listing of staged uploads")
 }
 
 pub(super) async fn staging(driver: &dyn Driver) {
@@ -61,7 +61,7 @@ pub(super) async fn staging(driver: &dyn Driver) {
     let opened = driver
         .open_staged(&staged.place)
         .await
-        .expect("what is staged can be read");
+        .expect("staged bytes can be read");
     assert_eq!(opened.size, 100_000);
     let read = content(opened, 0..100_000).await;
     assert!(is_pattern(&read, 0), "staged bytes come back");
@@ -70,7 +70,7 @@ pub(super) async fn staging(driver: &dyn Driver) {
         driver
             .staged(SystemTime::UNIX_EPOCH, None, 10)
             .await
-            .expect("none is that old"),
+            .expect("no stage is that old"),
         [""; 0]
     );
     let other = stage(driver, 0, 5).await;
@@ -109,7 +109,7 @@ pub(super) async fn publishing(driver: &dyn Driver) {
         let opened = driver
             .open(&target)
             .await
-            .expect("what is published can be read");
+            .expect("a published blob can be read");
         let size = opened.size;
         assert_eq!(size, parts as u64 * 70_000);
         let read = content(opened, 0..size).await;
@@ -146,7 +146,7 @@ pub(super) async fn publishing_damaged_places(driver: &dyn Driver) {
         .await;
     assert!(
         matches!(published, Err(StoreError::Damaged)),
-        "so are short ones"
+        "short parts are damage"
     );
     is_absent(driver.stat(&target)).await;
     let torn = path("/torn/data");
@@ -208,5 +208,5 @@ pub(super) async fn reading(driver: &dyn Driver, removed: Removed) {
         }
     }
     assert_eq!(read.len(), length, "a stream without an error is whole");
-    assert!(is_pattern(&read, 0), "and has its bytes");
+    assert!(is_pattern(&read, 0), "the stream has the file's bytes");
 }

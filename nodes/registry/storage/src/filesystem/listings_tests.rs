@@ -40,7 +40,7 @@ fn cached_pages_follow_changes_of_the_directory() {
     assert_eq!(listings.lock().kept.len(), 1);
     File::create(root.path().join("00005")).unwrap();
     let just_changed = listings.list(&opened, None, 2).unwrap();
-    assert_eq!(just_changed, None, "it may change again within a tick");
+    assert_eq!(just_changed, None, "may change again within a tick");
     let opened = settled(root.path());
     assert_eq!(names(listings.list(&opened, None, 2)), ["0000", "00005"]);
     std::fs::rename(root.path().join("0001"), root.path().join("x")).unwrap();
@@ -70,28 +70,24 @@ async fn the_presence_of_files_is_cached_briefly() {
     listings.hold(&opened, before, FILE, &asked[1..2], &[true]);
     assert_eq!(held(&opened), Some(vec![true, true, false]));
     tokio::time::advance(BELIEVED).await;
-    assert_eq!(held(&opened), None, "it may be gone by itself");
+    assert_eq!(held(&opened), None, "the cached answer has expired");
     listings.hold(&opened, before, FILE, &asked, &[true, true, false]);
     assert_eq!(held(&opened), Some(vec![true, true, false]));
     listings.forget_files();
     listings.hold(&opened, before, FILE, &asked, &[true, true, false]);
-    assert_eq!(
-        held(&opened),
-        None,
-        "it may have been seen before it was removed"
-    );
+    assert_eq!(held(&opened), None, "the read may predate the removal");
     let before = listings.looks(&opened).unwrap();
     listings.hold(&opened, before, FILE, &asked, &[true, true, false]);
     assert_eq!(held(&opened), Some(vec![true, true, false]));
 
     std::fs::remove_dir(root.path().join("0005")).unwrap();
     listings.hold(&opened, before, FILE, &asked, &[true, true, false]);
-    assert_eq!(held(&opened), None, "it may change again within a tick");
+    assert_eq!(held(&opened), None, "may change again within a tick");
     let opened = settled(root.path());
     listings.list(&opened, None, 1).unwrap();
-    assert_eq!(held(&opened), None, "it is another directory now");
+    assert_eq!(held(&opened), None, "the directory has changed");
     listings.hold(&opened, before, FILE, &asked, &[true, true, false]);
-    assert_eq!(held(&opened), None, "what was seen before says nothing");
+    assert_eq!(held(&opened), None, "an earlier read is not cached");
 }
 
 #[test]
@@ -151,8 +147,8 @@ fn a_very_large_directory_is_cached_in_parts() {
     keep(1000, 2000, false);
     assert_eq!(page(999, 2), Some(entries(1000..1002)));
     assert_eq!(page(1989, 10), Some(entries(1990..2000)));
-    assert_eq!(page(1989, 11), None, "what follows is not known");
-    assert_eq!(page(998, 2), None, "nor what is before");
+    assert_eq!(page(1989, 11), None, "later entries are unknown");
+    assert_eq!(page(998, 2), None, "earlier entries are unknown");
     keep(1990, 2500, true);
     assert_eq!(page(1989, 11), Some(entries(1990..2001)));
     assert_eq!(page(2400, 1000), Some(entries(2401..2500)), "the end");

@@ -14,7 +14,7 @@ impl Truth {
         let told = hash(&encode(&(entry, answer)).unwrap_or_default());
         let is_first = !self.entries.contains_key(&index);
         if *self.entries.entry(index).or_insert(told) != told {
-            self.violated(format_args!("entry {index} is not everywhere the same"));
+            self.violated(format_args!("entry {index} differs between members"));
         }
         if index.is_multiple_of(COMPARED_EVERY) {
             self.compare(index, machine);
@@ -24,7 +24,7 @@ impl Truth {
         }
         if index > 0 && !self.entries.contains_key(&(index - 1)) {
             self.violated(format_args!(
-                "entry {index} was applied before the one before it"
+                "entry {index} was applied before its predecessor"
             ));
         }
         self.nodes.clone_from(machine.nodes());
@@ -35,7 +35,7 @@ impl Truth {
         match &entry.payload {
             EntryPayload::Normal(LogPayload::Commands(commands)) => {
                 if self.imports {
-                    self.violated(format_args!("entry {index} came before what is imported"));
+                    self.violated(format_args!("entry {index} came before the import"));
                 }
                 for (command, outcome) in commands.iter().zip(&answer.0) {
                     self.committed(&command.entry, outcome.as_ref());
@@ -147,7 +147,7 @@ impl Truth {
                     record.segments.extend(tail.clone());
                 }
                 if record.segments != *segments {
-                    wrong = Some("what was sealed is not what was appended".to_owned());
+                    wrong = Some("sealed and appended segments differ".to_owned());
                 }
             }
             (

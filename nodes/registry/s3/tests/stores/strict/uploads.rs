@@ -56,7 +56,7 @@ impl Strict {
         let lost = held.borrow().lost;
         let goes =
             held.wait_for(|held| held.lost > lost || !held.parts.contains(&input.part_number));
-        if goes.await.expect("it holds parts, or not").lost > lost {
+        if goes.await.expect("the sender is alive").lost > lost {
             return Err(s3_error!(RequestTimeout));
         }
         let mut state = self.state();

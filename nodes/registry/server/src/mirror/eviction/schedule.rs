@@ -135,7 +135,7 @@ mod tests {
         tokio::time::advance(second).await;
         assert!(schedule.is_due(Urgent) && !schedule.is_due(Unchanged));
         tokio::time::advance(4 * hour).await;
-        assert!(schedule.is_due(Unchanged), "what has expired goes together");
+        assert!(schedule.is_due(Unchanged), "expiries share one pass");
         schedule.passed(EvictionPass::default());
         tokio::time::advance(5 * second).await;
         assert!(schedule.is_due(Urgent) && !schedule.is_due(Unchanged));

@@ -264,7 +264,7 @@ fn is_seen(now: &File, seen: &FileVersion) -> Result<bool, StoreError> {
 
 #[expect(
     clippy::disallowed_methods,
-    reason = "compared with the times of files, which are told by such a clock"
+    reason = "compared with file times, which come from the system clock"
 )]
 fn own_time() -> SystemTime {
     SystemTime::now()
