@@ -84,6 +84,10 @@ impl Uploads {
         if upload.state.offset > 0 || chunk.range.is_some() || !chunk.body.is_sending() {
             return Ok(false);
         }
+        // The signature of an upload's URL never expires, and the bytes are written before the seal.
+        if !self.backend.metadata.is_fresh(upload.origin.opened).await? {
+            return Ok(false);
+        }
         let Some(blob) = SmallBlob::in_body(&mut chunk.body, &upload.origin, digest).await? else {
             return Ok(false);
         };

@@ -1,7 +1,7 @@
 use std::sync::Arc;
 
 use roadstead_config::Config;
-use roadstead_metadata::{LocalMetadata, LogLocation, system_clock};
+use roadstead_metadata::{EMPTY_SESSION_LIFETIME, LocalMetadata, LogLocation, system_clock};
 use roadstead_oci::Algorithm;
 use roadstead_storage::MemoryDriver;
 
@@ -105,4 +105,21 @@ async fn an_upload_that_is_cancelled_or_continued_meanwhile_publishes_nothing() 
         }
         assert_eq!(served(&registry, &digest).await, None);
     }
+}
+
+#[tokio::test]
+async fn an_expired_upload_stores_no_bytes() {
+    let (registry, mut upload, digest) = opened().await;
+    upload.origin.opened = upload.origin.opened.minus(EMPTY_SESSION_LIFETIME);
+    let refused = registry.uploads().complete(upload, &digest, chunk()).await;
+    assert!(
+        matches!(refused, Err(RegistryError::UploadUnknown(_))),
+        "{refused:?}"
+    );
+    let stored = registry
+        .backend
+        .store
+        .stat(&layout::blob_data(&digest))
+        .await;
+    assert!(matches!(stored, Err(StoreError::NotFound(_))), "{stored:?}");
 }
