@@ -94,6 +94,12 @@ impl NotificationSettings {
             }
             Some(read)
         });
+        for name in &mut disabled {
+            if names.contains(name) {
+                *name = unused(name, &names);
+            }
+            names.insert(name.clone());
+        }
         Self {
             include_references: include_references.unwrap_or_default(),
             endpoints,

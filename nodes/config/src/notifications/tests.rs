@@ -37,6 +37,8 @@ fn duplicate_endpoint_names_get_a_number() {
     assert_eq!(reported(yaml), [expected]);
     let yaml = "notifications: {endpoints: [{name: a, url: 'http://a'}, {name: a, disabled: true, url: 'http://b'}]}";
     assert_eq!(reported(yaml), Vec::<String>::new());
+    let loaded = Config::load(&format!("version: 0.1\nstorage: inmemory\n{yaml}\n"), []).unwrap();
+    assert_eq!(loaded.config.notifications.disabled, ["a (2)"]);
 }
 
 #[test]
