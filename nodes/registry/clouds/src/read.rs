@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _};
 use roadstead_storage::objects::{BodyStream, BrokenRead, ObjectVersion, download};
-use roadstead_storage::{ByteStream, FileContent, StoreError, StorePath};
+use roadstead_storage::{ByteStream, FileContent, StoreError, StorePath, layout};
 
 use crate::failure::Failure;
 use crate::service::{ObjectService, Source};
@@ -42,6 +42,14 @@ impl ObjectVersion for CloudObject {
         let part = (head.version.as_str(), range);
         let got = self.store.service.get(key, Some(part)).await;
         Ok(got.map_err(broken)?.stream().map_err(broken).boxed())
+    }
+
+    async fn same_blob(&self) -> Option<Arc<dyn ObjectVersion>> {
+        let key = layout::is_blob_data(&self.source.key).then(|| self.source.key.clone())?;
+        let head = self.store.service.head(&key).await.ok();
+        let head = head.filter(|head| head.size == self.source.head.size)?;
+        let (store, source) = (Arc::clone(&self.store), Source { key, head });
+        Some(Arc::new(Self { store, source }))
     }
 }
 

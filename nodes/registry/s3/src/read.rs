@@ -11,7 +11,7 @@ use bytes::{Bytes, BytesMut};
 use futures::StreamExt as _;
 use futures::stream;
 use roadstead_storage::objects::{BodyStream, BrokenRead, ObjectVersion, download};
-use roadstead_storage::{ByteStream, FileContent, StoreError, StorePath};
+use roadstead_storage::{ByteStream, FileContent, StoreError, StorePath, layout};
 
 use crate::failure::{S3Failure, chain};
 use crate::store::{Bucket, S3Head};
@@ -54,6 +54,14 @@ impl ObjectVersion for S3Object {
             Ok(piece.map(|piece| (piece, (key, body))))
         });
         Ok(pieces.boxed())
+    }
+
+    async fn same_blob(&self) -> Option<Arc<dyn ObjectVersion>> {
+        let key = layout::is_blob_data(&self.key).then(|| self.key.clone())?;
+        let head = self.store.head(&key).await.ok();
+        let head = head.filter(|head| head.size == self.head.size)?;
+        let store = Arc::clone(&self.store);
+        Some(Arc::new(Self { store, key, head }))
     }
 }
 

@@ -34,6 +34,15 @@ pub fn blob_data(digest: &Digest) -> StorePath {
     StorePath::of_parts(&[BLOBS, algorithm, hex.split_at(2).0, hex, "data"])
 }
 
+/// Whether a path, or the key of an object, is the content of a blob.
+pub fn is_blob_data(key: &str) -> bool {
+    let mut parts = key.rsplitn(5, '/');
+    parts.next() == Some("data")
+        && parts
+            .nth(3)
+            .is_some_and(|above| above.ends_with(BLOBS.trim_start_matches('/')))
+}
+
 /// The parent of all blobs: one directory per algorithm, and below each one per first two hex digits.
 pub fn blobs() -> StorePath {
     StorePath::of_parts(&[BLOBS])

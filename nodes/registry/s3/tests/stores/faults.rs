@@ -74,6 +74,19 @@ pub(crate) async fn replaced_while_read(seaweed: &Seaweed) {
     assert!(last.is_err(), "a file that is shorter is an error");
 }
 
+/// A blob that is written again keeps its readers, unless its size changes. The content differs here only to change the
+/// entity tag, as encryption does.
+pub(crate) async fn blob_written_again_while_read(seaweed: &Seaweed) {
+    let at = "/docker/registry/v2/blobs/sha256/ab/abcd/data";
+    let driver = seaweed.driver("again").await;
+    for length in [LENGTH, LENGTH + 1] {
+        put(&driver, at, pattern(0, LENGTH)).await;
+        let opened = driver.open(&path(at)).await.expect("opened");
+        put(&driver, at, pattern(1, length)).await;
+        assert_eq!(read(opened).await.is_ok(), length == LENGTH);
+    }
+}
+
 /// Requests are retried later when the store asks to slow down.
 pub(crate) async fn slow_down(seaweed: &Seaweed) {
     let direct = seaweed.driver("slow").await;

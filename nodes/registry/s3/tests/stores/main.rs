@@ -31,6 +31,7 @@ async fn on_seaweedfs() {
     cases::fences(&options).await;
     faults::downloads_go_on(&seaweed).await;
     faults::replaced_while_read(&seaweed).await;
+    faults::blob_written_again_while_read(&seaweed).await;
     faults::slow_down(&seaweed).await;
     faults::refusals(&seaweed).await;
 }

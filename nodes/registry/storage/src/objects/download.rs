@@ -50,6 +50,10 @@ pub trait ObjectVersion: fmt::Debug + Send + Sync + 'static {
 
     /// Requests a range of this version; another version is an error.
     async fn request(&self, range: Range<u64>) -> Result<BodyStream, BrokenRead>;
+
+    /// The present version, if it has the same bytes: a blob of the same size. Of two concurrent pushes of a layer, the
+    /// later one replaces the object.
+    async fn same_blob(&self) -> Option<Arc<dyn ObjectVersion>>;
 }
 
 /// The body of an answer.
@@ -159,7 +163,7 @@ impl PartedDownload {
 type PieceSender = mpsc::Sender<Result<Bytes, StoreError>>;
 
 /// Reads until the range is complete, or the consumer is gone.
-async fn pump(object: Arc<dyn ObjectVersion>, range: Range<u64>, pieces: PieceSender) {
+async fn pump(mut object: Arc<dyn ObjectVersion>, range: Range<u64>, pieces: PieceSender) {
     let (mut at, mut breaks) = (range.start, 0);
     while at < range.end {
         let before = at;
@@ -172,6 +176,13 @@ async fn pump(object: Arc<dyn ObjectVersion>, range: Range<u64>, pieces: PieceSe
             },
         };
         breaks = if at == before { breaks + 1 } else { 0 };
+        if broken.is_gone
+            && breaks < BREAKS
+            && let Some(same) = object.same_blob().await
+        {
+            object = same;
+            continue;
+        }
         if broken.is_gone || breaks == BREAKS {
             // The consumer may be gone.
             drop(pieces.send(Err(broken.error)).await);

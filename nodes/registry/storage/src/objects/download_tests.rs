@@ -15,6 +15,7 @@ struct SlowObject {
     /// A connection that passes this offset breaks there.
     breaks_at: Option<u64>,
     is_replaced: bool,
+    is_blob: bool,
 }
 
 #[async_trait]
@@ -47,6 +48,11 @@ impl ObjectVersion for SlowObject {
             }
         });
         Ok(pieces.boxed())
+    }
+
+    async fn same_blob(&self) -> Option<Arc<dyn ObjectVersion>> {
+        self.is_blob
+            .then(|| -> Arc<dyn ObjectVersion> { Arc::<Self>::default() })
     }
 }
 
@@ -88,14 +94,16 @@ async fn a_slow_client_gets_one_connection() {
 #[tokio::test(start_paused = true)]
 async fn an_early_part_is_resumed_or_ends_the_download_at_its_place() {
     let at = PACED_PART + EARLY_PART + 5 * STEP;
-    for (is_replaced, end) in [(false, SIZE), (true, at)] {
+    for (is_replaced, is_blob, end) in [(false, false, SIZE), (true, false, at), (true, true, SIZE)]
+    {
         let object = SlowObject {
             breaks_at: Some(at),
             is_replaced,
+            is_blob,
             ..SlowObject::default()
         };
         let (reached, has_failed, _) = read(object, 8, Duration::ZERO).await;
-        assert_eq!((reached, has_failed), (end, is_replaced));
+        assert_eq!((reached, has_failed), (end, end < SIZE));
     }
 }
 
