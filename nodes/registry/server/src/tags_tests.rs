@@ -10,6 +10,7 @@ use roadstead_config::Config;
 use roadstead_metadata::{LocalMetadata, LogLocation, system_clock};
 use roadstead_oci::{Algorithm, Digest, Reference};
 use roadstead_storage::{FilesystemDriver, MeteredDriver};
+use tempfile::TempDir;
 use tokio::time::Instant;
 
 use super::*;
@@ -17,9 +18,20 @@ use crate::Registry;
 use crate::manifests::push::ManifestPush;
 
 #[expect(clippy::disallowed_methods, reason = "sets the size of the test")]
-fn count() -> usize {
-    let asked = std::env::var("ROADSTEAD_TAGS");
-    asked.map_or(3000, |asked| asked.parse().expect("a number of tags"))
+fn measured_count() -> Option<usize> {
+    let asked = std::env::var("ROADSTEAD_TAGS").ok()?;
+    Some(asked.parse().expect("a number of tags"))
+}
+
+/// In memory, unless times are measured. A disk that discards each freed block at once takes minutes to delete 20,000
+/// files and directories while other tests write gigabytes.
+fn root() -> TempDir {
+    let in_memory = measured_count()
+        .is_none()
+        .then(|| TempDir::new_in("/dev/shm").ok());
+    in_memory
+        .flatten()
+        .unwrap_or_else(|| TempDir::new().unwrap())
 }
 
 /// A unique manifest.
@@ -50,7 +62,7 @@ fn deleting() -> Config {
 
 #[tokio::test]
 async fn many_tags_need_few_calls_to_the_store() {
-    let (root, name): (_, Name) = (tempfile::tempdir().unwrap(), "app".parse().unwrap());
+    let (root, name): (_, Name) = (root(), "app".parse().unwrap());
     let calls = Arc::<AtomicUsize>::default();
     let counted = Arc::clone(&calls);
     let meter = Arc::new(move |_driver, _action, _took| {
@@ -72,7 +84,7 @@ async fn many_tags_need_few_calls_to_the_store() {
         registry.manifests().push(push).await.unwrap();
         digests.push(Digest::of(Algorithm::Sha256, manifest(which).as_bytes()));
     }
-    let count = count();
+    let count = measured_count().unwrap_or(3000);
     for number in 0..count {
         let digest = &digests[usize::from(number % 100 != 0)];
         tag(root.path(), &name, &format!("v{number:07}"), digest);
