@@ -306,7 +306,7 @@ impl OrderAttempt<'_> {
         }
     }
 
-    async fn validate(&self, order: &mut Order) -> Result<(), OrderFailure> {
+    async fn start_challenges(&self, order: &mut Order) -> Result<(), ApiError> {
         let mut authorizations = order.authorizations();
         while let Some(authorization) = authorizations.next().await {
             let mut authorization = authorization?;
@@ -318,7 +318,19 @@ impl OrderAttempt<'_> {
                 challenge.set_ready().await?;
             }
         }
-        match order.poll_ready(&POLLING).await {
+        Ok(())
+    }
+
+    async fn validate(&self, order: &mut Order) -> Result<(), OrderFailure> {
+        let validated = match self.start_challenges(order).await {
+            Ok(()) => order.poll_ready(&POLLING).await,
+            // A validation may fail before the authority has answered the request for it.
+            Err(ApiError::Api(problem)) if remedy(&problem) == OrderRecovery::DropOrder => {
+                Err(ApiError::Api(problem))
+            }
+            Err(error) => return Err(error.into()),
+        };
+        match validated {
             Ok(_ready_or_invalid) => Ok(()),
             // The order has only the status; its authorizations have the reasons.
             Err(ApiError::Api(problem)) => {
