@@ -55,7 +55,7 @@ impl TlsTrust {
     /// The CA certificates of this file, PEM or DER, and those that this machine has now. Blocks.
     pub fn system_and(path: &Path) -> Result<Self, FileError> {
         let mut roots = roadstead_files::authorities(path)?;
-        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        add_system_certificates(&mut roots);
         Ok(Self::roots(roots))
     }
 
@@ -108,10 +108,14 @@ fn system() -> MutexGuard<'static, Option<SystemCertificates>> {
     SYSTEM.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+fn add_system_certificates(roots: &mut RootCertStore) {
+    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+}
+
 /// Reads the machine's certificates. The configuration stays the same while they do: it remembers TLS sessions.
 fn read_system_certificates() -> Result<Arc<ClientConfig>, NoSystemCertificates> {
     let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    add_system_certificates(&mut roots);
     let read_at = Instant::now();
     let mut system = system();
     match &mut *system {
