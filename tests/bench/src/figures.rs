@@ -3,7 +3,7 @@
 /// Converts to a floating-point number.
 #[expect(
     clippy::cast_precision_loss,
-    reason = "figures to be looked at: 52 bits are plenty"
+    reason = "52 bits are enough for a report"
 )]
 pub(crate) fn real(count: u64) -> f64 {
     count as f64
@@ -49,7 +49,7 @@ pub(crate) fn at(sorted: &[f64], part: f64) -> Option<f64> {
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
-        reason = "within the values"
+        reason = "the index is within the values"
     )]
     let below = place.floor() as usize;
     let low = *sorted.get(below)?;

@@ -1,7 +1,7 @@
 //! Each step of "How to add a setting" in `DESIGN.md` that the compiler cannot check.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 use std::path::Path;
 
 use regex::Regex;
@@ -106,12 +106,39 @@ fn sources(directory: &Path, text: &mut String) {
     }
 }
 
+/// The words that are used like fields: after a dot, or last in a line or a pattern.
+fn used_as_fields(text: &str) -> HashSet<&str> {
+    let is_in_word = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'_';
+    let (mut used, mut end) = (HashSet::new(), 0);
+    for run in text
+        .as_bytes()
+        .chunk_by(|one, next| is_in_word(one) == is_in_word(next))
+    {
+        let start = end;
+        end += run.len();
+        let (Some(before), Some(word), Some(after)) =
+            (text.get(..start), text.get(start..end), text.get(end..))
+        else {
+            continue;
+        };
+        let after = after
+            .strip_prefix(',')
+            .unwrap_or(after)
+            .trim_start_matches(' ');
+        if before.ends_with('.') || after.starts_with(['\n', '}']) || after.starts_with("..") {
+            used.insert(word);
+        }
+    }
+    used
+}
+
 #[test]
 fn every_field_of_a_section_is_used_by_another_crate() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut others = String::new();
     sources(&root.join("../../nodes"), &mut others);
     sources(&root.join("../../gateway"), &mut others);
+    let used = used_as_fields(&others);
     let section =
         Regex::new(r"(?s)/// (?:Settings under|An item of) .*?\npub struct \w+ \{\n(.*?)\n\}")
             .unwrap();
@@ -126,10 +153,8 @@ fn every_field_of_a_section_is_used_by_another_crate() {
                 .captures_iter(&section[1])
                 .map(|found| found[1].to_owned())
             {
-                let used =
-                    Regex::new(&format!(r"(?-u)\.{name}\b|\b{name},?\s*(?:\n|\.\.|\}})")).unwrap();
                 assert_eq!(
-                    used.is_match(&others),
+                    used.contains(name.as_str()),
                     !WITHOUT_EFFECT.contains(&name.as_str()),
                     "{name} in {}: use the setting, or list it as one without effect",
                     path.display()

@@ -135,7 +135,7 @@ impl HttpMetrics {
 }
 
 /// Exact up to 8 PiB.
-#[expect(clippy::cast_precision_loss, reason = "nothing larger is moved")]
+#[expect(clippy::cast_precision_loss, reason = "sizes stay below 2^52")]
 fn bytes(count: u64) -> f64 {
     count as f64
 }
