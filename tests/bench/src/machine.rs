@@ -101,6 +101,13 @@ pub(crate) fn drop_caches() -> bool {
     fs::write("/proc/sys/vm/drop_caches", "3").is_ok()
 }
 
+/// Uses and frees twice this much memory. A hypervisor may have taken back free memory: its first use then costs more
+/// than a push, and only the first server of a round would pay for it.
+pub(crate) fn touch_memory(bytes: u64) -> Result<()> {
+    std::hint::black_box(vec![1_u8; usize::try_from(2 * bytes)?]);
+    Ok(())
+}
+
 /// Allows as many open files as the hard limit does, also for the servers.
 pub(crate) fn raise_open_files() -> Result<()> {
     let mut limit = getrlimit(Resource::Nofile);

@@ -87,6 +87,7 @@ pub(crate) fn push(target: &Target, size: u64, streams: usize, seed: u64) -> Res
         let digest = blob.digest();
         Ok((blob, digest))
     })?;
+    crate::machine::touch_memory(size)?;
     let (_, wall) = timed(streams, |stream| {
         let Some((blob, digest)) = blobs.get(stream) else {
             bail!("a stream without a blob");
