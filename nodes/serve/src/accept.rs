@@ -136,7 +136,12 @@ async fn run(
             options: options.clone(),
             shutdown: shutdown.clone(),
         };
-        accept(listener, context, limiter.clone(), connections.clone())
+        accept(
+            listener,
+            Arc::new(context),
+            limiter.clone(),
+            connections.clone(),
+        )
     });
     futures::future::join_all(accepting).await;
     shutdown.close.cancel();
@@ -177,7 +182,6 @@ impl DistrustLog {
 }
 
 /// Everything that a connection needs of its server.
-#[derive(Clone)]
 struct ServerContext {
     distrust_log: DistrustLog,
     tls: Option<ServerTls>,
@@ -189,13 +193,13 @@ struct ServerContext {
 
 async fn accept(
     listener: Listener,
-    context: ServerContext,
+    context: Arc<ServerContext>,
     limiter: ConnectionLimiter,
     connections: TaskTracker,
 ) {
     let drain = context.shutdown.drain.clone();
     let begin = |permit, stream, peer| {
-        let connection = Connection::new(permit, peer, context.clone());
+        let connection = Connection::new(permit, peer, Arc::clone(&context));
         let slot = context.options.workers.as_ref().and_then(Workers::assign);
         spawn_connection(slot, connection, stream, &connections);
     };

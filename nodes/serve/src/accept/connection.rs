@@ -1,8 +1,10 @@
 //! One connection, from its first byte to its first request.
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures::TryFutureExt as _;
 use roadstead_listen::{AcceptError, Peer, Stream};
 use roadstead_telemetry::metrics::Metrics;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -26,7 +28,7 @@ pub(super) const ARRIVAL_GRACE: Duration = Duration::from_secs(1);
 pub(super) struct Connection {
     pub(super) permit: ConnectionPermit,
     pub(super) peer: Peer,
-    pub(super) context: ServerContext,
+    pub(super) context: Arc<ServerContext>,
     /// Parts of files that are sent with `sendfile`; `None` if this process encrypts.
     pub(super) files: Option<FileParts>,
     /// Whether the socket still has to take bytes that were written.
@@ -34,7 +36,7 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) fn new(permit: ConnectionPermit, peer: Peer, context: ServerContext) -> Self {
+    pub(super) fn new(permit: ConnectionPermit, peer: Peer, context: Arc<ServerContext>) -> Self {
         Self {
             permit,
             peer,
@@ -99,7 +101,8 @@ impl Connection {
         let Some(tls) = self.context.tls.clone().filter(|_| self.files.is_none()) else {
             return self.detect_http(stream).await;
         };
-        let handshake = Box::pin(tls.accept(stream, HANDSHAKE_TIMEOUT));
+        // Each future that the stream is passed to would keep a kilobyte for it.
+        let handshake = Box::pin(tls.accept(stream, HANDSHAKE_TIMEOUT).map_ok(Box::new));
         if let Some(stream) = Box::pin(self.established(handshake)).await {
             Box::pin(self.detect_http(stream)).await;
         }

@@ -155,7 +155,7 @@ impl Connection {
         let parts = serving.into_parts();
         let http_stream = parts.io.into_inner();
         if error.is_timeout() && self.permit.active_requests.idle_for().is_some() {
-            return RoundEnd::Idle(http_stream.with_prefix(parts.read_buf));
+            return RoundEnd::Idle(http_stream.with_prefix(&parts.read_buf));
         }
         tracing::debug!(peer = %self.peer, %error, "connection closed with an error");
         if error.is_parse() {

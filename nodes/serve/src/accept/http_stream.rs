@@ -48,7 +48,9 @@ impl<S> HttpStream<S> {
         }
     }
 
-    pub(super) fn with_prefix(self, prefix: Bytes) -> Self {
+    /// Copies the bytes: even none of them would keep the library's whole buffer.
+    pub(super) fn with_prefix(self, prefix: &[u8]) -> Self {
+        let prefix = Bytes::copy_from_slice(prefix);
         Self { prefix, ..self }
     }
 
