@@ -185,8 +185,10 @@ async fn a_member_that_missed_the_log_receives_a_snapshot() {
     let leader = leader(&remote).await;
     let away = peers.keys().copied().find(|id| *id != leader).unwrap();
     stop(running.remove(&away).unwrap()).await;
+    let mut snapshots = Vec::new();
     for from in 1..APPENDS {
         remote.propose(long_append(opened, from)).await.unwrap();
+        snapshots.extend(status_of(&remote, &peers[&leader]).await.snapshot);
     }
     let first_after = status_of(&remote, &peers[&leader]).await;
     let snapshot = first_after.snapshot.expect("a snapshot of the leader");
@@ -204,8 +206,10 @@ async fn a_member_that_missed_the_log_receives_a_snapshot() {
         }
     };
     let status = tokio::time::timeout(DEADLINE, caught_up).await.unwrap();
+    // The leader may still be retrying a transfer that it began with an earlier snapshot.
+    let is_leaders = |index: u64| index >= snapshot || snapshots.contains(&index);
     assert!(
-        status.snapshot >= Some(snapshot),
+        status.snapshot.is_some_and(is_leaders),
         "the member began with the leader's snapshot: {status:?}"
     );
     // The restarted member counts in the quorum: the group works without the other follower.
