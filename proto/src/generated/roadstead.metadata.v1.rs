@@ -624,6 +624,9 @@ pub struct ProposeRequest {
     /// Deadline in milliseconds since 1970, in log time: applied later, the command has no effect. 0: none.
     #[prost(uint64, tag = "2")]
     pub until: u64,
+    /// Commands to log first, with the same deadline: 64 at most. Earlier releases ignore them.
+    #[prost(bytes = "vec", repeated, tag = "3")]
+    pub deferred: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProposeResponse {
@@ -632,6 +635,9 @@ pub struct ProposeResponse {
     pub outcome: ::prost::alloc::vec::Vec<u8>,
     #[prost(uint64, tag = "2")]
     pub present: u64,
+    /// The outcomes of the deferred commands, in their order.
+    #[prost(bytes = "vec", repeated, tag = "3")]
+    pub deferred: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PresentRequest {}

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use redb::backends::InMemoryBackend;
-use redb::{Database, ReadableTable, TableDefinition};
+use redb::{Database, ReadableDatabase as _, ReadableTable, TableDefinition};
 use roadstead_machine::{FormatError, LogEntry, Machine, decode_entry, encode_entry};
 
 use crate::private_file::open_private;
@@ -66,10 +66,13 @@ impl Journal {
             LogLocation::Memory => builder.create_with_backend(InMemoryBackend::new())?,
             LogLocation::File(path) => create(&builder, path)?,
         };
-        let begin = database.begin_write()?;
-        begin.open_table(LOG)?;
-        begin.open_table(SNAPSHOT)?;
-        begin.commit()?;
+        // Both tables are created together, once: a commit would cost each start a sync.
+        if database.begin_read()?.list_tables()?.next().is_none() {
+            let begin = database.begin_write()?;
+            begin.open_table(LOG)?;
+            begin.open_table(SNAPSHOT)?;
+            begin.commit()?;
+        }
         let loaded = load(&database)?;
         Ok((
             Self {
@@ -145,7 +148,6 @@ struct ReplayedLog {
 }
 
 fn load(database: &Database) -> Result<ReplayedLog, JournalError> {
-    use redb::ReadableDatabase as _;
     let read = database.begin_read()?;
     let mut loaded = match read.open_table(SNAPSHOT)?.last()? {
         None => ReplayedLog {

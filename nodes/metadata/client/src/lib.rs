@@ -5,6 +5,7 @@
 
 mod address;
 mod boot_clock;
+mod deferred;
 mod journal;
 mod lease;
 mod lease_keeper;
@@ -32,6 +33,7 @@ pub use roadstead_machine::{
 
 pub use address::{AddressHolder, HasEnded};
 pub use boot_clock::{BootClock, boot_clock};
+pub use deferred::MAX_DEFERRED;
 pub use lease::Lease;
 pub use lease_keeper::{
     EpochHook, JoinError, LEASE, LEASE_MARGIN, LeaseHooks, LeaseKeeper, NodeDescription, Renewal,

@@ -16,9 +16,10 @@ use roadstead_machine::{
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 
+use crate::deferred::{DeferredFinishes, QueuedProposal};
 pub use crate::journal::LogLocation;
 use crate::journal::{Journal, JournalError};
-use writer::{JournalWriter, QueuedProposal, StateVersions};
+use writer::{JournalWriter, StateVersions};
 
 use crate::{ClusterView, MemberAnswer, Metadata, Renewal, SigningSecrets, Unavailable};
 
@@ -68,7 +69,8 @@ pub fn read_state(path: &Path) -> Result<Vec<u8>, LogOpenError> {
 /// A metadata service in this process.
 pub struct LocalMetadata {
     machine: Arc<RwLock<Machine>>,
-    proposals: mpsc::Sender<QueuedProposal>,
+    proposals: mpsc::Sender<Vec<QueuedProposal>>,
+    deferred: DeferredFinishes,
     clock: LogClock,
     published: watch::Receiver<StateVersions>,
     writer: Mutex<Option<std::thread::JoinHandle<()>>>,
@@ -104,10 +106,21 @@ impl LocalMetadata {
         Ok(Self {
             machine,
             proposals,
+            deferred: DeferredFinishes::default(),
             clock,
             published,
             writer: Mutex::new(Some(thread)),
         })
+    }
+
+    async fn propose_now(&self, command: Command) -> Result<Outcome, Unavailable> {
+        let (answer, outcome) = oneshot::channel();
+        let mut proposals = self.deferred.take();
+        proposals.push((command, answer));
+        let stopped = || Unavailable::because("it has stopped");
+        let queued = self.proposals.send(proposals).await;
+        queued.map_err(|_stopped| stopped())?;
+        outcome.await.map_err(|_stopped| stopped())?
     }
 
     fn read<T>(&self, look: impl FnOnce(&Machine) -> T) -> T {
@@ -147,16 +160,14 @@ impl LocalMetadata {
 #[async_trait]
 impl Metadata for LocalMetadata {
     async fn propose(&self, command: Command) -> Result<Outcome, Unavailable> {
-        let (answer, outcome) = oneshot::channel();
-        let stopped = || Unavailable::because("it has stopped");
-        self.proposals
-            .send((command, answer))
-            .await
-            .map_err(|_stopped| stopped())?;
-        outcome.await.map_err(|_stopped| stopped())?
+        match self.deferred.defer(&command).await {
+            Some(outcome) => outcome,
+            None => self.propose_now(command).await,
+        }
     }
 
     async fn session(&self, id: SessionId) -> Result<Option<SessionStatus>, Unavailable> {
+        self.deferred.flush(id, |it| self.propose_now(it)).await?;
         Ok(self.read(|machine| machine.session(id).map(Session::status)))
     }
 

@@ -113,3 +113,42 @@ fn only_the_owner_can_read_the_log() {
     let mode = std::fs::metadata(path).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
 }
+
+/// A log with session 1 sealed, and the number of times that it read its clock: once for each commit.
+async fn with_a_sealed_session() -> (LocalMetadata, Arc<AtomicU64>) {
+    let commits = Arc::new(AtomicU64::new(0));
+    let counted = Arc::clone(&commits);
+    let clock = Arc::new(move || Timestamp(counted.fetch_add(1, Ordering::Relaxed)));
+    let metadata = LocalMetadata::open(LogLocation::Memory, clock).expect("a log");
+    let seal = Command::Seal {
+        origin: origin(1),
+        at: 0,
+        tail: None,
+        digest: Hasher::new(Algorithm::Sha256).finish(),
+    };
+    metadata.propose(seal).await.expect("a sealed session");
+    (metadata, commits)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_finish_shares_the_commit_of_the_next_proposal() {
+    let (metadata, commits) = with_a_sealed_session().await;
+    let session = origin(1).session;
+    let mut finish = metadata.propose(Command::Finish { session });
+    assert!(futures::poll!(&mut finish).is_pending());
+    let appended = metadata.propose(append(2, 0)).await.unwrap();
+    assert_eq!(appended, Outcome::Appended { offset: 2 });
+    assert_eq!(finish.await.unwrap().sessions(), 1);
+    assert_eq!(commits.load(Ordering::Relaxed), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_read_of_a_session_sees_its_deferred_finish() {
+    let (metadata, _commits) = with_a_sealed_session().await;
+    let session = origin(1).session;
+    let mut finish = metadata.propose(Command::Finish { session });
+    assert!(futures::poll!(&mut finish).is_pending());
+    let status = metadata.session(session).await.unwrap();
+    assert!(matches!(status, Some(SessionStatus::Completed { .. })));
+    assert_eq!(finish.await.unwrap().sessions(), 1);
+}

@@ -25,6 +25,7 @@ use self::leader_clock::LeaderClock;
 pub use self::retry::LEADER;
 use self::retry::admin_error;
 use crate::boot_clock::BootClock;
+use crate::deferred::DeferredFinishes;
 use crate::lease_keeper::RENEW_WITHIN;
 use crate::transport::{ClusterIdentity, Connect, InvalidAddress};
 use crate::{
@@ -58,6 +59,7 @@ pub struct RemoteStats {
 pub struct RemoteMetadata {
     group: GroupClient,
     clock: LeaderClock,
+    deferred: DeferredFinishes,
     budget: Duration,
 }
 
@@ -83,6 +85,7 @@ impl RemoteMetadata {
         Ok(Self {
             group: GroupClient::new(members, connector)?,
             clock: LeaderClock::new(elapsed),
+            deferred: DeferredFinishes::default(),
             budget,
         })
     }
@@ -95,6 +98,38 @@ impl RemoteMetadata {
     /// Counters since it was built.
     pub fn stats(&self) -> RemoteStats {
         self.group.stats()
+    }
+
+    async fn propose_now(&self, command: Command) -> Result<Outcome, Unavailable> {
+        let encode = |command: &Command| encode_command(command).map_err(Unavailable::because);
+        // A delayed attempt must not take effect after this call has failed: no caller would see its result.
+        let until = self.leader_time().await?.plus(self.budget).0;
+        let (deferred, proposers): (Vec<_>, Vec<_>) = self.deferred.take().into_iter().unzip();
+        let request = wire::ProposeRequest {
+            command: encode(&repeatable(command)?)?,
+            until,
+            deferred: deferred.iter().map(encode).collect::<Result<_, _>>()?,
+        };
+        let propose = |mut member: MemberClient| {
+            let request = request.clone();
+            async move { Ok(member.propose(request).await?.into_inner()) }
+        };
+        let answer = match self.group.call(self.budget, propose).await {
+            Ok(answer) => answer,
+            Err(error) => {
+                // Their budget is spent as well.
+                for proposer in proposers {
+                    let _proposer_gone = proposer.send(Err(error.clone()));
+                }
+                return Err(error);
+            }
+        };
+        self.clock.set(answer.present);
+        // Members of earlier releases ignore deferred commands, whose proposers then get no answer.
+        for (proposer, outcome) in proposers.into_iter().zip(&answer.deferred) {
+            let _proposer_gone = proposer.send(received(outcome));
+        }
+        received(&answer.outcome)
     }
 
     /// The leader's current time.
@@ -110,6 +145,15 @@ impl RemoteMetadata {
         self.clock.set(present);
         Ok(Timestamp(present))
     }
+}
+
+fn received(outcome: &[u8]) -> Result<Outcome, Unavailable> {
+    if outcome.is_empty() {
+        return Err(Unavailable::because(
+            "the proposal expired before it was applied",
+        ));
+    }
+    decode_outcome(outcome).map_err(Unavailable::because)
 }
 
 /// Makes a command safe to repeat. All are, except `Cancel`, which needs an id of its own.
@@ -140,27 +184,14 @@ fn repeatable(command: Command) -> Result<Command, Unavailable> {
 #[async_trait]
 impl Metadata for RemoteMetadata {
     async fn propose(&self, command: Command) -> Result<Outcome, Unavailable> {
-        let command = encode_command(&repeatable(command)?).map_err(Unavailable::because)?;
-        // A delayed attempt must not take effect after this call has failed: no caller would see its result.
-        let until = self.leader_time().await?.plus(self.budget).0;
-        let propose = |mut member: MemberClient| {
-            let command = command.clone();
-            async move {
-                let request = wire::ProposeRequest { command, until };
-                Ok(member.propose(request).await?.into_inner())
-            }
-        };
-        let answer = self.group.call(self.budget, propose).await?;
-        self.clock.set(answer.present);
-        if answer.outcome.is_empty() {
-            return Err(Unavailable::because(
-                "the proposal expired before it was applied",
-            ));
+        match self.deferred.defer(&command).await {
+            Some(outcome) => outcome,
+            None => self.propose_now(command).await,
         }
-        decode_outcome(&answer.outcome).map_err(Unavailable::because)
     }
 
     async fn session(&self, id: SessionId) -> Result<Option<SessionStatus>, Unavailable> {
+        self.deferred.flush(id, |it| self.propose_now(it)).await?;
         let ask = |mut member: MemberClient| async move {
             let session = id.0.to_vec();
             let asked = member.session(wire::SessionRequest { session }).await?;

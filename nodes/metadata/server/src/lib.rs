@@ -4,8 +4,10 @@
 //! [`Server::build`] opens the disk, [`Server::run`] serves until the member is drained or its disk fails.
 
 mod bootstrap;
+mod commit_notice;
 mod hand_over;
 mod import;
+mod lagging_follower;
 mod leases;
 mod membership;
 mod monitor;

@@ -22,10 +22,14 @@ use roadstead_proto::metadata::v1::peer_client::PeerClient;
 use roadstead_telemetry::metrics::MemberMetrics;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::time::sleep_until;
 use tonic::Status;
 
+use crate::commit_notice::SentCommands;
+use crate::lagging_follower::{FollowerLag, is_just_behind};
 #[cfg(test)]
 use crate::simulation::{Mutant, is};
+use crate::store::MemberStore;
 use crate::types::{Member, TypeConfig, Vote, decode, encode};
 
 /// Pause between attempts to reach an unavailable member.
@@ -50,6 +54,7 @@ pub(crate) enum Lane {
 #[derive(Debug, Clone)]
 pub(crate) struct PeerNetwork {
     connector: Arc<dyn Connect>,
+    store: MemberStore,
     metrics: MemberMetrics,
     connections: Arc<Mutex<HashMap<(String, Lane), MemberConnection>>>,
     missed: Arc<Mutex<HashMap<u64, MissedCalls>>>,
@@ -63,9 +68,14 @@ struct MissedCalls {
 }
 
 impl PeerNetwork {
-    pub(crate) fn new(connector: Arc<dyn Connect>, metrics: MemberMetrics) -> Self {
+    pub(crate) fn new(
+        connector: Arc<dyn Connect>,
+        store: MemberStore,
+        metrics: MemberMetrics,
+    ) -> Self {
         Self {
             connector,
+            store,
             metrics,
             connections: Arc::default(),
             missed: Arc::default(),
@@ -139,6 +149,8 @@ impl RaftNetworkFactory<TypeConfig> for PeerNetwork {
                 id: target,
                 incarnation: node.incarnation.to_vec(),
             },
+            acknowledged: None,
+            lag: FollowerLag::default(),
         }
     }
 }
@@ -149,6 +161,9 @@ pub(crate) struct PeerConnection {
     network: PeerNetwork,
     addr: String,
     to: wire::Addressee,
+    /// The last call, if the member acknowledged commands in it.
+    acknowledged: Option<SentCommands>,
+    lag: FollowerLag,
 }
 
 #[expect(clippy::result_large_err, reason = "openraft's signature")]
@@ -189,12 +204,22 @@ impl RaftNetwork<TypeConfig> for PeerConnection {
         rpc: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, CallError> {
-        let request = self.request(&rpc)?;
-        self.network.note_call(self.to.id, &self.addr);
-        let called = self.client()?.append(request).await;
-        self.network
-            .note_answer(self.to.id, &self.addr, called.as_ref().err());
-        answer(called)
+        let last = self.acknowledged.take();
+        if last.is_some_and(|last| last.answers(&rpc)) {
+            return Ok(AppendEntriesResponse::Success);
+        }
+        let (request, commands) = (self.request(&rpc)?, SentCommands::of(&rpc));
+        let may_lag = is_just_behind(&rpc, request.request.len())
+            && self.network.store.first_follower() == Some(self.to.id);
+        let next_batch = may_lag.then(|| self.lag.next_batch()).flatten();
+        let response = self.append(request).await?;
+        if response.is_success() {
+            self.acknowledged = commands;
+            if let Some(next_batch) = next_batch {
+                sleep_until(next_batch).await;
+            }
+        }
+        Ok(response)
     }
 
     async fn vote(
@@ -233,6 +258,17 @@ impl RaftNetwork<TypeConfig> for PeerConnection {
 }
 
 impl PeerConnection {
+    async fn append(
+        &self,
+        request: wire::RaftRequest,
+    ) -> Result<AppendEntriesResponse<u64>, CallError> {
+        self.network.note_call(self.to.id, &self.addr);
+        let called = self.client()?.append(request).await;
+        self.network
+            .note_answer(self.to.id, &self.addr, called.as_ref().err());
+        answer(called)
+    }
+
     async fn send(
         &self,
         vote: Vote,

@@ -18,7 +18,7 @@ const ELECTION_MAX: u64 = 600;
 pub(crate) const FOLLOWER_LEASE: Duration = Duration::from_millis(ELECTION_MAX);
 
 /// Entries in one message; its bytes are limited too.
-const MESSAGE_ENTRIES: u64 = 64;
+pub(crate) const MESSAGE_ENTRIES: u64 = 64;
 
 /// Entries kept before a snapshot, so that a slightly delayed follower needs no snapshot.
 const KEEP: u64 = 128;

@@ -61,7 +61,7 @@ impl RaftMember {
         let begun = SystemTime::from((settings.clock)());
         let metrics = MemberMetrics::new(env!("CARGO_PKG_VERSION"), begun);
         store.measure(metrics.clone());
-        let network = PeerNetwork::new(connector, metrics.clone());
+        let network = PeerNetwork::new(connector, store.clone(), metrics.clone());
         let (logs, states) = (store.logs(), store.states());
         let config = Arc::new(raft_config()?);
         let raft = Raft::new(settings.id, config, network.clone(), logs, states).await?;

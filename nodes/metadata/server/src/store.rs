@@ -190,6 +190,14 @@ impl MemberStore {
         members.map(|(_, member)| member.addr.clone()).collect()
     }
 
+    /// The voter with the lowest id besides this member, after the entries applied so far. `None` while the state is
+    /// locked: replication must not wait for a slow read.
+    pub(crate) fn first_follower(&self) -> Option<u64> {
+        let state = self.0.state.try_read().ok()?;
+        let voters = state.membership.voter_ids();
+        voters.filter(|id| *id != self.0.id).min()
+    }
+
     /// As [`Self::read`], for slow reads.
     pub(crate) async fn read_slowly<T: Send + 'static>(
         &self,

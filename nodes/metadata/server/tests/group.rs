@@ -343,3 +343,74 @@ async fn a_single_member_forms_a_group() {
     );
     stop(member).await;
 }
+
+/// Seals a session without bytes, and returns its `Finish`.
+async fn sealed(remote: &RemoteMetadata, number: u8) -> Command {
+    let session = SessionId([number; 16]);
+    let seal = Command::Seal {
+        origin: SessionOrigin {
+            session,
+            repository: "a/b".parse().expect("a name"),
+            opened: remote.now().await.expect("a leader"),
+        },
+        at: 0,
+        tail: None,
+        digest: Hasher::new(Algorithm::Sha256).finish(),
+    };
+    let outcome = remote.propose(seal).await.expect("an outcome");
+    assert!(matches!(outcome, Outcome::Sealed { .. }), "{outcome:?}");
+    Command::Finish { session }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn deferred_commands_get_their_own_outcomes() {
+    let dir = tempfile::tempdir().unwrap();
+    let (running, peers) = three(dir.path()).await;
+    let remote = remote(peers.values().cloned().collect());
+    let known = sealed(&remote, 2).await;
+    let session = SessionId([3; 16]);
+    let mut finishes = [known, Command::Finish { session }].map(|it| remote.propose(it));
+    for finish in &mut finishes {
+        assert!(futures::poll!(finish).is_pending());
+    }
+    let appended = remote.propose(append(remote.now().await.unwrap(), 0)).await;
+    assert_eq!(appended.unwrap(), Outcome::Appended { offset: 1 });
+    let open = remote.open_sessions().await.unwrap();
+    assert_eq!(open, 1, "the append took the finish along");
+    let [known, unknown] = finishes;
+    assert_eq!(known.await.unwrap().sessions(), 1);
+    assert_eq!(unknown.await.unwrap(), Outcome::UnknownSession);
+    let alone = sealed(&remote, 4).await;
+    assert_eq!(remote.propose(alone).await.unwrap().sessions(), 1);
+    for (_, member) in running {
+        stop(member).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn all_followers_apply_the_last_entry_of_a_busy_time() {
+    let dir = tempfile::tempdir().unwrap();
+    let (running, peers) = three(dir.path()).await;
+    let remote = remote(peers.values().cloned().collect());
+    let uploads = (0..8).map(async |client| {
+        for upload in 0..30 {
+            let finish = sealed(&remote, 30 * client + upload).await;
+            remote.propose(finish).await.unwrap();
+        }
+    });
+    futures::future::join_all(uploads).await;
+    let leader = leader(&remote).await;
+    let goal = status_of(&remote, &peers[&leader]).await.last_log;
+    for addr in peers.values() {
+        let applied = async {
+            while status_of(&remote, addr).await.applied < goal {
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        };
+        tokio::time::timeout(DEADLINE, applied).await.expect(addr);
+    }
+    assert_eq!(remote.open_sessions().await.unwrap(), 0);
+    for (_, member) in running {
+        stop(member).await;
+    }
+}

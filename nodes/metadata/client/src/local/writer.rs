@@ -2,17 +2,16 @@
 
 use std::sync::{Arc, PoisonError, RwLock};
 
-use roadstead_machine::{CollectionStamp, Command, LogEntry, Machine, Outcome};
-use tokio::sync::{mpsc, oneshot, watch};
+use roadstead_machine::{CollectionStamp, LogEntry, Machine, Outcome};
+use tokio::sync::{mpsc, watch};
 
 use super::{LogClock, LogLocation};
 use crate::Unavailable;
+use crate::deferred::QueuedProposal;
 use crate::journal::{Journal, JournalError};
 
-/// Entries in one append at most, which bounds the time until the first of them is synced.
+/// An append takes no further proposals from this size on, which bounds the time until the first of them is synced.
 const BATCH: usize = 256;
-
-pub(super) type QueuedProposal = (Command, oneshot::Sender<Result<Outcome, Unavailable>>);
 
 /// Versions of the state that callers wait for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,17 +40,16 @@ pub(super) struct JournalWriter {
     pub(super) machine: Arc<RwLock<Machine>>,
     pub(super) clock: LogClock,
     pub(super) versions: watch::Sender<StateVersions>,
-    pub(super) queue: mpsc::Receiver<QueuedProposal>,
+    pub(super) queue: mpsc::Receiver<Vec<QueuedProposal>>,
 }
 
 impl JournalWriter {
     pub(super) fn run(mut self) {
-        while let Some(first) = self.queue.blocking_recv() {
-            let mut batch = vec![first];
+        while let Some(mut batch) = self.queue.blocking_recv() {
             while batch.len() < BATCH
                 && let Ok(next) = self.queue.try_recv()
             {
-                batch.push(next);
+                batch.extend(next);
             }
             self.commit(batch);
         }

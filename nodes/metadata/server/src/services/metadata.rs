@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::time::Duration;
 
+use futures::future::try_join_all;
 use futures::{Stream, stream};
 use roadstead_machine::{
     CollectionStamp, Machine, NodeId, Session, SessionId, Timestamp, decode_command,
     encode_access_tokens, encode_collection, encode_invalidated, encode_nodes, encode_outcome,
     encode_session_status,
 };
-use roadstead_metadata::{LogClock, SigningSecrets};
+use roadstead_metadata::{LogClock, MAX_DEFERRED, SigningSecrets};
 use roadstead_proto::metadata::v1 as wire;
 use roadstead_proto::metadata::v1::metadata_server::Metadata;
 use tokio::time::{Instant, sleep};
@@ -55,6 +56,18 @@ impl MetadataService {
         self.store.read(|machine| machine.present(clock)).0
     }
 
+    /// Logs an encoded command. The encoded outcome is empty if the deadline had passed.
+    async fn log(&self, encoded: &[u8], until: Timestamp) -> Result<Vec<u8>, Status> {
+        if encoded.len() > COMMAND_BYTES {
+            return Err(Status::out_of_range("the command is too large"));
+        }
+        let command = decode_command(encoded).map_err(unfit)?;
+        let proposed = self.proposer.propose(command, encoded.len(), until).await;
+        let outcome = proposed.map_err(|refusal| status_of(&refusal))?;
+        let encoded = outcome.as_ref().map(encode_outcome).transpose();
+        Ok(encoded.map_err(internal)?.unwrap_or_default())
+    }
+
     /// Reads the state after everything that was acknowledged before is applied.
     async fn read<T>(&self, read: impl FnOnce(&Machine) -> T) -> Result<T, Status> {
         let confirmed = self.reads.confirm().await;
@@ -97,20 +110,23 @@ impl Metadata for MetadataService {
         &self,
         request: Request<wire::ProposeRequest>,
     ) -> Result<Response<wire::ProposeResponse>, Status> {
-        let wire::ProposeRequest { command, until } = request.into_inner();
-        if command.len() > COMMAND_BYTES {
-            return Err(Status::out_of_range("the command is too large"));
+        let wire::ProposeRequest {
+            command,
+            until,
+            deferred,
+        } = request.into_inner();
+        if deferred.len() > MAX_DEFERRED {
+            return Err(Status::out_of_range("too many deferred commands"));
         }
-        let bytes = command.len();
-        let command = decode_command(&command).map_err(unfit)?;
         let until = Timestamp(if until == 0 { u64::MAX } else { until });
-        let proposed = self.proposer.propose(command, bytes, until).await;
-        let outcome = proposed.map_err(|refusal| status_of(&refusal))?;
-        let encoded = outcome.as_ref().map(encode_outcome).transpose();
-        let outcome = encoded.map_err(internal)?;
+        // All are queued at once and in this order, so that they share a log entry.
+        let commands = deferred.iter().chain([&command]);
+        let proposals = commands.map(|command| self.log(command, until));
+        let mut outcomes = try_join_all(proposals).await?;
         Ok(Response::new(wire::ProposeResponse {
-            outcome: outcome.unwrap_or_default(),
+            outcome: outcomes.pop().unwrap_or_default(),
             present: self.present(),
+            deferred: outcomes,
         }))
     }
 

@@ -196,20 +196,22 @@ fn commit(disk: &Disk, tasks: &[LogWrite]) -> Result<(), MemberStoreError> {
 }
 
 fn write_one(write: &WriteTransaction, task: &LogWrite) -> Result<(), MemberStoreError> {
-    let mut log = write.open_table(LOG)?;
-    let mut meta = write.open_table(META)?;
     match task {
         LogWrite::Append(entries) => {
+            let mut log = write.open_table(LOG)?;
             for (index, bytes) in entries {
                 log.insert(index, bytes.as_slice())?;
             }
         }
-        LogWrite::Truncate(from) => log.retain_in(*from.., |_, _| false)?,
+        LogWrite::Truncate(from) => write.open_table(LOG)?.retain_in(*from.., |_, _| false)?,
         LogWrite::Purge(upto, id) => {
-            log.retain_in(..=*upto, |_, _| false)?;
-            meta.insert(super::disk::PURGED, id.as_slice())?;
+            write.open_table(LOG)?.retain_in(..=*upto, |_, _| false)?;
+            write
+                .open_table(META)?
+                .insert(super::disk::PURGED, id.as_slice())?;
         }
         LogWrite::Set(values) => {
+            let mut meta = write.open_table(META)?;
             for (name, bytes) in values {
                 meta.insert(*name, bytes.as_slice())?;
             }
