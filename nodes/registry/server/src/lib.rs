@@ -362,6 +362,13 @@ impl Registry {
 
 /// Keys from the secret of the metadata service, and from the secrets that it replaced.
 async fn adopted_keys(metadata: &dyn Metadata) -> Result<SigningKeys, Unavailable> {
+    // A proposal would cost each start a sync.
+    let known = metadata.secrets().await?;
+    if let Some(oldest) = known.all.first() {
+        let keys = SigningKeys::new(&oldest.bytes);
+        keys.update(&known);
+        return Ok(keys);
+    }
     let secret = token::random::<32>().to_vec();
     let adopt = Command::AdoptSecret {
         secret: secret.clone(),

@@ -4,6 +4,7 @@
 //! Roadstead's own: `/roadstead` on the root's, `_roadstead` at the top of each other. Both this registry and the reference
 //! skip names that begin with `_`.
 
+use std::collections::HashSet;
 use std::path::Path;
 use std::sync::{Arc, PoisonError, RwLock};
 
@@ -124,8 +125,18 @@ impl Tree {
         self.find_volume(".")?;
         let mounted = self.mounted();
         let places = USUAL.into_iter().chain(mounted.iter().map(String::as_str));
-        for place in places {
-            self.find_volume(place)?;
+        // The places share most of their parents.
+        let mut examined = HashSet::from(["."]);
+        for mut directory in places {
+            while examined.insert(directory) {
+                if self.identity_of(directory)?.is_some()
+                    && self.are_apart(parent(directory), directory)?
+                {
+                    self.find_volume(directory)?;
+                    break;
+                }
+                directory = parent(directory);
+            }
         }
         Ok(())
     }
