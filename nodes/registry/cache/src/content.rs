@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use bytes::Bytes;
 use roadstead_oci::{Digest, Name};
 
 /// A repository links its blobs and its manifests separately: the same digest may be either, or both.
@@ -58,4 +59,11 @@ impl CachedDescriptor {
             media_type: Cow::Borrowed("application/octet-stream"),
         }
     }
+}
+
+/// A manifest with its media type, which a pull would otherwise parse from all of its bytes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CachedManifest {
+    pub bytes: Bytes,
+    pub media_type: Cow<'static, str>,
 }

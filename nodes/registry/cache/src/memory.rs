@@ -8,10 +8,10 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use roadstead_oci::Digest;
+use roadstead_oci::{Digest, Manifest};
 
 use crate::bounded_lru::BoundedLru;
-use crate::content::{CacheKey, CachedDescriptor};
+use crate::content::{CacheKey, CachedDescriptor, CachedManifest};
 use crate::options::Descriptors;
 
 /// Groups of content that share the time of their last removal. A removal also voids insertions of other content in its
@@ -61,7 +61,7 @@ struct DescriptorCache {
 /// The bytes of manifests. They match their digest, so that no entry ever becomes stale.
 #[derive(Debug)]
 struct ManifestCache {
-    entries: BoundedLru<Digest, Bytes>,
+    entries: BoundedLru<Digest, CachedManifest>,
     hits: u64,
     misses: u64,
 }
@@ -166,7 +166,7 @@ impl MemoryTier {
         descriptors.clear();
     }
 
-    pub(crate) fn manifest(&self, digest: &Digest) -> Option<Bytes> {
+    pub(crate) fn manifest(&self, digest: &Digest) -> Option<CachedManifest> {
         let manifests = &mut *lock(&self.manifests);
         let found = manifests.entries.get(digest).cloned();
         let count = if found.is_some() {
@@ -180,11 +180,14 @@ impl MemoryTier {
 
     /// The caller has checked the bytes against the digest.
     pub(crate) fn insert_manifest(&self, digest: &Digest, bytes: &Bytes) {
-        let weight = bytes.len() + digest.hex().len();
-        // A slice would keep the whole buffer alive.
-        let bytes = Bytes::copy_from_slice(bytes);
+        let manifest = CachedManifest {
+            // A slice would keep the whole buffer alive.
+            bytes: Bytes::copy_from_slice(bytes),
+            media_type: Manifest::content_type(bytes),
+        };
+        let weight = bytes.len() + manifest.media_type.len() + digest.hex().len();
         let manifests = &mut *lock(&self.manifests);
-        manifests.entries.insert(digest.clone(), bytes, weight);
+        manifests.entries.insert(digest.clone(), manifest, weight);
     }
 
     pub(crate) fn stats(&self) -> Stats {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use roadstead_cache::{CacheKey, CachedDescriptor, Ticket};
-use roadstead_oci::{Digest, Manifest, Name, Reference};
+use roadstead_oci::{Digest, Name, Reference};
 use roadstead_storage::{OpenFile, layout};
 
 use crate::backend::Backend;
@@ -58,7 +58,7 @@ impl StoredManifest {
     }
 
     fn of(digest: Digest, content: ManifestContent) -> Self {
-        let media_type = Manifest::content_type(&content);
+        let media_type = content.media_type();
         Self {
             digest,
             media_type,

@@ -52,13 +52,9 @@ impl AccessEntry<'_> {
         escape(&mut out, self.method.as_bytes());
         out.push(' ');
         escape(&mut out, redact::uri(self.uri).as_bytes());
-        let _infallible = write!(
-            out,
-            " {}\" {} {} \"",
-            protocol(self.version),
-            self.status,
-            self.written
-        );
+        out.extend([" ", protocol(self.version), "\" "]);
+        out.extend([itoa::Buffer::new().format(self.status), " "]);
+        out.extend([itoa::Buffer::new().format(self.written), " \""]);
         // A referer is a URL, which may contain secrets.
         let referer = String::from_utf8_lossy(self.referer);
         escape(&mut out, redact::uri(&referer).as_bytes());

@@ -83,7 +83,8 @@ fn write_escaped(out: &mut String, character: char) {
 /// `Debug` escapes some printable characters there.
 pub(crate) fn is_printable(character: char) -> bool {
     match character {
-        ' '..='~' => true,
+        // `µ` is in the duration of most requests.
+        ' '..='~' | 'µ' => true,
         _ if character.is_ascii() => false,
         _ => {
             let mut buffer = [b'a'; 5];

@@ -100,8 +100,8 @@ fn manifests_are_bounded_in_bytes_and_need_no_trust() {
     }
     assert_eq!(memory.manifest(&digest(&manifests[0])), None);
     assert_eq!(
-        memory.manifest(&digest(&manifests[99])).as_ref(),
-        Some(&manifests[99])
+        memory.manifest(&digest(&manifests[99])).unwrap().bytes,
+        manifests[99]
     );
     assert!(memory.stats().evictions > 80);
 }
@@ -194,5 +194,21 @@ proptest! {
                 }
             }
         }
+    }
+}
+
+#[test]
+fn a_manifest_is_cached_with_its_media_type() {
+    let memory = MemoryTier::new(None, 64 << 10, false);
+    for (text, media_type) in [
+        (r#"{"mediaType":"text/x-own"}"#, "text/x-own"),
+        (
+            r#"{"manifests":[]}"#,
+            "application/vnd.oci.image.index.v1+json",
+        ),
+    ] {
+        let digest = Digest::of(Algorithm::CANONICAL, text.as_bytes());
+        memory.insert_manifest(&digest, &Bytes::from(text));
+        assert_eq!(memory.manifest(&digest).unwrap().media_type, media_type);
     }
 }

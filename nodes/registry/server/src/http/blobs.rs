@@ -9,7 +9,7 @@ use roadstead_storage::{OpenFile, UrlMethod};
 use super::error::ErrorResponse;
 use super::multipart_ranges::MultipartRanges;
 use super::request::ApiRequest;
-use super::responses::{empty, set, set_digest, with_content};
+use super::responses::{empty, set, set_digest, set_shared, with_content};
 use super::route::RawName;
 use super::{Api, CONTENT_DIGEST, HandlerResult, etag_matches, valid_digest, valid_name};
 use crate::blobs::FoundBlob;
@@ -84,7 +84,7 @@ async fn get(
         api.notify_blob_pulled(request, name, digest, size);
         response
     };
-    set(&mut response, header::CACHE_CONTROL, ONE_YEAR);
+    set_shared(&mut response, header::CACHE_CONTROL, ONE_YEAR);
     set_digest(&mut response, digest);
     Ok(response)
 }
@@ -129,7 +129,7 @@ fn content(range: ByteRange, size: u64, opened: Option<OpenFile>) -> HandlerResu
     let length = range.end - range.start;
     let mut response = match opened {
         Some(opened) if !range.is_empty() => streamed(opened, range.clone()),
-        _ => with_content(Body::empty(), BLOB_TYPE, length),
+        _ => with_content(Body::empty(), BLOB_TYPE.into(), length),
     };
     *response.status_mut() = status;
     if status == StatusCode::PARTIAL_CONTENT {
@@ -140,7 +140,7 @@ fn content(range: ByteRange, size: u64, opened: Option<OpenFile>) -> HandlerResu
             format!("bytes {}-{last}/{size}", range.start),
         );
     }
-    set(&mut response, header::ACCEPT_RANGES, "bytes");
+    set_shared(&mut response, header::ACCEPT_RANGES, "bytes");
     Ok(response)
 }
 
@@ -151,7 +151,7 @@ fn streamed(opened: OpenFile, range: std::ops::Range<u64>) -> Response<Body> {
     let file = opened.object.file();
     let file = file.filter(|_| range.end - range.start > SENDFILE_ABOVE);
     let body = Body::from_stream(opened.object.read(range.clone()));
-    let mut response = with_content(body, BLOB_TYPE, range.end - range.start);
+    let mut response = with_content(body, BLOB_TYPE.into(), range.end - range.start);
     if let Some(file) = file {
         response.extensions_mut().insert(FileBody::new(file, range));
     }

@@ -116,7 +116,7 @@ async fn get(api: &Api, request: &ApiRequest, name: &Name, asked: &Reference) ->
                 }
             }
         };
-        with_content(body, &stored.media_type, length)
+        with_content(body, stored.media_type, length)
     };
     set_digest(&mut response, &stored.digest);
     Ok(response)

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::Api;
 use super::error::unhealthy;
-use super::responses::{empty, json, set};
+use super::responses::{empty, json, set, set_shared};
 use crate::health::storage_is_present;
 
 /// For load balancers that only know status 200.
@@ -54,6 +54,6 @@ fn status_document(document: &serde_json::Value, status: StatusCode) -> Response
 /// Two bytes of JSON without a newline, as in the CNCF registry.
 pub(super) fn base() -> Response<Body> {
     let mut response = Response::new(Body::from("{}"));
-    set(&mut response, header::CONTENT_TYPE, "application/json");
+    set_shared(&mut response, header::CONTENT_TYPE, "application/json");
     response
 }

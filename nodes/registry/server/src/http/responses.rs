@@ -1,6 +1,8 @@
 //! Responses that need no service, and helpers for all responses.
 
-use axum::body::Body;
+use std::borrow::Cow;
+
+use axum::body::{Body, Bytes};
 use http::{HeaderName, HeaderValue, Method, Response, StatusCode, header};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use roadstead_oci::Digest;
@@ -63,11 +65,25 @@ pub(super) fn set(response: &mut Response<Body>, name: HeaderName, value: impl A
     }
 }
 
+/// Sets a header without copying its value.
+pub(super) fn set_shared(response: &mut Response<Body>, name: HeaderName, value: impl Into<Bytes>) {
+    if let Ok(value) = HeaderValue::from_maybe_shared(value.into()) {
+        response.headers_mut().insert(name, value);
+    }
+}
+
 /// A response with stored content, and with room for its headers, which would otherwise be moved as they grow.
-pub(super) fn with_content(body: Body, media_type: &str, length: u64) -> Response<Body> {
+pub(super) fn with_content(
+    body: Body,
+    media_type: Cow<'static, str>,
+    length: u64,
+) -> Response<Body> {
     let mut response = Response::new(body);
     response.headers_mut().reserve(9);
-    set(&mut response, header::CONTENT_TYPE, media_type);
+    match media_type {
+        Cow::Borrowed(known) => set_shared(&mut response, header::CONTENT_TYPE, known),
+        Cow::Owned(other) => set_shared(&mut response, header::CONTENT_TYPE, other),
+    }
     response
         .headers_mut()
         .insert(header::CONTENT_LENGTH, length.into());
@@ -76,7 +92,7 @@ pub(super) fn with_content(body: Body, media_type: &str, length: u64) -> Respons
 
 /// Sets the headers that identify content.
 pub(super) fn set_digest(response: &mut Response<Body>, digest: &Digest) {
-    set(
+    set_shared(
         response,
         header::ETAG,
         ["\"", digest.as_str(), "\""].concat(),

@@ -1,12 +1,13 @@
 //! Reading manifests from the cache or the store in bounded memory.
 
+use std::borrow::Cow;
 use std::ops::Deref;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::TryStreamExt as _;
-use roadstead_cache::Cache;
-use roadstead_oci::Digest;
+use roadstead_cache::{Cache, CachedManifest};
+use roadstead_oci::{Digest, Manifest};
 use roadstead_storage::{Driver, OpenFile, StoreError, StorePath, layout};
 
 use crate::error::RegistryError;
@@ -33,6 +34,8 @@ pub(crate) struct ManifestContent {
     pub(super) bytes: Bytes,
     /// A mirror may send a manifest that it could not store.
     pub(super) is_stored: bool,
+    /// Known if the manifest comes from the cache.
+    media_type: Option<Cow<'static, str>>,
     _permit: Option<MemoryPermit>,
 }
 
@@ -49,8 +52,21 @@ impl ManifestContent {
         Self {
             bytes,
             is_stored,
+            media_type: None,
             _permit: None,
         }
+    }
+
+    fn cached(manifest: CachedManifest) -> Self {
+        Self {
+            media_type: Some(manifest.media_type),
+            ..Self::new(manifest.bytes, true)
+        }
+    }
+
+    pub(super) fn media_type(&self) -> Cow<'static, str> {
+        let known = self.media_type.clone();
+        known.unwrap_or_else(|| Manifest::content_type(&self.bytes))
     }
 }
 
@@ -74,8 +90,8 @@ impl ManifestReader {
         &self,
         digest: &Digest,
     ) -> Result<Option<ManifestContent>, RegistryError> {
-        if let Some(bytes) = self.cache.manifest(digest) {
-            return Ok(Some(ManifestContent::new(bytes, true)));
+        if let Some(cached) = self.cache.manifest(digest) {
+            return Ok(Some(ManifestContent::cached(cached)));
         }
         let content = self.bytes(digest).await?;
         if let Some(content) = &content {
@@ -90,7 +106,7 @@ impl ManifestReader {
         digest: &Digest,
     ) -> Result<Option<ManifestContent>, RegistryError> {
         match self.cache.manifest(digest) {
-            Some(bytes) => Ok(Some(ManifestContent::new(bytes, true))),
+            Some(cached) => Ok(Some(ManifestContent::cached(cached))),
             None => self.bytes(digest).await,
         }
     }

@@ -110,7 +110,7 @@ impl MirroredRepository {
         };
         let fetch = || async {
             let fetched = match self.mirror.local().backend.cache.manifest(digest) {
-                Some(bytes) => self.confirm_manifest(reference, bytes).await,
+                Some(cached) => self.confirm_manifest(reference, cached.bytes).await,
                 None => self.request_manifest(reference).await,
             };
             self.mirror.failed.learn(&self.name, digest, &fetched);
