@@ -238,6 +238,7 @@ fn bench(options: &Options, directory: &Path) -> Result<Bench> {
         time: Duration::try_from_secs_f64(time)?,
         certificate: Certificate::new()?,
         is_quick: options.quick,
+        kept_roots: std::sync::Mutex::default(),
         drops_caches: !options.keep_caches && !options.quick,
     })
 }

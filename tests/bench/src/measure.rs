@@ -1,6 +1,7 @@
 //! One measurement: a server is started, does the work, and is measured.
 
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
@@ -50,6 +51,9 @@ pub(crate) struct Bench {
     pub(crate) kernel_tls: bool,
     pub(crate) drops_caches: bool,
     pub(crate) is_quick: bool,
+    /// The roots of small images, which are deleted at the end. ext4 without a journal searches past recently deleted
+    /// inodes for each new file, which would take a sixth of the next server's time.
+    pub(crate) kept_roots: Mutex<Vec<TempDir>>,
 }
 
 /// The images of one server, or of several with the same storage layout.
@@ -140,6 +144,10 @@ impl Bench {
         let sample = self
             .watched(row, (&server, store.as_ref()), &path, round)
             .with_context(what)?;
+        if matches!(row.work, Work::Images(_)) {
+            let kept = self.kept_roots.lock();
+            kept.unwrap_or_else(PoisonError::into_inner).extend(empty);
+        }
         Ok(Sample {
             server: program.name().to_owned(),
             round,
