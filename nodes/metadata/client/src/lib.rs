@@ -30,6 +30,7 @@ pub use roadstead_machine::{
     MAX_GC_OBJECTS, Node, NodeId, Nodes, Outcome, RecordId, SINGLE_NODE_EPOCH, Segment, SessionId,
     SessionOrigin, SessionStatus, StoredAccessToken, Timestamp,
 };
+use tokio_util::sync::CancellationToken;
 
 pub use address::{AddressHolder, HasEnded};
 pub use boot_clock::{BootClock, boot_clock};
@@ -55,6 +56,17 @@ pub use secrets::{SigningSecret, SigningSecrets};
 pub trait Metadata: Send + Sync + fmt::Debug {
     /// Logs a command and returns its outcome. The command is durable then.
     async fn propose(&self, command: Command) -> Result<Outcome, Unavailable>;
+
+    /// As [`Self::propose`] when `due` is cancelled. Another proposal may take the command along before, which saves a
+    /// call and a sync. So it may take effect even if it is never due.
+    async fn propose_by(
+        &self,
+        command: Command,
+        due: &CancellationToken,
+    ) -> Result<Outcome, Unavailable> {
+        due.cancelled().await;
+        self.propose(command).await
+    }
 
     /// The status of a recorded session; never older than any earlier answer to this client.
     async fn session(&self, id: SessionId) -> Result<Option<SessionStatus>, Unavailable>;

@@ -15,8 +15,9 @@ use roadstead_machine::{
 };
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 
-use crate::deferred::{DeferredFinishes, QueuedProposal};
+use crate::deferred::{DeferredProposals, QueuedProposal};
 pub use crate::journal::LogLocation;
 use crate::journal::{Journal, JournalError};
 use writer::{JournalWriter, StateVersions};
@@ -70,7 +71,7 @@ pub fn read_state(path: &Path) -> Result<Vec<u8>, LogOpenError> {
 pub struct LocalMetadata {
     machine: Arc<RwLock<Machine>>,
     proposals: mpsc::Sender<Vec<QueuedProposal>>,
-    deferred: DeferredFinishes,
+    deferred: DeferredProposals,
     clock: LogClock,
     published: watch::Receiver<StateVersions>,
     writer: Mutex<Option<std::thread::JoinHandle<()>>>,
@@ -106,7 +107,7 @@ impl LocalMetadata {
         Ok(Self {
             machine,
             proposals,
-            deferred: DeferredFinishes::default(),
+            deferred: DeferredProposals::default(),
             clock,
             published,
             writer: Mutex::new(Some(thread)),
@@ -160,7 +161,18 @@ impl LocalMetadata {
 #[async_trait]
 impl Metadata for LocalMetadata {
     async fn propose(&self, command: Command) -> Result<Outcome, Unavailable> {
-        match self.deferred.defer(&command).await {
+        match self.deferred.defer_finish(&command).await {
+            Some(outcome) => outcome,
+            None => self.propose_now(command).await,
+        }
+    }
+
+    async fn propose_by(
+        &self,
+        command: Command,
+        due: &CancellationToken,
+    ) -> Result<Outcome, Unavailable> {
+        match self.deferred.defer(&command, due.cancelled()).await {
             Some(outcome) => outcome,
             None => self.propose_now(command).await,
         }

@@ -152,3 +152,18 @@ async fn a_read_of_a_session_sees_its_deferred_finish() {
     assert!(matches!(status, Some(SessionStatus::Completed { .. })));
     assert_eq!(finish.await.unwrap().sessions(), 1);
 }
+
+#[tokio::test]
+async fn a_command_is_logged_with_another_proposal_or_when_it_is_due() {
+    let (metadata, commits) = with_a_sealed_session().await;
+    let due = CancellationToken::new();
+    let mut early = metadata.propose_by(append(2, 0), &due);
+    assert!(futures::poll!(&mut early).is_pending());
+    let later = metadata.propose(append(2, 2)).await.unwrap();
+    assert_eq!(early.await.unwrap(), Outcome::Appended { offset: 2 });
+    assert_eq!(later, Outcome::Appended { offset: 4 });
+    assert_eq!(commits.load(Ordering::Relaxed), 2);
+    due.cancel();
+    let alone = metadata.propose_by(append(2, 4), &due).await.unwrap();
+    assert_eq!(alone, Outcome::Appended { offset: 6 });
+}

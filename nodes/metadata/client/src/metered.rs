@@ -10,6 +10,7 @@ use roadstead_machine::{
     Segment, SessionId, SessionStatus, Timestamp,
 };
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 use crate::{ClusterView, MemberAnswer, Metadata, Renewal, SigningSecrets, Unavailable};
 
@@ -38,6 +39,20 @@ impl MeteredMetadata {
     pub fn new(metadata: Arc<dyn Metadata>, meter: ProposalMeter) -> Self {
         Self { metadata, meter }
     }
+
+    fn record(
+        &self,
+        command: &'static str,
+        outcome: &Result<Outcome, Unavailable>,
+        took: Duration,
+    ) {
+        (self.meter)(ProposalSample {
+            command,
+            outcome: outcome.as_ref().map_or(UNAVAILABLE, Outcome::name),
+            sessions: outcome.as_ref().map_or(0, Outcome::sessions),
+            took,
+        });
+    }
 }
 
 impl fmt::Debug for MeteredMetadata {
@@ -49,16 +64,30 @@ impl fmt::Debug for MeteredMetadata {
 }
 
 #[async_trait]
+#[deny(clippy::missing_trait_methods)]
 impl Metadata for MeteredMetadata {
     async fn propose(&self, command: Command) -> Result<Outcome, Unavailable> {
         let (name, begun) = (command.name(), Instant::now());
         let outcome = self.metadata.propose(command).await;
-        (self.meter)(ProposalSample {
-            command: name,
-            outcome: outcome.as_ref().map_or(UNAVAILABLE, Outcome::name),
-            sessions: outcome.as_ref().map_or(0, Outcome::sessions),
-            took: begun.elapsed(),
-        });
+        self.record(name, &outcome, begun.elapsed());
+        outcome
+    }
+
+    /// Measures the time after the command was due, which is none if it was logged before.
+    async fn propose_by(
+        &self,
+        command: Command,
+        due: &CancellationToken,
+    ) -> Result<Outcome, Unavailable> {
+        let name = command.name();
+        let mut proposal = self.metadata.propose_by(command, due);
+        let early = due.run_until_cancelled(&mut proposal).await;
+        let begun = Instant::now();
+        let outcome = match early {
+            Some(outcome) => outcome,
+            None => proposal.await,
+        };
+        self.record(name, &outcome, begun.elapsed());
         outcome
     }
 

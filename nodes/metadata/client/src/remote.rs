@@ -18,6 +18,7 @@ use roadstead_machine::{
     decode_nodes, decode_outcome, decode_session_status, encode_command,
 };
 use roadstead_proto::metadata::v1 as wire;
+use tokio_util::sync::CancellationToken;
 
 pub use self::group_client::CLUSTER;
 use self::group_client::{GroupClient, MemberClient};
@@ -25,7 +26,7 @@ use self::leader_clock::LeaderClock;
 pub use self::retry::LEADER;
 use self::retry::admin_error;
 use crate::boot_clock::BootClock;
-use crate::deferred::DeferredFinishes;
+use crate::deferred::DeferredProposals;
 use crate::lease_keeper::RENEW_WITHIN;
 use crate::transport::{ClusterIdentity, Connect, InvalidAddress};
 use crate::{
@@ -59,7 +60,7 @@ pub struct RemoteStats {
 pub struct RemoteMetadata {
     group: GroupClient,
     clock: LeaderClock,
-    deferred: DeferredFinishes,
+    deferred: DeferredProposals,
     budget: Duration,
 }
 
@@ -85,7 +86,7 @@ impl RemoteMetadata {
         Ok(Self {
             group: GroupClient::new(members, connector)?,
             clock: LeaderClock::new(elapsed),
-            deferred: DeferredFinishes::default(),
+            deferred: DeferredProposals::default(),
             budget,
         })
     }
@@ -184,7 +185,19 @@ fn repeatable(command: Command) -> Result<Command, Unavailable> {
 #[async_trait]
 impl Metadata for RemoteMetadata {
     async fn propose(&self, command: Command) -> Result<Outcome, Unavailable> {
-        match self.deferred.defer(&command).await {
+        match self.deferred.defer_finish(&command).await {
+            Some(outcome) => outcome,
+            None => self.propose_now(command).await,
+        }
+    }
+
+    async fn propose_by(
+        &self,
+        command: Command,
+        due: &CancellationToken,
+    ) -> Result<Outcome, Unavailable> {
+        let command = repeatable(command)?;
+        match self.deferred.defer(&command, due.cancelled()).await {
             Some(outcome) => outcome,
             None => self.propose_now(command).await,
         }

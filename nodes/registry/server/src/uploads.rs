@@ -175,7 +175,7 @@ impl Uploads {
         &self,
         upload: UploadSession,
         digest: &Digest,
-        chunk: Chunk,
+        mut chunk: Chunk,
         verified: impl FnOnce(&[Segment]) + Send,
     ) -> Result<(), RegistryError> {
         let UploadSession { origin, state } = upload;
@@ -192,7 +192,19 @@ impl Uploads {
                 return Err(RegistryError::UploadUnknown(Missing::UploadFinished));
             }
             UploadPhase::Completed { .. } => None,
-            UploadPhase::Sealed { .. } => self.sealed_segments(&origin, digest).await?,
+            UploadPhase::Sealed { .. } => {
+                let sealed = self.sealed_segments(&origin, digest).await?;
+                if let Some(sealed) = &sealed
+                    && self.lacks_bytes(sealed, digest).await?
+                    && !chunk.body.is_empty().await?
+                {
+                    self.push_whole(&origin.repository, digest, chunk.body)
+                        .await?;
+                    self.finish(origin.session);
+                    return Ok(());
+                }
+                sealed
+            }
             UploadPhase::Receiving { offset, hasher } => {
                 check_offset(offset, &state, chunk.range)?;
                 let standing = OpenUpload {

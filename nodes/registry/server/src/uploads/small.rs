@@ -1,16 +1,21 @@
 //! Blobs that arrive whole in their closing request, as containerd, `BuildKit` and oras send them. A small one is verified
 //! in memory and written to its place without staging: two requests to a bucket instead of four.
 //!
-//! The session is sealed after that write, with a segment that has no file. That is the state of any upload whose staged
-//! file has moved to its place, so each node can finish it.
+//! The session is sealed with a segment that has no file. That is the state of any upload whose staged file has moved to
+//! its place, so each node can finish it. If the seal was logged before a write that failed, the repeated request brings
+//! the bytes again.
 
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::try_join;
+use futures::{FutureExt as _, TryFutureExt as _};
 use roadstead_metadata::{Command, Outcome, Segment, SessionOrigin};
 use roadstead_oci::{Digest, Hasher};
 use roadstead_storage::{PublishAttempt, Put, StagedUpload, StoreError, layout};
+use tokio_util::sync::CancellationToken;
 
+use super::seal::SealedUpload;
 use super::session::UploadSession;
 use super::{Chunk, Uploads, refusal};
 use crate::body::Body;
@@ -113,15 +118,15 @@ impl Uploads {
         let mut admission = self.backend.promise(blob_objects(name, digest));
         for _ in 0..ADMISSION_ATTEMPTS {
             self.backend.admit_upload(&mut admission).await?;
-            self.store_small(blob).await?;
-            if let Some(seal) = seal.take() {
-                match self.backend.metadata.propose(seal).await? {
+            match seal.take() {
+                None => self.store_small(blob).await?,
+                Some(seal) => match self.store_and_seal(blob, seal).await? {
                     Outcome::Sealed { .. } => {}
                     Outcome::Completed { digest: done } if done == *digest => {
                         return self.confirm_completed(blob.origin, digest).await;
                     }
                     outcome => return Err(refusal(outcome)),
-                }
+                },
             }
             self.link(name, digest, blob.bytes.len() as u64, &admission)
                 .await?;
@@ -130,6 +135,30 @@ impl Uploads {
             }
         }
         Err(attempts_exhausted())
+    }
+
+    /// The seal is due after the write. Until then any other proposal takes it along, so that concurrent pushes share
+    /// log entries without waiting for each other. A failed seal does not cut the write short.
+    async fn store_and_seal(
+        &self,
+        blob: &SmallBlob<'_>,
+        seal: Command,
+    ) -> Result<Outcome, RegistryError> {
+        let stored = CancellationToken::new();
+        let storing = self.store_small(blob).map_ok(|()| stored.cancel());
+        let sealing = self.backend.metadata.propose_by(seal, &stored).map(Ok);
+        let ((), sealed) = try_join(storing, sealing).await?;
+        Ok(sealed?)
+    }
+
+    /// Whether a session was sealed for a small blob whose write did not happen.
+    pub(super) async fn lacks_bytes(
+        &self,
+        sealed: &SealedUpload,
+        digest: &Digest,
+    ) -> Result<bool, RegistryError> {
+        let is_small = matches!(&*sealed.segments, [only] if only.place.ends_with(UNSTAGED));
+        Ok(is_small && !self.backend.exists(&layout::blob_data(digest)).await?)
     }
 
     /// Existing bytes are not replaced: a bucket would fail their readers.

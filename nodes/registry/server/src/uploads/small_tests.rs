@@ -123,3 +123,38 @@ async fn an_expired_upload_stores_no_bytes() {
         .await;
     assert!(matches!(stored, Err(StoreError::NotFound(_))), "{stored:?}");
 }
+
+#[tokio::test]
+async fn a_repeated_request_brings_the_bytes_of_an_upload_that_was_sealed_before_its_write() {
+    // A client that waits for `100 Continue` is not sending.
+    for is_sending in [true, false] {
+        let (registry, upload, digest) = opened().await;
+        let blob = SmallBlob {
+            origin: &upload.origin,
+            digest: &digest,
+            bytes: BYTES,
+        };
+        let (uploads, metadata) = (registry.uploads(), &registry.backend.metadata);
+        metadata.propose(blob.seal()).await.unwrap();
+        let chunk = |bytes| Chunk {
+            range: None,
+            body: Body::new(
+                futures::stream::iter([Ok(bytes)]),
+                ARRIVES_WITHIN,
+                is_sending,
+            ),
+        };
+        for wrong in [Bytes::new(), BYTES.slice(1..)] {
+            let refused = uploads.complete(upload.clone(), &digest, chunk(wrong));
+            assert!(refused.await.is_err());
+            assert_eq!(served(&registry, &digest).await, None);
+        }
+        uploads
+            .complete(upload, &digest, chunk(BYTES))
+            .await
+            .unwrap();
+        assert_eq!(served(&registry, &digest).await, Some(BYTES));
+        registry.quiesce().await;
+        assert_eq!(metadata.open_sessions().await.unwrap(), 0);
+    }
+}
