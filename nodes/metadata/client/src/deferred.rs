@@ -38,10 +38,12 @@ impl DeferredProposals {
         tokio::select! {
             biased;
             answered = &mut outcome => {
-                if answered.is_err() {
-                    due.await;
+                if let Ok(Ok(outcome)) = answered {
+                    return Some(Ok(outcome));
                 }
-                answered.ok()
+                // The service may be back when the command is due.
+                due.await;
+                None
             }
             () = &mut due => {
                 self.lock().retain(|(other, _)| other != command);

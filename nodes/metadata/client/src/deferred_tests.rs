@@ -33,17 +33,23 @@ async fn a_command_that_was_taken_along_waits_for_its_outcome_after_it_is_due() 
     assert_eq!(waiting.await.unwrap().unwrap(), Outcome::UnknownSession);
 }
 
-/// As with a member of an earlier release.
+/// After a failed call, or an answer of a member of an earlier release.
 #[tokio::test]
-async fn a_command_without_an_answer_returns_to_its_proposer_when_it_is_due() {
-    let (deferred, finish) = (DeferredProposals::default(), FINISH);
-    let due = CancellationToken::new();
-    let mut waiting = pin!(deferred.defer(&finish, due.cancelled()));
-    assert!(poll!(&mut waiting).is_pending());
-    drop(deferred.take());
-    assert!(poll!(&mut waiting).is_pending());
-    due.cancel();
-    assert!(waiting.await.is_none());
+async fn a_command_without_an_outcome_returns_to_its_proposer_when_it_is_due() {
+    for has_failed in [true, false] {
+        let (deferred, finish) = (DeferredProposals::default(), FINISH);
+        let due = CancellationToken::new();
+        let mut waiting = pin!(deferred.defer(&finish, due.cancelled()));
+        assert!(poll!(&mut waiting).is_pending());
+        for (_, proposer) in deferred.take().into_iter().filter(|_| has_failed) {
+            proposer
+                .send(Err(Unavailable::because("no leader")))
+                .unwrap();
+        }
+        assert!(poll!(&mut waiting).is_pending());
+        due.cancel();
+        assert!(waiting.await.is_none());
+    }
 }
 
 #[tokio::test]

@@ -26,7 +26,7 @@ use crate::receive::{ReceivedBody, receive};
 use crate::token::UploadState;
 use seal::{OpenUpload, SealedUpload, check_digest};
 use session::{UploadPhase, UploadSession};
-use small::SmallBlob;
+use small::{SmallBlob, is_unstaged};
 
 /// Upload sessions: `/v2/<name>/blobs/uploads/` and everything below it.
 #[derive(Debug)]
@@ -195,7 +195,7 @@ impl Uploads {
             UploadPhase::Sealed { .. } => {
                 let sealed = self.sealed_segments(&origin, digest).await?;
                 if let Some(sealed) = &sealed
-                    && self.lacks_bytes(sealed, digest).await?
+                    && is_unstaged(&sealed.segments)
                     && !chunk.body.is_empty().await?
                 {
                     self.push_whole(&origin.repository, digest, chunk.body)

@@ -8,6 +8,7 @@ use roadstead_oci::{Digest, Hasher, Name};
 use roadstead_storage::{PublishAttempt, StagedUpload, StoreError, layout};
 
 use super::session::{UploadPhase, discard};
+use super::small::is_unstaged;
 use super::{Chunk, Uploads, refusal};
 use crate::collect::admission::{ADMISSION_ATTEMPTS, Admission, attempts_exhausted, blob_objects};
 use crate::error::RegistryError;
@@ -124,8 +125,28 @@ impl Uploads {
         {
             return Ok(Some(SealedUpload::first(segments)));
         }
-        // The session does not contain the last chunk.
-        self.discard(tail.into_iter().collect());
+        self.without_tail(origin, digest, tail, outcome).await
+    }
+
+    /// The result of a seal after which the session does not contain the last chunk.
+    async fn without_tail(
+        &self,
+        origin: &SessionOrigin,
+        digest: &Digest,
+        tail: Option<Segment>,
+        outcome: Outcome,
+    ) -> Result<Option<SealedUpload>, RegistryError> {
+        let unused = SealedUpload::first(tail.into_iter().collect());
+        // Another request sealed the empty session for the same small blob, and may never write it.
+        let is_needed = !unused.segments.is_empty()
+            && matches!(&outcome, Outcome::Sealed { segments, .. } if is_unstaged(segments));
+        let published = if is_needed {
+            self.publish(&origin.repository, digest, &unused).await
+        } else {
+            Ok(())
+        };
+        self.discard(unused.segments);
+        published?;
         match outcome {
             Outcome::Sealed { segments, .. } => Ok(Some(SealedUpload::repeated(segments))),
             Outcome::Completed { digest: done } if done == *digest => Ok(None),

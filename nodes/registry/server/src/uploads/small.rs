@@ -15,7 +15,6 @@ use roadstead_oci::{Digest, Hasher};
 use roadstead_storage::{PublishAttempt, Put, StagedUpload, StoreError, layout};
 use tokio_util::sync::CancellationToken;
 
-use super::seal::SealedUpload;
 use super::session::UploadSession;
 use super::{Chunk, Uploads, refusal};
 use crate::body::Body;
@@ -31,6 +30,11 @@ const ARRIVES_WITHIN: Duration = Duration::from_secs(1);
 
 /// The end of the name of a place that has no file.
 pub(super) const UNSTAGED: &str = ".unstaged";
+
+/// Whether these are the segments of a session that was sealed for a small blob, whose bytes may be missing.
+pub(super) fn is_unstaged(segments: &[Segment]) -> bool {
+    matches!(segments, [only] if only.place.ends_with(UNSTAGED))
+}
 
 /// Bytes that match their digest.
 pub(super) struct SmallBlob<'a> {
@@ -89,7 +93,7 @@ impl Uploads {
         if upload.state.offset > 0 || chunk.range.is_some() || !chunk.body.is_sending() {
             return Ok(false);
         }
-        // The signature of an upload's URL never expires, and the bytes are written before the seal.
+        // The signature of an upload's URL never expires, and the bytes are written even if the seal is refused.
         if !self.backend.metadata.is_fresh(upload.origin.opened).await? {
             return Ok(false);
         }
@@ -149,16 +153,6 @@ impl Uploads {
         let sealing = self.backend.metadata.propose_by(seal, &stored).map(Ok);
         let ((), sealed) = try_join(storing, sealing).await?;
         Ok(sealed?)
-    }
-
-    /// Whether a session was sealed for a small blob whose write did not happen.
-    pub(super) async fn lacks_bytes(
-        &self,
-        sealed: &SealedUpload,
-        digest: &Digest,
-    ) -> Result<bool, RegistryError> {
-        let is_small = matches!(&*sealed.segments, [only] if only.place.ends_with(UNSTAGED));
-        Ok(is_small && !self.backend.exists(&layout::blob_data(digest)).await?)
     }
 
     /// Existing bytes are not replaced: a bucket would fail their readers.

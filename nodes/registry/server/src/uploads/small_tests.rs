@@ -127,8 +127,13 @@ async fn an_expired_upload_stores_no_bytes() {
 #[tokio::test]
 async fn a_repeated_request_brings_the_bytes_of_an_upload_that_was_sealed_before_its_write() {
     // A client that waits for `100 Continue` is not sending.
-    for is_sending in [true, false] {
+    for (is_sending, is_torn) in [(true, false), (false, false), (true, true), (false, true)] {
         let (registry, upload, digest) = opened().await;
+        if is_torn {
+            let (path, content) = (layout::blob_data(&digest), BYTES.slice(..3));
+            let store = &registry.backend.store;
+            store.put(vec![Put { path, content }]).await.unwrap();
+        }
         let blob = SmallBlob {
             origin: &upload.origin,
             digest: &digest,
@@ -157,4 +162,24 @@ async fn a_repeated_request_brings_the_bytes_of_an_upload_that_was_sealed_before
         registry.quiesce().await;
         assert_eq!(metadata.open_sessions().await.unwrap(), 0);
     }
+}
+
+#[tokio::test]
+async fn a_staged_request_publishes_its_bytes_if_a_seal_without_bytes_overtakes_it() {
+    let (registry, upload, digest) = opened().await;
+    let blob = SmallBlob {
+        origin: &upload.origin,
+        digest: &digest,
+        bytes: BYTES,
+    };
+    let (seal, metadata) = (blob.seal(), Arc::clone(&registry.backend.metadata));
+    let overtaken = futures::stream::once(async move {
+        metadata.propose(seal).await.unwrap();
+        Ok(BYTES)
+    });
+    let body = Body::new(overtaken, Duration::from_mins(1), false);
+    let chunk = Chunk { range: None, body };
+    let uploads = registry.uploads();
+    uploads.complete(upload, &digest, chunk).await.unwrap();
+    assert_eq!(served(&registry, &digest).await, Some(BYTES));
 }
