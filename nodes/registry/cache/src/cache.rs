@@ -6,7 +6,7 @@ use bytes::Bytes;
 use roadstead_oci::Digest;
 use tokio::time::Instant;
 
-use crate::content::{CacheKey, CachedDescriptor, CachedManifest, ContentKind};
+use crate::content::{CacheKey, CachedDescriptor, ContentKind, TypedManifest};
 use crate::generation::{GenerationSource, RedisGeneration};
 use crate::memory::{MemoryTier, Stats, Ticket};
 use crate::observer::{CacheObservation, CacheObserver, CacheTier, LookupResult};
@@ -149,7 +149,7 @@ impl Cache {
         removal
     }
 
-    pub fn manifest(&self, digest: &Digest) -> Option<CachedManifest> {
+    pub fn manifest(&self, digest: &Digest) -> Option<TypedManifest> {
         self.0.memory.manifest(digest)
     }
 

@@ -63,7 +63,7 @@ impl CachedDescriptor {
 
 /// A manifest with its media type, which a pull would otherwise parse from all of its bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CachedManifest {
+pub struct TypedManifest {
     pub bytes: Bytes,
     pub media_type: Cow<'static, str>,
 }

@@ -13,7 +13,7 @@ mod options;
 mod redis;
 
 pub use cache::{Cache, CacheRemoval};
-pub use content::{CacheKey, CachedDescriptor, CachedManifest, ContentKind};
+pub use content::{CacheKey, CachedDescriptor, ContentKind, TypedManifest};
 pub use generation::GenerationSource;
 pub use memory::{Stats, Ticket};
 pub use observer::{CacheObservation, CacheObserver, CacheTier, LookupResult};

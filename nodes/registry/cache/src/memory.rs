@@ -11,7 +11,7 @@ use bytes::Bytes;
 use roadstead_oci::{Digest, Manifest};
 
 use crate::bounded_lru::BoundedLru;
-use crate::content::{CacheKey, CachedDescriptor, CachedManifest};
+use crate::content::{CacheKey, CachedDescriptor, TypedManifest};
 use crate::options::Descriptors;
 
 /// Groups of content that share the time of their last removal. A removal also voids insertions of other content in its
@@ -61,7 +61,7 @@ struct DescriptorCache {
 /// The bytes of manifests. They match their digest, so that no entry ever becomes stale.
 #[derive(Debug)]
 struct ManifestCache {
-    entries: BoundedLru<Digest, CachedManifest>,
+    entries: BoundedLru<Digest, TypedManifest>,
     hits: u64,
     misses: u64,
 }
@@ -166,7 +166,7 @@ impl MemoryTier {
         descriptors.clear();
     }
 
-    pub(crate) fn manifest(&self, digest: &Digest) -> Option<CachedManifest> {
+    pub(crate) fn manifest(&self, digest: &Digest) -> Option<TypedManifest> {
         let manifests = &mut *lock(&self.manifests);
         let found = manifests.entries.get(digest).cloned();
         let count = if found.is_some() {
@@ -180,7 +180,7 @@ impl MemoryTier {
 
     /// The caller has checked the bytes against the digest.
     pub(crate) fn insert_manifest(&self, digest: &Digest, bytes: &Bytes) {
-        let manifest = CachedManifest {
+        let manifest = TypedManifest {
             // A slice would keep the whole buffer alive.
             bytes: Bytes::copy_from_slice(bytes),
             media_type: Manifest::content_type(bytes),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::TryStreamExt as _;
-use roadstead_cache::{Cache, CachedManifest};
+use roadstead_cache::{Cache, TypedManifest};
 use roadstead_oci::{Digest, Manifest};
 use roadstead_storage::{Driver, OpenFile, StoreError, StorePath, layout};
 
@@ -57,7 +57,7 @@ impl ManifestContent {
         }
     }
 
-    fn cached(manifest: CachedManifest) -> Self {
+    fn cached(manifest: TypedManifest) -> Self {
         Self {
             media_type: Some(manifest.media_type),
             ..Self::new(manifest.bytes, true)
