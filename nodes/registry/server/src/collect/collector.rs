@@ -151,7 +151,8 @@ impl Collector {
         }
     }
 
-    /// Returns whether a collection has been completed.
+    /// Returns whether a collection has been completed. Unlike a due collection, a requested one is not done when
+    /// another node leads: that node answers the request.
     async fn collect_on_request(
         &self,
         coordinator: &mut Coordinator,
@@ -160,7 +161,7 @@ impl Collector {
         coordinator.settings.untagged |= request.untagged;
         coordinator.report.copy_to(Some(request.output.clone()));
         let collected = match self.lease.epoch() {
-            Some(epoch) if self.may_lead(epoch).await? => self.collect(coordinator, true).await,
+            Some(epoch) if self.may_lead(epoch).await? => self.lead(coordinator, epoch, true).await,
             _ => Err(StopReason::NotLeading),
         };
         coordinator.report.copy_to(None);
@@ -182,6 +183,16 @@ impl Collector {
             coordinator.schedule.postpone();
             return Ok(is_due);
         }
+        self.lead(coordinator, epoch, is_due).await
+    }
+
+    /// Takes the lead, unless another node was faster, and collects.
+    async fn lead(
+        &self,
+        coordinator: &mut Coordinator,
+        epoch: u64,
+        is_due: bool,
+    ) -> Result<bool, StopReason> {
         match self.state.propose(CollectCommand::Begin { epoch }).await? {
             CollectOutcome::Began { term } => {
                 coordinator.lead(term, is_due).await?;
