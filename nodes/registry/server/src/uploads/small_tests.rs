@@ -3,7 +3,8 @@ use std::sync::Arc;
 use roadstead_config::Config;
 use roadstead_metadata::{EMPTY_SESSION_LIFETIME, LocalMetadata, LogLocation, system_clock};
 use roadstead_oci::Algorithm;
-use roadstead_storage::MemoryDriver;
+use roadstead_storage::{Driver, DriverCall, Intercepted, Interceptor, MemoryDriver, Operation};
+use tokio::sync::Mutex;
 
 use super::*;
 use crate::Registry;
@@ -11,8 +12,12 @@ use crate::Registry;
 const BYTES: Bytes = Bytes::from_static(b"a small layer");
 
 async fn opened() -> (Registry, UploadSession, Digest) {
+    opened_on(Arc::new(MemoryDriver::new())).await
+}
+
+async fn opened_on(store: Arc<dyn Driver>) -> (Registry, UploadSession, Digest) {
     let metadata = Arc::new(LocalMetadata::open(LogLocation::Memory, system_clock()).unwrap());
-    let registry = Registry::build(Arc::new(MemoryDriver::new()), metadata, Config::default());
+    let registry = Registry::build(store, metadata, Config::default());
     let registry = registry.await.unwrap();
     let upload = registry
         .uploads()
@@ -181,5 +186,48 @@ async fn a_staged_request_publishes_its_bytes_if_a_seal_without_bytes_overtakes_
     let chunk = Chunk { range: None, body };
     let uploads = registry.uploads();
     uploads.complete(upload, &digest, chunk).await.unwrap();
+    assert_eq!(served(&registry, &digest).await, Some(BYTES));
+}
+
+/// Delays the write of a small blob while it is locked, and fails it while it is true.
+#[derive(Debug)]
+struct FailingWrite(Arc<Mutex<bool>>);
+
+impl Interceptor for FailingWrite {
+    async fn before(&self, call: &DriverCall<'_>) -> Result<(), StoreError> {
+        if call.operation == Operation::PutNew && *self.0.lock().await {
+            return Err(StoreError::Vanished);
+        }
+        Ok(())
+    }
+}
+
+#[tokio::test]
+async fn a_seal_that_is_logged_during_a_failing_write_acknowledges_nothing() {
+    let fails = Arc::new(Mutex::new(true));
+    let store = Intercepted::with(
+        Arc::new(MemoryDriver::new()),
+        FailingWrite(Arc::clone(&fails)),
+    );
+    let (registry, upload, digest) = opened_on(Arc::new(store)).await;
+    let (uploads, metadata) = (registry.uploads(), &registry.backend.metadata);
+    let delayed = fails.lock().await;
+    let other_proposals = async {
+        while metadata.open_sessions().await.unwrap() == 0 {
+            let other = Command::Renounce { places: Vec::new() };
+            metadata.propose(other).await.unwrap();
+        }
+        drop(delayed);
+    };
+    let other_proposals = tokio::time::timeout(Duration::from_secs(30), other_proposals);
+    let (pushed, sealed) = tokio::join!(
+        uploads.complete(upload.clone(), &digest, chunk()),
+        other_proposals
+    );
+    sealed.expect("another proposal takes the seal along");
+    assert!(matches!(pushed, Err(RegistryError::Store(_))), "{pushed:?}");
+    assert_eq!(served(&registry, &digest).await, None);
+    *fails.lock().await = false;
+    uploads.complete(upload, &digest, chunk()).await.unwrap();
     assert_eq!(served(&registry, &digest).await, Some(BYTES));
 }
