@@ -219,7 +219,7 @@ async fn a_seal_that_is_logged_during_a_failing_write_acknowledges_nothing() {
         }
         drop(delayed);
     };
-    let other_proposals = tokio::time::timeout(Duration::from_secs(30), other_proposals);
+    let other_proposals = tokio::time::timeout(Duration::from_secs(20), other_proposals);
     let (pushed, sealed) = tokio::join!(
         uploads.complete(upload.clone(), &digest, chunk()),
         other_proposals
