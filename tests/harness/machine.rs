@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use crate::process::Process;
 use crate::registry::{program, search_path};
 use crate::run::{Output, Run};
-use crate::wait::{poll, wait_until};
+use crate::wait::poll;
 
 /// The time until the engine's socket exists.
 const STARTS_WITHIN: Duration = Duration::from_mins(2);
@@ -149,13 +149,20 @@ impl Machine {
         self.script(script).fails()
     }
 
-    /// Repeats lines of bash until all of them succeed.
+    /// Repeats lines of bash until the last one succeeds. A failure shows the output of the last attempt.
     #[track_caller]
     pub fn until(&self, sentence: &str, script: &str) {
-        let tried = format!("if ( {script}\n ) >/dev/null 2>&1; then echo yes; fi");
-        wait_until(sentence, HOLDS_WITHIN, || {
-            self.script(&tried).ok().text() == "yes"
+        let tried = format!("if ( {script}\n ) >&2; then echo yes; fi");
+        let mut said = String::new();
+        let held = poll(HOLDS_WITHIN, || {
+            let output = self.script(&tried).ok();
+            said.clone_from(&output.stderr);
+            (output.text() == "yes").then_some(())
         });
+        assert!(
+            held.is_some(),
+            "waited {HOLDS_WITHIN:?} in vain until {sentence}:\n{said}"
+        );
     }
 
     /// Writes a file.

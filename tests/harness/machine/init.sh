@@ -66,8 +66,23 @@ END
 chmod +x sudo restart-docker service systemctl /root/.docker/cli-plugins/docker-compose
 cd /
 
+# The scheduler treats a control group like one process. With that weight, all containers together would get a few
+# hundredths of a processor beside other tests, and a cluster's members would time out. They get the weight of ten.
+group=roadstead-tests
+if [ -e /sys/fs/cgroup/cpu/cpu.shares ]; then
+    mkdir -p "/sys/fs/cgroup/cpu/$group"
+    echo $((10 * 1024)) >"/sys/fs/cgroup/cpu/$group/cpu.shares"
+elif grep --quiet --no-messages --word-regexp cpu /sys/fs/cgroup/cgroup.subtree_control; then
+    mkdir -p "/sys/fs/cgroup/$group"
+    echo $((10 * 100)) >"/sys/fs/cgroup/$group/cpu.weight"
+fi
+
+# The same holds for a session. The engine would start containerd in a new one, and health checks would time out.
+echo 'disabled_plugins = ["cri"]' >/run/containerd.toml
+containerd --config /run/containerd.toml &
+
 # Restarts the engine on request, but not when the machine stops.
 until [ -e /run/halt ]; do
-    dockerd &
+    dockerd --containerd /run/containerd/containerd.sock --cgroup-parent "/$group" &
     wait "$!" || true
 done
