@@ -172,18 +172,28 @@ impl RaftMember {
     }
 
     pub(crate) async fn fails(&self) -> MemberFailure {
-        let (mut disk, mut raft) = (self.store.failure(), self.raft.metrics());
-        let is_over = |metrics: &openraft::RaftMetrics<u64, _>| metrics.running_state.is_err();
+        let mut disk = self.store.failure();
         tokio::select! {
+            // A failed disk stops raft, too.
+            biased;
             Ok(reason) = disk.wait_for(Option::is_some) => {
                 MemberFailure::Disk(reason.clone().unwrap_or_default())
             }
-            Ok(metrics) = raft.wait_for(is_over) => {
-                let stopped = metrics.running_state.as_ref().err();
-                MemberFailure::Raft(stopped.map(ToString::to_string).unwrap_or_default())
-            }
-            else => MemberFailure::Raft("it has stopped".to_owned()),
+            reason = stop_reason(&self.raft) => MemberFailure::Raft(reason),
         }
+    }
+}
+
+/// Waits until raft has stopped, also by a panic.
+///
+/// Tasks that run as long as the member wait for `server_metrics`, which change with the role. `metrics` change several
+/// times with each log entry, and would wake another thread each time.
+async fn stop_reason(raft: &Raft) -> String {
+    let mut running = raft.server_metrics();
+    while running.changed().await.is_ok() {}
+    match &raft.metrics().borrow().running_state {
+        Err(stopped) => stopped.to_string(),
+        Ok(()) => "it has stopped".to_owned(),
     }
 }
 
@@ -241,12 +251,13 @@ async fn elect_single_voter(raft: Raft) {
 
 /// Logs changes of the leader and of this member's role.
 async fn log_leader_changes(raft: Raft) {
-    let mut seen = raft.metrics();
+    let mut seen = raft.server_metrics();
     let mut logged = None;
     loop {
         let (role, leader, term) = {
             let metrics = seen.borrow_and_update();
-            (metrics.state, metrics.current_leader, metrics.current_term)
+            let term = metrics.vote.leader_id.term;
+            (metrics.state, metrics.current_leader, term)
         };
         if logged != Some((role, leader)) {
             logged = Some((role, leader));

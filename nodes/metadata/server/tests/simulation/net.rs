@@ -70,6 +70,8 @@ struct State {
     /// Pairs of sender and receiver that are cut off.
     cut: BTreeSet<(String, String)>,
     faults: NetworkFaults,
+    /// Calls that were sent, by receiver.
+    calls: BTreeMap<String, u32>,
 }
 
 #[derive(Clone)]
@@ -82,6 +84,7 @@ impl Net {
             listening: BTreeMap::new(),
             cut: BTreeSet::new(),
             faults: NetworkFaults::calm(),
+            calls: BTreeMap::new(),
         })))
     }
 
@@ -111,6 +114,10 @@ impl Net {
 
     pub(super) fn mend(&self) {
         self.state().cut.clear();
+    }
+
+    pub(super) fn calls_to(&self, address: &str) -> u32 {
+        self.state().calls.get(address).copied().unwrap_or(0)
     }
 
     pub(super) fn from(&self, process: &Process) -> Arc<dyn Connect> {
@@ -227,6 +234,7 @@ impl Transport for Wire {
         Box::pin(async move {
             let (parts, body) = request.into_parts();
             let body = body.collect().await?.to_bytes();
+            *net.state().calls.entry(to.clone()).or_default() += 1;
             let rate = net.state().rate;
             free.carry(body.len(), rate).await;
             let request = || Request::from_parts(parts.clone(), Full::new(body.clone()));

@@ -4,6 +4,7 @@
 //! `ROADSTEAD_SIMULATIONS=n` runs n seeds; `ROADSTEAD_SEED=n` runs one seed and prints its events.
 
 mod chance;
+mod costs;
 mod disk;
 mod link_cache;
 mod member;
