@@ -23,6 +23,7 @@ mod mirror;
 mod missing;
 mod monitoring;
 mod operations;
+mod optimize;
 mod outgoing;
 mod packages;
 mod page;

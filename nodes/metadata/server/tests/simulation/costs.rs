@@ -104,7 +104,7 @@ fn a_follower_that_the_quorum_does_not_need_gets_batches() {
             join_all((0..8).map(|_| group.propose(Duration::ZERO))).await;
             begun.elapsed() / (group.calls(slower) - before)
         });
-        // In simulated time. A call alone takes 11 ms on average.
+        // In simulated time. Without batches, calls follow each other within 7 ms.
         assert!(interval.as_millis() >= 14, "seed {seed}: {interval:?}");
     }
 }

@@ -1,0 +1,73 @@
+//! `deploy/optimize`, with stand-ins for the programs that take half an hour.
+
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+
+use roadstead_tests::{Output, Run, scratch};
+
+fn stand_in(path: &Path, script: &str) {
+    std::fs::create_dir_all(path.parent().expect("a directory")).expect("directories");
+    std::fs::write(path, format!("#!/bin/sh\n{script}\n")).expect("a file");
+    std::fs::set_permissions(path, Permissions::from_mode(0o755)).expect("permissions");
+}
+
+/// Runs the script with a rustc of LLVM 99, and an `llvm-profdata` of this version. Stand-ins print their steps.
+fn optimize(home: &Path, profdata: &str, benchmark: &str) -> Output {
+    let (bin, target) = (home.join("bin"), home.join("my target"));
+    let rustc = r#"case "$*" in *host-tuple) echo host ;; *) echo "LLVM version: 99.1.2" ;; esac"#;
+    stand_in(&bin.join("rustc"), rustc);
+    let cargo = r#"echo "step: cargo $6 $CARGO_ENCODED_RUSTFLAGS""#;
+    stand_in(&bin.join("cargo"), cargo);
+    let profdata = format!(
+        r#"case $1 in merge) echo "step: merge" >&2 ;; *) echo "LLVM version {profdata}" ;; esac"#
+    );
+    stand_in(&bin.join("llvm-profdata"), &profdata);
+    stand_in(&target.join("dist/roadstead-bench"), benchmark);
+    Run::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/optimize"))
+        .env("PATH", format!("{}:/usr/bin:/bin", bin.display()))
+        .env("CARGO_TARGET_DIR", target)
+        .output()
+}
+
+fn steps(output: &Output) -> Vec<&str> {
+    let lines = output.stderr.lines();
+    let steps = lines.filter_map(|line| line.strip_prefix("step: "));
+    steps.map(str::trim).collect()
+}
+
+#[test]
+fn the_program_is_built_with_the_profile_of_a_benchmark() {
+    let home = scratch();
+    let output = optimize(home.path(), "99.1.8", r#"echo "step: benchmark $2""#);
+    assert!(output.status.success(), "{}", output.said());
+    let home = home.path().canonicalize().expect("a directory");
+    let work = format!("{}/my target/pgo", home.display());
+    let program = format!("{work}/host/dist/roadstead");
+    let expected = [
+        "cargo roadstead-bench",
+        &format!("cargo roadstead -Cprofile-generate={work}/samples"),
+        &format!("benchmark {program}"),
+        "merge",
+        &format!("cargo roadstead -Cprofile-use={work}/merged.profdata"),
+    ];
+    assert_eq!(steps(&output), expected);
+    assert_eq!(output.text(), program);
+}
+
+#[test]
+fn another_version_of_llvm_is_refused_before_the_first_build() {
+    let output = optimize(scratch().path(), "19.1.7", "true");
+    assert!(!output.status.success());
+    assert!(steps(&output).is_empty(), "{}", output.said());
+    let remedy = "llvm-profdata 99 is not installed: rustup component add llvm-tools";
+    assert!(output.stderr.contains(remedy), "{}", output.said());
+}
+
+#[test]
+fn a_failed_benchmark_gives_no_program() {
+    let output = optimize(scratch().path(), "99.1.8", "exit 1");
+    assert!(!output.status.success());
+    assert_eq!(steps(&output).len(), 2, "{}", output.said());
+    assert_eq!(output.text(), "");
+}
