@@ -129,8 +129,7 @@ fn a306_a308_containerd_pulls_with_a_secret(machine: &Machine) {
     ] {
         assert!(shown.contains(line), "{line}: {shown}");
     }
-    let ctr =
-        "ctr --address /run/docker/containerd/containerd.sock --namespace kubernetes images pull";
+    let ctr = "ctr --namespace kubernetes images pull";
     let image = "registry-server:5000/hello-world2:latest";
     machine.fails(&format!("{ctr} {image}"));
     machine.run(&format!("{ctr} --user user_1:password_1 {image}"));
