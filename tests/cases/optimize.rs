@@ -71,3 +71,15 @@ fn a_failed_benchmark_gives_no_program() {
     assert_eq!(steps(&output).len(), 2, "{}", output.said());
     assert_eq!(output.text(), "");
 }
+
+#[test]
+fn no_image_is_built_of_another_program_when_the_path_is_empty() {
+    let home = scratch();
+    stand_in(&home.path().join("cargo"), "echo cargo has run");
+    let output = Run::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/image/build"))
+        .args(["--program", "", "roadstead:latest"])
+        .env("PATH", format!("{}:/usr/bin:/bin", home.path().display()))
+        .fails();
+    let said = output.said();
+    assert_eq!(said.trim(), "deploy/image/build: --program needs a path");
+}

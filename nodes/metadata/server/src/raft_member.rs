@@ -250,7 +250,7 @@ async fn elect_single_voter(raft: Raft) {
 }
 
 /// Logs changes of the leader and of this member's role.
-async fn log_leader_changes(raft: Raft) {
+pub(crate) async fn log_leader_changes(raft: Raft) {
     let mut seen = raft.server_metrics();
     let mut logged = None;
     loop {

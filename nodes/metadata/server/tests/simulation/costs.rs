@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures::future::{join_all, poll_fn};
+use futures::future::{join, join_all, poll_fn};
 use roadstead_machine::{Command, SessionId};
 use roadstead_metadata::{Metadata as _, RemoteMetadata};
 use tokio::time::{Instant, sleep};
@@ -16,7 +16,7 @@ use super::node::BUDGET;
 use super::work::origin;
 use super::world::World;
 use super::{on_a_thread, truth};
-use crate::raft_member::RaftMember;
+use crate::raft_member::{RaftMember, log_leader_changes};
 
 const SEEDS: u64 = 3;
 
@@ -56,6 +56,11 @@ impl QuietGroup {
         Arc::clone(&running.expect("a running member").member)
     }
 
+    /// Sets the longest duration of a member's writes.
+    fn pace(&self, at: usize, millis: u64) {
+        self.world.members[at].pace.store(millis, Ordering::Relaxed);
+    }
+
     /// The calls that a member has received.
     fn calls(&self, at: usize) -> u32 {
         self.world.net.calls_to(&self.world.members[at].address)
@@ -76,11 +81,9 @@ fn a_commit_costs_no_call_of_its_own() {
     for seed in 0..SEEDS {
         let calls = on_a_thread(seed, None, async || {
             let group = QuietGroup::start().await;
-            let [_, follower] = group.followers();
+            let [slower, follower] = group.followers();
             // The quorum waits for this follower, and nothing is due when its answer commits an entry.
-            group.world.members[group.followers()[0]]
-                .pace
-                .store(100, Ordering::Relaxed);
+            group.pace(slower, 100);
             let before = group.calls(follower);
             group.propose(Duration::from_millis(10)).await;
             group.calls(follower) - before
@@ -97,8 +100,7 @@ fn a_follower_that_the_quorum_does_not_need_gets_batches() {
             let group = QuietGroup::start().await;
             let [slower, faster] = group.followers();
             for (at, millis) in [(group.leader, 1), (faster, 1), (slower, 12)] {
-                let pace = &group.world.members[at].pace;
-                pace.store(millis, Ordering::Relaxed);
+                group.pace(at, millis);
             }
             let (before, begun) = (group.calls(slower), Instant::now());
             join_all((0..8).map(|_| group.propose(Duration::ZERO))).await;
@@ -116,12 +118,13 @@ fn the_end_of_raft_is_noticed_without_waking_for_entries() {
         let member = group.member(group.leader);
         let watched = Arc::clone(&member);
         let watching = tokio::spawn(async move {
-            let (mut fails, mut polls) = (pin!(watched.fails()), 0);
+            let watchers = join(watched.fails(), log_leader_changes(watched.raft.clone()));
+            let (mut watchers, mut polls) = (pin!(watchers), 0);
             let counted = poll_fn(|context| {
                 polls += 1;
-                fails.as_mut().poll(context)
+                watchers.as_mut().poll(context)
             });
-            let failure = counted.await;
+            let (failure, ()) = counted.await;
             (polls, failure.to_string())
         });
         group.propose(Duration::ZERO).await;
