@@ -227,6 +227,8 @@ fn serve(home: &TempDir, ports: &[u16; 8]) -> Process {
             "-filer",
             "-s3",
         ])
+        // By default it sends usage statistics to its makers.
+        .arg("-master.telemetry=false")
         .args(["-master.volumeSizeLimitMB=128", "-volume.max=400"])
         .args([
             "-volume.preStopSeconds=0",
