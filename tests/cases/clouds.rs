@@ -2,6 +2,7 @@
 //! collect; and redirects to the store.
 
 mod logins;
+mod names;
 
 use roadstead_oci::{Algorithm, Digest};
 use roadstead_tests::image::layout;
@@ -21,7 +22,9 @@ fn images_are_stored_in_and_served_from_s3() {
 
 #[test]
 fn images_are_stored_in_and_served_from_azure() {
-    stored_and_served(&Azurite::start());
+    let azurite = Azurite::start();
+    stored_and_served(&azurite);
+    names::a_tag_that_ends_with_a_dot_is_not_another_tag(&azurite);
 }
 
 #[test]
@@ -31,6 +34,7 @@ fn images_are_stored_in_and_served_from_google_cloud_storage() {
 
 fn stored_and_served(store: &dyn ObjectStore) {
     pushed_pulled_listed_and_deleted(store);
+    names::any_root_directory_holds_all_objects(store);
     uploads_go_on_after_kill(store);
     clients_are_sent_to_the_store(store);
     skopeo_pushes_and_pulls(store);

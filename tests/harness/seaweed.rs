@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use tempfile::TempDir;
 
 use crate::ports::free_ports;
@@ -22,6 +23,13 @@ pub const BUCKET: &str = "images";
 
 /// The servers within the process, in the order of their ports.
 const SERVERS: [&str; 4] = ["master", "volume", "filer", "s3"];
+
+/// The characters that a signature requires to be escaped.
+const IN_QUERY: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'~');
 
 /// A cold start takes three seconds on an idle machine.
 const START: Duration = Duration::from_mins(2);
@@ -119,8 +127,8 @@ impl Seaweed {
     pub fn keys(&self, prefix: &str) -> Vec<String> {
         let mut keys: Vec<String> = Vec::new();
         loop {
-            let after = keys.last().map_or("", String::as_str).replace('/', "%2F");
-            let prefix = prefix.replace('/', "%2F");
+            let after = utf8_percent_encode(keys.last().map_or("", String::as_str), IN_QUERY);
+            let prefix = utf8_percent_encode(prefix, IN_QUERY);
             // The signature requires sorted and encoded parameters.
             let query = format!("list-type=2&prefix={prefix}&start-after={after}");
             let url = format!("http://{}/{BUCKET}?{query}", self.addr);

@@ -12,9 +12,8 @@ use http::header::{AUTHORIZATION, IF_MATCH, IF_NONE_MATCH};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use object_store::azure::{AzureAuthorizer, AzureCredential, AzureCredentialProvider};
 use object_store::client::HttpRequest;
-use percent_encoding::{AsciiSet, utf8_percent_encode};
 
-use crate::call::{Call, ESCAPED, bearer, value};
+use crate::call::{Call, bearer, escaped_path, value};
 use crate::client::{Answer, StoreClient, TimeLimit};
 use crate::failure::Failure;
 use crate::service::PutCondition;
@@ -31,8 +30,7 @@ const BLOB_CONTENT_TYPE: HeaderName = HeaderName::from_static("x-ms-blob-content
 const COPY_SOURCE: HeaderName = HeaderName::from_static("x-ms-copy-source");
 const SOURCE_IF_MATCH: HeaderName = HeaderName::from_static("x-ms-source-if-match");
 
-/// Characters to escape in a path.
-const PATH: &AsciiSet = &ESCAPED.remove(b'/');
+const ALTERED: &str = "Azure drops the dots at the end of each part of a name";
 
 /// A container.
 #[derive(Debug)]
@@ -64,13 +62,36 @@ fn tag(version: &str) -> HeaderValue {
     value(&format!("\"{version}\""))
 }
 
+/// Azure drops the dots at the end of each component of a name: a request for `stable./link` reaches `stable/link`.
+fn is_altered(key: &str) -> bool {
+    key.contains("./") || key.ends_with('.')
+}
+
+/// No object has a name that Azure alters.
+fn may_exist(key: &str) -> Result<(), Failure> {
+    if is_altered(key) {
+        let (what, code) = (format!("azure find {key}"), "BlobNotFound".to_owned());
+        return Err(Failure::answered(&what, 404, code, ALTERED.to_owned()));
+    }
+    Ok(())
+}
+
+/// A write under a name that Azure alters would replace another object.
+fn may_write(key: &str) -> Result<(), Failure> {
+    if is_altered(key) {
+        let (what, code) = (format!("azure put {key}"), "InvalidUri".to_owned());
+        return Err(Failure::answered(&what, 400, code, ALTERED.to_owned()));
+    }
+    Ok(())
+}
+
 impl AzureService {
     /// The URL of an object; of the container for an empty key.
     fn object(&self, key: &str) -> String {
         let (url, container) = (&self.url, &self.container);
         match key {
             "" => format!("{url}/{container}"),
-            key => format!("{url}/{container}/{}", utf8_percent_encode(key, PATH)),
+            key => format!("{url}/{container}/{}", escaped_path(key)),
         }
     }
 

@@ -12,7 +12,7 @@ use crate::failure::Failure;
 pub(crate) const OCTETS: HeaderValue = HeaderValue::from_static("application/octet-stream");
 
 /// Characters to escape: all except those that URLs leave alone.
-pub(crate) const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'.')
     .remove(b'_')
@@ -20,6 +20,12 @@ pub(crate) const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
 
 pub(crate) fn escaped(text: &str) -> String {
     utf8_percent_encode(text, ESCAPED).to_string()
+}
+
+/// An object's key as the path of a URL.
+pub(crate) fn escaped_path(key: &str) -> String {
+    const IN_PATH: &AsciiSet = &ESCAPED.remove(b'/');
+    utf8_percent_encode(key, IN_PATH).to_string()
 }
 
 /// A number, a range or an entity tag as a header's value.

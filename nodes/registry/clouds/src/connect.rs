@@ -21,6 +21,11 @@ pub enum CloudConnectError {
     /// The configured key is not one.
     #[error("storage.azure.accountkey: is not the key of a storage account, which is Base64")]
     AccountKey,
+    /// Azure would store the objects under another root directory.
+    #[error(
+        "storage.azure.rootdirectory: Azure drops the dots at the end of each part of a name: write the directory without them"
+    )]
+    AzureRoot,
     /// The configured `User-Agent` is not valid in an HTTP header.
     #[error("storage.gcs.useragent: is not a header's value")]
     UserAgent,

@@ -138,6 +138,9 @@ pub(crate) async fn keys(
     service: &AzureService,
     root: &str,
 ) -> Result<ObjectKeys, CloudConnectError> {
+    if super::is_altered(root) {
+        return Err(CloudConnectError::AzureRoot);
+    }
     let keys = ObjectKeys::new(root);
     let docker = format!("{}docker/", keys.directory(&StorePath::root()));
     let has_images = has_objects(service, &docker).await?;

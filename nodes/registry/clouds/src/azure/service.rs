@@ -14,7 +14,7 @@ use super::sas::Permission;
 use super::signed::header;
 use super::{
     AzureService, BLOB_CONTENT_TYPE, BLOB_TYPE, COPY_SOURCE, MS_VERSION, SOURCE_IF_MATCH, VERSION,
-    answers, join, tag,
+    answers, is_altered, join, may_exist, may_write, tag,
 };
 use crate::call::{Call, OCTETS, escaped, value};
 use crate::client::{Answer, StoreClient, TimeLimit};
@@ -80,12 +80,14 @@ impl ObjectService for AzureService {
     }
 
     async fn head(&self, key: &str) -> Result<ObjectFacts, Failure> {
+        may_exist(key)?;
         let call = Call::new(Method::HEAD, self.object(key));
         let answer = self.call(format!("azure head {key}"), TimeLimit::Quick, call);
         answers::head(&answer.await?)
     }
 
     async fn get(&self, key: &str, part: Option<(&str, Range<u64>)>) -> Result<Answer, Failure> {
+        may_exist(key)?;
         let mut call = Call::new(Method::GET, self.object(key));
         if let Some((version, range)) = part {
             let range = format!("bytes={}-{}", range.start, range.end.saturating_sub(1));
@@ -103,6 +105,7 @@ impl ObjectService for AzureService {
         content: Bytes,
         condition: &PutCondition,
     ) -> Result<String, Failure> {
+        may_write(key)?;
         let patience = TimeLimit::Sending(content.len() as u64);
         let call = Call::new(Method::PUT, self.object(key)).body(content);
         let call = call.header(BLOB_TYPE, BLOCK).headers(condition.headers());
@@ -115,6 +118,7 @@ impl ObjectService for AzureService {
     }
 
     async fn delete(&self, key: &str, version: Option<&str>) -> Result<(), Failure> {
+        may_exist(key)?;
         let mut call = Call::new(Method::DELETE, self.object(key));
         if let Some(version) = version {
             call = call.header(IF_MATCH, tag(version));
@@ -124,6 +128,9 @@ impl ObjectService for AzureService {
     }
 
     async fn list(&self, listing: &ObjectListing, next: Option<&str>) -> Result<ListPage, Failure> {
+        if is_altered(&listing.prefix) {
+            return Ok(ListPage::default());
+        }
         let most = listing.page.unwrap_or(PAGE).min(PAGE);
         let mut url = format!(
             "{}?restype=container&comp=list&maxresults={most}&prefix={}",
@@ -160,6 +167,7 @@ impl ObjectService for AzureService {
         condition: &PutCondition,
         valid: SignatureValidity,
     ) -> Result<SignedPut, Failure> {
+        may_write(key)?;
         let mut headers = condition.headers();
         headers.insert(MS_VERSION, HeaderValue::from_static(VERSION));
         let content = match content {

@@ -8,6 +8,7 @@ use object_store::path::Path;
 use object_store::signer::{SignedUrlOptions, Signer as _};
 
 use super::{GoogleService, LoginRights};
+use crate::call::escaped_path;
 use crate::failure::Failure;
 use crate::service::SignatureValidity;
 
@@ -40,7 +41,8 @@ impl GoogleService {
         // At least a second: the signature has whole ones.
         let time = time.ok().filter(|time| time.as_secs() > 0);
         let time = time.ok_or_else(|| Failure::odd(&what, "this machine's clock is ahead"))?;
-        let path = Path::parse(key);
+        // The library puts the path into the URL as it is.
+        let path = Path::parse(escaped_path(key));
         let path = path.map_err(|error| Failure::odd(&what, error.to_string()))?;
         let mut options = SignedUrlOptions::new();
         if let Some(generation) = generation {

@@ -2,6 +2,7 @@
 
 use axum::body::Body;
 use http::{HeaderName, Method, StatusCode, header};
+use roadstead_config::DriverKind;
 use roadstead_oci::{ErrorCode, Name, Reference, ReferenceError, Tag};
 use roadstead_storage::OpenFile;
 
@@ -171,6 +172,7 @@ async fn put(
         .collect::<Result<Vec<_>, _>>();
     let tags =
         tags.map_err(|malformed| ErrorResponse::new(ErrorCode::TagInvalid, malformed.to_string()))?;
+    refuse_unstorable(&api.registry.config().storage.driver, reference, &tags)?;
     let length = request.content_length();
     if length.is_some_and(|length| length > limit as u64) {
         return Err(too_large().into());
@@ -219,4 +221,26 @@ async fn put(
         }
     }
     Ok(response)
+}
+
+/// Azure would store the tag `stable.` as `stable`.
+fn refuse_unstorable(
+    driver: &DriverKind,
+    reference: &Reference,
+    tags: &[Tag],
+) -> Result<(), ErrorResponse> {
+    let in_path = match reference {
+        Reference::Tag(tag) => Some(tag),
+        Reference::Digest(_) => None,
+    };
+    let mut tags = tags.iter().chain(in_path);
+    match (driver, tags.find(|tag| tag.as_str().ends_with('.'))) {
+        (DriverKind::Azure(_), Some(tag)) => {
+            let why = format!(
+                "tag {tag} ends with a dot, which Azure Blob Storage cannot store: push under another tag"
+            );
+            Err(ErrorResponse::new(ErrorCode::TagInvalid, tag.as_str()).with_message(&why))
+        }
+        _ => Ok(()),
+    }
 }
