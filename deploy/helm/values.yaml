@@ -20,6 +20,9 @@ cluster:
   enabled: false
   # Whether pods have IPv6 addresses only.
   ipv6: false
+  # Stops all nodes before a new one starts, as a change of the kind of login or of the HTTP secret needs it. Helm notices such
+  # a change by itself; Argo CD and `helm template` need this value for one deployment.
+  recreateNodes: false
 
   # The metadata service. Values with the names of top-level ones replace those: nodeSelector, affinity, tolerations,
   # priorityClassName.

@@ -5,3 +5,4 @@ mod consistency;
 mod manifests;
 mod objects;
 mod pods;
+mod upgrades;

@@ -19,6 +19,7 @@
 //! | [`mock_upstream`] | [`MockUpstream`]: a registry to mirror, which counts requests and can limit, fail, hang and send wrong content |
 //! | [`tokens`] | [`TokenServer`], which authenticates users and issues tokens; [`Signer`], which signs any claims |
 //! | [`oidc`] | [`OidcProvider`]: a provider at which browsers log in |
+//! | [`kubernetes_api`] | [`KubernetesApi`]: installed objects, for the `lookup` of Helm |
 //! | [`pebble`] | [`Pebble`]: an ACME certificate authority, and its name server |
 //! | [`mail`] | [`MailServer`]: a minimal SMTP server, with and without TLS |
 //! | [`browser`] | [`Browser`]: Chromium without a window |
@@ -38,6 +39,7 @@ pub mod gateway;
 pub mod google;
 mod http_server;
 pub mod image;
+pub mod kubernetes_api;
 pub mod link;
 pub mod machine;
 pub mod mail;
@@ -68,6 +70,7 @@ pub use docker::Docker;
 pub use gateway::Gateway;
 pub use google::Google;
 pub use image::{Content, Document, Family, Image};
+pub use kubernetes_api::KubernetesApi;
 pub use link::{Link, Weather};
 pub use machine::Machine;
 pub use mail::{MailMode, MailServer};

@@ -41,7 +41,12 @@
 {{- if .Values.cluster.enabled -}}
   {{- $_ := set $added "cluster" (include "roadstead.config.cluster" . | fromJson) -}}
 {{- end -}}
-{{- merge (deepCopy .Values.configData) $added | toYaml -}}
+{{- $config := merge (deepCopy .Values.configData) $added -}}
+{{- /* The debug address has no login, and the values of other charts open it. */ -}}
+{{- if not (include "roadstead.metrics" .) -}}
+  {{- $_ := set $config.http.debug "addr" $debug -}}
+{{- end -}}
+{{- toYaml $config -}}
 {{- end -}}
 
 {{- define "roadstead.config.members" -}}

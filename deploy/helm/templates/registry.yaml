@@ -23,9 +23,14 @@ spec:
   {{- else }}
   replicas: {{ include "roadstead.replicas" (list .Values.replicaCount 2) }}
   {{- end }}
+  {{- if or .Values.cluster.recreateNodes (include "roadstead.stopsAllNodes" .) }}
+  # A node with another kind of login, or another HTTP secret, does not start beside the old nodes.
+  strategy: {type: Recreate}
+  {{- else }}
   strategy:
     type: RollingUpdate
     rollingUpdate: {maxUnavailable: 0, maxSurge: 1}
+  {{- end }}
   # Time for the gateways to find a new node before an old one stops.
   minReadySeconds: 10
   {{- end }}

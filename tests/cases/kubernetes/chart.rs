@@ -70,6 +70,22 @@ fn values_of_the_common_chart_keep_their_meaning() {
 }
 
 #[test]
+fn only_metrics_open_the_debug_address_to_other_pods() {
+    let known = values("known-names");
+    let closed = "--set=metrics.enabled=false,metrics.serviceMonitor.enabled=false";
+    for (arguments, addr) in [
+        (&[&known, closed][..], "addr: localhost:5001"),
+        (&[known.as_str()], "addr: :5001"),
+    ] {
+        let objects = Objects::of_chart(arguments);
+        let written = objects.configuration(objects.named("Deployment", "registry-roadstead"));
+        assert!(written.contains(addr), "{arguments:?}: {written}");
+        let is_told = notes(arguments).contains("The debug address is closed");
+        assert_eq!(is_told, addr.contains("localhost"), "{arguments:?}");
+    }
+}
+
+#[test]
 fn azure_and_google_take_a_key_from_a_secret() {
     let objects = Objects::of_chart(&[&values("azure-with-an-account-key")]);
     assert_consistent(&objects, &["account"]);

@@ -1,0 +1,80 @@
+//! `helm upgrade` of a running cluster: changes that a rolling update cannot complete.
+
+use roadstead_tests::{KubernetesApi, Run};
+
+use super::objects::{Objects, deployed, template};
+
+const CLUSTER: [&str; 4] = [
+    "--set=cluster.enabled=true,secrets.clusterSecretRef=cluster",
+    "--set=persistence.accessMode=ReadWriteMany",
+    "--set=secrets.haSharedSecret=first",
+    "--set=extraEnvVars[0].name=REGISTRY_LOG_LEVEL,extraEnvVars[0].value=info",
+];
+const BUCKET: &str = "storage=s3,s3.bucket=images,s3.region=eu-central-1";
+
+/// Kubernetes with the cluster installed.
+fn installed(settings: &str) -> KubernetesApi {
+    let settings = format!("--set={settings}");
+    KubernetesApi::start(&Objects::of_chart(&[&CLUSTER[..], &[&settings]].concat()).0)
+}
+
+fn upgrade(kubernetes: &KubernetesApi, settings: &str) -> Run {
+    template(&deployed("helm"), &CLUSTER)
+        .args(["--dry-run=server", "--show-only=templates/registry.yaml"])
+        .arg(format!("--set={settings}"))
+        .env("KUBECONFIG", kubernetes.kubeconfig())
+}
+
+fn stops_all_nodes(kubernetes: &KubernetesApi, settings: &str) -> bool {
+    let rendered = upgrade(kubernetes, settings).ok().text();
+    let is_recreated = rendered.contains("strategy: {type: Recreate}");
+    assert_ne!(is_recreated, rendered.contains("type: RollingUpdate"));
+    is_recreated
+}
+
+#[test]
+fn another_login_or_http_secret_replaces_all_nodes_at_once() {
+    let open = installed("replicaCount=2");
+    for settings in [
+        "secrets.htpasswdSecretRef=users",
+        "configData.auth.token.realm=https://login.example",
+        "extraEnvVars[0].name=REGISTRY_AUTH_HTPASSWD_PATH",
+        "extraEnvFrom[0].secretRef.name=settings",
+        "secrets.haSharedSecret=second",
+        "secrets.haSharedSecretRef=other",
+        "configData.http.secret=second",
+        "cluster.recreateNodes=true",
+    ] {
+        assert!(stops_all_nodes(&open, settings), "{settings}");
+    }
+    for settings in ["image.tag=next", "extraEnvVars[0].value=debug"] {
+        assert!(!stops_all_nodes(&open, settings), "{settings}");
+    }
+    let guarded = installed(&format!("{BUCKET},secrets.htpasswdSecretRef=users"));
+    assert!(stops_all_nodes(&guarded, BUCKET), "the users are removed");
+    let same = format!("{BUCKET},secrets.htpasswdSecretRef=more,secrets.s3.secretRef=keys");
+    assert!(!stops_all_nodes(&guarded, &same), "other users and keys");
+}
+
+#[test]
+fn another_storage_or_cluster_secret_is_refused_with_the_steps() {
+    let (volume, bucket) = (installed("replicaCount=2"), installed(BUCKET));
+    let nodes = "delete --cascade=foreground deployment/registry-roadstead-nodes";
+    for (kubernetes, settings) in [
+        (&volume, BUCKET),
+        (&volume, "persistence.existingClaim=copy"),
+        (&volume, "persistence.subPath=copy"),
+        (&bucket, &format!("{BUCKET},s3.bucket=other")),
+        (&bucket, &format!("{BUCKET},s3.rootdirectory=/copy")),
+    ] {
+        let said = upgrade(kubernetes, settings).fails().stderr;
+        let is_explained = said.contains("the storage changes") && said.contains(nodes);
+        assert!(is_explained, "{settings}: {said}");
+    }
+    let other_secret = "secrets.clusterSecretRef=other";
+    let said = upgrade(&volume, other_secret).fails().stderr;
+    let members = "statefulset/registry-roadstead-metadata";
+    assert!(said.contains(nodes) && said.contains(members), "{said}");
+    // The steps have deleted the nodes.
+    assert!(!stops_all_nodes(&KubernetesApi::start(&[]), BUCKET));
+}
