@@ -121,6 +121,7 @@ const ARGUMENTS: &[&str] = &[
     "-s3.autoCreateBucket",
     "-s3.port.iceberg=0",
     "-s3.port.lance=0",
+    "-master.telemetry=false",
     "-master.volumeSizeLimitMB=1024",
     "-volume.max=50",
     "-volume.preStopSeconds=0",
