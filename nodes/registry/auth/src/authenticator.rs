@@ -106,7 +106,7 @@ pub enum AuthUnavailable {
     /// Too many passwords wait for verification.
     #[error("too many logins at once; try again later")]
     Busy,
-    /// The token server's keys could not be fetched yet.
+    /// The keys of the token server, or of an identity token's issuer, could not be fetched yet.
     #[error("the keys of the token server are not known yet")]
     NoKeys,
     /// The metadata service did not answer, and the access token is not known.

@@ -13,7 +13,7 @@ use crate::access_token::{
 use crate::basic::BasicCredentials;
 use crate::clock::WallClock;
 use crate::htpasswd::{HtpasswdUsers, LoginRefusal, StoredHash, User, shown_user};
-use crate::token::{ExternalIdentity, IdentityRules};
+use crate::token::{ExternalIdentity, IdentityRules, TokenRefusal};
 
 /// The value of the field `audit`.
 const LOGIN_REFUSED: &str = "login-refused";
@@ -110,6 +110,7 @@ impl CredentialVerifier {
     ) -> Result<Principal, LoginRefusal> {
         match identities.verify(token, as_of).await {
             Ok(identity) => Ok(Principal::External(identity)),
+            Err(TokenRefusal::NoKeys) => Err(LoginRefusal::NoKeys),
             Err(refused) => {
                 tracing::warn!(
                     audit = LOGIN_REFUSED,

@@ -212,7 +212,9 @@ impl HtpasswdLogin {
             .filter(|token| external.accept(token))
         {
             let verified = self.verifier.identify(&external, token, as_of).await;
-            return verified.map(Some).map_err(|_refused| invalid());
+            return verified
+                .map(Some)
+                .map_err(|refused| denied(refused, invalid));
         }
         let verified = self.verify(identities, token, asked.client, as_of).await;
         verified.map_err(|refused| denied(refused, invalid))
@@ -297,6 +299,7 @@ pub(crate) fn denied(refused: LoginRefusal, wrong: impl FnOnce() -> Denied) -> D
         LoginRefusal::Wrong => wrong(),
         LoginRefusal::TooOften { retry_after } => Denied::Throttled { retry_after },
         LoginRefusal::Busy => Denied::Unavailable(AuthUnavailable::Busy),
+        LoginRefusal::NoKeys => Denied::Unavailable(AuthUnavailable::NoKeys),
         LoginRefusal::NoAccessTokens => Denied::Unavailable(AuthUnavailable::NoAccessTokens),
     }
 }

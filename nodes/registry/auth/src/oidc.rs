@@ -165,7 +165,7 @@ impl OidcLogin<'_> {
         }
         let tokens = provider.redeem(callback, &login).await?;
         let claims = id_tokens.verify(&tokens.id_token, &login.nonce, pending.now());
-        let mut claims = claims.await.map_err(OidcError::IdToken)?;
+        let mut claims = claims.await?;
         if !user::is_complete(&claims, &provider.settings)
             && let Some(info) = provider.user_info(&tokens).await?
         {

@@ -84,7 +84,7 @@ impl std::fmt::Debug for ClockOf {
 
 /// Why a token is refused. Only the log has it.
 #[derive(Debug, thiserror::Error)]
-enum TokenRefusal {
+pub(crate) enum TokenRefusal {
     #[error(transparent)]
     Malformed(#[from] Malformed),
     #[error("its algorithm is not accepted")]
@@ -97,6 +97,8 @@ enum TokenRefusal {
     Claims(#[from] ClaimsMistake),
     #[error("the keys of the token server are not known yet")]
     NoKeys,
+    #[error("no rule in access.identities applies to {0}")]
+    NoRule(String),
 }
 
 impl TokenVerifier {

@@ -8,7 +8,7 @@ use roadstead_oci::Name;
 use zeroize::Zeroizing;
 
 use crate::access::Resource;
-use crate::authenticator::{ChallengeReason, Denied};
+use crate::authenticator::{AuthUnavailable, ChallengeReason, Denied};
 use crate::basic::{self, BasicCredentials, BasicHeader, after_scheme};
 use crate::credentials::Principal;
 use crate::identity::{IssuedToken, TokenIssuer};
@@ -105,9 +105,11 @@ impl TokenService<'_> {
         scopes: &[&str],
     ) -> Result<IssuedToken, Denied> {
         match self.issue(login, client).await {
-            Err(Denied::Challenge { .. } | Denied::Throttled { .. }) if self.are_public(scopes) => {
-                Ok(self.identities.issue(None))
-            }
+            Err(
+                Denied::Challenge { .. }
+                | Denied::Throttled { .. }
+                | Denied::Unavailable(AuthUnavailable::NoKeys),
+            ) if self.are_public(scopes) => Ok(self.identities.issue(None)),
             issued => issued,
         }
     }

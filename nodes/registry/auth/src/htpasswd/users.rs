@@ -50,6 +50,8 @@ pub(crate) enum LoginRefusal {
     Busy,
     /// The access tokens cannot be read.
     NoAccessTokens,
+    /// The keys that could verify an identity token are not known.
+    NoKeys,
 }
 
 impl From<TokensUnavailable> for LoginRefusal {

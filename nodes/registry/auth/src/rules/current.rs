@@ -18,10 +18,10 @@ struct CurrentRules {
 }
 
 impl CurrentRules {
-    fn build(settings: &AccessSettings) -> Result<Self, Vec<RuleMistake>> {
+    fn build(settings: &AccessSettings, earlier: &IdentityRules) -> Result<Self, Vec<RuleMistake>> {
         Ok(Self {
             rules: Some(Arc::new(RuleBook::build(settings)?)),
-            identities: Arc::new(IdentityRules::build(&settings.identities)?),
+            identities: Arc::new(IdentityRules::build(&settings.identities, earlier)?),
         })
     }
 }
@@ -29,13 +29,15 @@ impl CurrentRules {
 impl AccessRules {
     /// Without settings, users may do everything.
     pub(crate) fn build(settings: Option<&AccessSettings>) -> Result<Self, Vec<RuleMistake>> {
-        let current = settings.map(CurrentRules::build).transpose()?;
+        let current = settings
+            .map(|it| CurrentRules::build(it, &IdentityRules::default()))
+            .transpose()?;
         Ok(Self(Arc::new(RwLock::new(current.unwrap_or_default()))))
     }
 
-    /// Applies other rules to all requests from now on. Invalid ones change nothing.
+    /// Applies other rules to all requests from now on. Invalid ones change nothing. The known keys of issuers stay.
     pub fn replace(&self, settings: &AccessSettings) -> Result<(), Vec<RuleMistake>> {
-        let new = CurrentRules::build(settings)?;
+        let new = CurrentRules::build(settings, &self.identities())?;
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = new;
         Ok(())
     }

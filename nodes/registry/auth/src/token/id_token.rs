@@ -9,6 +9,7 @@ use super::header::{Compact, object};
 use super::identity_rules::parsed;
 use super::remote_key_set::RemoteKeySet;
 use super::{KeySetSource, TokenMistake, TokenRefusal};
+use crate::oidc::OidcError;
 
 #[derive(Debug)]
 pub(crate) struct IdTokenVerifier {
@@ -32,11 +33,18 @@ impl IdTokenVerifier {
         token: &str,
         nonce: &str,
         now: SystemTime,
-    ) -> Result<Map<String, Value>, String> {
+    ) -> Result<Map<String, Value>, OidcError> {
         let claims = self.claims(token, now).await;
-        let claims = claims.map_err(|refusal| refusal.to_string())?;
+        let claims = claims.map_err(|refusal| match refusal {
+            TokenRefusal::NoKeys => OidcError::Provider {
+                endpoint: "key set",
+                reason: "it could not be fetched yet".to_owned(),
+            },
+            refusal => OidcError::IdToken(refusal.to_string()),
+        })?;
         if claims.get("nonce").is_none_or(|signed| signed != nonce) {
-            return Err("its nonce is not that of this login".to_owned());
+            let reason = "its nonce is not that of this login";
+            return Err(OidcError::IdToken(reason.to_owned()));
         }
         Ok(claims)
     }
@@ -99,7 +107,21 @@ mod tests {
             (&signer, "nonce", Value::Null, "nonce"),
         ] {
             let refused = verify(signer, claim, value).await.unwrap_err();
-            assert!(refused.contains(reason), "{claim}: {refused}");
+            assert!(refused.to_string().contains(reason), "{claim}: {refused}");
+            assert!(!refused.is_outage(), "{claim}: {refused}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_provider_without_keys_is_an_outage() {
+        let signer = Signer::new(SignatureAlgorithm::ES256);
+        // The provider has no metadata there.
+        let issuer = format!("{}/missing", provider(&signer));
+        let claims =
+            json!({"iss": issuer, "aud": "registry", "sub": "1", "exp": NOW + 60, "nonce": "n"});
+        let token = signer.sign(&json!({"alg": "ES256", "kid": "k"}), &claims);
+        let verifier = IdTokenVerifier::new(&issuer, "registry").unwrap();
+        let refused = verifier.verify(&token, "n", now()).await.unwrap_err();
+        assert!(refused.is_outage(), "{refused}");
     }
 }

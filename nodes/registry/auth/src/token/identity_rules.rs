@@ -1,11 +1,11 @@
 //! Identity tokens of other services, such as CI systems, with rights by configured rules. Nothing is stored: the token
 //! is verified with the keys that its issuer publishes.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use futures::future::join_all;
 use regex::Regex;
 use roadstead_config::{AccessRule, AccessSettings, IdentityRule, Jwks};
 use serde::Deserialize;
@@ -30,17 +30,36 @@ pub(crate) struct IdentityRules {
 
 #[derive(Debug)]
 struct IdentityMatcher {
-    issuer: String,
     audience: String,
     claims: Vec<(String, Regex)>,
-    /// Shared by the rules for an issuer.
-    keys: Arc<KeySetSource>,
+    keys: Arc<IssuerKeys>,
+}
+
+/// The keys of all rules with the same `issuer` and `jwks`. Kubernetes clusters share their default issuer, and differ
+/// only in their keys.
+#[derive(Debug)]
+struct IssuerKeys {
+    issuer: String,
+    jwks: Option<Jwks>,
+    source: KeySetSource,
+}
+
+/// The place of the keys, without credentials.
+impl fmt::Display for IssuerKeys {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.jwks {
+            Some(Jwks::File(path)) => write!(f, "{}", path.display()),
+            Some(Jwks::Url(url)) => write!(f, "{url}"),
+            None => f.write_str("discovery"),
+        }
+    }
 }
 
 /// A client with a valid token, to which some rules apply.
 #[derive(Clone)]
 pub(crate) struct ExternalIdentity {
-    /// The issuer's host and the claim `sub`. No htpasswd user has a colon in the name.
+    /// The issuer's host and the claim `sub`, and the place of the keys if the issuer has several. No htpasswd
+    /// user has a colon in the name.
     pub(crate) user: String,
     /// The rules that apply, as users of `rights`.
     pub(crate) rules: Vec<String>,
@@ -62,11 +81,15 @@ struct TimeAndSubject {
 }
 
 impl IdentityRules {
-    pub(crate) fn build(settings: &[IdentityRule]) -> Result<Self, Vec<RuleMistake>> {
-        let (mut rules, mut mistakes) = (Vec::new(), Vec::new());
-        let mut keys: BTreeMap<String, Arc<KeySetSource>> = BTreeMap::new();
+    /// Takes over the keys of earlier rules, since their issuers may be unreachable now.
+    pub(crate) fn build(
+        settings: &[IdentityRule],
+        earlier: &Self,
+    ) -> Result<Self, Vec<RuleMistake>> {
+        let (mut rules, mut mistakes) = (Vec::<IdentityMatcher>::new(), Vec::new());
         for (number, rule) in (1..).zip(settings) {
-            match IdentityMatcher::build(rule, &mut keys) {
+            let known = rules.iter().chain(&earlier.rules).map(|it| &it.keys);
+            match IdentityMatcher::build(rule, &known.collect::<Vec<_>>()) {
                 Ok(rule) => rules.push(rule),
                 Err(reason) => mistakes.push(RuleMistake::Identity {
                     rule: number,
@@ -96,38 +119,20 @@ impl IdentityRules {
         &self,
         token: &str,
         as_of: SystemTime,
-    ) -> Result<ExternalIdentity, String> {
-        let verified = self.identify(token, as_of).await;
-        let identity = verified.map_err(|refusal| refusal.to_string())?;
-        if identity.rules.is_empty() {
-            return Err(format!(
-                "no rule in access.identities applies to {}",
-                identity.user
-            ));
-        }
-        Ok(identity)
-    }
-
-    async fn identify(
-        &self,
-        token: &str,
-        as_of: SystemTime,
     ) -> Result<ExternalIdentity, TokenRefusal> {
         let compact = Compact::parse(token.as_bytes())?;
         let claims = object(compact.claims)?;
         let named: IssuerClaim = parsed(&claims)?;
+        let candidates = self.keys_of(&named.iss);
+        let signers = verifying(&candidates, &compact).await?;
         let mut rules: Vec<_> = self.rules.iter().enumerate().collect();
-        rules.retain(|(_, rule)| rule.issuer == named.iss);
-        let Some((_, first)) = rules.first() else {
-            return Err(ClaimsMistake::Issuer.into());
-        };
-        first.keys.check_signature(&compact).await?;
+        rules.retain(|(_, rule)| signers.iter().any(|keys| Arc::ptr_eq(keys, &rule.keys)));
         let all: Map<String, Value> = parsed(&claims)?;
         let mut applying = Vec::new();
         let mut refused = None;
         for (number, rule) in rules {
             let checked = Claims::parse(compact.claims)?;
-            match checked.verify(&rule.issuer, &rule.audience, as_of) {
+            match checked.verify(&rule.keys.issuer, &rule.audience, as_of) {
                 Ok(_verified) if rule.matches(&all) => applying.push(number.to_string()),
                 Ok(_verified) => {}
                 Err(mistake) => refused = Some(mistake),
@@ -139,43 +144,80 @@ impl IdentityRules {
         let about: TimeAndSubject = parsed(&claims)?;
         let host = named.iss.split("//").last().unwrap_or_default();
         let host = host.split('/').next().unwrap_or_default();
+        let user = match signers.first().filter(|_| candidates.len() > 1) {
+            Some(keys) => format!("{host}:{}@{keys}", about.sub),
+            None => format!("{host}:{}", about.sub),
+        };
+        if applying.is_empty() {
+            return Err(TokenRefusal::NoRule(user));
+        }
         let now = as_of.duration_since(SystemTime::UNIX_EPOCH);
         let left = about.exp - now.unwrap_or_default().as_secs_f64();
         Ok(ExternalIdentity {
-            user: format!("{host}:{}", about.sub),
+            user,
             rules: applying,
             rights: self.rights.clone(),
             expires_in: Duration::try_from_secs_f64(left.floor()).unwrap_or_default(),
             token: Zeroizing::new(token.to_owned()),
         })
     }
+
+    /// The key sets of the rules for an issuer, each once.
+    fn keys_of(&self, issuer: &str) -> Vec<&Arc<IssuerKeys>> {
+        let mut found: Vec<&Arc<IssuerKeys>> = Vec::new();
+        for IdentityMatcher { keys, .. } in &self.rules {
+            if keys.issuer == issuer && !found.iter().any(|it| Arc::ptr_eq(it, keys)) {
+                found.push(keys);
+            }
+        }
+        found
+    }
+}
+
+/// The key sets that verify the signature of a token: at least one.
+async fn verifying<'a>(
+    candidates: &[&'a Arc<IssuerKeys>],
+    token: &Compact<'_>,
+) -> Result<Vec<&'a Arc<IssuerKeys>>, TokenRefusal> {
+    let mut checks = Vec::new();
+    for keys in candidates {
+        checks.push(keys.source.check_signature(token));
+    }
+    let mut refusal = TokenRefusal::from(ClaimsMistake::Issuer);
+    let mut signers = Vec::new();
+    for (checked, keys) in join_all(checks).await.into_iter().zip(candidates) {
+        match checked {
+            Ok(()) => signers.push(*keys),
+            // The token may be signed by the keys that are not known.
+            Err(_other) if matches!(refusal, TokenRefusal::NoKeys) => {}
+            Err(reason) => refusal = reason,
+        }
+    }
+    if signers.is_empty() {
+        return Err(refusal);
+    }
+    Ok(signers)
 }
 
 impl IdentityMatcher {
-    fn build(
-        rule: &IdentityRule,
-        known: &mut BTreeMap<String, Arc<KeySetSource>>,
-    ) -> Result<Self, String> {
-        let issuer = rule.issuer.as_str().to_owned();
-        let place = match &rule.jwks {
-            Some(Jwks::File(path)) => path.display().to_string(),
-            Some(Jwks::Url(url)) => url.as_str().to_owned(),
-            None => String::new(),
-        };
-        let place = format!("{issuer} {place}");
-        let keys = if let Some(keys) = known.get(&place) {
-            Arc::clone(keys)
-        } else {
-            let keys = Arc::new(keys_of(&issuer, rule.jwks.as_ref())?);
-            known.insert(place, Arc::clone(&keys));
-            keys
+    fn build(rule: &IdentityRule, known: &[&Arc<IssuerKeys>]) -> Result<Self, String> {
+        let issuer = rule.issuer.as_str();
+        let keys = match known
+            .iter()
+            .find(|it| it.issuer == issuer && it.jwks == rule.jwks)
+        {
+            Some(keys) => Arc::clone(keys),
+            None => Arc::new(IssuerKeys {
+                issuer: issuer.to_owned(),
+                jwks: rule.jwks.clone(),
+                source: key_source(issuer, rule.jwks.as_ref())?,
+            }),
         };
         let claims = rule.claims.iter().map(|(name, pattern)| {
             let pattern = claim_pattern(pattern).map_err(|error| error.to_string())?;
             Ok((name.clone(), pattern))
         });
         Ok(Self {
-            issuer,
             audience: rule.audience.clone(),
             claims: claims.collect::<Result<_, String>>()?,
             keys,
@@ -225,7 +267,7 @@ pub(super) fn parsed<'a, T: Deserialize<'a>>(claims: &'a [u8]) -> Result<T, Toke
     parsed.map_err(|_other| ClaimsMistake::Malformed.into())
 }
 
-fn keys_of(issuer: &str, keys: Option<&Jwks>) -> Result<KeySetSource, String> {
+fn key_source(issuer: &str, keys: Option<&Jwks>) -> Result<KeySetSource, String> {
     let remote = match keys {
         Some(Jwks::File(path)) => {
             let file = WatchedFile::open(path.clone(), |content| Ok(jwks::parse(content)?));
