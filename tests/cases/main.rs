@@ -10,6 +10,7 @@ mod cluster;
 mod collecting;
 mod connections;
 mod crate_dependencies;
+mod doubtful;
 mod durability;
 mod ending;
 mod failures;

@@ -30,6 +30,14 @@ groups:
           summary: "The storage needs {{ $value | humanizeDuration }} to look up a file"
           description: Each pull and push waits for several look-ups. Check the disk, the network or the bucket.
 
+      - alert: RoadsteadDoubtfulSettings
+        expr: roadstead_doubtful_settings > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} removes nothing by {{ $labels.section }}, since a setting is doubtful"
+          description: "The storage grows meanwhile. `roadstead check` names the line and the remedy: correct it, and restart."
+
       - alert: RoadsteadCertificateExpires
         expr: roadstead_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         for: 1h

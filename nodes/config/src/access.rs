@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use crate::auth::{self, AuthSettings, Jwks};
 use crate::node::{ConfigNode, NodeValue};
 use crate::oidc::OIDC_PREFIX;
+use crate::patterns;
 use crate::reader::SettingReader;
 use crate::scalar::{self, InvalidValue};
 use crate::suggest;
@@ -149,6 +150,7 @@ impl AccessRule {
             anonymous: rule.read("anonymous", scalar::boolean) == Some(true),
             actions: actions(rule),
         };
+        patterns::check_repositories(rule, "repositories");
         let names = |key: &str| rule.node(key).is_some_and(ConfigNode::is_set);
         let has_users = names("users") || names("groups") || names("anonymous");
         let (has_repositories, has_actions) = (names("repositories"), names("actions"));
@@ -205,6 +207,7 @@ impl IdentityRule {
             rule.missing("claims", what);
         }
         let repositories = texts(rule, "repositories", |text| Ok(text.to_owned()));
+        patterns::check_repositories(rule, "repositories");
         if repositories.is_empty() {
             rule.missing("repositories", "write globs, as in [\"team/**\"]");
         }

@@ -12,6 +12,7 @@ mod value;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
+use crate::doubt;
 use crate::mistake::{Findings, Mistake, Mistakes, ValueOrigin, Warning};
 use crate::node::{ConfigNode, MAX_DEPTH, NodeValue};
 use crate::schema::{self, PathStep, UnknownPath, UnknownPathReason, VariableTarget};
@@ -233,6 +234,7 @@ fn overlay(
     } = target;
     let reader = ValueReader {
         variable,
+        key: &key.join("."),
         origin: &origin,
         shape,
         secret,
@@ -273,6 +275,8 @@ fn report_unknown(
             return Err(Mistake::new(variable, origin, reason).suggest(meant));
         }
         UnknownPathReason::Unknown(_) | UnknownPathReason::UnknownKind(..) => {
+            let guesses = (nearest(&stray.how), meant.as_deref());
+            doubt::unknown_variable(variable, (key, stray.at), guesses, findings);
             findings.warnings.push(Warning::UnknownVariable {
                 variable: variable.to_owned(),
                 suggestion: meant,

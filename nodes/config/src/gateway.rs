@@ -260,7 +260,7 @@ impl GatewaySettings {
             debug: gateway.read("debug.addr", address),
             upstreams: gateway.list("upstreams", GatewayUpstream::parse),
             resolve: gateway
-                .read("resolve", scalar::positive_duration)
+                .period("resolve", scalar::positive_duration)
                 .unwrap_or(default.resolve),
             upstream_tls: UpstreamTls::read(&mut gateway.below("upstreamtls")),
             upstream_http2: gateway
@@ -319,7 +319,7 @@ impl GatewayHealth {
             rise: number(reader, "rise", default.rise),
             fall: number(reader, "fall", default.fall),
             slow_start: reader
-                .read("slowstart", scalar::duration)
+                .period("slowstart", scalar::duration)
                 .unwrap_or(default.slow_start),
         }
     }
@@ -334,12 +334,12 @@ impl GatewayTimeouts {
             commit: time(reader, "commit", default.commit),
             idle: time(reader, "idle", default.idle),
             patience: reader
-                .read("patience", scalar::duration)
+                .period("patience", scalar::duration)
                 .unwrap_or(default.patience),
             keep_alive: time(reader, "keepalive", default.keep_alive),
-            lame_duck: reader.read("lameduck", scalar::duration),
+            lame_duck: reader.period("lameduck", scalar::duration),
             drain: reader
-                .read("drain", scalar::duration)
+                .period("drain", scalar::duration)
                 .unwrap_or(default.drain),
         }
     }
@@ -393,7 +393,7 @@ fn port(text: &str) -> Result<u16, InvalidValue> {
 }
 
 fn time(reader: &mut SettingReader<'_>, key: &str, default: Duration) -> Duration {
-    let read = reader.read(key, scalar::positive_duration);
+    let read = reader.period(key, scalar::positive_duration);
     read.unwrap_or(default)
 }
 

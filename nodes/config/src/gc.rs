@@ -47,17 +47,19 @@ impl GcSettings {
         let gc = &mut reader.below("gc");
         Self {
             interval: gc
-                .read("interval", scalar::duration)
+                .period("interval", scalar::duration)
                 .filter(|interval| !interval.is_zero()),
-            grace: gc.read("grace", scalar::duration).unwrap_or(default.grace),
+            grace: gc
+                .period("grace", scalar::duration)
+                .unwrap_or(default.grace),
             window: gc
-                .read("window", scalar::duration)
+                .period("window", scalar::duration)
                 .unwrap_or(default.window),
             untagged: gc
                 .read("untagged", scalar::boolean)
                 .unwrap_or(default.untagged),
             requests: gc.read("requests", scalar::count).and_then(NonZeroU64::new),
-            bytes: gc.read("bytes", scalar::count).and_then(NonZeroU64::new),
+            bytes: gc.read("bytes", scalar::size).and_then(NonZeroU64::new),
         }
     }
 }

@@ -100,9 +100,9 @@ impl HttpSettings {
             drain_timeout: http
                 .read("draintimeout", scalar::duration)
                 .unwrap_or(default.drain_timeout),
-            lame_duck: http.read("lameduck", scalar::duration),
+            lame_duck: http.period("lameduck", scalar::duration),
             keep_alive: http
-                .read("keepalive", scalar::duration)
+                .period("keepalive", scalar::duration)
                 .unwrap_or(default.keep_alive),
             headers: headers::read(http, "headers"),
             debug: DebugServer::read(&mut http.below("debug")),

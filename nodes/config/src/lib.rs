@@ -13,6 +13,7 @@ mod auth;
 mod azure;
 mod cluster;
 mod config_path;
+mod doubt;
 mod environment;
 mod gateway;
 mod gc;
@@ -58,6 +59,7 @@ pub use cluster::{ClusterCredentials, ClusterSettings, ClusterTls, MetadataMembe
 pub use config_path::{
     AmbiguousConfig, ProgramName, ShippedConfig, config_path, is_release_2_path,
 };
+pub use doubt::{Doubt, Doubts};
 pub use environment::{
     AzureVariables, GoogleVariables, ProxyVariables, SystemdVariables, TraceCollector,
     aws_ca_bundle, azure_variables, google_variables, proxy_variables, registry_variables,
@@ -88,6 +90,7 @@ pub use redis::{
 };
 pub use retention::{KeepSettings, RetentionRule, RetentionSettings};
 pub use s3::{S3Credentials, S3Encryption, S3LogLevel, S3Parts, S3Settings, S3Variants};
+pub use scalar::parse_period;
 pub use schema::{Sensitivity, Setting, settings};
 pub use secret::Secret;
 pub use storage::{CacheKind, DriverKind, StorageSettings, UploadPurging};
@@ -164,6 +167,8 @@ pub struct Config {
     /// `metadata.dir`: the directory for upload sessions and notifications of a server that stores content in a
     /// bucket. Default: a directory beside the default storage root.
     pub metadata_dir: Option<PathBuf>,
+    /// The doubtful settings, whose sections remove nothing.
+    pub doubts: Doubts,
 }
 
 /// A valid configuration with its warnings.
@@ -173,6 +178,19 @@ pub struct LoadedConfig {
     pub config: Config,
     /// In the order in which they were found.
     pub warnings: Vec<Warning>,
+}
+
+impl LoadedConfig {
+    /// Fails if a setting is doubtful.
+    pub fn without_doubts(self) -> Result<Self, Mistakes> {
+        if self.config.doubts.all().is_empty() {
+            return Ok(self);
+        }
+        let mistakes = self.config.doubts.after(Vec::new());
+        let mut warnings = self.warnings;
+        warnings.retain(|warning| !mistakes.iter().any(|it| warning.has_place_of(it)));
+        Err(Mistakes { mistakes, warnings })
+    }
 }
 
 impl Default for Config {
@@ -205,6 +223,7 @@ impl Default for Config {
             metadata: None,
             gateway: None,
             metadata_dir: None,
+            doubts: Doubts::default(),
         }
     }
 }
@@ -267,9 +286,18 @@ impl Config {
             Mistake::new("configuration", ValueOrigin::Line(fault.line), reason)
         })?;
         if let Some(line) = document.ignored_from {
-            let text = "a second document starts here; only the first is read";
-            findings.warning("configuration", &ValueOrigin::Line(line), text);
+            let warning = "a second document starts here; only the first is read";
+            findings.warning("configuration", &ValueOrigin::Line(line), warning);
+            doubt::ignored_sections(text, line, &mut findings);
         }
+        for repeated in &document.repeated {
+            doubt::repeated_key(
+                repeated.key.trim_start_matches('.'),
+                repeated,
+                &mut findings,
+            );
+        }
+        findings.anchor_holders = document.anchor_holders;
         for (line, text) in document.warnings {
             findings.warning("configuration", &ValueOrigin::Line(line), text);
         }
@@ -295,10 +323,11 @@ impl Config {
         findings: Findings,
     ) -> Result<LoadedConfig, Mistakes> {
         let (config, findings) = Self::with_findings(tree, env, root, findings);
-        let Findings { mistakes, warnings } = findings;
+        let (mistakes, warnings) = (findings.mistakes, findings.warnings);
         if mistakes.is_empty() {
             Ok(LoadedConfig { config, warnings })
         } else {
+            let mistakes = config.doubts.after(mistakes);
             Err(Mistakes { mistakes, warnings })
         }
     }
@@ -315,7 +344,9 @@ impl Config {
         environment::apply(&mut tree, env, &mut findings);
         schema::complete_lists(&mut tree);
         schema::check(&tree, &mut findings);
-        let config = Self::read(&mut SettingReader::new(&tree, &mut findings), root);
+        doubt::empty_keys(&tree, &mut findings);
+        let mut config = Self::read(&mut SettingReader::new(&tree, &mut findings), root);
+        doubt::switch_off(&mut config, std::mem::take(&mut findings.doubts));
         (config, findings)
     }
 
@@ -365,6 +396,7 @@ impl Config {
             metadata: MetadataMember::read(reader),
             gateway: GatewaySettings::read(reader),
             metadata_dir: reader.text("metadata.dir").map(PathBuf::from),
+            doubts: Doubts::default(),
         }
     }
 }

@@ -38,7 +38,7 @@ impl RequestLimits {
                 .read("limits.manifestsize", scalar::positive)
                 .unwrap_or(default.manifest_size),
             body_idle: reader
-                .read("limits.bodyidle", scalar::positive_duration)
+                .period("limits.bodyidle", scalar::positive_duration)
                 .unwrap_or(default.body_idle),
         }
     }

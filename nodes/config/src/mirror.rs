@@ -8,6 +8,7 @@ use std::time::Duration;
 use roadstead_oci::Name;
 
 use crate::node::ConfigNode;
+use crate::patterns;
 use crate::reader::SettingReader;
 use crate::scalar::{self, InvalidValue};
 use crate::url::{self, HttpUrl};
@@ -23,6 +24,9 @@ const FRESHNESS: Duration = Duration::from_mins(5);
 
 /// A smaller limit is of no use for images: its unit was probably forgotten.
 const PLAUSIBLE_BYTES: u64 = 10_000;
+
+/// As a number of megabytes, this is a large cache; as bytes, it holds no image.
+const PLAUSIBLE_BARE_BYTES: i64 = 100_000;
 
 /// Docker Hub in names of images, and the host of its API.
 const DOCKER_HUB: &str = "docker.io";
@@ -149,13 +153,16 @@ impl MirrorSettings {
             .read("anonymous", |text| scalar::one_of(text, ANONYMOUS))
             .unwrap_or(anonymous);
         let freshness = reader
-            .read("freshness", scalar::duration)
+            .period("freshness", scalar::duration)
             .unwrap_or(freshness);
-        let ttl = reader.read("ttl", scalar::duration).unwrap_or(TTL);
+        let ttl = reader.period("ttl", scalar::duration).unwrap_or(TTL);
         let cache_write = reader.read("cachewritetimeout", scalar::duration);
         let repositories = reader.list("repositories", text);
         let pinned = reader.list("pinned", text);
+        patterns::check_repositories(reader, "repositories");
+        patterns::check_repositories(reader, "pinned");
         let max_size = byte_limit(reader, "maxsize");
+        doubt_bare_size(reader, "maxsize");
         let bandwidth = byte_limit(reader, "bandwidth");
         let realms = reader.list("realms", host_name);
         let ca_cert = reader.path("cacert");
@@ -188,6 +195,17 @@ fn byte_limit(reader: &mut SettingReader<'_>, key: &str) -> Option<u64> {
         reader.warning(key, text);
     }
     Some(bytes)
+}
+
+/// Reports the size of a cache or a quota that was surely meant to have a unit.
+pub(crate) fn doubt_bare_size(reader: &mut SettingReader<'_>, key: &str) {
+    if let Some(found) = reader.located(key)
+        && let Ok(bytes @ 1..PLAUSIBLE_BARE_BYTES) = scalar::integer(found.text)
+    {
+        let reason =
+            format!("has no unit, and counts bytes; write for example {bytes}MB or {bytes}GB");
+        reader.doubt(&found, reason);
+    }
 }
 
 /// Two mirrors cannot answer for one registry.

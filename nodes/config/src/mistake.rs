@@ -3,7 +3,10 @@
 //! A configuration is read to its end, so that all findings are reported at once.
 
 use std::borrow::Cow;
+use std::collections::HashSet;
 use std::fmt::{self, Write as _};
+
+use crate::doubt::Doubt;
 
 /// Longer values are shortened in messages: the beginning is enough to find them.
 const SHOWN_VALUE_CHARS: usize = 80;
@@ -181,6 +184,20 @@ pub enum Warning {
     },
 }
 
+impl Warning {
+    /// Whether the warning is about the key or variable that a mistake is about.
+    pub(crate) fn has_place_of(&self, mistake: &Mistake) -> bool {
+        match self {
+            Self::UnknownKey { key, .. } => *key == mistake.key,
+            Self::UnknownVariable { variable, .. } => {
+                matches!(&mistake.origin, ValueOrigin::Variable(name) if name == variable)
+            }
+            Self::Adjusted { origin, .. } => *origin == mistake.origin,
+            Self::NotYet { .. } | Self::Unusable { .. } => false,
+        }
+    }
+}
+
 impl fmt::Display for Warning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let f = &mut Printable(f);
@@ -228,6 +245,9 @@ impl fmt::Display for Warning {
 pub(crate) struct Findings {
     pub(crate) mistakes: Vec<Mistake>,
     pub(crate) warnings: Vec<Warning>,
+    pub(crate) doubts: Vec<Doubt>,
+    /// Keys that are no settings, and not meant as such: they define anchors.
+    pub(crate) anchor_holders: HashSet<String>,
 }
 
 impl Findings {

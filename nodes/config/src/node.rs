@@ -4,6 +4,8 @@
 
 mod builder;
 
+use std::collections::HashSet;
+
 pub use builder::MAX_BYTES;
 pub(crate) use builder::parse;
 
@@ -38,6 +40,19 @@ pub(crate) struct YamlDocument {
     pub(crate) ignored_from: Option<usize>,
     /// Lines, with warnings, that YAML probably reads in another way than the author meant.
     pub(crate) warnings: Vec<(usize, String)>,
+    pub(crate) repeated: Vec<RepeatedKey>,
+    /// The keys of the root whose value has an anchor, or a value directly below it.
+    pub(crate) anchor_holders: HashSet<String>,
+}
+
+/// A key that a map has for the second time.
+#[derive(Debug)]
+pub(crate) struct RepeatedKey {
+    /// The path from the root, with a dot before each name: `.rules[0].tags`.
+    pub(crate) key: String,
+    pub(crate) origin: ValueOrigin,
+    /// The value that it had until then.
+    pub(crate) earlier: ConfigNode,
 }
 
 /// The reason why a text is not valid YAML, or exceeds a limit.

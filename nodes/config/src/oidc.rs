@@ -57,7 +57,10 @@ impl OidcSettings {
             oidc.missing("clientsecret", register);
         }
         let scopes = scopes(oidc);
-        let token_days = oidc.read("tokendays", |text| scalar::within(text, 1, 3650));
+        let token_days = oidc.read("tokendays", |text| match scalar::parse_period(text) {
+            Ok(period) => scalar::within(&(period.as_secs() / 86_400).to_string(), 1, 3650),
+            Err(_without_unit) => scalar::within(text, 1, 3650),
+        });
         let mut text = |key, default: &str| oidc.text(key).unwrap_or_else(|| default.to_owned());
         Some(Self {
             name: text("name", "single sign-on"),

@@ -5,7 +5,9 @@ use std::borrow::Cow;
 use crate::mistake::{Findings, ValueOrigin};
 use crate::node::{self, NodeValue, YamlError};
 
-/// The text with its line ends, and with ordinary spaces as indentation.
+const NO_BREAK: char = '\u{a0}';
+
+/// The text with its line ends, and with ordinary spaces as indentation and around keys.
 pub(crate) fn repaired<'t>(text: &'t str, findings: &mut Findings) -> Cow<'t, str> {
     let text = match separated(text) {
         Some(separated) => {
@@ -18,19 +20,24 @@ pub(crate) fn repaired<'t>(text: &'t str, findings: &mut Findings) -> Cow<'t, st
         }
         None => Cow::Borrowed(text),
     };
-    let Some(line) = text.lines().position(is_indented_wrongly) else {
+    let mut changed = text.lines().enumerate();
+    let Some((index, line)) = changed.find(|(_, line)| spaced(line) != *line) else {
         return text;
     };
-    let warning = "the indentation has no-break spaces, which are read as ordinary ones";
-    warn(findings, line.saturating_add(1), warning);
-    let lines = text.lines().map(indented);
-    Cow::Owned(lines.collect())
+    let warning = if line.trim_start_matches(' ').starts_with(NO_BREAK) {
+        "the indentation has no-break spaces, which are read as ordinary ones"
+    } else {
+        "there are no-break spaces around the key, which are read as ordinary ones"
+    };
+    warn(findings, index.saturating_add(1), warning);
+    let lines: Vec<String> = text.lines().map(spaced).collect();
+    Cow::Owned(lines.join("\n") + "\n")
 }
 
 /// The remedy for characters that the parser does not take for spaces.
 pub(crate) fn hint(text: &str, fault: &YamlError) -> &'static str {
     let mut lines = text.lines().skip(fault.line.saturating_sub(2)).take(2);
-    if lines.any(|line| line.contains('\u{a0}')) {
+    if lines.any(|line| line.contains(NO_BREAK)) {
         "; there is a no-break space on this line or the one before; replace it with an ordinary one"
     } else if fault.reason.starts_with("tabs") {
         "; indent with spaces"
@@ -58,19 +65,26 @@ fn separated(text: &str) -> Option<String> {
     }
 }
 
-fn is_indented_wrongly(line: &str) -> bool {
-    indentation(line).contains('\u{a0}')
-}
-
-fn indentation(line: &str) -> &str {
-    let rest = line.trim_start_matches([' ', '\u{a0}']);
-    line.strip_suffix(rest).unwrap_or_default()
-}
-
-fn indented(line: &str) -> String {
-    let before = indentation(line);
-    let rest = line.strip_prefix(before).unwrap_or(line);
-    format!("{}{rest}\n", before.replace('\u{a0}', " "))
+/// A line with ordinary spaces up to its value, which stays as it is.
+fn spaced(line: &str) -> String {
+    let is_in_key = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-' | '/');
+    let mut rest = line.trim_start_matches([' ', NO_BREAK]);
+    if let Some(item) = rest.strip_prefix('-').filter(|it| it.starts_with(NO_BREAK)) {
+        rest = item.trim_start_matches(NO_BREAK);
+    }
+    let after_key = rest
+        .strip_prefix("- ")
+        .unwrap_or(rest)
+        .trim_start_matches(is_in_key);
+    if let Some(value) = after_key.trim_start_matches(NO_BREAK).strip_prefix(':') {
+        rest = value.trim_start_matches(NO_BREAK);
+    }
+    // Spaces alone are no value.
+    if rest.trim().is_empty() {
+        rest = "";
+    }
+    let before = line.strip_suffix(rest).unwrap_or_default();
+    format!("{}{rest}", before.replace(NO_BREAK, " "))
 }
 
 #[cfg(test)]
@@ -113,6 +127,27 @@ mod tests {
             assert_eq!(warnings.len(), 1, "{warnings:?}");
             assert!(warnings[0].starts_with(warning), "{warnings:?}");
         }
+    }
+
+    #[test]
+    fn no_break_spaces_around_a_key_are_read_with_a_warning() {
+        let text = format!("{TEXT}immutable:\n  - repositories: [a]\n    tags: [b]\n");
+        let (expected, _) = load(&text);
+        for (from, to) in [
+            (": ", ":\u{a0}"),
+            (":\n", ":\u{a0}\n"),
+            (":", "\u{a0}:"),
+            ("- ", "-\u{a0}"),
+        ] {
+            let (read, warnings) = load(&text.replace(from, to));
+            assert_eq!(read, expected, "{to:?}");
+            assert!(
+                warnings[0].contains("no-break spaces around the key"),
+                "{warnings:?}"
+            );
+        }
+        let (config, _) = load(&TEXT.replace("\"a\\tb\"", "\u{a0}a:\u{a0}b"));
+        assert_eq!(config.http.secret.unwrap().expose(), "\u{a0}a:\u{a0}b");
     }
 
     #[test]

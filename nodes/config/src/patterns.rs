@@ -1,40 +1,215 @@
-//! Patterns for images, in `immutable` and `retention`. Both lists are mandatory: a rule without one would mean another set of images.
+//! Patterns for repositories and tags, and those that cannot mean what their author meant.
+
+use roadstead_oci::{Name, Tag};
 
 use crate::access::texts;
 use crate::node::ConfigNode;
 use crate::reader::SettingReader;
 use crate::scalar::InvalidValue;
 
-/// `repositories`: `*` stands for any text within a component, `**` for any text.
+/// The names that a pattern is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum PatternKind {
+    /// `*` stands for any text within a component, `**` for any text.
+    Repositories,
+    /// `*` stands for any text.
+    Tags,
+}
+
+/// `repositories` of a rule in `immutable` or `retention`.
 pub(crate) fn repositories(rule: &mut SettingReader<'_>) -> Vec<String> {
-    let is_allowed = |c: char| {
-        c.is_ascii_lowercase() || c.is_ascii_digit() || matches!(c, '.' | '_' | '-' | '/' | '*')
-    };
-    let reason = "matches no repository: names have lower-case letters, digits and . _ - /";
-    patterns(rule, "repositories", "[\"team/**\"]", (reason, &is_allowed))
+    let example = "[\"team/**\"]";
+    required(rule, "repositories", example, PatternKind::Repositories)
 }
 
-/// `tags`: `*` stands for any text.
+/// `tags` of such a rule.
 pub(crate) fn tags(rule: &mut SettingReader<'_>) -> Vec<String> {
-    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-' | '*');
-    let reason = "matches no tag: tags have letters, digits and . _ -";
-    patterns(rule, "tags", "[\"v*\"]", (reason, &is_allowed))
+    required(rule, "tags", "[\"v*\"]", PatternKind::Tags)
 }
 
-fn patterns(
+/// Reports the doubtful ones in another list of patterns for repositories.
+pub(crate) fn check_repositories(reader: &mut SettingReader<'_>, key: &str) {
+    check(reader, key, PatternKind::Repositories);
+}
+
+/// A rule without one of its lists would mean another set of images.
+fn required(
     rule: &mut SettingReader<'_>,
     key: &str,
     example: &str,
-    (reason, is_allowed): (&str, &dyn Fn(char) -> bool),
+    kind: PatternKind,
 ) -> Vec<String> {
     if !rule.node(key).is_some_and(ConfigNode::is_set) {
         rule.missing(key, &format!("write patterns, as in {example}"));
     }
-    texts(rule, key, |text| {
-        if text.chars().all(is_allowed) {
-            Ok(text.to_owned())
-        } else {
-            Err(InvalidValue::new(reason))
-        }
+    check(rule, key, kind);
+    texts(rule, key, |text| match kind.flaw(text) {
+        Some(reason) if !text.chars().all(|c| kind.allows(c)) => Err(InvalidValue::new(reason)),
+        _ => Ok(text.to_owned()),
     })
+}
+
+fn check(reader: &mut SettingReader<'_>, key: &str, kind: PatternKind) {
+    for found in reader.texts(key) {
+        if let Some(reason) = kind.flaw(found.text) {
+            reader.doubt(&found, reason);
+        }
+    }
+}
+
+impl PatternKind {
+    fn allows(self, c: char) -> bool {
+        let is_of_kind = match self {
+            Self::Repositories => c.is_ascii_lowercase() || c == '/',
+            Self::Tags => c.is_ascii_uppercase() || c.is_ascii_lowercase(),
+        };
+        is_of_kind || c.is_ascii_digit() || matches!(c, '.' | '_' | '-' | '*')
+    }
+
+    /// A letter fits everywhere in a name, so no other text in the place of the stars makes a valid one if it does not.
+    fn can_match(self, pattern: &str) -> bool {
+        let name = pattern.replace('*', "a");
+        match self {
+            Self::Repositories => !pattern.contains("***") && name.parse::<Name>().is_ok(),
+            Self::Tags => name.parse::<Tag>().is_ok(),
+        }
+    }
+
+    /// The mistake in a pattern, with its remedy.
+    fn flaw(self, pattern: &str) -> Option<String> {
+        let meant = self.corrected(pattern);
+        if self.can_match(pattern) {
+            return (meant != pattern).then(|| {
+                let literal = without_expressions(pattern, ".**");
+                format!(
+                    "looks like a regular expression, but matches only names with that dot; write \"{meant}\", or \
+                     \"{literal}\" if the dot is meant"
+                )
+            });
+        }
+        let (what, rule) = match self {
+            Self::Repositories => (
+                "repository",
+                "names have lower-case letters and digits, with . _ - / between them",
+            ),
+            Self::Tags => (
+                "tag",
+                "tags have up to 128 letters, digits and . _ -, and begin with neither . nor -",
+            ),
+        };
+        let remedy = if self.can_match(&meant) {
+            format!("write \"{meant}\"")
+        } else {
+            "write * for any text".to_owned()
+        };
+        Some(format!(
+            "matches no {what}: {rule}; patterns are not regular expressions; {remedy}"
+        ))
+    }
+
+    /// The pattern without the habits of regular expressions and of paths.
+    fn corrected(self, pattern: &str) -> String {
+        let pattern = pattern.trim().trim_start_matches('^').trim_end_matches('$');
+        let pattern = pattern.replace(".+", ".*").replace("\\.", ".");
+        if self == Self::Tags {
+            return without_expressions(&pattern, "*");
+        }
+        let pattern = without_expressions(&pattern.to_lowercase(), "**").replace("***", "**");
+        let rest = if pattern.ends_with('/') { "**" } else { "" };
+        format!("{}{rest}", pattern.trim_start_matches('/'))
+    }
+}
+
+/// Replaces each `.*` that is meant as "any text". It is meant as a dot and any text in versions (`v1.*`, `*.*`,
+/// `1.0-rc.*`, `*-rc.*`), and where it is written as `.**`.
+fn without_expressions(pattern: &str, any: &str) -> String {
+    let (mut replaced, mut rest) = (String::new(), pattern);
+    while let Some((before, after)) = rest.split_once(".*") {
+        replaced.push_str(before);
+        let component = replaced.rsplit('/').next().unwrap_or_default();
+        let is_version = component.contains(|c: char| c.is_ascii_digit() || c == '*')
+            && !component.ends_with(['.', '_', '-']);
+        let is_dot = is_version || after.starts_with('*');
+        replaced.push_str(if is_dot { ".*" } else { any });
+        rest = after;
+    }
+    replaced + rest
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::PatternKind::{Repositories, Tags};
+    use super::*;
+
+    #[test]
+    fn patterns_for_versions_and_namespaces_are_proper() {
+        for pattern in [
+            "*",
+            "**",
+            "v*",
+            "v1.*",
+            "1.2.*",
+            "v*.*.*",
+            "*.*",
+            "*-rc.*",
+            "v1.0-rc.*",
+            "nightly.**",
+            "_x",
+            "release-*",
+            "Latest",
+            "*.sig",
+        ] {
+            assert_eq!(Tags.flaw(pattern), None, "{pattern}");
+        }
+        for pattern in [
+            "*",
+            "**",
+            "team/**",
+            "**/app",
+            "team-*/a__b",
+            "docker.io/*/*",
+            "a/v1.*",
+            "*.example/**",
+        ] {
+            assert_eq!(Repositories.flaw(pattern), None, "{pattern}");
+        }
+    }
+
+    #[test]
+    fn a_pattern_that_cannot_be_meant_has_a_remedy() {
+        for (kind, pattern, remedy) in [
+            (Tags, ".*", "write \"*\""),
+            (Tags, "v.*", "write \"v*\", or \"v.**\" if"),
+            (Tags, "release-.*", "write \"release-*\""),
+            (Tags, "v1-.*", "write \"v1-*\""),
+            (Tags, ".*-rc", "write \"*-rc\""),
+            (Tags, "^v.+$", "write \"v*\""),
+            (Tags, "-rc*", "write * for any text"),
+            (Tags, &"a".repeat(129), "up to 128"),
+            (Repositories, ".*", "write \"**\""),
+            (Repositories, "team/.*", "write \"team/**\""),
+            (Repositories, "team.*", "write \"team**\""),
+            (Repositories, "team/", "write \"team/**\""),
+            (Repositories, "/team/app", "write \"team/app\""),
+            (Repositories, "Team/*", "write \"team/*\""),
+            (Repositories, "team/***", "write \"team/**\""),
+            (Repositories, "team//app", "matches no repository"),
+            (Repositories, "team-/*", "matches no repository"),
+            (Repositories, "library/nginx:1", "matches no repository"),
+        ] {
+            let flaw = kind.flaw(pattern).unwrap_or_default();
+            assert!(flaw.contains(remedy), "{pattern}: {flaw}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn a_pattern_that_matches_a_name_is_known_to(name in "[a1._/-]{1,8}", from in 0..8_usize, length in 0..4_usize) {
+            let pattern = format!("{}**{}", name.get(..from).unwrap_or(&name), name.get(from + length..).unwrap_or(""));
+            prop_assert!(name.parse::<Name>().is_err() || Repositories.can_match(&pattern), "{pattern}");
+            prop_assert!(name.parse::<Tag>().is_err() || Tags.can_match(&pattern), "{pattern}");
+        }
+    }
 }

@@ -4,6 +4,7 @@ use std::collections::HashSet;
 
 use roadstead_oci::Name;
 
+use crate::mirror::doubt_bare_size;
 use crate::reader::SettingReader;
 use crate::scalar::{self, InvalidValue};
 
@@ -23,6 +24,11 @@ impl QuotaSettings {
             let example = "write a namespace, as in team, or / for all repositories";
             let prefix = quota.required("prefix", example, prefix);
             let limit = quota.required("limit", "write a size, as in 50GB", scalar::size);
+            doubt_bare_size(quota, "limit");
+            if let Some(found) = quota.located("limit").filter(|it| it.text == "0") {
+                let reason = "refuses every push; remove the quota for no limit, or write 0B";
+                quota.doubt(&found, reason);
+            }
             let (prefix, limit) = prefix.zip(limit)?;
             if !seen.insert(prefix.clone()) {
                 quota.mistake("prefix", "has a quota already; remove one of the two");

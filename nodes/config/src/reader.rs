@@ -4,10 +4,12 @@
 //! table of keys has reported wrong shapes (a map instead of a list) before; here such values are absent.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
+use crate::doubt::{DeletingSection, Doubt};
 use crate::mistake::{Findings, Mistake, ValueOrigin, Warning};
 use crate::node::ConfigNode;
-use crate::scalar::InvalidValue;
+use crate::scalar::{self, InvalidValue};
 use crate::schema;
 use crate::secret::Secret;
 
@@ -123,13 +125,52 @@ impl<'a> SettingReader<'a> {
         key: &str,
         parse: impl FnOnce(&str) -> Result<T, InvalidValue>,
     ) -> Option<T> {
+        let found = self.located(key)?;
+        self.parse(&found, parse)
+    }
+
+    /// The text of a key with its place; `None` if it is absent or empty.
+    pub(crate) fn located(&self, key: &str) -> Option<LocatedText<'a>> {
         let node = self.node(key)?;
-        let found = LocatedText {
+        Some(LocatedText {
             key: self.full(key),
             origin: &node.origin,
             text: node.text()?,
+        })
+    }
+
+    /// As [`read`](Self::read), for a period that needs a unit.
+    pub(crate) fn period(
+        &mut self,
+        key: &str,
+        parse: impl FnOnce(&str) -> Result<Duration, InvalidValue>,
+    ) -> Option<Duration> {
+        let found = self.located(key)?;
+        let Some(reason) = scalar::missing_unit(found.text) else {
+            return self.parse(&found, parse);
         };
-        self.parse(&found, parse)
+        if DeletingSection::of(&found.key).is_some() {
+            self.doubt(&found, reason);
+            return None;
+        }
+        let period = self.parse(&found, parse)?;
+        let text =
+            format!("has no unit, and counts nanoseconds: {period:?}; write a unit, as in 90s");
+        self.warning(key, text);
+        Some(period)
+    }
+
+    /// Reports a value that is probably not what its author meant. It switches off a section that removes content, and
+    /// is a warning in other sections.
+    pub(crate) fn doubt(&mut self, found: &LocatedText<'_>, reason: impl Into<String>) {
+        let mistake = invalid_value_mistake(found, InvalidValue::new(reason));
+        match DeletingSection::of(&found.key) {
+            Some(section) => self.findings.doubts.push(Doubt::new(section, mistake)),
+            None => self.findings.warnings.push(Warning::Unusable {
+                mistake,
+                instead: "it is used as it is written".to_owned(),
+            }),
+        }
     }
 
     /// As [`read`](Self::read), for a value with which the CNCF registry starts though it is invalid: a warning names
@@ -140,12 +181,7 @@ impl<'a> SettingReader<'a> {
         instead: &str,
         parse: impl FnOnce(&str) -> Result<T, InvalidValue>,
     ) -> Option<T> {
-        let node = self.node(key)?;
-        let found = LocatedText {
-            key: self.full(key),
-            origin: &node.origin,
-            text: node.text()?,
-        };
+        let found = self.located(key)?;
         self.parse_or_warn(&found, instead, parse)
     }
 

@@ -6,7 +6,7 @@ use crate::access::texts;
 use crate::node::ConfigNode;
 use crate::patterns;
 use crate::reader::SettingReader;
-use crate::scalar::{self, InvalidValue};
+use crate::scalar;
 
 const INTERVAL: Duration = Duration::from_hours(24);
 
@@ -64,9 +64,9 @@ impl RetentionSettings {
             return None;
         }
         let retention = &mut reader.below("retention");
-        let interval = retention.read("interval", scalar::duration);
+        let interval = retention.period("interval", scalar::duration);
         let interval = interval.unwrap_or(INTERVAL);
-        let undo = retention.read("undo", scalar::duration).unwrap_or(UNDO);
+        let undo = retention.period("undo", scalar::duration).unwrap_or(UNDO);
         let rules = retention.each("rules", |rule| Some(RetentionRule::read(rule)));
         if !retention.node("rules").is_some_and(ConfigNode::is_set) {
             retention.missing("rules", "write at least one, or remove retention");
@@ -74,10 +74,33 @@ impl RetentionSettings {
         Some(Self {
             interval: Some(interval).filter(|interval| !interval.is_zero()),
             undo,
-            in_use: retention.read("inuse", scalar::duration).unwrap_or(IN_USE),
+            in_use: retention
+                .period("inuse", scalar::duration)
+                .unwrap_or(IN_USE),
             ignore_pulls: texts(retention, "ignorepulls", |name| Ok(name.to_owned())),
             rules,
         })
+    }
+
+    /// In the place of a doubtful section. It removes no tag, and protects images in use from the garbage collection in
+    /// every repository that the section may have meant.
+    pub(crate) fn keeping_all(doubtful: Option<Self>) -> Self {
+        let (undo, in_use) = doubtful.map_or((UNDO, IN_USE), |it| (it.undo, it.in_use));
+        let rule = RetentionRule {
+            repositories: vec!["**".to_owned()],
+            tags: vec!["*".to_owned()],
+            keep: KeepSettings {
+                always: true,
+                ..KeepSettings::default()
+            },
+        };
+        Self {
+            interval: None,
+            undo: undo.max(UNDO),
+            in_use: in_use.max(IN_USE),
+            ignore_pulls: Vec::new(),
+            rules: vec![rule],
+        }
     }
 }
 
@@ -92,8 +115,7 @@ impl RetentionRule {
 }
 
 impl KeepSettings {
-    /// A criterion that cannot be read is a mistake, even where other sections have a default: without it, the rule would
-    /// keep less.
+    /// No criterion has a default: without it, the rule would keep less.
     fn read(keep: &mut SettingReader<'_>) -> Self {
         let entries = keep.node("").map_or(&[][..], ConfigNode::entries);
         for (name, _) in entries {
@@ -105,8 +127,8 @@ impl KeepSettings {
         }
         let read = Self {
             newest: keep.read("newest", scalar::positive),
-            pushed_within: keep.read("pushedwithin", age),
-            pulled_within: keep.read("pulledwithin", age),
+            pushed_within: keep.period("pushedwithin", scalar::positive_duration),
+            pulled_within: keep.period("pulledwithin", scalar::positive_duration),
             always: keep.read("always", scalar::boolean).unwrap_or_default(),
         };
         if !keep.is_set() {
@@ -121,21 +143,15 @@ impl KeepSettings {
     }
 }
 
-fn age(text: &str) -> Result<Duration, InvalidValue> {
-    scalar::positive_duration(text).map_err(|invalid| InvalidValue {
-        instead: None,
-        ..invalid
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Config;
+    use crate::{Config, LoadedConfig};
 
     fn load(retention: &str) -> Result<Option<RetentionSettings>, String> {
         let text = format!("version: 0.1\nstorage: inmemory\nretention: {retention}\n");
-        let loaded = Config::load(&text, []).map_err(|mistakes| mistakes.to_string())?;
+        let loaded = Config::load(&text, []).and_then(LoadedConfig::without_doubts);
+        let loaded = loaded.map_err(|mistakes| mistakes.to_string())?;
         assert_eq!(loaded.warnings, []);
         Ok(loaded.config.retention)
     }

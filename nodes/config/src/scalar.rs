@@ -1,4 +1,4 @@
-//! Parses scalars: YAML 1.1's booleans and integers, Go's durations, and words of a list.
+//! Parses scalars: YAML 1.1's booleans and integers, Go's durations with days and weeks, and words of a list.
 //!
 //! Quotes make no difference: variables arrive without quotes, and compose files often have them.
 
@@ -173,7 +173,7 @@ fn unit_bytes(unit: &str) -> Option<i128> {
     Some(i128::pow(base, power))
 }
 
-/// A duration that is not negative: `1h30m`, `500ms`. A number without a unit counts nanoseconds.
+/// A duration that is not negative: `1h30m`, `500ms`, `30d`. A number without a unit counts nanoseconds.
 pub(crate) fn duration(text: &str) -> Result<Duration, InvalidValue> {
     let nanoseconds = nanoseconds(text)?;
     let positive = u64::try_from(nanoseconds);
@@ -203,14 +203,63 @@ fn without_unit(text: &str, number: i64) -> InvalidValue {
     }
 }
 
-/// Go's `time.ParseDuration`, or an integer, which counts nanoseconds.
+/// The remedy, if a period that may last for days is a number without a unit.
+pub(crate) fn missing_unit(text: &str) -> Option<String> {
+    let number = integer(text).ok().filter(|number| *number > 0)?;
+    let (counted, seconds) = match number {
+        ..3600 => {
+            return Some(format!(
+                "has no unit; write for example {number}d or {number}h"
+            ));
+        }
+        // A minute as nanoseconds, and many centuries as seconds.
+        3600..60_000_000_000 => ("seconds", number),
+        _ => ("nanoseconds", number / 1_000_000_000),
+    };
+    let mut units = [(86_400, "d"), (3600, "h"), (60, "m")].into_iter();
+    let (length, unit) = units
+        .find(|(length, _)| seconds % length == 0)
+        .unwrap_or((1, "s"));
+    let meant = seconds / length;
+    Some(format!(
+        "has no unit; if it counts {counted}, write {meant}{unit}"
+    ))
+}
+
+/// A period of the command line, with the units that settings have. The error is the remedy.
+pub fn parse_period(text: &str) -> Result<Duration, String> {
+    let nanoseconds =
+        with_units(text).map_err(|invalid| missing_unit(text).unwrap_or(invalid.reason))?;
+    let milliseconds = u64::try_from(nanoseconds / 1_000_000);
+    let milliseconds = milliseconds.map_err(|_out_of_range| "is negative, or too long")?;
+    Ok(Duration::from_millis(milliseconds))
+}
+
+/// A duration with units, or an integer, which counts nanoseconds.
 pub(crate) fn nanoseconds(text: &str) -> Result<i64, InvalidValue> {
     match integer(text) {
-        Ok(bare @ 1..SHORTEST_BARE) => return Err(without_unit(text, bare)),
-        Ok(bare) => return Ok(bare),
-        Err(_has_a_unit) => {}
+        Ok(bare @ 1..SHORTEST_BARE) => Err(without_unit(text, bare)),
+        Ok(bare) => Ok(bare),
+        Err(_has_a_unit) => i64::try_from(with_units(text)?)
+            .map_err(|_too_long| InvalidValue::new("is too long; the limit is 292 years")),
     }
-    let invalid = || InvalidValue::new("is not a duration; write for example 90s, 10m or 1h30m");
+}
+
+/// Go's `time.ParseDuration` as nanoseconds, with days and weeks, spaces, and units as words.
+fn with_units(text: &str) -> Result<i128, InvalidValue> {
+    let invalid = || {
+        let unit = text.trim_start_matches(|c: char| !c.is_alphabetic());
+        let is_long = unit == "M"
+            || ["mo", "y"]
+                .iter()
+                .any(|it| unit.to_lowercase().starts_with(it));
+        InvalidValue::new(if is_long {
+            "is not a duration, since months and years differ in length; write days, as in 30d or 365d"
+        } else {
+            "is not a duration; write for example 90s, 1h30m, 30d or 2w"
+        })
+    };
+    let text = text.trim();
     let (sign, mut rest) = match text.strip_prefix('-') {
         Some(rest) => (-1, rest),
         None => (1, text.strip_prefix('+').unwrap_or(text)),
@@ -224,8 +273,7 @@ pub(crate) fn nanoseconds(text: &str) -> Result<i64, InvalidValue> {
         total = total.saturating_add(part);
         rest = after;
     }
-    i64::try_from(sign * total)
-        .map_err(|_too_long| InvalidValue::new("is too long; the limit is 292 years"))
+    Ok(sign * total)
 }
 
 /// The first number with its unit, as nanoseconds, and the rest of the text.
@@ -241,14 +289,14 @@ fn duration_part(text: &str) -> Option<(i128, &str)> {
     }
     let number_starts = |c: char| c.is_ascii_digit() || c == '.';
     let (unit, rest) = rest.split_at(rest.find(number_starts).unwrap_or(rest.len()));
-    let unit = unit_nanoseconds(unit)?;
+    let unit = unit_nanoseconds(unit.trim())?;
     let whole: i128 = whole.bytes().fold(0, push_digit);
-    // Further digits are below a nanosecond, even of an hour.
+    // Further digits are below a nanosecond, even of a week.
     let kept = fraction.bytes().take(18);
     let scale = kept.clone().fold(1_i128, |scale, _| scale * 10);
     let fraction = kept.fold(0, push_digit);
     let nanoseconds = whole.saturating_mul(unit) + fraction * unit / scale;
-    Some((nanoseconds.min(i128::from(i64::MAX) + 1), rest))
+    Some((nanoseconds, rest))
 }
 
 /// Keeps the number small enough to be multiplied by a unit.
@@ -263,9 +311,19 @@ fn unit_nanoseconds(unit: &str) -> Option<i128> {
         // The micro sign and the Greek letter.
         "us" | "\u{b5}s" | "\u{3bc}s" => 1_000,
         "ms" => 1_000_000,
-        "s" => 1_000_000_000,
+        // `M` may be meant as months.
         "m" => 60_000_000_000,
-        "h" => 3_600_000_000_000,
+        _ => unit_seconds(&unit.to_ascii_lowercase())? * 1_000_000_000,
+    })
+}
+
+fn unit_seconds(unit: &str) -> Option<i128> {
+    Some(match unit {
+        "s" | "sec" | "secs" | "second" | "seconds" => 1,
+        "min" | "mins" | "minute" | "minutes" => 60,
+        "h" | "hr" | "hrs" | "hour" | "hours" => 3600,
+        "d" | "day" | "days" => 86_400,
+        "w" | "week" | "weeks" => 604_800,
         _ => return None,
     })
 }

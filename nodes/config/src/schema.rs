@@ -246,6 +246,12 @@ pub(crate) fn is_known(key: &str) -> bool {
     ROOT.find(&names).is_some()
 }
 
+/// Whether the table has this name at any depth below a key.
+pub(crate) fn has_name(key: &str, name: &str) -> bool {
+    let names: Vec<&str> = segments(key).collect();
+    ROOT.find(&names).is_some_and(|level| level.has_name(name))
+}
+
 /// The parts of a key as messages write it: `endpoints[0].url` is `endpoints`, `0]`, `url`.
 fn segments(key: &str) -> impl Iterator<Item = &str> {
     key.split(['.', '['])
@@ -328,6 +334,10 @@ impl KeyLevel {
 
     fn is_single(&self) -> bool {
         self.kind_name() == Some("a single value")
+    }
+
+    fn has_name(&self, name: &str) -> bool {
+        self.names.contains_key(name) || self.children().any(|level| level.has_name(name))
     }
 
     fn has_secrets(&self) -> bool {

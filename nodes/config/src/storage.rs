@@ -263,13 +263,13 @@ impl UploadPurging {
                 .read("storage.maintenance.uploadpurging.enabled", scalar::boolean)
                 .unwrap_or(default.enabled),
             age: reader
-                .read(
+                .period(
                     "storage.maintenance.uploadpurging.age",
                     scalar::positive_duration,
                 )
                 .unwrap_or(default.age),
             interval: reader
-                .read(
+                .period(
                     "storage.maintenance.uploadpurging.interval",
                     scalar::positive_duration,
                 )

@@ -322,7 +322,7 @@ fn mistakes_can_cross_threads_as_errors() {
 
 #[test]
 fn a_non_breaking_space_is_named() {
-    let text = "version: 0.1\nstorage: inmemory\nlog:\u{a0}\n  level: info\n";
+    let text = "version: 0.1\nstorage: inmemory\n'log':\u{a0}\n  level: info\n";
     let reported = Config::load(text, []).unwrap_err().to_string();
     assert!(reported.contains("no-break space"), "{reported}");
 }

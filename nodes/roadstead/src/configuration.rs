@@ -18,9 +18,13 @@ pub(crate) fn load(argument: Option<PathBuf>) -> Result<LoadedConfig> {
     load_with_path(argument).map(|(loaded, _)| loaded)
 }
 
-/// As [`load`], for `roadstead check`: a file for a gateway need not have `storage`.
+/// As [`load`], for `roadstead check`: a file for a gateway need not have `storage`, and doubtful settings are mistakes.
 pub(crate) fn load_to_check(argument: Option<PathBuf>) -> Result<LoadedConfig> {
-    read_with(argument, Config::load_to_check).map(|(loaded, _)| loaded)
+    let (loaded, path) = read_with(argument, Config::load_to_check)?;
+    loaded.without_doubts().with_context(|| match path {
+        Some(path) => format!("the configuration {}", path.display()),
+        None => "the configuration".to_owned(),
+    })
 }
 
 /// As [`load`], for a gateway: the file need not have `storage`.

@@ -75,6 +75,9 @@ fn check(config: &Config, request: CollectRequest) -> Result<()> {
         bail!(storage::NO_DRIVER);
     }
     let removes = matches!(request, CollectRequest::Collect(options) if !options.dry_run);
+    if let Some(refusal) = config.doubts.collection().filter(|_| removes) {
+        bail!(refusal);
+    }
     if storage.read_only && removes {
         bail!(
             "storage.maintenance.readonly: the storage is read-only; --dry-run lists content that could be removed"

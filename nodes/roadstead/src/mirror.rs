@@ -99,6 +99,13 @@ impl From<MirrorSubcommand> for MirrorCommand {
 pub(crate) fn run(options: MirrorArguments, command: MirrorSubcommand) -> Result<ExitCode> {
     let config = configuration::load(options.config)?.config;
     check(&config)?;
+    if let MirrorSubcommand::Evict { images } = &command
+        && let Some(refusal) = images
+            .iter()
+            .find_map(|it| config.doubts.eviction(&it.repository))
+    {
+        bail!(refusal);
+    }
     let is_list = matches!(command, MirrorSubcommand::List { .. });
     let mut output = MirrorOutput::new(options.json, is_list);
     let command = MirrorCommand::from(command);

@@ -72,6 +72,11 @@ pub(crate) enum Action {
 
 pub(crate) fn run(options: RetentionArguments, action: Action) -> Result<ExitCode> {
     let loaded = configuration::load(options.config)?;
+    if let Some(refusal) = loaded.config.doubts.retention()
+        && matches!(action, Action::Preview { .. } | Action::Run)
+    {
+        bail!(refusal);
+    }
     let instance = uuid::Uuid::new_v4().to_string();
     let logging = log::start(&loaded.config.log, &[], &instance)?;
     let runtime = tokio::runtime::Builder::new_multi_thread()

@@ -83,6 +83,9 @@ fn run_logged(
     for warning in warnings {
         tracing::warn!("{warning}");
     }
+    for doubt in config.doubts.all() {
+        tracing::error!(section = doubt.section(), "{doubt}");
+    }
     open_files::raise();
     let disk_threads = match config.storage.driver {
         DriverKind::Filesystem { max_threads, .. } => max_threads,

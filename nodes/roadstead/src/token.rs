@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
-use roadstead_config::Config;
+use roadstead_config::{Config, parse_period};
 use roadstead_registry::NewAccessToken;
 use roadstead_telemetry::system_clock;
 
@@ -44,7 +44,7 @@ pub(crate) enum TokenCommand {
         /// `pull`, `push`, `delete`, `catalog` or `*`, separated by commas. A push needs `pull` and `push`.
         #[arg(long, value_delimiter = ',')]
         actions: Vec<String>,
-        /// The lifetime, such as `90d` or `12h`, or `never`.
+        /// The lifetime, such as `12h`, `90d` or `2w`, or `never`.
         #[arg(long, value_name = "LIFETIME")]
         expires: Lifetime,
     },
@@ -67,6 +67,12 @@ pub(crate) enum TokenCommand {
     },
 }
 
+/// A token must last until it has been copied to its client.
+const SHORTEST: Duration = Duration::from_mins(1);
+
+/// Every clock can add this.
+const LONGEST: Duration = Duration::from_secs(u32::MAX as u64 * 86_400);
+
 /// The time until a token expires; `None` for never.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Lifetime(Option<Duration>);
@@ -78,14 +84,11 @@ impl FromStr for Lifetime {
         if text == "never" {
             return Ok(Self(None));
         }
-        let seconds = [("d", 86_400), ("h", 3_600), ("m", 60)];
-        let lifetime = seconds.into_iter().find_map(|(unit, seconds)| {
-            let number: u32 = text.strip_suffix(unit)?.parse().ok()?;
-            (number > 0).then(|| Duration::from_secs(u64::from(number) * seconds))
-        });
-        lifetime
-            .map(|lifetime| Self(Some(lifetime)))
-            .ok_or("write a number with d, h or m, such as 90d, or never")
+        let period = parse_period(text).ok();
+        let period = period.filter(|period| (SHORTEST..=LONGEST).contains(period));
+        let lifetime =
+            period.ok_or("write a period of a minute or more, such as 12h, 90d or 2w, or never")?;
+        Ok(Self(Some(lifetime)))
     }
 }
 
@@ -184,10 +187,12 @@ mod tests {
     fn lifetimes_have_a_unit() {
         let days = |days: u64| Ok(Lifetime(Some(Duration::from_secs(days * 86_400))));
         assert_eq!("90d".parse(), days(90));
+        assert_eq!("2w".parse(), days(14));
+        assert_eq!("7 days".parse(), days(7));
         assert_eq!("48h".parse(), days(2));
         assert_eq!("1440m".parse(), days(1));
         assert_eq!("never".parse(), Ok(Lifetime(None)));
-        for text in ["", "90", "0d", "-1d", "d", "1.5h", "5s", "99999999999d"] {
+        for text in ["", "90", "0d", "-1d", "d", "6M", "5s", "99999999999d"] {
             assert!(text.parse::<Lifetime>().is_err(), "{text}");
         }
     }

@@ -22,11 +22,12 @@ mod upstream;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
+use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
 use crate::access::AccessLog;
-use labels::Method;
+use labels::{Method, SectionLabels};
 use process::process_registry;
 
 pub use self::http::{CompletedRequest, GaugeGuard};
@@ -57,6 +58,7 @@ struct RegistryFamilies {
     upstreams: upstream::UpstreamFamilies,
     connections: Gauge,
     upload_sessions: Gauge,
+    doubtful_settings: Family<SectionLabels, Gauge>,
     certificates: certificates::CertificateMetrics,
     access_log: Arc<OnceLock<AccessLog>>,
 }
@@ -79,6 +81,12 @@ impl Metrics {
             "Open upload sessions",
             upload_sessions.clone(),
         );
+        let doubtful_settings = Family::<SectionLabels, Gauge>::default();
+        registry.register(
+            "roadstead_doubtful_settings",
+            "Doubtful settings in a section of the configuration, which therefore removes nothing",
+            doubtful_settings.clone(),
+        );
         Self(Arc::new(RegistryFamilies {
             cluster: cluster::ClusterMetrics::new(&mut registry),
             collection: CollectionMetrics::new(&mut registry),
@@ -90,6 +98,7 @@ impl Metrics {
             upstreams: upstream::UpstreamFamilies::new(&mut registry),
             connections,
             upload_sessions,
+            doubtful_settings,
             certificates: certificates::CertificateMetrics::new(&mut registry),
             access_log,
             registry,
@@ -195,6 +204,13 @@ impl Metrics {
     pub fn upload_sessions(&self, count: usize) {
         let count = i64::try_from(count).unwrap_or(i64::MAX);
         self.0.upload_sessions.set(count);
+    }
+
+    /// The number of doubtful settings in a section of the configuration.
+    pub fn doubtful_settings(&self, section: &'static str, count: usize) {
+        let count = i64::try_from(count).unwrap_or(i64::MAX);
+        let labels = SectionLabels { section };
+        self.0.doubtful_settings.get_or_create(&labels).set(count);
     }
 
     /// When a certificate expires. `name` is the configured file or host.

@@ -74,7 +74,7 @@ fn mistakes_are_reported_together() {
         "storage.azure.accountkey (line 2): expected a single value, found a list",
         "storage.azure.container (line 2): is missing; write the name of a container that exists",
         "storage.azure.serviceurl (line 2): \"blob\" is not a URL; write for example https://registry.example",
-        "storage.azure.retry_delay (line 2): \"soon\" is not a duration; write for example 90s, 10m or 1h30m",
+        "storage.azure.retry_delay (line 2): \"soon\" is not a duration; write for example 90s, 1h30m, 30d or 2w",
         "storage.azure.credentials.tenantid (line 2): is missing; a login by client_secret needs it",
     ];
     assert_eq!(reported.unwrap_err(), expected);

@@ -5,6 +5,7 @@
 //! variables from files of `docker run --env-file` and from Kubernetes: a value that is quoted as a whole loses its
 //! quotes, and a line break at the end is dropped.
 
+use crate::doubt;
 use crate::mistake::{Findings, ValueOrigin};
 use crate::node::{self, ConfigNode, NodeValue, YamlError};
 use crate::schema::{ValueShape, ValueSyntax};
@@ -12,6 +13,8 @@ use crate::schema::{ValueShape, ValueSyntax};
 /// The setting that a variable names.
 pub(super) struct ValueReader<'a> {
     pub(super) variable: &'a str,
+    /// The path of the setting.
+    pub(super) key: &'a str,
     pub(super) origin: &'a ValueOrigin,
     pub(super) shape: ValueShape,
     pub(super) secret: bool,
@@ -28,11 +31,19 @@ impl ValueReader<'_> {
         match self.shape {
             ValueShape::Single(syntax) => Ok(self.single(value, syntax, findings)),
             ValueShape::List(syntax) => Ok(self.list(value, syntax, findings)),
-            ValueShape::Structure => self.yaml(value),
+            ValueShape::Structure => self.structure(value, findings),
             ValueShape::Free => Ok(self
                 .yaml(value)
                 .unwrap_or_else(|_text| ConfigNode::scalar(value, self.origin.clone()))),
         }
+    }
+
+    fn structure(&self, value: &str, findings: &mut Findings) -> Result<ConfigNode, YamlError> {
+        let document = node::parse(value, &|_line| self.origin.clone())?;
+        for repeated in &document.repeated {
+            doubt::repeated_key(&format!("{}{}", self.key, repeated.key), repeated, findings);
+        }
+        Ok(document.root)
     }
 
     fn yaml(&self, value: &str) -> Result<ConfigNode, YamlError> {

@@ -1,10 +1,10 @@
 //! Builds the tree from the parser's events, within limits, with aliases and merge keys resolved.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, StrInput, Tag};
 
-use super::{ConfigNode, MAX_DEPTH, NodeValue, YamlDocument, YamlError};
+use super::{ConfigNode, MAX_DEPTH, NodeValue, RepeatedKey, YamlDocument, YamlError};
 use crate::mistake::ValueOrigin;
 
 /// Large configurations have some ten thousand bytes.
@@ -46,6 +46,8 @@ pub(crate) fn parse(
         root,
         ignored_from,
         warnings: builder.warnings,
+        repeated: builder.repeated,
+        anchor_holders: builder.anchor_holders,
     })
 }
 
@@ -62,6 +64,10 @@ fn broken(text: &str, error: &ScanError) -> YamlError {
                 format!("{info}; a text that begins with {first} needs quotes"),
             )
         }
+        _ if written.contains('*') && error.info().contains("anchor") => YamlError::new(
+            line,
+            "a text that begins with * needs quotes, as in [\"*\"]; without them it is an alias of YAML",
+        ),
         _ => YamlError::new(line, error.info()),
     }
 }
@@ -106,6 +112,8 @@ struct NodeBuilder<'o> {
     anchors: HashMap<usize, ConfigNode>,
     values: usize,
     warnings: Vec<(usize, String)>,
+    repeated: Vec<RepeatedKey>,
+    anchor_holders: HashSet<String>,
     root: Option<ConfigNode>,
 }
 
@@ -117,6 +125,8 @@ impl<'o> NodeBuilder<'o> {
             anchors: HashMap::new(),
             values: 0,
             warnings: Vec::new(),
+            repeated: Vec::new(),
+            anchor_holders: HashSet::new(),
             root: None,
         }
     }
@@ -193,13 +203,12 @@ impl<'o> NodeBuilder<'o> {
             self.charge(node.count(), line)?;
             self.anchors.insert(anchor, node.clone());
         }
-        let replaces = self.stack.first().is_some_and(|frame| match &frame.open {
-            OpenCollection::Map {
-                key: Some((name, _)),
-                ..
-            } => REPLACED.contains(&name.as_str()),
-            OpenCollection::Map { .. } | OpenCollection::Seq(_) => false,
-        });
+        self.note_repetition(line)?;
+        let section = self.stack.first().and_then(|frame| frame.open.key());
+        let replaces = section.is_some_and(|name| REPLACED.contains(&name));
+        if anchor > 0 && self.stack.len() <= 2 {
+            self.anchor_holders.extend(section.map(str::to_owned));
+        }
         let repeated = match self.stack.last_mut() {
             None => {
                 self.root = Some(node);
@@ -213,6 +222,37 @@ impl<'o> NodeBuilder<'o> {
                 return Err(YamlError::new(line, "too many keys are repeated"));
             }
         }
+        Ok(())
+    }
+
+    /// Notes the key that waits for its value, if its map has it already.
+    fn note_repetition(&mut self, line: usize) -> Result<(), YamlError> {
+        let Some(OpenCollection::Map {
+            entries,
+            seen,
+            key: Some((name, key_line)),
+            ..
+        }) = self.stack.last().map(|frame| &frame.open)
+        else {
+            return Ok(());
+        };
+        if !seen.contains_key(name) {
+            return Ok(());
+        }
+        let Some((_, earlier)) = entries.iter().find(|(key, _)| key == name) else {
+            return Ok(());
+        };
+        let steps = self.stack.iter().map(|frame| match &frame.open {
+            OpenCollection::Seq(items) => format!("[{}]", items.len()),
+            open @ OpenCollection::Map { .. } => format!(".{}", open.key().unwrap_or_default()),
+        });
+        let repeated = RepeatedKey {
+            key: steps.collect(),
+            origin: (self.origin)(*key_line),
+            earlier: earlier.clone(),
+        };
+        self.charge(repeated.earlier.count(), line)?;
+        self.repeated.push(repeated);
         Ok(())
     }
 
@@ -259,6 +299,14 @@ impl OpenCollection {
             seen: HashMap::new(),
             merges: Vec::new(),
             key: None,
+        }
+    }
+
+    /// The key that waits for its value.
+    fn key(&self) -> Option<&str> {
+        match self {
+            Self::Map { key, .. } => key.as_ref().map(|(name, _)| name.as_str()),
+            Self::Seq(_) => None,
         }
     }
 

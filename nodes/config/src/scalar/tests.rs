@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use super::{
-    InvalidValue, boolean, count, duration, integer, nanoseconds, one_of, positive_duration, size,
+    InvalidValue, boolean, count, duration, integer, nanoseconds, one_of, parse_period,
+    positive_duration, size,
 };
 
 #[test]
@@ -99,14 +100,56 @@ fn durations_are_those_of_go() {
         ".s",
         "1",
         "-",
-        "1h 30m",
-        "1d",
+        "1 2h",
+        "1,5d",
+        "1d12",
         "h1",
         "1hm",
         "3000000h",
         "99999999999999999999999s",
     ] {
         assert!(nanoseconds(text).is_err(), "{text}");
+    }
+}
+
+#[test]
+fn durations_have_days_and_weeks() {
+    for (text, hours) in [
+        ("30d", 720),
+        ("2w", 336),
+        ("1d12h", 36),
+        ("1d 12h", 36),
+        ("1.5d", 36),
+        ("7 days", 168),
+        ("1 Week", 168),
+        ("30D", 720),
+        ("1\u{a0}day", 24),
+        ("120 minutes", 2),
+    ] {
+        assert_eq!(duration(text), Ok(Duration::from_hours(hours)), "{text}");
+        assert_eq!(
+            parse_period(text),
+            Ok(Duration::from_hours(hours)),
+            "{text}"
+        );
+    }
+    for text in ["6M", "6mo", "3 months", "1y"] {
+        assert!(
+            duration(text).unwrap_err().reason.contains("write days"),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn a_period_without_a_unit_has_a_remedy() {
+    for (text, remedy) in [
+        ("30", "write for example 30d or 30h"),
+        ("1209600", "if it counts seconds, write 14d"),
+        ("5400", "if it counts seconds, write 90m"),
+        ("604800000000000", "if it counts nanoseconds, write 7d"),
+    ] {
+        assert_eq!(parse_period(text), Err(format!("has no unit; {remedy}")));
     }
 }
 

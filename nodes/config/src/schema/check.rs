@@ -1,7 +1,8 @@
 //! Checks a tree against the table: unknown keys, wrong shapes, and settings without effect.
 
 use super::{KeyLevel, ROOT, Status};
-use crate::mistake::{Findings, Mistake, ValueOrigin, Warning};
+use crate::doubt;
+use crate::mistake::{Findings, Mistake, Warning};
 use crate::node::{ConfigNode, NodeValue};
 
 /// Expands a single word to the alternative of that name: `storage: inmemory`.
@@ -22,6 +23,7 @@ pub(crate) fn expand_single_words(root: &mut ConfigNode) {
 /// Reports all findings about the keys of the tree.
 pub(crate) fn check(root: &ConfigNode, findings: &mut Findings) {
     let mut check = SchemaCheck {
+        root,
         findings,
         not_yet: Vec::new(),
     };
@@ -33,6 +35,7 @@ pub(crate) fn check(root: &ConfigNode, findings: &mut Findings) {
 }
 
 struct SchemaCheck<'f> {
+    root: &'f ConfigNode,
     findings: &'f mut Findings,
     /// The shortest paths of settings without effect.
     not_yet: Vec<String>,
@@ -97,7 +100,7 @@ impl SchemaCheck<'_> {
             parent => format!("{parent}.{name}"),
         };
         let Some(child) = level.child(name) else {
-            self.report_unknown_key(key, name, value.origin.clone(), level);
+            self.report_unknown_key(key, name, value, level);
             return;
         };
         let mut below = place.below(key);
@@ -109,14 +112,16 @@ impl SchemaCheck<'_> {
         &mut self,
         key: String,
         name: &str,
-        origin: ValueOrigin,
+        value: &ConfigNode,
         level: &KeyLevel,
     ) {
-        let suggestion = level.nearest(name).map(str::to_owned);
+        let (origin, nearest) = (value.origin.clone(), level.nearest(name));
+        let suggestion = nearest.map(str::to_owned);
         if let Some(Status::Kinds(sort)) = level.status {
             let mistake = Mistake::new(key, origin, format!("there is no such {sort}"));
             self.findings.mistakes.push(mistake.suggest(suggestion));
         } else {
+            doubt::unknown_key(self.root, (&key, name, value), nearest, self.findings);
             self.findings.warnings.push(Warning::UnknownKey {
                 key,
                 origin,

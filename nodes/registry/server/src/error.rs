@@ -62,6 +62,9 @@ pub enum RegistryError {
     QuotaExceeded(QuotaRefusal),
     #[error("{0}")]
     Unsupported(&'static str),
+    /// A doubtful setting has switched the removal off.
+    #[error("{0}")]
+    SwitchedOff(String),
     /// Out of memory, slots or time for this request at the moment.
     #[error("{0}: try again")]
     Busy(&'static str),

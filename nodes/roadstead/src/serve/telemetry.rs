@@ -26,6 +26,9 @@ impl Telemetry {
             env!("CARGO_PKG_VERSION"),
             roadstead_telemetry::system_clock()(),
         );
+        for (section, count) in config.doubts.counts() {
+            metrics.doubtful_settings(section, count);
+        }
         let access_log = if config.log.access_log_disabled {
             None
         } else {

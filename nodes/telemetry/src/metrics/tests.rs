@@ -51,6 +51,7 @@ fn all_observed() -> Metrics {
     };
     metrics.set_mirror_space("hub", "https://registry.example", space);
     metrics.upload_sessions(2);
+    metrics.doubtful_settings("gc", 1);
     metrics.observe_proposal("append", "appended", Duration::from_millis(3));
     metrics.count_decided_sessions("purge", 2);
     metrics.count_decided_sessions("append", 0);
@@ -145,6 +146,7 @@ const FAMILIES: &[(&str, &str, &str)] = &[
     ("roadstead_collection_runs_total", "counter", ""),
     ("roadstead_collection_spared_total", "counter", ""),
     ("roadstead_collection_vetoes_total", "counter", ""),
+    ("roadstead_doubtful_settings", "gauge", "section"),
     ("roadstead_lease_age_seconds", "gauge", ""),
     ("roadstead_lease_draining", "gauge", ""),
     ("roadstead_lease_epoch", "gauge", ""),

@@ -29,6 +29,8 @@ pub struct RestorableRow {
 pub struct RetentionView<'a> {
     pub frame: &'a Frame,
     pub has_rules: bool,
+    /// The doubtful settings that have switched retention off.
+    pub problem: Option<String>,
     pub may_run: bool,
     pub decisions: Vec<DecisionRow>,
     /// The next page begins after this repository and so many further tags.

@@ -38,6 +38,8 @@ pub struct Collector {
     pub(super) state: CollectionTracker,
     pub(crate) lease: Lease,
     pub(crate) evictor: Evictor,
+    /// The doubtful settings that have switched collections off.
+    pub(super) refusal: Option<String>,
     retention: Retention,
 }
 
@@ -53,6 +55,7 @@ impl Registry {
                 manifests: Arc::clone(&self.manifests),
                 blobs: Arc::clone(&self.blobs),
             },
+            refusal: self.config().doubts.collection(),
             retention: self.retention(),
         }
     }

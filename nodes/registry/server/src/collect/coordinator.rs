@@ -165,6 +165,10 @@ impl Coordinator {
             self.remove_reaped(&collection, run).await?;
             return Ok(NextStep::Continue);
         }
+        // The run may have begun with the doubtful settings.
+        if self.collector.refusal.is_some() && collection.run().is_some() {
+            return Err(StopReason::Cancelled);
+        }
         if self.is_eviction_due() {
             self.evict(term).await?;
             return Ok(NextStep::Continue);

@@ -139,7 +139,9 @@ impl<'a> RequestQueue<'a> {
                     request.finish(None);
                 }
                 GcCommand::Collect => {
-                    if let Err(full) = self.collections.try_send(request) {
+                    if let Some(refusal) = &self.collector.refusal {
+                        request.fail(refusal);
+                    } else if let Err(full) = self.collections.try_send(request) {
                         full.into_inner()
                             .fail("another collection is already waiting");
                     }

@@ -178,9 +178,8 @@ impl From<RegistryError> for ErrorResponse {
                         json!({ "digest": digest.to_string() }),
                     )
                 };
-                let status = ErrorCode::ManifestBlobUnknown.status();
                 Self {
-                    status,
+                    status: ErrorCode::ManifestBlobUnknown.status(),
                     entries: digests.iter().map(entry).collect(),
                     headers: Vec::new(),
                     missing: None,
@@ -194,7 +193,9 @@ impl From<RegistryError> for ErrorResponse {
                 Self::new(ErrorCode::TagInvalid, about).with_message(&detail)
             }
             RegistryError::QuotaExceeded(_) => Self::new(ErrorCode::Denied, detail),
-            RegistryError::Unsupported(_) => Self::new(ErrorCode::Unsupported, detail),
+            RegistryError::Unsupported(_) | RegistryError::SwitchedOff(_) => {
+                Self::new(ErrorCode::Unsupported, detail)
+            }
             RegistryError::Body(BodyError::Aborted) => Self {
                 status: CLIENT_CLOSED,
                 ..Self::new(ErrorCode::BlobUploadInvalid, detail)

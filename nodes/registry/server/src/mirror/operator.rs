@@ -187,6 +187,11 @@ impl Registry {
                 Ok(())
             }
             MirrorCommand::Evict { images } => {
+                let doubts = &self.config().doubts;
+                if let Some(refusal) = images.iter().find_map(|it| doubts.eviction(&it.repository))
+                {
+                    return Err(RegistryError::SwitchedOff(refusal).into());
+                }
                 for image in images {
                     report(&image, self.evict(&image).await, replies).await;
                 }

@@ -113,9 +113,10 @@ impl KnownPulls {
 }
 
 impl RetentionPlanner {
-    /// `None` without rules.
+    /// `None` without rules, and with doubtful ones.
     pub fn new(store: Arc<dyn Driver>, config: &Config) -> Option<Self> {
-        let settings = config.retention.as_ref()?;
+        let settings = config.retention.as_ref();
+        let settings = settings.filter(|_| config.doubts.retention().is_none())?;
         let scope = RuledRepositories {
             rules: RetentionRules::new(&settings.rules),
             mirrors: mirror_scope(config),

@@ -22,6 +22,11 @@ impl Retention {
         command: &RetentionCommand,
         print: RetentionOutput<'_>,
     ) -> Result<(), RegistryError> {
+        if let Some(refusal) = self.config().doubts.retention()
+            && matches!(command, RetentionCommand::Run)
+        {
+            return Err(RegistryError::SwitchedOff(refusal));
+        }
         match command {
             RetentionCommand::Run => self.run_on_request(print).await,
             RetentionCommand::List => self.list_restorable(print).await,

@@ -40,6 +40,7 @@ pub(super) async fn preview(
     let mut view = RetentionView {
         frame,
         has_rules: retention.planner.is_some(),
+        problem: api.registry.config().doubts.retention(),
         may_run: may_run(api),
         decisions: Vec::new(),
         next: None,
@@ -104,6 +105,13 @@ pub(super) async fn answer(
             .carry_out(&RetentionCommand::Restore(vec![tag]), &drop)
             .await?;
         return Ok(redirect(frame, &format!("/{}", form.field("restore"))));
+    }
+    if let Some(refusal) = api.registry.config().doubts.retention() {
+        return Err(PageError::Refused(
+            StatusCode::CONFLICT,
+            "Retention",
+            refusal,
+        ));
     }
     let planner = retention.planner.filter(|_| may_run(api));
     let counted = planner.ok_or_else(PageError::not_found)?.count().await?;

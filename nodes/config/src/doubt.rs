@@ -1,0 +1,218 @@
+//! Doubtful settings of the sections that remove content, or protect it from removal.
+//!
+//! Ignoring such a setting could remove more than the operator meant, and refusing it would keep a registry from
+//! starting after an upgrade. So the configuration is usable, and the section removes nothing.
+
+mod keys;
+
+use std::collections::HashSet;
+use std::fmt;
+
+use roadstead_oci::Name;
+
+use crate::Config;
+use crate::mistake::Mistake;
+use crate::retention::RetentionSettings;
+
+pub(crate) use keys::{empty_keys, ignored_sections, repeated_key, unknown_key, unknown_variable};
+
+/// Settings in one refusal. `roadstead check` lists all.
+const NAMED: usize = 10;
+
+/// A section that removes content, or protects it from removal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum DeletingSection {
+    Retention,
+    Immutable,
+    Gc,
+    UploadPurging,
+    Proxy,
+    Mirrors,
+}
+
+impl DeletingSection {
+    const ALL: [Self; 6] = [
+        Self::Retention,
+        Self::Immutable,
+        Self::Gc,
+        Self::UploadPurging,
+        Self::Proxy,
+        Self::Mirrors,
+    ];
+
+    fn key(self) -> &'static str {
+        match self {
+            Self::Retention => "retention",
+            Self::Immutable => "immutable",
+            Self::Gc => "gc",
+            Self::UploadPurging => "storage.maintenance.uploadpurging",
+            Self::Proxy => "proxy",
+            Self::Mirrors => "mirrors",
+        }
+    }
+
+    /// The section that has this key.
+    pub(crate) fn of(key: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|it| is_within(key, it.key()))
+    }
+}
+
+/// Whether a key is this one, or below it.
+fn is_within(key: &str, outer: &str) -> bool {
+    let rest = key.strip_prefix(outer);
+    rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
+}
+
+/// A doubtful setting. Printed with its consequence.
+#[derive(Clone, Debug, Eq)]
+pub struct Doubt {
+    section: DeletingSection,
+    /// The entry of `mirrors`, unless the setting concerns all.
+    mirror: Option<Name>,
+    pub(crate) mistake: Mistake,
+}
+
+/// Without the line, which changes with edits of other sections.
+impl PartialEq for Doubt {
+    fn eq(&self, other: &Self) -> bool {
+        (self.section, &self.mistake.key) == (other.section, &other.mistake.key)
+    }
+}
+
+impl Doubt {
+    pub(crate) fn new(section: DeletingSection, mistake: Mistake) -> Self {
+        Self {
+            section,
+            mirror: None,
+            mistake,
+        }
+    }
+
+    /// The key of the section that is switched off.
+    pub fn section(&self) -> &'static str {
+        self.section.key()
+    }
+}
+
+impl fmt::Display for Doubt {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.section, &self.mirror) {
+            (DeletingSection::Retention, _) => f.write_str("retention removes nothing"),
+            (DeletingSection::Immutable, _) => {
+                f.write_str("immutable may not protect all tags, and retention removes nothing")
+            }
+            (DeletingSection::Gc, _) => f.write_str("the garbage collection removes nothing"),
+            (DeletingSection::UploadPurging, _) => f.write_str("the upload purge removes nothing"),
+            (DeletingSection::Proxy, _) => f.write_str("the pull-through cache removes nothing"),
+            (DeletingSection::Mirrors, Some(name)) => {
+                write!(f, "the mirror {name} removes nothing")
+            }
+            (DeletingSection::Mirrors, None) => f.write_str("the mirrors remove nothing"),
+        }?;
+        write!(f, " because of a doubtful setting: {}", self.mistake)
+    }
+}
+
+/// The doubtful settings of a configuration. Its sections schedule no removal already; code that removes on request
+/// asks here for the reason to refuse.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Doubts(Vec<Doubt>);
+
+impl Doubts {
+    /// In the order in which they were found.
+    pub fn all(&self) -> &[Doubt] {
+        &self.0
+    }
+
+    /// The key of each section that can be switched off, with the number of its doubtful settings.
+    pub fn counts(&self) -> impl Iterator<Item = (&'static str, usize)> {
+        DeletingSection::ALL.into_iter().map(|section| {
+            let doubts = self.0.iter().filter(|it| it.section == section);
+            (section.key(), doubts.count())
+        })
+    }
+
+    /// The reason why retention must remove nothing.
+    pub fn retention(&self) -> Option<String> {
+        self.refusal(|it| {
+            matches!(
+                it.section,
+                DeletingSection::Retention | DeletingSection::Immutable
+            )
+        })
+    }
+
+    /// The reason why the garbage collection must remove nothing.
+    pub fn collection(&self) -> Option<String> {
+        self.refusal(|it| it.section == DeletingSection::Gc)
+    }
+
+    /// The reason why a mirror must evict nothing of this repository.
+    pub fn eviction(&self, repository: &Name) -> Option<String> {
+        let is_below = |prefix: &Name| {
+            let rest = repository.as_str().strip_prefix(prefix.as_str());
+            rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+        };
+        self.refusal(|it| {
+            it.section == DeletingSection::Proxy
+                || it.section == DeletingSection::Mirrors && it.mirror.as_ref().is_none_or(is_below)
+        })
+    }
+
+    fn refusal(&self, concerns: impl Fn(&Doubt) -> bool) -> Option<String> {
+        let mut doubts = self.0.iter().filter(|it| concerns(it)).take(NAMED);
+        let mut texts = vec![doubts.next()?.to_string()];
+        texts.extend(doubts.map(|it| it.mistake.to_string()));
+        Some(texts.join("; also "))
+    }
+
+    /// These mistakes, and the doubtful settings that they do not name.
+    pub(crate) fn after(&self, mut mistakes: Vec<Mistake>) -> Vec<Mistake> {
+        let mut named: HashSet<String> = mistakes.iter().map(|it| it.key.clone()).collect();
+        let doubts = self.0.iter().map(|it| it.mistake.clone());
+        mistakes.extend(doubts.filter(|it| named.insert(it.key.clone())));
+        mistakes
+    }
+
+    fn has(&self, section: DeletingSection) -> bool {
+        self.0.iter().any(|it| it.section == section)
+    }
+}
+
+/// Records the doubts, and changes their sections so that they remove nothing.
+pub(crate) fn switch_off(config: &mut Config, mut doubts: Vec<Doubt>) {
+    let mut seen = HashSet::new();
+    doubts.retain(|it| seen.insert((it.section, it.mistake.key.clone())));
+    // Templates write `proxy` with empty values where no cache is wanted.
+    doubts.retain(|it| config.proxy.is_some() || !is_within(&it.mistake.key, "proxy"));
+    for doubt in &mut doubts {
+        let names = config.mirrors.iter().filter_map(|it| it.prefix.as_ref());
+        let names = names.filter(|name| is_within(&doubt.mistake.key, &format!("mirrors.{name}")));
+        doubt.mirror = names.max_by_key(|name| name.as_str().len()).cloned();
+    }
+    let doubts = Doubts(doubts);
+    if doubts.has(DeletingSection::Retention)
+        || doubts.has(DeletingSection::Immutable) && config.retention.is_some()
+    {
+        config.retention = Some(RetentionSettings::keeping_all(config.retention.take()));
+    }
+    if doubts.has(DeletingSection::Gc) {
+        config.gc.interval = None;
+    }
+    if doubts.has(DeletingSection::UploadPurging) {
+        config.storage.upload_purging.enabled = false;
+    }
+    for mirror in config.proxy.iter_mut().chain(&mut config.mirrors) {
+        let is_doubtful = match &mirror.prefix {
+            Some(prefix) => doubts.eviction(prefix).is_some(),
+            None => doubts.has(DeletingSection::Proxy),
+        };
+        if is_doubtful {
+            (mirror.ttl, mirror.max_size) = (None, None);
+        }
+    }
+    config.doubts = doubts;
+}
+
+#[cfg(test)]
+mod tests;
