@@ -4,7 +4,9 @@ pub(crate) mod access_tokens;
 mod anonymous;
 mod attack;
 mod identities;
+mod lasting_tokens;
 mod rules;
+mod token_owners;
 mod tokens;
 
 use std::path::Path;

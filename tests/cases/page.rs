@@ -8,6 +8,7 @@ mod browser;
 mod cluster;
 mod content;
 mod deletion;
+mod logout;
 mod oidc;
 mod tokens;
 

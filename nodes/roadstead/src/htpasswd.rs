@@ -88,6 +88,7 @@ fn execute(arguments: &HtpasswdArguments) -> Result<(), HtpasswdError> {
                 // Exit code 0, as in Apache's tool: the user does not exist, as requested.
                 return print(&format!("User {user} not found"));
             }
+            file.note_removal(user, roadstead_auth::system_clock()());
             file.save(path).map_err(|error| file_error(&error))?;
             print(&format!("Deleting password for user {user}"))
         }

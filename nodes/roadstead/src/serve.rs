@@ -7,7 +7,7 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result};
 use roadstead_cache::Cache;
 use roadstead_config::{
-    AuthSettings, Config, DriverKind, LoadedConfig, UploadPurging, Warning, systemd_variables,
+    Config, DriverKind, LoadedConfig, UploadPurging, Warning, systemd_variables,
 };
 use roadstead_listen::{ServerTls, SystemdSockets};
 use roadstead_metadata::{LocalMetadata, Metadata};
@@ -25,7 +25,6 @@ use uuid::Uuid;
 use crate::debug::{self, DebugSources};
 use crate::log::Logging;
 use crate::signals::{self, Signals};
-use crate::token::socket;
 use crate::wiring::cluster;
 use crate::wiring::storage::{self, OpenStorage};
 use crate::wiring::{self, listeners, notifications};
@@ -36,6 +35,7 @@ pub(crate) mod certificates;
 mod claim_task;
 pub(crate) mod collect_socket;
 mod gc_tasks;
+mod logins;
 mod membership;
 mod startup_report;
 mod telemetry;
@@ -161,7 +161,7 @@ async fn serve_from(
     let cache = wiring::cache::build(config, metrics.clone(), lease, role).await?;
     let shared = Arc::clone(&store.metadata);
     let metadata = telemetry.metered_metadata(store.metadata);
-    let registry = build(config, &driver, metadata, &cache, metrics).await?;
+    let registry = build(config, role, &driver, metadata, &cache, metrics).await?;
     let (deliveries, events) = notifications::build(config, process.file.as_deref(), store.events)?;
     let health = Health::default();
     let listeners = listeners::bind_http(&config.http, process.inherited).await?;
@@ -175,7 +175,7 @@ async fn serve_from(
     let http_options = http_options.await?;
     let rules = http_options.authenticator.access_rules();
     access_reload::start(process.file.as_deref(), config, rules, &drain)?;
-    serve_tokens(config, role, &registry, &drain);
+    logins::start(config, role, &registry, &http_options, &drain).await;
     startup_report::log(config, role, &listeners, process.file.is_some());
     start_maintenance(config, &registry, metrics, &drain).await;
     certificates::keep(config, tls.as_ref(), metrics, signals);
@@ -262,6 +262,7 @@ async fn start_maintenance(
 
 async fn build(
     config: &Config,
+    role: ServerRole,
     store: &Arc<dyn Driver>,
     metadata: Arc<dyn Metadata>,
     cache: &Cache,
@@ -271,25 +272,8 @@ async fn build(
     let registry = registry.with_metrics(metrics);
     let (registry, metrics) = (registry.with_cache(cache.clone()), metrics.clone());
     let mirroring = tokio::task::spawn_blocking(move || registry.with_mirrors(metrics));
-    mirroring.await?.context("proxy or mirrors")
-}
-
-/// Follows the access tokens, and lets `roadstead token` change them where this process has their log.
-fn serve_tokens(
-    config: &Config,
-    role: ServerRole,
-    registry: &Arc<Registry>,
-    drain: &CancellationToken,
-) {
-    if !matches!(config.auth, AuthSettings::Htpasswd { .. }) {
-        return;
-    }
-    registry.follow_access_tokens(drain.clone());
-    if role == ServerRole::Alone
-        && let Some(directory) = storage::log_directory(config)
-    {
-        registry.spawn_with_metadata(|metadata| socket::serve(directory, metadata, drain.clone()));
-    }
+    let registry = mirroring.await?.context("proxy or mirrors")?;
+    logins::prepare(registry, config, role).await
 }
 
 /// Removes unfinished files of earlier runs. Only for a registry that has the storage for itself.

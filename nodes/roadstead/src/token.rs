@@ -1,23 +1,30 @@
 //! `roadstead token`: creates, lists and revokes access tokens.
 
 mod list;
-mod log;
+pub(crate) mod log;
 pub(crate) mod socket;
+mod store;
 
 use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::str::FromStr;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
-use roadstead_config::{Config, parse_period};
-use roadstead_registry::NewAccessToken;
+use roadstead_auth::AccountSource;
+use roadstead_config::{AuthSettings, Config, parse_period};
+use roadstead_registry::{EndedSessions, NewAccessToken, TokenFiles};
 use roadstead_telemetry::system_clock;
 
 use crate::{configuration, wiring};
 use log::TokenLog;
+
+const NEEDS_STORAGE: &str =
+    "this command needs the storage: run it with the configuration of the registry or of a node";
+const NOT_LISTED: &str = "the storage was not read, so the list lacks what only the storage has, such as the tokens to review after a restore";
 
 #[derive(Debug, Args)]
 pub(crate) struct TokenArguments {
@@ -65,6 +72,13 @@ pub(crate) enum TokenCommand {
         #[arg(long, value_name = "USER")]
         owner: Option<String>,
     },
+    /// Confirm that the tokens of a restored copy of the storage were reviewed, which ends the warnings about them.
+    Reviewed,
+    /// End all sessions of a user in the web UI, at all nodes. Their access tokens stay.
+    Logout {
+        /// A user of the htpasswd file, or `oidc:NAME`.
+        user: String,
+    },
 }
 
 /// A token must last until it has been copied to its client.
@@ -98,37 +112,96 @@ pub(crate) fn run(options: TokenArguments, command: TokenCommand) -> Result<Exit
         .worker_threads(1)
         .enable_all()
         .build()?;
-    runtime.block_on(async {
-        let tokens = log::open(&config).await?;
-        let now = system_clock()();
-        match command {
-            TokenCommand::Create {
+    runtime.block_on(execute(&config, command))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn execute(config: &Config, command: TokenCommand) -> Result<()> {
+    let writes = !matches!(command, TokenCommand::List { .. });
+    let (store, now) = (store::open(config, writes).await, system_clock()());
+    let files = match &store {
+        Ok(store) => Ok(TokenFiles::new(Arc::clone(store), system_clock())),
+        Err(error) => Err(format!("{error:#}")),
+    };
+    let tokens = log::open(
+        config,
+        files,
+        matches!(command, TokenCommand::Revoke { .. }),
+    );
+    match command {
+        TokenCommand::Create {
+            name,
+            owner,
+            repositories,
+            actions,
+            expires,
+        } => {
+            let new = NewAccessToken {
                 name,
                 owner,
                 repositories,
                 actions,
-                expires,
-            } => {
-                let new = NewAccessToken {
-                    name,
-                    owner,
-                    repositories,
-                    actions,
-                    expires: expiry(expires, now)?,
-                    creator: operator(),
-                    groups: Vec::new(),
-                };
-                create(&config, &tokens, new).await
-            }
-            TokenCommand::List { owner, json } => list(&tokens, owner, json, now).await,
-            TokenCommand::Revoke { token, owner } => {
-                let owner = owner.as_deref();
-                let id = tokens.revoke(&token, owner, &operator(), now).await?;
-                writeln!(std::io::stdout(), "token {token} ({id}) is revoked")?;
-                Ok(ExitCode::SUCCESS)
+                expires: expiry(expires, now)?,
+                creator: operator(),
+                groups: Vec::new(),
+            };
+            create(config, tokens.await?, new).await?;
+        }
+        TokenCommand::List { owner, json } => {
+            list(config, &tokens.await?, owner, json, now).await?;
+            if let Err(error) = store {
+                warn(&format!("{NOT_LISTED}: {error:#}"))?;
             }
         }
-    })
+        TokenCommand::Revoke { token, owner } => {
+            revoke(&tokens.await?, &token, owner.as_deref(), now).await?;
+        }
+        TokenCommand::Reviewed => {
+            store.context(NEEDS_STORAGE)?;
+            tokens.await?.admin.end_review().await?;
+            writeln!(std::io::stdout(), "the tokens count as reviewed")?;
+        }
+        TokenCommand::Logout { user } => {
+            let sessions = EndedSessions::new(store.context(NEEDS_STORAGE)?, true, system_clock());
+            sessions.end_all(&user).await?;
+            writeln!(std::io::stdout(), "the sessions of {user} are ended")?;
+        }
+    }
+    Ok(())
+}
+
+async fn revoke(
+    tokens: &TokenLog,
+    token: &str,
+    owner: Option<&str>,
+    now: SystemTime,
+) -> Result<()> {
+    let revoked = tokens.admin.revoke(token, owner, &operator(), now).await?;
+    writeln!(
+        std::io::stdout(),
+        "token {token} ({}) is revoked",
+        revoked.id
+    )?;
+    if tokens.detached.is_some() {
+        warn(
+            "a running registry finds the revocation in the storage within 30 s, in read-only mode within 2 s",
+        )?;
+    }
+    Ok(warn_unless_stored(revoked.is_stored)?)
+}
+
+fn warn(text: &str) -> std::io::Result<()> {
+    writeln!(std::io::stderr(), "warning: {text}")
+}
+
+fn warn_unless_stored(is_stored: bool) -> std::io::Result<()> {
+    if is_stored {
+        return Ok(());
+    }
+    warn(
+        "the change is not in the storage yet: this command does not reach it, and no registry has confirmed a copy. \
+        The next registry of this release that runs makes one",
+    )
 }
 
 fn expiry(lifetime: Lifetime, now: SystemTime) -> Result<Option<SystemTime>> {
@@ -145,38 +218,50 @@ fn operator() -> String {
 }
 
 /// Prints nothing but the token to the standard output, so that scripts can store it.
-async fn create(config: &Config, tokens: &TokenLog, new: NewAccessToken) -> Result<ExitCode> {
+async fn create(config: &Config, tokens: TokenLog, new: NewAccessToken) -> Result<()> {
+    if let Some(reason) = tokens.detached {
+        bail!(reason);
+    }
     if let Some(owner) = &new.owner {
         log::check_owner(config, owner)?;
     }
     let user = new.owner.clone().unwrap_or_else(|| new.name.clone());
-    let created = tokens.create(new).await?;
+    let created = tokens.admin.create(new).await?;
     writeln!(std::io::stdout(), "{}", created.secret.expose())?;
     writeln!(
         std::io::stderr(),
         "Use it as the password: docker login -u {user}. It is not shown again."
     )?;
-    Ok(ExitCode::SUCCESS)
+    Ok(warn_unless_stored(created.is_stored)?)
 }
 
 async fn list(
+    config: &Config,
     tokens: &TokenLog,
     owner: Option<String>,
     json: bool,
     now: SystemTime,
-) -> Result<ExitCode> {
-    let all = tokens.list().await?;
-    let mut records: Vec<_> = all.iter().collect();
-    records.retain(|(_, record)| owner.is_none() || record.token.owner == owner);
-    records
-        .sort_by_key(|(id, record)| (record.token.owner.clone(), record.token.name.clone(), *id));
+) -> Result<()> {
+    let mut all = tokens.admin.list().await?;
+    if let AuthSettings::Htpasswd { path, .. } = &config.auth
+        && let Ok(users) = AccountSource::watch(path.clone())
+    {
+        all.check_owners(&users.current().await);
+    }
+    let rows = list::rows(&all, owner.as_deref(), now);
     let text = if json {
-        list::json(&records, now).to_string()
+        list::json(&rows).to_string()
     } else {
-        list::text(&records, now)
+        list::text(&rows)
     };
     writeln!(std::io::stdout(), "{text}")?;
-    Ok(ExitCode::SUCCESS)
+    if let Some(notice) = list::review_notice(&rows) {
+        warn(&notice)?;
+    }
+    if let Some(reason) = &all.storage_failure {
+        warn(&format!("{NOT_LISTED}: {reason}"))?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -26,7 +26,7 @@ pub(crate) fn token(config: &Path, args: &[&str]) -> Run {
     run.arg("--config").arg(config)
 }
 
-fn created(registry: &Registry, args: &[&str]) -> String {
+pub(super) fn created(registry: &Registry, args: &[&str]) -> String {
     let args = [&["create"], args, &["--expires", "1h"]].concat();
     token(&registry.config(), &args).ok().text()
 }

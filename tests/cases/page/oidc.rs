@@ -93,8 +93,10 @@ fn groups_give_rights_to_a_login_and_its_tokens_at_every_node() {
         assert_eq!(statuses, [[404, 202], [404, 403], [403, 403]]);
     }
 
+    assert!(bob.is_logged_in(), "no rule names the lost group");
     provider.set_user("bob", &[]);
     let later = log_in(&provider, clients(), "bob").create_token(&[]);
+    assert!(!bob.is_logged_in(), "a session with a lost group works");
     for url in &urls {
         assert_eq!(pull_and_push(url, &later, "shop/a"), [403, 403]);
         wait_until("the token with the lost group is refused", DEADLINE, || {

@@ -26,6 +26,8 @@ pub enum LogLocation {
     File(PathBuf),
     /// For storage that also lives in memory.
     Memory,
+    /// In memory, beginning with the content of this file, which is only read.
+    CopyOf(PathBuf),
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -65,6 +67,7 @@ impl Journal {
         let database = match home {
             LogLocation::Memory => builder.create_with_backend(InMemoryBackend::new())?,
             LogLocation::File(path) => create(&builder, path)?,
+            LogLocation::CopyOf(path) => builder.create_with_backend(copy_of(path)?)?,
         };
         // Both tables are created together, once: a commit would cost each start a sync.
         if database.begin_read()?.list_tables()?.next().is_none() {
@@ -137,6 +140,13 @@ fn create(builder: &redb::Builder, path: &Path) -> Result<Database, JournalError
         redb::DatabaseError::DatabaseAlreadyOpen => JournalError::InUse,
         other => other.into(),
     })
+}
+
+fn copy_of(path: &Path) -> std::io::Result<InMemoryBackend> {
+    let (content, copy) = (std::fs::read(path)?, InMemoryBackend::new());
+    redb::StorageBackend::set_len(&copy, content.len() as u64)?;
+    redb::StorageBackend::write(&copy, 0, &content)?;
+    Ok(copy)
 }
 
 /// The contents of a log.

@@ -27,8 +27,8 @@ pub use roadstead_machine::{
     ClusterOutcome, CollectCommand, CollectOutcome, CollectionRun, CollectionStamp,
     CollectionState, Command, ConfigFingerprint, EMPTY_SESSION_LIFETIME, GcObject,
     InvalidationCommand, InvalidationId, InvalidationOutcome, InvalidationUpdate, MAX_CONDEMNED,
-    MAX_GC_OBJECTS, Node, NodeId, Nodes, Outcome, RecordId, SINGLE_NODE_EPOCH, Segment, SessionId,
-    SessionOrigin, SessionStatus, StoredAccessToken, Timestamp,
+    MAX_GC_OBJECTS, Node, NodeId, Nodes, Outcome, RecordId, Revocation, SINGLE_NODE_EPOCH, Segment,
+    SessionId, SessionOrigin, SessionStatus, StoredAccessToken, Timestamp,
 };
 use tokio_util::sync::CancellationToken;
 

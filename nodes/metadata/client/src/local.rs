@@ -81,7 +81,7 @@ impl LocalMetadata {
     /// Opens the log and starts the thread that appends to it. Blocks.
     pub fn open(home: LogLocation, clock: LogClock) -> Result<Self, LogOpenError> {
         let named = match &home {
-            LogLocation::File(path) => path.display().to_string(),
+            LogLocation::File(path) | LogLocation::CopyOf(path) => path.display().to_string(),
             LogLocation::Memory => "in memory".to_owned(),
         };
         let failed = |source| LogOpenError {

@@ -74,6 +74,16 @@ pub fn access_token_id(hash: &[u8; 32]) -> [u8; 16] {
     hash.first_chunk().copied().unwrap_or_default()
 }
 
+/// The value by which the storage recognises the token with this id, from its hash or from that value itself. Unlike the
+/// hash, it does not help to sign bearer tokens.
+pub fn access_token_verifier(id: [u8; 16], hash: &[u8; 32]) -> [u8; 32] {
+    if access_token_id(hash) != id {
+        return *hash;
+    }
+    let labelled = Sha256::new().chain_update("access token verifier, 1");
+    labelled.chain_update(hash).finalize().into()
+}
+
 fn letter(number: u32) -> char {
     let at = usize::try_from(number % 62).unwrap_or_default();
     char::from(ALPHABET.get(at).copied().unwrap_or(b'0'))
@@ -120,7 +130,12 @@ mod tests {
         let text = format!("roadstead_{}3XcptT", "A".repeat(43));
         let hash = AccessTokenSecret::parse(&text).unwrap().hash();
         assert_eq!(hash, <[u8; 32]>::from(Sha256::digest(&text)));
-        assert_eq!(access_token_id(&hash), hash[..16]);
+        let id = access_token_id(&hash);
+        assert_eq!(id, hash[..16]);
+        let verifier = access_token_verifier(id, &hash);
+        let labelled = [b"access token verifier, 1".as_slice(), &hash].concat();
+        assert_eq!(verifier, <[u8; 32]>::from(Sha256::digest(labelled)));
+        assert_eq!(access_token_verifier(id, &verifier), verifier);
     }
 
     proptest! {

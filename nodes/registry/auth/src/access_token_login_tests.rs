@@ -47,6 +47,10 @@ impl AccessTokenStore for Tokens {
         refresh.boxed()
     }
 
+    fn is_of_owner(&self, _token: &AccessToken, _accounts: &crate::UserAccounts) -> bool {
+        true
+    }
+
     fn record_use(&self, token: &AccessToken) {
         self.used.lock().unwrap().push(token.name.clone());
     }

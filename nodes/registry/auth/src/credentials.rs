@@ -4,7 +4,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use aws_lc_rs::constant_time::verify_slices_are_equal;
 use roadstead_config::OIDC_PREFIX;
 
 use crate::access_token::{
@@ -12,7 +11,7 @@ use crate::access_token::{
 };
 use crate::basic::BasicCredentials;
 use crate::clock::WallClock;
-use crate::htpasswd::{HtpasswdUsers, LoginRefusal, StoredHash, User, shown_user};
+use crate::htpasswd::{AccountSource, HtpasswdUsers, LoginRefusal, StoredHash, User, shown_user};
 use crate::token::{ExternalIdentity, IdentityRules, TokenRefusal};
 
 /// The value of the field `audit`.
@@ -22,7 +21,8 @@ const LOGIN_REFUSED: &str = "login-refused";
 #[derive(Debug, Clone)]
 pub(crate) enum Principal {
     User(User),
-    AccessToken(Arc<AccessToken>),
+    /// With the hash of the secret that the client has shown.
+    AccessToken(Arc<AccessToken>, [u8; 32]),
     /// A client with an identity token of another service.
     External(ExternalIdentity),
 }
@@ -81,11 +81,9 @@ impl CredentialVerifier {
         };
         let hash = secret.hash();
         let found = self.access_token(access_token_id(&hash), client).await?;
-        let is_same =
-            |token: &Arc<AccessToken>| verify_slices_are_equal(&token.hash, &hash).is_ok();
-        match found.filter(is_same) {
+        match found.filter(|token| token.matches(&hash)) {
             Some(token) if self.is_usable(&token).await => {
-                return Ok(Principal::AccessToken(token));
+                return Ok(Principal::AccessToken(token, hash));
             }
             Some(_ended) => {}
             None => {
@@ -162,8 +160,8 @@ impl CredentialVerifier {
                     }
                     "the owner of the access token is a user of an OIDC provider, and ui.oidc is not set"
                 }
-                Some(owner) if self.users.stored(owner).await.is_none() => {
-                    "the owner of the access token is not in the htpasswd file"
+                Some(owner) if !self.is_of_owner(token, owner).await => {
+                    "the owner of the access token is not in the htpasswd file, or was removed and added again"
                 }
                 _ => return true,
             },
@@ -175,6 +173,16 @@ impl CredentialVerifier {
             "login refused: {refused}"
         );
         false
+    }
+
+    async fn is_of_owner(&self, token: &AccessToken, owner: &str) -> bool {
+        let accounts = self.users.file.current().await;
+        let tokens = self.tokens.as_ref();
+        tokens.is_some_and(|tokens| tokens.is_of_owner(token, &accounts)) && accounts.lists(owner)
+    }
+
+    pub(crate) fn accounts(&self) -> AccountSource {
+        self.users.file.clone()
     }
 
     pub(crate) fn record_use(&self, token: &AccessToken) {

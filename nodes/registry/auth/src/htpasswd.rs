@@ -1,5 +1,6 @@
 //! Users with passwords: the htpasswd file, password verification, and limits on guessing.
 
+mod accounts;
 mod create;
 mod edit;
 mod file;
@@ -9,6 +10,7 @@ mod password;
 mod users;
 mod verifier;
 
+pub use accounts::{AccountSource, UserAccounts};
 pub use edit::{EditError, HtpasswdFile};
 pub use file::{FileMistakes, LineMistake};
 pub use password::{PASSWORD_BYTES, PasswordError};

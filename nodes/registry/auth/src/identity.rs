@@ -5,6 +5,7 @@
 //! 1 byte   8 bytes  8 bytes    0..    32 bytes
 //!
 //! kind 1: anonymous. 2: a user, by name. 3: an access token, by its id. 4: a document in JSON.
+//! 5: an access token, by its hash, where the registry has only the verifier of that.
 //! ```
 //! in base64url. Since the signature covers the hash of the password or access token, a token becomes invalid with a new
 //! password, and the signing key alone is not enough to forge one: that also needs the stored hashes.
@@ -23,6 +24,7 @@ use crate::access_token::AccessToken;
 use crate::clock::WallClock;
 use crate::htpasswd::StoredHash;
 use crate::options::{TokenKey, TokenKeys};
+use crate::session;
 
 /// Clients renew expired tokens by themselves. docker treats less than a minute as a minute.
 const LIFETIME: Duration = Duration::from_mins(5);
@@ -34,6 +36,7 @@ const ANONYMOUS: u8 = 1;
 const USER: u8 = 2;
 const ACCESS_TOKEN: u8 = 3;
 const DOCUMENT: u8 = 4;
+const ACCESS_TOKEN_HASH: u8 = 5;
 
 const TIMES_AT: usize = 1;
 const NAME_AT: usize = 17;
@@ -61,13 +64,15 @@ pub(crate) struct TokenIssuer {
     keys: TokenKeys,
     realm: String,
     lifetime: Duration,
+    /// Whether tokens for the same subject differ also within one second.
+    is_unique: bool,
     clock: WallClock,
 }
 
 /// A parsed token before its verification.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct UnverifiedToken {
-    bytes: Vec<u8>,
+    pub(crate) bytes: Vec<u8>,
     pub(crate) subject: TokenSubject,
 }
 
@@ -78,8 +83,17 @@ pub(crate) enum TokenSubject {
     User(String),
     /// An access token, by its id.
     AccessToken([u8; 16]),
+    /// An access token, by the hash of its secret.
+    AccessTokenHash([u8; 32]),
     /// JSON, whose meaning depends on the issuer.
     Document(Vec<u8>),
+}
+
+impl UnverifiedToken {
+    /// In seconds since 1970.
+    pub(crate) fn expires(&self) -> u64 {
+        times(&self.bytes).map_or(0, |[_, expires]| expires)
+    }
 }
 
 impl TokenIssuer {
@@ -89,12 +103,22 @@ impl TokenIssuer {
             keys,
             realm: realm.to_owned(),
             lifetime: LIFETIME,
+            is_unique: false,
             clock,
         }
     }
 
     pub(crate) fn lasting(self, lifetime: Duration) -> Self {
         Self { lifetime, ..self }
+    }
+
+    /// Each session can be ended alone, so no two may be equal. A random earlier time takes the place of the time of issue:
+    /// nodes of earlier releases accept that, and no further field.
+    pub(crate) fn for_sessions(self) -> Self {
+        Self {
+            is_unique: true,
+            ..self.lasting(session::LIFETIME)
+        }
     }
 
     pub(crate) fn now(&self) -> SystemTime {
@@ -110,8 +134,15 @@ impl TokenIssuer {
     }
 
     /// A token for the client that has this access token.
-    pub(crate) fn issue_for_access_token(&self, token: &AccessToken) -> IssuedToken {
-        self.sign(ACCESS_TOKEN, &token.id, Some(&token.hash))
+    pub(crate) fn issue_for_access_token(
+        &self,
+        token: &AccessToken,
+        hash: &[u8; 32],
+    ) -> IssuedToken {
+        match token.secret_hash() {
+            Some(_) => self.sign(ACCESS_TOKEN, &token.id, Some(hash)),
+            None => self.sign(ACCESS_TOKEN_HASH, hash, Some(hash)),
+        }
     }
 
     /// A token that carries a document, readable by its holder. `secret` takes the place of the stored hash.
@@ -135,7 +166,9 @@ impl TokenIssuer {
         let issued = seconds((self.clock)());
         let expires = issued.saturating_add(self.lifetime.as_secs());
         let mut bytes = vec![kind];
-        bytes.extend_from_slice(&issued.to_be_bytes());
+        let random = self.is_unique.then(getrandom::u64).and_then(Result::ok);
+        let written = random.and_then(|random| random.checked_rem(issued));
+        bytes.extend_from_slice(&written.unwrap_or(issued).to_be_bytes());
         bytes.extend_from_slice(&expires.to_be_bytes());
         bytes.extend_from_slice(name);
         if let Some(key) = self.keys.now().first() {
@@ -198,6 +231,7 @@ pub(crate) fn read(token: &[u8]) -> Option<UnverifiedToken> {
         (&ANONYMOUS, []) => TokenSubject::Anonymous,
         (&USER, name) => TokenSubject::User(str::from_utf8(name).ok()?.to_owned()),
         (&ACCESS_TOKEN, id) => TokenSubject::AccessToken(id.try_into().ok()?),
+        (&ACCESS_TOKEN_HASH, hash) => TokenSubject::AccessTokenHash(hash.try_into().ok()?),
         (&DOCUMENT, json) => TokenSubject::Document(json.to_vec()),
         _ => return None,
     };

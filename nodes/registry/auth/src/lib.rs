@@ -26,7 +26,7 @@ mod watched;
 pub use access::{Detail, RequiredAccess, Resource, ResourceAccess};
 pub use access_token::{
     AccessToken, AccessTokenSecret, AccessTokenStore, TokenState, TokensUnavailable,
-    access_token_id,
+    access_token_id, access_token_verifier,
 };
 pub use authenticator::{
     AuthBuildError, AuthRequest, AuthUnavailable, Authenticator, ChallengeReason, Denied,
@@ -34,13 +34,14 @@ pub use authenticator::{
 pub use clock::{WallClock, system_clock};
 pub use granted::{Granted, VisibleRepositories};
 pub use htpasswd::{
-    EditError, FileMistakes, HtpasswdFile, LineMistake, PASSWORD_BYTES, PasswordError,
+    AccountSource, EditError, FileMistakes, HtpasswdFile, LineMistake, PASSWORD_BYTES,
+    PasswordError, UserAccounts,
 };
 pub use identity::IssuedToken;
 pub use oidc::{OidcCallback, OidcError, OidcLogin, OidcRedirect, OidcUser};
 pub use options::{AuthOptions, GuessLimits, TokenKey, TokenKeys, VerifyLimits};
 pub use rules::{AccessRules, NamePatterns, RuleMistake, is_name_pattern};
-pub use session::Sessions;
+pub use session::{LIFETIME as SESSION_LIFETIME, SessionStamp, Sessions};
 pub use token::TokenMistake;
 pub use token_service::{TokenCredentials, TokenService};
 pub use watched::WatchedFileError;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use crate::access::RequiredAccess;
-use crate::access_token::{AccessToken, TokenScopes};
+use crate::access_token::{AccessToken, TokenScopes, access_token_id};
 use crate::authenticator::{AuthBuildError, AuthRequest, AuthUnavailable, ChallengeReason, Denied};
 use crate::basic::{self, BasicCredentials, BasicHeader, after_scheme};
 use crate::challenge;
@@ -80,7 +80,7 @@ impl HtpasswdLogin {
             oidc,
             rules,
             scopes: TokenScopes::new(),
-            sessions: sessions.lasting(session::LIFETIME),
+            sessions: sessions.for_sessions(),
         })
     }
 
@@ -126,7 +126,7 @@ impl HtpasswdLogin {
     pub(crate) fn granted(&self, principal: Option<Principal>) -> Option<Granted> {
         let rules = self.rules.now();
         match principal {
-            Some(Principal::AccessToken(token)) => Some(self.granted_to_token(&token, rules)),
+            Some(Principal::AccessToken(token, _)) => Some(self.granted_to_token(&token, rules)),
             Some(Principal::External(identity)) => {
                 let held = Permissions::Limited(LimitedPermissions {
                     rules,
@@ -252,18 +252,36 @@ impl HtpasswdLogin {
                 };
                 stored.filter(|_| is_good).map(user).map(Principal::User)
             }
-            TokenSubject::Document(_) => None,
             TokenSubject::AccessToken(id) => {
                 let found = self.verifier.access_token(*id, client).await?;
-                match found.filter(|token| is_good(&token.hash)) {
-                    Some(token) if self.verifier.is_usable(&token).await => {
-                        Some(Principal::AccessToken(token))
-                    }
-                    _ => None,
-                }
+                let hash = found
+                    .as_ref()
+                    .and_then(|token| token.secret_hash().copied());
+                self.of_token(found, hash.filter(|hash| is_good(hash)))
+                    .await
             }
+            TokenSubject::AccessTokenHash(hash) if is_good(hash) => {
+                let found = self
+                    .verifier
+                    .access_token(access_token_id(hash), client)
+                    .await?;
+                self.of_token(found, Some(*hash)).await
+            }
+            TokenSubject::AccessTokenHash(_) | TokenSubject::Document(_) => None,
         };
         principal.map(Some).ok_or(LoginRefusal::Wrong)
+    }
+
+    async fn of_token(
+        &self,
+        token: Option<Arc<AccessToken>>,
+        hash: Option<[u8; 32]>,
+    ) -> Option<Principal> {
+        let (token, hash) = token
+            .zip(hash)
+            .filter(|(token, hash)| token.matches(hash))?;
+        let is_usable = self.verifier.is_usable(&token).await;
+        is_usable.then_some(Principal::AccessToken(token, hash))
     }
 
     /// Asks for a token if the client can get one here, otherwise for a password. Never for both: docker answers each challenge,

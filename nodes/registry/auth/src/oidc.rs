@@ -101,7 +101,7 @@ impl OidcClient {
         Ok(Self {
             id_tokens: IdTokenVerifier::new(issuer, client_id)?,
             pending: signer("oidc login", LOGIN_WITHIN),
-            sessions: signer("oidc session", session::LIFETIME),
+            sessions: signer("oidc session", session::LIFETIME).for_sessions(),
             provider,
         })
     }

@@ -1,22 +1,24 @@
 //! Sessions of browsers: after a login with a password, a token that this registry signs takes the password's place.
 //!
 //! No session is stored, so every node with the same keys accepts it. Like the tokens for clients, it ends with a new
-//! password or the removal of the user.
+//! password or the removal of the user. The server crate records the sessions that were ended before they expire.
 
 use std::net::IpAddr;
 use std::time::Duration;
 
+use sha2::{Digest as _, Sha256};
 use zeroize::Zeroizing;
 
 use crate::authenticator::{Authenticator, ChallengeReason, Denied};
 use crate::basic::BasicCredentials;
 use crate::credentials::Principal;
 use crate::granted::{Granted, Permissions};
-use crate::identity::IssuedToken;
+use crate::htpasswd::AccountSource;
+use crate::identity::{self, IssuedToken};
 use crate::login::{self, HtpasswdLogin};
 
 /// A working day: people log in once a day, and a forgotten browser is logged out by the next morning.
-pub(crate) const LIFETIME: Duration = Duration::from_hours(12);
+pub const LIFETIME: Duration = Duration::from_hours(12);
 
 /// Separates the keys of sessions from those of clients' tokens. No realm has a control character, so none is equal.
 pub(crate) const PURPOSE: &str = "\nsession";
@@ -27,7 +29,31 @@ pub struct Sessions<'a> {
     htpasswd: &'a HtpasswdLogin,
 }
 
+/// Identifies a session without revealing its cookie.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SessionStamp {
+    pub id: u128,
+    /// In seconds since 1970.
+    pub expires: u64,
+}
+
+impl SessionStamp {
+    /// Verifies nothing: [`Sessions::resume`] does.
+    pub fn of(session: &str) -> Option<Self> {
+        let token = identity::read(session.as_bytes())?;
+        Some(Self {
+            id: u128::from_be_bytes(*Sha256::digest(&token.bytes).first_chunk()?),
+            expires: token.expires(),
+        })
+    }
+}
+
 impl Authenticator {
+    /// The htpasswd file, if the registry has one.
+    pub fn accounts(&self) -> Option<AccountSource> {
+        Some(self.htpasswd()?.verifier.accounts())
+    }
+
     /// `None` if the registry has no users with passwords.
     pub fn sessions(&self) -> Option<Sessions<'_>> {
         let htpasswd = self.htpasswd()?;
@@ -67,7 +93,7 @@ impl Sessions<'_> {
         let issuer = &self.htpasswd.sessions;
         match &principal {
             Principal::User(user) => Ok(issuer.issue(Some((&user.name, &user.hash)))),
-            Principal::AccessToken(token) => Ok(issuer.issue_for_access_token(token)),
+            Principal::AccessToken(token, hash) => Ok(issuer.issue_for_access_token(token, hash)),
             Principal::External(_) => Err(self
                 .htpasswd
                 .ask_for_password(ChallengeReason::WrongCredentials)),

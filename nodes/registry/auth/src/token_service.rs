@@ -83,7 +83,9 @@ impl TokenService<'_> {
                 })?;
                 Ok(match &principal {
                     Principal::User(user) => self.identities.issue(Some((&user.name, &user.hash))),
-                    Principal::AccessToken(token) => self.identities.issue_for_access_token(token),
+                    Principal::AccessToken(token, hash) => {
+                        self.identities.issue_for_access_token(token, hash)
+                    }
                     // It proves itself, so it needs no other signature.
                     Principal::External(identity) => IssuedToken {
                         token: identity.token.to_string(),

@@ -29,7 +29,7 @@ pub use views::retention::{DecisionRow, RestorableRow, RetentionQuestion, Retent
 pub use views::status::{
     CollectionStatus, GatewayStatus, MemberStatus, MirrorStatus, NodeStatus, StatusView,
 };
-pub use views::tokens::{TokenForm, TokenRow, TokenSecretView, TokensView};
+pub use views::tokens::{TokenForm, TokenRow, TokenSecretView, TokenStatus, TokensView};
 pub use views::usage::{QuotaRow, UsageRow, UsageView};
 
 /// The Content-Security-Policy of all pages: only this registry's own style, script and icon, and no frames.

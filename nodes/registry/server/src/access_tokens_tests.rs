@@ -3,6 +3,7 @@
 use std::time::SystemTime;
 
 use roadstead_metadata::{LocalMetadata, LogLocation};
+use roadstead_storage::MemoryDriver;
 
 use super::*;
 
@@ -12,7 +13,13 @@ fn metadata() -> Arc<dyn Metadata> {
 }
 
 fn cache(metadata: &Arc<dyn Metadata>) -> AccessTokenCache {
-    AccessTokenCache::new(Arc::clone(metadata), roadstead_telemetry::system_clock())
+    let store = Arc::new(MemoryDriver::new());
+    AccessTokenCache::new(
+        Arc::clone(metadata),
+        store,
+        true,
+        roadstead_telemetry::system_clock(),
+    )
 }
 
 fn robot(name: &str) -> NewAccessToken {
@@ -22,6 +29,11 @@ fn robot(name: &str) -> NewAccessToken {
         actions: vec!["pull".to_owned(), "later-action".to_owned()],
         ..NewAccessToken::default()
     }
+}
+
+fn users() -> (AccountSource, tempfile::NamedTempFile) {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    (AccountSource::watch(file.path().to_owned()).unwrap(), file)
 }
 
 async fn until(what: &str, holds: impl Fn() -> bool) {
@@ -36,7 +48,10 @@ async fn until(what: &str, holds: impl Fn() -> bool) {
 #[tokio::test]
 async fn a_new_token_is_known_after_a_refresh_and_its_revocation_follows() {
     let metadata = metadata();
-    let (admin, cache) = (AccessTokenAdmin(Arc::clone(&metadata)), cache(&metadata));
+    let (admin, cache) = (
+        AccessTokenAdmin::new(Arc::clone(&metadata), None),
+        cache(&metadata),
+    );
     let mut new = robot("ci");
     new.actions.truncate(1);
     let created = admin.create(new).await.unwrap();
@@ -49,7 +64,12 @@ async fn a_new_token_is_known_after_a_refresh_and_its_revocation_follows() {
         (created.secret.hash(), false)
     );
     let ended = CancellationToken::new();
-    let following = tokio::spawn(cache.clone().follow(ended.clone()));
+    let (users, _file) = users();
+    let following = tokio::spawn(
+        cache
+            .clone()
+            .follow(users, oneshot::channel().0, ended.clone()),
+    );
     let now = SystemTime::from(metadata.now().await.unwrap());
     admin.revoke("ci", None, "ann", now).await.unwrap();
     until("the revocation is known", || {
@@ -63,7 +83,10 @@ async fn a_new_token_is_known_after_a_refresh_and_its_revocation_follows() {
 #[tokio::test]
 async fn the_day_of_the_last_use_is_recorded() {
     let metadata = metadata();
-    let (admin, cache) = (AccessTokenAdmin(Arc::clone(&metadata)), cache(&metadata));
+    let (admin, cache) = (
+        AccessTokenAdmin::new(Arc::clone(&metadata), None),
+        cache(&metadata),
+    );
     let mut new = robot("ci");
     new.actions.truncate(1);
     let created = admin.create(new).await.unwrap();
@@ -81,7 +104,10 @@ async fn the_day_of_the_last_use_is_recorded() {
 #[tokio::test]
 async fn without_the_metadata_service_tokens_are_trusted_for_a_limited_time() {
     let metadata = metadata();
-    let (admin, cache) = (AccessTokenAdmin(Arc::clone(&metadata)), cache(&metadata));
+    let (admin, cache) = (
+        AccessTokenAdmin::new(Arc::clone(&metadata), None),
+        cache(&metadata),
+    );
     let mut new = robot("ci");
     new.actions.truncate(1);
     let id = admin.create(new).await.unwrap().id.0;
@@ -97,7 +123,7 @@ async fn without_the_metadata_service_tokens_are_trusted_for_a_limited_time() {
 
 #[tokio::test]
 async fn invalid_tokens_are_not_created() {
-    let admin = AccessTokenAdmin(metadata());
+    let admin = AccessTokenAdmin::new(metadata(), None);
     let unlimited = NewAccessToken {
         actions: Vec::new(),
         ..robot("ci")
@@ -123,7 +149,7 @@ async fn invalid_tokens_are_not_created() {
 #[tokio::test]
 async fn a_name_that_several_owners_use_needs_an_owner_or_an_id() {
     let metadata = metadata();
-    let admin = AccessTokenAdmin(Arc::clone(&metadata));
+    let admin = AccessTokenAdmin::new(Arc::clone(&metadata), None);
     let of = |owner: &str| NewAccessToken {
         name: "laptop".to_owned(),
         owner: Some(owner.to_owned()),
@@ -141,16 +167,64 @@ async fn a_name_that_several_owners_use_needs_an_owner_or_an_id() {
     let ambiguous = admin.revoke("laptop", None, "x", now).await;
     assert!(matches!(ambiguous, Err(AccessTokenError::Ambiguous { .. })));
     assert_eq!(
-        admin.revoke("laptop", Some("ann"), "x", now).await.unwrap(),
+        admin
+            .revoke("laptop", Some("ann"), "x", now)
+            .await
+            .unwrap()
+            .id,
         ann.id
     );
     assert_eq!(
         admin
             .revoke(&bob.id.to_string(), None, "x", now)
             .await
-            .unwrap(),
+            .unwrap()
+            .id,
         bob.id
     );
     let gone = admin.revoke("laptop", None, "x", now).await;
     assert!(matches!(gone, Err(AccessTokenError::Unknown(_))));
+}
+
+#[tokio::test]
+async fn a_revocation_outlasts_the_record_of_its_token() {
+    let (metadata, store) = (metadata(), Arc::new(MemoryDriver::new()));
+    let node = |log: &Arc<dyn Metadata>, days: u64| {
+        let ahead = Duration::from_hours(24 * days);
+        let clock: Clock = Arc::new(move || roadstead_telemetry::system_clock()() + ahead);
+        AccessTokenCache::new(
+            Arc::clone(log),
+            Arc::<MemoryDriver>::clone(&store),
+            true,
+            clock,
+        )
+    };
+    let (admin, now) = (
+        node(&metadata, 0).admin(),
+        roadstead_telemetry::system_clock()(),
+    );
+    let new = |name: &str, expires| NewAccessToken {
+        actions: vec!["pull".to_owned()],
+        expires,
+        ..robot(name)
+    };
+    let id = admin.create(new("lasting", None)).await.unwrap().id;
+    let brief = new("brief", Some(now + Duration::from_hours(1)));
+    admin.create(brief).await.unwrap();
+    let record = admin.list().await.unwrap().get(id).unwrap().clone();
+    admin.revoke("lasting", None, "ann", now).await.unwrap();
+
+    let (users, _file) = users();
+    node(&metadata, 31).keep_once(&users).await.unwrap();
+    let names = crate::own_files::names(&*store, "/roadstead/tokens").await;
+    let mut names = names.unwrap();
+    names.retain(|name| name != "marks");
+    assert_eq!(names, [format!("{id}.revoked")]);
+
+    let older = self::metadata();
+    let creation = admin::creation(id, record.token, Vec::new());
+    AccessTokenLog::propose(&older, creation).await.unwrap();
+    let later = node(&older, 32);
+    later.refresh().await.unwrap();
+    assert!(later.get(id.0).unwrap().unwrap().is_revoked);
 }

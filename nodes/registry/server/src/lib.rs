@@ -12,6 +12,7 @@ mod cache_invalidation;
 mod catalog;
 mod client;
 mod collect;
+mod ended_sessions;
 mod error;
 pub mod health;
 pub mod http;
@@ -22,6 +23,7 @@ mod manifests;
 mod memory_budget;
 mod mirror;
 mod missing;
+mod own_files;
 mod receive;
 mod referrers;
 mod removal;
@@ -36,6 +38,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use roadstead_auth::AccountSource;
 use roadstead_cache::{Cache, TrustedWhile};
 use roadstead_config::Config;
 use roadstead_metadata::{
@@ -67,13 +70,14 @@ use usage::Quotas;
 
 pub use access_tokens::{
     AccessTokenAdmin, AccessTokenCache, AccessTokenError, AccessTokenLog, CreatedAccessToken,
-    NewAccessToken,
+    NewAccessToken, RevokedAccessToken, TokenFiles, TokenList,
 };
 pub use backend::Backend;
 pub use collect::{
     CollectObservers, Collector, DONE, FAILED, GcCommand, GcRequest, StoreRequest,
     StoreRequestError, cancel_collection,
 };
+pub use ended_sessions::EndedSessions;
 pub use error::RegistryError;
 pub use keys::SigningKeys;
 pub use maintenance::{Maintenance, Reclaimed, first_purge};
@@ -108,6 +112,7 @@ pub struct Registry {
     browser: Browser,
     maintenance: Maintenance,
     access_tokens: AccessTokenCache,
+    ended_sessions: Arc<EndedSessions>,
 }
 
 impl Registry {
@@ -192,7 +197,17 @@ impl Registry {
             uploads,
             mirrors,
             maintenance: Maintenance::new(backend.clone()),
-            access_tokens: AccessTokenCache::new(Arc::clone(&backend.metadata), system_clock()),
+            access_tokens: AccessTokenCache::new(
+                Arc::clone(&backend.metadata),
+                Arc::clone(&backend.store),
+                true,
+                system_clock(),
+            ),
+            ended_sessions: Arc::new(EndedSessions::new(
+                Arc::clone(&backend.store),
+                true,
+                system_clock(),
+            )),
             backend,
             keys,
         }
@@ -310,9 +325,22 @@ impl Registry {
         self.backend.collection.begin(SINGLE_NODE_EPOCH).await
     }
 
-    /// Creates, lists and revokes access tokens.
-    pub fn access_tokens(&self) -> AccessTokenAdmin<Arc<dyn Metadata>> {
-        AccessTokenAdmin(Arc::clone(&self.backend.metadata))
+    /// For a registry that must not write to its storage: has access tokens from there and from this copy of its log.
+    /// Call it after the other `with_` methods.
+    #[must_use]
+    pub fn with_read_only_logins(self, log: Arc<dyn Metadata>) -> Self {
+        let store = || Arc::clone(&self.backend.store);
+        let access_tokens = AccessTokenCache::new(log, store(), false, system_clock());
+        let ended_sessions = Arc::new(EndedSessions::new(store(), false, system_clock()));
+        Self {
+            access_tokens,
+            ended_sessions,
+            ..self
+        }
+    }
+
+    pub(crate) fn ended_sessions(&self) -> &EndedSessions {
+        &self.ended_sessions
     }
 
     /// The access tokens in the memory of this process, for the authentication.
@@ -320,10 +348,23 @@ impl Registry {
         &self.access_tokens
     }
 
-    /// Keeps the access tokens in memory up to date until the drain.
-    pub fn follow_access_tokens(&self, drain: CancellationToken) {
-        let following = self.access_tokens.clone().follow(drain);
+    /// Keeps the access tokens up to date, and removes the records of expired sessions, until the drain. Returns after
+    /// the first attempt to read and store all tokens, which goes on if this future is dropped.
+    pub async fn follow_logins(&self, users: AccountSource, drain: CancellationToken) {
+        let (begun, first) = tokio::sync::oneshot::channel();
+        let following = self
+            .access_tokens
+            .clone()
+            .follow(users, begun, drain.clone());
         self.backend.background.spawn(following);
+        let sessions = Arc::clone(&self.ended_sessions);
+        let sweeping = async move {
+            drain
+                .run_until_cancelled(sessions.sweep_periodically())
+                .await
+        };
+        self.backend.background.spawn(sweeping);
+        let _dropped = first.await;
     }
 
     /// Runs a task with the metadata service, which [`Self::quiesce`] waits for.

@@ -3,6 +3,7 @@
 use std::time::SystemTime;
 
 use roadstead_metadata::{AccessTokenId, AccessTokenRecord, Timestamp};
+use roadstead_registry::TokenList;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 
@@ -17,16 +18,58 @@ const HEAD: [&str; 8] = [
     "REPOSITORIES",
 ];
 
-type Record<'a> = (AccessTokenId, &'a AccessTokenRecord);
+pub(super) struct ListedToken<'a> {
+    id: AccessTokenId,
+    record: &'a AccessTokenRecord,
+    state: &'static str,
+    /// It came with a restored copy of the storage.
+    needs_review: bool,
+}
 
-pub(super) fn text(records: &[Record<'_>], now: SystemTime) -> String {
-    let rows = records.iter().map(|(id, record)| {
+/// By owner and name.
+pub(super) fn rows<'a>(
+    all: &'a TokenList,
+    owner: Option<&str>,
+    now: SystemTime,
+) -> Vec<ListedToken<'a>> {
+    let review = all.to_review(now.into());
+    let wanted = all
+        .iter()
+        .filter(|(_, record)| owner.is_none() || record.token.owner.as_deref() == owner);
+    let rows = wanted.map(|(id, record)| ListedToken {
+        id,
+        record,
+        state: state(record, all.is_orphaned(id), now),
+        needs_review: review.contains(&id),
+    });
+    let mut rows: Vec<_> = rows.collect();
+    rows.sort_by_key(|row| (&row.record.token.owner, &row.record.token.name, row.id));
+    rows
+}
+
+pub(super) fn review_notice(rows: &[ListedToken<'_>]) -> Option<String> {
+    let doubtful = rows.iter().filter(|row| row.needs_review);
+    let lines: Vec<String> = doubtful
+        .map(|row| format!("  {}  {}", row.id, row.record.token.name))
+        .collect();
+    (!lines.is_empty()).then(|| {
+        format!(
+            "the storage is a restored copy. These tokens are valid, but may have been revoked after the copy was made:\n{}\n\
+             Review them, revoke those that must not work, then run: roadstead token reviewed",
+            lines.join("\n")
+        )
+    })
+}
+
+pub(super) fn text(rows: &[ListedToken<'_>]) -> String {
+    let rows = rows.iter().map(|row| {
+        let (id, record) = (row.id, row.record);
         let token = &record.token;
         [
             id.to_string(),
             token.name.clone(),
             token.owner.clone().unwrap_or_else(dash),
-            state(record, now).to_owned(),
+            row.state.to_owned(),
             token.expires.map_or_else(|| "never".to_owned(), day),
             record.last_used.map_or_else(dash, day),
             token.actions.join(","),
@@ -46,14 +89,16 @@ pub(super) fn text(records: &[Record<'_>], now: SystemTime) -> String {
     rows.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
-pub(super) fn json(records: &[Record<'_>], now: SystemTime) -> Value {
-    let each = records.iter().map(|(id, record)| {
+pub(super) fn json(rows: &[ListedToken<'_>]) -> Value {
+    let each = rows.iter().map(|row| {
+        let (id, record) = (row.id, row.record);
         let token = &record.token;
         json!({
             "id": id.to_string(),
             "name": token.name,
             "owner": token.owner,
-            "state": state(record, now),
+            "state": row.state,
+            "needs_review": row.needs_review,
             "repositories": token.repositories,
             "actions": token.actions,
             "created": second(record.created),
@@ -67,13 +112,15 @@ pub(super) fn json(records: &[Record<'_>], now: SystemTime) -> Value {
     each.collect()
 }
 
-fn state(record: &AccessTokenRecord, now: SystemTime) -> &'static str {
+fn state(record: &AccessTokenRecord, is_orphaned: bool, now: SystemTime) -> &'static str {
     if record.revoked.is_some() {
         "revoked"
-    } else if record.is_valid(now.into()) {
-        "valid"
-    } else {
+    } else if !record.is_valid(now.into()) {
         "expired"
+    } else if is_orphaned {
+        "owner-removed"
+    } else {
+        "valid"
     }
 }
 

@@ -1,7 +1,7 @@
 //! Finds the log with the access tokens: the metadata service of a cluster, a running registry, or the file of a stopped
 //! one.
 
-use std::path::Path;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, bail};
@@ -11,71 +11,151 @@ use roadstead_metadata::{
     BUDGET, LocalMetadata, LogLocation, Metadata, RemoteMetadata, RemoteOptions, boot_clock,
     system_clock,
 };
-use roadstead_registry::{AccessTokenAdmin, AccessTokenLog};
+use roadstead_registry::{AccessTokenAdmin, AccessTokenLog, TokenFiles};
 
 use super::socket::{self, SocketLog};
 use crate::metadata;
 use crate::wiring::storage;
 
-pub(super) type TokenLog = AccessTokenAdmin<Box<dyn AccessTokenLog>>;
+pub(super) type TokenAdmin = AccessTokenAdmin<Box<dyn AccessTokenLog>>;
+
+/// The tokens, as far as this process reaches them.
+pub(super) struct TokenLog {
+    pub(super) admin: TokenAdmin,
+    /// Why no registry follows this log. Tokens can then be listed and revoked in the storage, but not created.
+    pub(super) detached: Option<String>,
+}
+
+pub(crate) const UNREAD: &str = "could not read sessions.redb, so only the access tokens and revocations in roadstead/tokens count; \
+    if an earlier release changed tokens last, start the registry once without read-only mode";
 
 const NEEDS_USERS: &str =
     "access tokens need auth.htpasswd, which identifies users; the file may be empty";
 
-/// Opens the log.
-pub(super) async fn open(config: &Config) -> Result<TokenLog> {
-    let is_cluster = config
-        .cluster
-        .as_ref()
-        .is_some_and(|cluster| !cluster.metadata.is_empty());
-    let log: Box<dyn AccessTokenLog> = if is_cluster {
-        Box::new(of_cluster(config).await?)
-    } else {
-        of_registry(config).await?
-    };
-    Ok(AccessTokenAdmin(log))
+pub(super) fn is_cluster(config: &Config) -> bool {
+    let cluster = config.cluster.as_ref();
+    cluster.is_some_and(|cluster| !cluster.metadata.is_empty())
 }
 
-async fn of_cluster(config: &Config) -> Result<Arc<dyn Metadata>> {
+/// Opens the log. `files` has the reason if this process cannot use the storage.
+pub(super) async fn open(
+    config: &Config,
+    files: Result<TokenFiles, String>,
+    revokes: bool,
+) -> Result<TokenLog> {
+    if is_cluster(config) {
+        of_cluster(config, files.ok()).await
+    } else {
+        of_registry(config, files, revokes).await
+    }
+}
+
+impl TokenLog {
+    fn new(
+        log: impl AccessTokenLog + 'static,
+        files: Option<TokenFiles>,
+        has_registry: bool,
+    ) -> Self {
+        let log: Box<dyn AccessTokenLog> = Box::new(log);
+        let admin = AccessTokenAdmin::new(log, files).beside_registry(has_registry);
+        Self {
+            admin,
+            detached: None,
+        }
+    }
+}
+
+async fn of_cluster(config: &Config, files: Option<TokenFiles>) -> Result<TokenLog> {
     let options = RemoteOptions {
         members: metadata::members(config)?,
         identity: metadata::identity(config.cluster.as_ref())?,
         budget: BUDGET,
     };
     let remote = RemoteMetadata::build(options, boot_clock())?;
-    let nodes = remote.cluster_view().await?;
-    if nodes.authentication.is_some_and(|kind| kind != "htpasswd") {
+    let view = remote.cluster_view().await?;
+    if view.authentication.is_some_and(|kind| kind != "htpasswd") {
         bail!(NEEDS_USERS);
     }
-    Ok(Arc::new(remote))
+    let remote: Arc<dyn Metadata> = Arc::new(remote);
+    Ok(TokenLog::new(remote, files, !view.nodes.is_empty()))
 }
 
-async fn of_registry(config: &Config) -> Result<Box<dyn AccessTokenLog>> {
+async fn of_registry(
+    config: &Config,
+    files: Result<TokenFiles, String>,
+    revokes: bool,
+) -> Result<TokenLog> {
     if !matches!(config.auth, AuthSettings::Htpasswd { .. }) {
         bail!(NEEDS_USERS);
     }
-    let directory = storage::log_directory(config).context(
-        "storage: a registry in memory, or one that starts in read-only mode, stores no access tokens",
-    )?;
+    let directory = storage::log_directory(config)
+        .context("storage: a registry in memory stores no access tokens")?;
     let socket = socket::path(&directory);
     // If no registry listens, none has the log open, or the lock will report it.
     if tokio::net::UnixStream::connect(&socket).await.is_ok() {
-        return Ok(Box::new(SocketLog(socket)));
+        return Ok(TokenLog::new(SocketLog(socket), files.ok(), true));
     }
-    let metadata = tokio::task::spawn_blocking(move || of_file(&directory));
-    Ok(Box::new(metadata.await??))
-}
-
-fn of_file(directory: &Path) -> Result<Arc<dyn Metadata>> {
     let file = directory.join(storage::SESSIONS);
     // Opening a missing file would create it, perhaps for another user than that of the registry.
-    std::fs::metadata(&file).with_context(|| {
-        let file = file.display();
-        format!("{file}: start the registry once with this configuration; it creates the file")
-    })?;
-    let opened = LocalMetadata::open(LogLocation::File(file), system_clock());
-    let opened = opened.context("the registry runs, but does not answer at its socket");
-    Ok(Arc::new(opened?))
+    let detached = match std::fs::metadata(&file) {
+        _ if config.storage.read_only => {
+            "storage: a registry that starts in read-only mode takes no new access tokens"
+                .to_owned()
+        }
+        Ok(_) => return Ok(TokenLog::new(of_file(file).await?, files.ok(), false)),
+        Err(error) => format!(
+            "{}: start the registry once with this configuration; it creates the file: {error}",
+            file.display()
+        ),
+    };
+    let files = match files {
+        Ok(files) => Some(files),
+        Err(reason) if config.storage.read_only => bail!("storage: {reason}"),
+        Err(_) => bail!(detached),
+    };
+    // A read-only registry leaves its log unlocked, and an earlier release finds revocations only there.
+    if revokes
+        && file.is_file()
+        && let Ok(log) = of_file(file).await
+    {
+        let detached = Some(detached);
+        return Ok(TokenLog {
+            detached,
+            ..TokenLog::new(log, files, false)
+        });
+    }
+    let (copy, failure) = copy(config).await?;
+    if let Some(error) = failure {
+        super::warn(&format!("{UNREAD} ({error})"))?;
+    }
+    Ok(TokenLog {
+        detached: Some(detached),
+        ..TokenLog::new(copy, files, false)
+    })
+}
+
+async fn of_file(file: PathBuf) -> Result<Arc<dyn Metadata>> {
+    let opened = at(LogLocation::File(file)).await;
+    opened.context("the registry runs, but does not answer at its socket")
+}
+
+async fn at(location: LogLocation) -> Result<Arc<dyn Metadata>> {
+    let opened = tokio::task::spawn_blocking(move || LocalMetadata::open(location, system_clock()));
+    Ok(Arc::new(opened.await??))
+}
+
+/// A copy in memory of the log of a single registry. It is empty without a log, and beside the reason why that cannot be
+/// read.
+pub(crate) async fn copy(config: &Config) -> Result<(Arc<dyn Metadata>, Option<anyhow::Error>)> {
+    let file = storage::log_directory(config).map(|directory| directory.join(storage::SESSIONS));
+    let failure = match file.filter(|file| file.try_exists().unwrap_or(true)) {
+        None => None,
+        Some(file) => match at(LogLocation::CopyOf(file)).await {
+            Ok(copy) => return Ok((copy, None)),
+            Err(error) => Some(error),
+        },
+    };
+    Ok((at(LogLocation::Memory).await?, failure))
 }
 
 /// Refuses an owner who is not a user, if this machine has the file of users.

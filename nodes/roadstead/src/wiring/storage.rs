@@ -78,11 +78,10 @@ impl OpenStorage {
     }
 }
 
-/// The directory with the log of a registry that is alone on its storage. `None` if the log is in memory.
+/// The directory with the log of a registry that is alone on its storage. `None` for storage in memory.
 pub(crate) fn log_directory(config: &Config) -> Option<PathBuf> {
     match &config.storage.driver {
         DriverKind::InMemory | DriverKind::Unnamed => None,
-        _ if config.storage.read_only => None,
         DriverKind::Filesystem { root, .. } => Some(roadstead_storage::home(root)),
         DriverKind::S3(_) | DriverKind::Azure(_) | DriverKind::Gcs(_) => {
             let named = config.metadata_dir.clone();

@@ -1,11 +1,15 @@
-//! The access tokens that a registry knows. The server crate has them from the metadata service.
+//! The access tokens that a registry knows. The server crate has them from the storage and the metadata service.
 
 use std::fmt;
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use aws_lc_rs::constant_time::verify_slices_are_equal;
 use futures::future::BoxFuture;
 use roadstead_config::AccessAction;
+
+use super::{access_token_id, access_token_verifier};
+use crate::htpasswd::UserAccounts;
 
 /// An access token without its secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -16,7 +20,7 @@ pub struct AccessToken {
     pub owner: Option<String>,
     /// The owner's groups at the OIDC provider when the token was created.
     pub groups: Vec<String>,
-    /// SHA-256 of the secret.
+    /// SHA-256 of the secret, or its [verifier](access_token_verifier) if the token was read from the storage.
     pub hash: [u8; 32],
     /// Patterns, as in access rules.
     pub repositories: Vec<String>,
@@ -44,6 +48,17 @@ impl AccessToken {
         }
     }
 
+    /// Whether this is the token whose secret has that hash.
+    pub(crate) fn matches(&self, hash: &[u8; 32]) -> bool {
+        let [own, other] = [&self.hash, hash].map(|hash| access_token_verifier(self.id, hash));
+        access_token_id(hash) == self.id && verify_slices_are_equal(&own, &other).is_ok()
+    }
+
+    /// The hash of the secret, unless only its verifier is known.
+    pub(crate) fn secret_hash(&self) -> Option<&[u8; 32]> {
+        (access_token_id(&self.hash) == self.id).then_some(&self.hash)
+    }
+
     /// The user in logs and events. No htpasswd user has a colon in the name.
     pub(crate) fn user(&self) -> String {
         match &self.owner {
@@ -65,6 +80,9 @@ pub trait AccessTokenStore: Send + Sync + fmt::Debug {
 
     /// Reads the tokens as they are now: one may have been created a moment ago at another node.
     fn refresh(&self) -> BoxFuture<'_, Result<(), TokensUnavailable>>;
+
+    /// Whether the owner of the token is in the htpasswd file, and is not another user with the same name.
+    fn is_of_owner(&self, token: &AccessToken, accounts: &UserAccounts) -> bool;
 
     /// Records that a token was used today.
     fn record_use(&self, token: &AccessToken);

@@ -13,7 +13,7 @@ use crate::authenticator::AuthBuildError;
 use crate::watched;
 
 /// The user name, as in the CNCF registry.
-const USER: &str = "docker";
+pub(super) const USER: &str = "docker";
 
 /// bcrypt's default, as in the CNCF registry.
 const COST: u32 = 10;

@@ -6,10 +6,12 @@ use std::fs;
 use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use roadstead_files::{Contents, FileError};
 use sha2::{Digest as _, Sha256};
 
+use super::accounts::{parse_removal_note, removal_note, short_digest};
 use super::create::{directory_of, sync_directory};
 use super::lines::{self, fields};
 use super::password::{APACHE_COST, Hash, PasswordError};
@@ -109,13 +111,11 @@ impl HtpasswdFile {
         let line = Self::line(user, password, cost)?;
         // The last of several lines for a user counts. One line remains, in the place of the first.
         let first = self.lines.iter().position(|line| is_of(line, user));
-        match first {
-            Some(at) => {
-                self.delete(user);
-                self.lines.insert(at, line);
-            }
-            None => self.lines.push(line),
-        }
+        // Where lines are joined into one, a comment hides all that follows it.
+        let is_note = |line: &String| parse_removal_note(line).is_some();
+        let at = first.or_else(|| self.lines.iter().position(is_note));
+        self.delete(user);
+        self.lines.insert(at.unwrap_or(self.lines.len()), line);
         Ok(first.is_some())
     }
 
@@ -124,6 +124,15 @@ impl HtpasswdFile {
         let before = self.lines.len();
         self.lines.retain(|line| !is_of(line, user));
         self.lines.len() < before
+    }
+
+    /// Records in a comment that the user was removed, which ends their access tokens also if the name comes back before
+    /// the registry reads the file.
+    pub fn note_removal(&mut self, user: &str, now: SystemTime) {
+        let digest = short_digest(user);
+        self.lines
+            .retain(|line| parse_removal_note(line).is_none_or(|(noted, _)| noted != digest));
+        self.lines.push(removal_note(user, now));
     }
 
     /// Whether the file has this user.

@@ -1,8 +1,10 @@
 //! Parses an htpasswd file.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::fmt;
+use std::time::SystemTime;
 
+use super::accounts::parse_removal_note;
 use super::lines::{fields, lines};
 use super::password::{COSTS, Hash, NoHash};
 
@@ -12,9 +14,13 @@ const NAMED: usize = 10;
 /// The users of one version of the file.
 #[derive(Debug, Default)]
 pub(crate) struct UserFile {
-    users: HashMap<String, Hash>,
+    pub(super) users: HashMap<String, Hash>,
     /// All hashes, in no particular order.
     costs: Vec<u32>,
+    /// Users with a line, but no supported hash.
+    pub(super) without_hash: HashSet<String>,
+    /// The notes of removals, by the digest of the name.
+    pub(super) removed: HashMap<String, SystemTime>,
 }
 
 /// An invalid line. Never contains passwords or hashes.
@@ -60,10 +66,14 @@ impl UserFile {
             more: 0,
         })?;
         let (mut users, mut mistakes) = (HashMap::new(), Vec::new());
+        let (mut without_hash, mut removed) = (HashSet::new(), HashMap::new());
         let mut is_damaged = false;
         for (line, text) in lines(&text) {
             match entry(text) {
-                Entry::Blank => {}
+                Entry::Blank => {
+                    removed
+                        .extend(parse_removal_note(text).map(|(user, at)| (user.to_owned(), at)));
+                }
                 // The last line of a user counts, as in the CNCF registry.
                 Entry::User(user, hash) => {
                     if users.insert(user.to_owned(), hash).is_some() {
@@ -72,6 +82,7 @@ impl UserFile {
                 }
                 Entry::WithoutHash(user, reason) => {
                     users.remove(user);
+                    without_hash.insert(user.to_owned());
                     mistakes.push(LineMistake { line, reason });
                 }
                 Entry::Damaged(reason) => {
@@ -99,7 +110,12 @@ impl UserFile {
             tracing::warn!(%mistakes, "htpasswd: some users cannot log in");
         }
         let costs = users.values().map(Hash::cost).collect();
-        Ok(Self { users, costs })
+        Ok(Self {
+            users,
+            costs,
+            without_hash,
+            removed,
+        })
     }
 
     pub(crate) fn get(&self, user: &str) -> Option<&Hash> {

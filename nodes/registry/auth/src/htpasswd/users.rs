@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use sha2::{Digest as _, Sha256};
 
+use super::accounts::AccountSource;
 use super::create;
-use super::file::UserFile;
 use super::limiter::{ClientNetwork, CredentialFingerprint, Limiter};
 use super::password::Hash;
 use super::verifier::{
@@ -18,12 +18,11 @@ use crate::access_token::TokensUnavailable;
 use crate::authenticator::AuthBuildError;
 use crate::basic::BasicCredentials;
 use crate::options::{AuthOptions, GuessLimits};
-use crate::watched::WatchedFile;
 
 /// The users of an htpasswd file.
 #[derive(Debug)]
 pub(crate) struct HtpasswdUsers {
-    file: WatchedFile<UserFile>,
+    pub(crate) file: AccountSource,
     secret: FingerprintKey,
     verifier: Verifier,
     limiter: Arc<Limiter>,
@@ -91,7 +90,7 @@ impl HtpasswdUsers {
     ) -> Result<Self, AuthBuildError> {
         create::if_missing(&path)?;
         Ok(Self {
-            file: WatchedFile::open(path, |content| Ok(UserFile::parse(content)?))?,
+            file: AccountSource::watch(path)?,
             secret: FingerprintKey::new().map_err(|_none| AuthBuildError::NoRandomness)?,
             verifier: Verifier::new(options.verify, check),
             limiter: Arc::new(Limiter::new(options.guesses)),
@@ -153,7 +152,7 @@ impl HtpasswdUsers {
 
     /// The current hash of a user's password.
     pub(crate) async fn stored(&self, user: &str) -> Option<Hash> {
-        self.file.current().await.get(user).cloned()
+        self.file.0.current().await.get(user).cloned()
     }
 
     async fn task(
@@ -162,7 +161,7 @@ impl HtpasswdUsers {
         client: ClientNetwork,
         user: CredentialFingerprint,
     ) -> Verification {
-        let file = self.file.current().await;
+        let file = self.file.0.current().await;
         let [a, b, c, d, ..] = user;
         let stranger = || file.dummy(u32::from_le_bytes([a, b, c, d]) as usize);
         let found = file.get(&credentials.user).cloned();

@@ -18,8 +18,17 @@ pub struct TokenRow {
     pub actions: Vec<String>,
     pub expires: Option<SystemTime>,
     pub last_used: Option<SystemTime>,
-    pub is_revoked: bool,
-    pub is_valid: bool,
+    pub status: TokenStatus,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TokenStatus {
+    Valid,
+    /// Valid, but from a restored copy of the storage, which may lack its revocation.
+    Restored,
+    OwnerRemoved,
+    Expired,
+    Revoked,
 }
 
 /// The fields for a new token, as they were typed.
@@ -65,12 +74,27 @@ impl TokenRow {
     }
 
     fn state(&self) -> String {
-        match self.expires {
-            _ if self.is_revoked => "revoked".to_owned(),
-            Some(expires) if self.is_valid => format!("until {}", day(expires)),
-            Some(_) => "expired".to_owned(),
-            None => "no expiry".to_owned(),
+        let until = || {
+            self.expires.map_or_else(
+                || "no expiry".to_owned(),
+                |expires| format!("until {}", day(expires)),
+            )
+        };
+        match self.status {
+            TokenStatus::Valid => until(),
+            TokenStatus::Restored => format!("{}; restored, please review", until()),
+            TokenStatus::OwnerRemoved => "owner removed".to_owned(),
+            TokenStatus::Expired => "expired".to_owned(),
+            TokenStatus::Revoked => "revoked".to_owned(),
         }
+    }
+
+    fn is_valid(&self) -> bool {
+        matches!(self.status, TokenStatus::Valid | TokenStatus::Restored)
+    }
+
+    fn can_be_revoked(&self) -> bool {
+        self.is_valid() || self.status == TokenStatus::OwnerRemoved
     }
 
     fn last_use(&self) -> String {

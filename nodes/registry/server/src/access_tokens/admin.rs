@@ -2,17 +2,26 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 use roadstead_auth::{AccessTokenSecret, access_token_id, is_name_pattern};
 use roadstead_config::AccessAction;
 use roadstead_metadata::{
     AccessTokenCommand, AccessTokenId, AccessTokenOutcome, AccessTokenRecord, AccessTokens,
-    Command, Metadata, Outcome, StoredAccessToken, Unavailable,
+    Command, Metadata, Outcome, Revocation, StoredAccessToken, Unavailable,
 };
+use roadstead_storage::StoreError;
+use tokio::time::timeout;
+
+use super::files::TokenFiles;
+use super::list::TokenList;
+use super::receipt;
 
 const LONGEST_NAME: usize = 64;
+
+/// A list waits this long for the storage. A command reads ten thousand tokens from a distant bucket in less.
+const LIST_WITHIN: Duration = Duration::from_secs(20);
 
 /// The log that has the access tokens.
 #[async_trait]
@@ -50,7 +59,7 @@ impl AccessTokenLog for Arc<dyn Metadata> {
     }
 
     async fn read(&self) -> Result<AccessTokens, Unavailable> {
-        let tokens = self.access_tokens(None, std::time::Duration::ZERO).await?;
+        let tokens = self.access_tokens(None, Duration::ZERO).await?;
         Ok(tokens.unwrap_or_default())
     }
 }
@@ -77,6 +86,16 @@ pub struct NewAccessToken {
 pub struct CreatedAccessToken {
     pub id: AccessTokenId,
     pub secret: AccessTokenSecret,
+    /// If not, only the log has the token until a registry copies it to the storage.
+    pub is_stored: bool,
+}
+
+/// A token that was revoked.
+#[derive(Debug)]
+pub struct RevokedAccessToken {
+    pub id: AccessTokenId,
+    /// If not, only the log has the revocation until a registry copies it to the storage.
+    pub is_stored: bool,
 }
 
 /// Why a token was not created or revoked.
@@ -106,15 +125,42 @@ pub enum AccessTokenError {
     Ambiguous { name: String, ids: String },
     #[error("the system gives no random bytes")]
     NoRandomness,
+    #[error("the access tokens in the storage cannot be read or written: {0}")]
+    NotStored(String),
+    #[error("the revocation may not last, since the storage did not take it: {0}")]
+    RevocationNotStored(String),
     #[error(transparent)]
     Unavailable(#[from] Unavailable),
 }
 
 /// Creates, lists and revokes access tokens.
 #[derive(Debug)]
-pub struct AccessTokenAdmin<L>(pub L);
+pub struct AccessTokenAdmin<L> {
+    log: L,
+    files: Option<TokenFiles>,
+    /// Whether another process follows the log, and stores what this one cannot.
+    has_registry: bool,
+}
 
 impl<L: AccessTokenLog> AccessTokenAdmin<L> {
+    /// Without `files`, this process does not reach the storage.
+    pub fn new(log: L, files: Option<TokenFiles>) -> Self {
+        Self {
+            log,
+            files,
+            has_registry: false,
+        }
+    }
+
+    /// Asks a running registry to store the changes, if this process cannot.
+    #[must_use]
+    pub fn beside_registry(self, has_registry: bool) -> Self {
+        Self {
+            has_registry,
+            ..self
+        }
+    }
+
     pub async fn create(
         &self,
         new: NewAccessToken,
@@ -133,24 +179,125 @@ impl<L: AccessTokenLog> AccessTokenAdmin<L> {
             expires: new.expires.map(Into::into),
             creator: new.creator,
         };
-        let groups = new.groups;
-        let create = if groups.is_empty() {
-            AccessTokenCommand::Create { id, token }
-        } else {
-            AccessTokenCommand::CreateWithGroups { id, token, groups }
-        };
-        match self.0.propose(create).await? {
-            AccessTokenOutcome::Created => Ok(CreatedAccessToken { id, secret }),
-            AccessTokenOutcome::NameTaken => Err(AccessTokenError::NameTaken),
-            AccessTokenOutcome::TooMany => Err(AccessTokenError::TooMany),
-            AccessTokenOutcome::TooLarge => Err(AccessTokenError::TooLarge),
-            other => Err(unexpected(other)),
+        // The log may not have all tokens of the storage yet.
+        let (known, now) = (self.list().await?, roadstead_telemetry::system_clock()());
+        let is_same =
+            |other: &StoredAccessToken| other.name == token.name && other.owner == token.owner;
+        if known
+            .valid(now.into())
+            .any(|(_, other)| is_same(&other.token))
+        {
+            return Err(AccessTokenError::NameTaken);
+        }
+        match self.log.propose(creation(id, token, new.groups)).await? {
+            AccessTokenOutcome::Created => {}
+            AccessTokenOutcome::NameTaken => return Err(AccessTokenError::NameTaken),
+            AccessTokenOutcome::TooMany => return Err(AccessTokenError::TooMany),
+            AccessTokenOutcome::TooLarge => return Err(AccessTokenError::TooLarge),
+            other => return Err(unexpected(other)),
+        }
+        match self.store().await {
+            Ok(is_stored) => Ok(CreatedAccessToken {
+                id,
+                secret,
+                is_stored,
+            }),
+            Err(error) => {
+                // No client has the secret; this frees the name.
+                let by = "the registry: the storage did not take the token".to_owned();
+                self.log
+                    .propose(AccessTokenCommand::Revoke { id, by })
+                    .await?;
+                Err(error)
+            }
         }
     }
 
-    /// All tokens, also those that ended within the last 30 days.
-    pub async fn list(&self) -> Result<AccessTokens, AccessTokenError> {
-        Ok(self.0.read().await?)
+    /// All tokens, also those that ended within the last 30 days. Works without the storage, so that tokens can be
+    /// revoked in an outage.
+    pub async fn list(&self) -> Result<TokenList, AccessTokenError> {
+        let logged = self.log.read().await?;
+        let Some(files) = &self.files else {
+            return Ok(TokenList::merged(&logged, Arc::default()));
+        };
+        let failure = match timeout(LIST_WITHIN, files.load()).await {
+            Ok(Ok(stored)) => return Ok(TokenList::merged(&logged, stored)),
+            Ok(Err(error)) => error.to_string(),
+            Err(_elapsed) => "it does not answer".to_owned(),
+        };
+        let mut list = TokenList::merged(&logged, files.last().unwrap_or_default());
+        list.storage_failure = Some(failure);
+        Ok(list)
+    }
+
+    /// Records that an operator has reviewed the tokens of a restored copy of the storage.
+    pub async fn end_review(&self) -> Result<(), AccessTokenError> {
+        let files = self.files.as_ref().ok_or_else(no_storage)?;
+        files.end_review().await.map_err(|error| not_stored(&error))
+    }
+
+    /// Copies the changes of the log to the storage. Returns false if no process can do that now.
+    async fn store(&self) -> Result<bool, AccessTokenError> {
+        match self.save(&[], None).await {
+            Ok(()) => Ok(true),
+            Err(_failed) if self.has_registry => receipt::wait(&self.log).await,
+            Err(_failed) if self.files.is_none() => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Writes the log's changes to the storage, and a revocation of these tokens.
+    async fn save(
+        &self,
+        ids: &[AccessTokenId],
+        revocation: Option<&Revocation>,
+    ) -> Result<(), AccessTokenError> {
+        let files = self.files.as_ref().ok_or_else(no_storage)?;
+        let stored = files.load().await.map_err(|error| not_stored(&error))?;
+        let mut list = TokenList::merged(&self.log.read().await?, stored);
+        if let Some(revocation) = revocation {
+            for id in ids {
+                list.revoke(*id, revocation);
+            }
+        }
+        files.save(&list).await.map_err(|error| not_stored(&error))
+    }
+
+    /// Returns whether the storage has the revocations.
+    pub(crate) async fn revoke_ids(
+        &self,
+        ids: &[AccessTokenId],
+        by: &str,
+        now: SystemTime,
+    ) -> Result<bool, AccessTokenError> {
+        let mut is_logged = true;
+        for id in ids {
+            let (id, by) = (*id, by.to_owned());
+            match self
+                .log
+                .propose(AccessTokenCommand::Revoke { id, by })
+                .await?
+            {
+                AccessTokenOutcome::Revoked => {}
+                AccessTokenOutcome::Unknown => is_logged = false,
+                other => return Err(unexpected(other)),
+            }
+        }
+        let stored = async {
+            if is_logged {
+                return self.store().await;
+            }
+            let revocation = Revocation {
+                at: now.into(),
+                by: by.to_owned(),
+            };
+            self.save(ids, Some(&revocation)).await?;
+            receipt::request(&self.log).await.map(|_receipt| true)
+        };
+        stored.await.map_err(|error| match error {
+            AccessTokenError::NotStored(reason) => AccessTokenError::RevocationNotStored(reason),
+            other => other,
+        })
     }
 
     /// Revokes the token with this id, or the valid one with this name. With an `owner`, only one of theirs.
@@ -160,16 +307,14 @@ impl<L: AccessTokenLog> AccessTokenAdmin<L> {
         owner: Option<&str>,
         by: &str,
         now: SystemTime,
-    ) -> Result<AccessTokenId, AccessTokenError> {
+    ) -> Result<RevokedAccessToken, AccessTokenError> {
         let tokens = self.list().await?;
         let is_theirs = |record: &AccessTokenRecord| {
             owner.is_none_or(|owner| record.token.owner.as_deref() == Some(owner))
         };
-        // A revocation counts also if the clock of the metadata service is ahead of `now`.
         let valid = tokens
-            .iter()
-            .filter(|(_, record)| record.revoked.is_none())
-            .filter(|(_, record)| record.is_valid(now.into()) && is_theirs(record));
+            .valid(now.into())
+            .filter(|(_, record)| is_theirs(record));
         let valid: Vec<_> = valid.collect();
         let with_id = valid.iter().find(|(id, _)| id.to_string() == token);
         let named: Vec<AccessTokenId> = if let Some((id, _)) = with_id {
@@ -189,17 +334,29 @@ impl<L: AccessTokenLog> AccessTokenAdmin<L> {
                 return Err(AccessTokenError::Ambiguous { name, ids });
             }
         };
-        let by = by.to_owned();
-        match self
-            .0
-            .propose(AccessTokenCommand::Revoke { id, by })
-            .await?
-        {
-            AccessTokenOutcome::Revoked => Ok(id),
-            AccessTokenOutcome::Unknown => Err(AccessTokenError::Unknown(token.to_owned())),
-            other => Err(unexpected(other)),
-        }
+        let is_stored = self.revoke_ids(&[id], by, now).await?;
+        Ok(RevokedAccessToken { id, is_stored })
     }
+}
+
+pub(super) fn creation(
+    id: AccessTokenId,
+    token: StoredAccessToken,
+    groups: Vec<String>,
+) -> AccessTokenCommand {
+    if groups.is_empty() {
+        AccessTokenCommand::Create { id, token }
+    } else {
+        AccessTokenCommand::CreateWithGroups { id, token, groups }
+    }
+}
+
+fn no_storage() -> AccessTokenError {
+    AccessTokenError::NotStored("this process does not reach the storage".to_owned())
+}
+
+fn not_stored(error: &StoreError) -> AccessTokenError {
+    AccessTokenError::NotStored(error.to_string())
 }
 
 fn unexpected(outcome: AccessTokenOutcome) -> AccessTokenError {

@@ -85,11 +85,13 @@ pub(super) async fn answer(
     let frame = session::frame(api, &request);
     let answered = match (&path, admitted) {
         (PagePath::Login, _) => session::log_in(api, &request, &frame, body).await,
-        (PagePath::Logout, _) => session::log_out(api, &request, &frame, body).await,
+        (PagePath::Logout, _) => session::log_out(api, &request, &frame, body).boxed().await,
 (PagePath::Oidc, _) => oidc::begin(api, &request, &frame).boxed().await,
 (PagePath::OidcCallback, _) => oidc::finish(api, &request, &frame).boxed().await,
 (PagePath::Tokens, Ok(())) => tokens::answer(api, &request, &frame, body).boxed().await,
-        (_, Ok(())) => visit(api, request, &frame, &path, body).await,
+        // Operators need the status most in an outage of the storage.
+        (_, Ok(())) | (PagePath::Status, Err(NoVisitor::Unchecked(_))) => visit(api, request, &frame, &path, body).await,
+        (_, Err(NoVisitor::Unchecked(error))) => Err(error.into()),
         (_, Err(NoVisitor::LoginNeeded)) => Err(PageError::LoginNeeded),
         (_, Err(NoVisitor::Denied(denied))) => Err(denied.into()),
         (_, Err(NoVisitor::NoLogin)) => Err(PageError::Refused(

@@ -52,7 +52,20 @@ async fn open_session(
 ) -> Result<Response<Body>, OidcError> {
     let (user, then) = login.finish(callback).await?;
     let name = user.name.clone();
-    // The login goes on without the metadata service: operators need the status page most in an outage.
+    // The login goes on without the storage or the metadata service: operators need the status page most in an outage.
+    // Sessions end first, so that none creates a token after the comparison.
+    let ending = api
+        .registry
+        .ended_sessions()
+        .end_outside(&name, &user.groups);
+    let ended = tokio::time::timeout(session::CHECK_WITHIN, ending).await;
+    let ended = ended.map_or_else(
+        |late| Err(late.to_string()),
+        |ended| ended.map_err(|error| error.to_string()),
+    );
+    if let Err(error) = ended {
+        tracing::warn!(user = name, %error, "could not compare the user's sessions with their groups; the next login does");
+    }
     let tokens = api.registry.access_token_cache();
     if let Err(error) = tokens.revoke_outside(&name, &user.groups).await {
         tracing::warn!(user = name, %error, "could not compare the user's access tokens with their groups; the next login does");

@@ -1,8 +1,10 @@
 //! The visitor of a page, and the login.
 
+use std::time::Duration;
+
 use axum::body::Body;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header};
-use roadstead_auth::{Denied, Granted, IssuedToken, RequiredAccess};
+use roadstead_auth::{Denied, Granted, IssuedToken, RequiredAccess, SessionStamp};
 use roadstead_page::{Frame, LoginView, PagePath, render};
 
 use super::super::Api;
@@ -10,10 +12,14 @@ use super::super::authorize;
 use super::super::error::ErrorResponse;
 use super::super::request::ApiRequest;
 use super::form::{Form, form_token};
-use super::{PATH, PageResult, html_response, redirect};
+use super::{PATH, PageResult, html_response, message, redirect};
 use crate::body::Body as Incoming;
+use crate::error::RegistryError;
 
 const COOKIE: &str = "roadstead-session";
+
+/// The time for the storage to say whether a session has ended. The status page waits no longer in an outage.
+pub(super) const CHECK_WITHIN: Duration = Duration::from_secs(5);
 
 /// Why a visitor sees no content.
 #[derive(Debug)]
@@ -23,6 +29,8 @@ pub(super) enum NoVisitor {
     NoLogin,
     /// The credentials in the request are wrong.
     Denied(ErrorResponse),
+    /// The session is genuine, but the storage does not say whether it was ended.
+    Unchecked(RegistryError),
 }
 
 /// Finds the user of a request and their permissions: by its credentials, as for the API, or by its session.
@@ -33,14 +41,17 @@ pub(super) async fn admit(api: &Api, request: &mut ApiRequest) -> Result<(), NoV
         let denied = |denied| NoVisitor::Denied(authorize::denial_response(request, denied));
         Some(admitted.map_err(denied)?)
     } else {
-        let resumed = match (authenticator.sessions(), cookie(&request.headers, COOKIE)) {
-            (Some(sessions), Some(session)) => {
-                let client = authorize::client(request);
-                sessions.resume(session, client).await
-            }
-            _ => None,
-        };
-        resumed.or_else(|| authenticator.anonymous())
+        match session_of(api, request).await {
+            None => authenticator.anonymous(),
+            Some((granted, session)) => match has_ended(api, &granted, session).await {
+                Ok(true) => authenticator.anonymous(),
+                Ok(false) => Some(granted),
+                Err(error) => {
+                    authorize::record(request, granted);
+                    return Err(NoVisitor::Unchecked(error));
+                }
+            },
+        }
     };
     let Some(granted) = granted else {
         return Err(match authenticator.sessions() {
@@ -50,6 +61,38 @@ pub(super) async fn admit(api: &Api, request: &mut ApiRequest) -> Result<(), NoV
     };
     authorize::record(request, granted);
     Ok(())
+}
+
+/// The genuine session in the cookie, which may have been ended.
+async fn session_of(api: &Api, request: &ApiRequest) -> Option<(Granted, SessionStamp)> {
+    let (sessions, session) = api
+        .options
+        .authenticator
+        .sessions()
+        .zip(cookie(&request.headers, COOKIE))?;
+    let granted = sessions.resume(session, authorize::client(request)).await?;
+    Some((granted, SessionStamp::of(session)?))
+}
+
+async fn has_ended(
+    api: &Api,
+    granted: &Granted,
+    session: SessionStamp,
+) -> Result<bool, RegistryError> {
+    let asked = Box::pin(api.registry.ended_sessions().has_ended(granted, session));
+    let answer = tokio::time::timeout(CHECK_WITHIN, asked).await;
+    Ok(answer.map_err(|_elapsed| RegistryError::Busy("the storage does not answer"))??)
+}
+
+/// Whether the session by which the request was admitted, if any, has not ended since.
+pub(super) async fn stands(api: &Api, request: &ApiRequest) -> bool {
+    if request.headers.contains_key(header::AUTHORIZATION) {
+        return true;
+    }
+    match session_of(api, request).await {
+        Some((granted, session)) => matches!(has_ended(api, &granted, session).await, Ok(false)),
+        None => false,
+    }
 }
 
 pub(super) fn frame(api: &Api, request: &ApiRequest) -> Frame {
@@ -179,6 +222,22 @@ pub(super) async fn log_out(
     let mut response = redirect(frame, "/");
     if request.method == Method::POST {
         let _verified = Form::read(api, request, body).await?;
+        if let Some((granted, session)) = session_of(api, request).await {
+            let user = granted.user();
+            match api.registry.ended_sessions().end(&granted, session).await {
+                Ok(()) => tracing::info!(user, "logged out on the page"),
+                Err(error) => {
+                    tracing::warn!(user, %error, "could not record a logout in the storage; a copy of the session's cookie works at other nodes until it expires");
+                    let text = "You are logged out in this browser, but the storage did not record it. A copy of this login may work until it expires.";
+                    response = message(
+                        frame,
+                        StatusCode::FAILED_DEPENDENCY,
+                        "Logged out here only",
+                        text,
+                    );
+                }
+            }
+        }
         set_cookie(&mut response, frame, COOKIE, None);
     }
     Ok(response)

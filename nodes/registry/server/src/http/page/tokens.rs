@@ -1,19 +1,22 @@
 //! Access tokens: users list, create and revoke their own, and administrators those of all users and robots.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 use http::{Method, StatusCode};
 use roadstead_auth::Granted;
 use roadstead_config::OIDC_PREFIX;
-use roadstead_metadata::{AccessTokenId, AccessTokenRecord, AccessTokens};
-use roadstead_page::{Frame, PagePath, TokenForm, TokenRow, TokenSecretView, TokensView, render};
+use roadstead_metadata::{AccessTokenId, AccessTokenRecord};
+use roadstead_page::{
+    Frame, PagePath, TokenForm, TokenRow, TokenSecretView, TokenStatus, TokensView, render,
+};
 
 use super::super::Api;
 use super::super::request::ApiRequest;
 use super::form::Form;
-use super::{PageError, PageResult, html_response, redirect};
-use crate::access_tokens::{AccessTokenError, NewAccessToken};
+use super::{PageError, PageResult, html_response, redirect, session};
+use crate::access_tokens::{AccessTokenError, NewAccessToken, TokenList};
 use crate::body::Body as Incoming;
 use crate::error::RegistryError;
 
@@ -51,7 +54,7 @@ pub(super) async fn answer(
     let _permit = api.registry.browser().begin_view().await?;
     match form {
         None => page.list(request.query.get("from")).await,
-        Some(form) if form.field("revoke").is_empty() => page.create(&form).await,
+        Some(form) if form.field("revoke").is_empty() => page.create(request, &form).await,
         Some(form) => page.revoke(form.field("revoke")).await,
     }
 }
@@ -74,7 +77,7 @@ impl<'a> TokenPage<'a> {
             .is_none_or(|cluster| cluster.metadata.is_empty());
         if config.storage.read_only && is_alone {
             return Err(refused(
-                "A registry that starts in read-only mode stores no tokens.",
+                "This registry started in read-only mode: its tokens work, but cannot be changed here.",
             ));
         }
         Ok(Self {
@@ -93,11 +96,25 @@ impl<'a> TokenPage<'a> {
             ..TokenForm::default()
         };
         let from = from.and_then(|from| from.parse().ok()).unwrap_or(0);
-        let tokens = self.api.registry.access_tokens().list().await?;
+        let tokens = self.tokens().await?;
         self.show(&tokens, from, form, None)
     }
 
-    async fn create(&self, sent: &Form) -> PageResult {
+    async fn tokens(&self) -> Result<TokenList, PageError> {
+        let mut tokens = self
+            .api
+            .registry
+            .access_token_cache()
+            .admin()
+            .list()
+            .await?;
+        if let Some(users) = self.api.options.authenticator.accounts() {
+            tokens.check_owners(&users.current().await);
+        }
+        Ok(tokens)
+    }
+
+    async fn create(&self, request: &ApiRequest, sent: &Form) -> PageResult {
         let form = TokenForm {
             name: sent.field("name").trim().to_owned(),
             repositories: sent.field("repositories").to_owned(),
@@ -105,13 +122,19 @@ impl<'a> TokenPage<'a> {
             days: sent.field("days").to_owned(),
             is_robot: sent.field("robot") == "yes",
         };
-        let admin = self.api.registry.access_tokens();
-        let tokens = admin.list().await?;
+        let admin = self.api.registry.access_token_cache().admin();
+        let tokens = self.tokens().await?;
         let new = match self.new_token(&form, &tokens) {
             Ok(new) => new,
             Err(problem) => return self.show(&tokens, 0, form, Some(problem)),
         };
         match admin.create(new).await {
+            // A login that ends this session revokes the tokens that it finds, and may have missed this one.
+            Ok(created) if !session::stands(self.api, request).await => {
+                let by = "the registry: the session has ended";
+                admin.revoke_ids(&[created.id], by, self.frame.now).await?;
+                Err(PageError::LoginNeeded)
+            }
             Ok(created) => {
                 let view = TokenSecretView {
                     frame: self.frame,
@@ -120,12 +143,14 @@ impl<'a> TokenPage<'a> {
                 };
                 Ok(html_response(StatusCode::OK, render(&view)))
             }
-            Err(error @ AccessTokenError::Unavailable(_)) => Err(error.into()),
+            Err(error @ (AccessTokenError::Unavailable(_) | AccessTokenError::NotStored(_))) => {
+                Err(error.into())
+            }
             Err(problem) => self.show(&tokens, 0, form, Some(problem.to_string())),
         }
     }
 
-    fn new_token(&self, form: &TokenForm, tokens: &AccessTokens) -> Result<NewAccessToken, String> {
+    fn new_token(&self, form: &TokenForm, tokens: &TokenList) -> Result<NewAccessToken, String> {
         let now = self.frame.now.into();
         let own = tokens
             .iter()
@@ -186,7 +211,7 @@ impl<'a> TokenPage<'a> {
 
     async fn revoke(&self, id: &str) -> PageResult {
         let owner = (!self.granted.administers()).then_some(self.user);
-        let admin = self.api.registry.access_tokens();
+        let admin = self.api.registry.access_token_cache().admin();
         admin.revoke(id, owner, self.user, self.frame.now).await?;
         Ok(redirect(self.frame, &PagePath::Tokens.to_string()))
     }
@@ -198,7 +223,7 @@ impl<'a> TokenPage<'a> {
     /// Valid tokens come first, and among them the visitor's own and the newest.
     fn show(
         &self,
-        tokens: &AccessTokens,
+        tokens: &TokenList,
         from: usize,
         form: TokenForm,
         problem: Option<String>,
@@ -215,6 +240,7 @@ impl<'a> TokenPage<'a> {
                 record.created,
             ))
         });
+        let review = tokens.to_review(now.into());
         let rows = shown.iter().skip(from).take(ROWS);
         let status = if problem.is_some() {
             StatusCode::BAD_REQUEST
@@ -223,7 +249,9 @@ impl<'a> TokenPage<'a> {
         };
         let html = render(&TokensView {
             frame: self.frame,
-            rows: rows.map(|(id, record)| row(*id, record, now)).collect(),
+            rows: rows
+                .map(|(id, record)| row(tokens, *id, record, now, &review))
+                .collect(),
             previous: (from > 0).then(|| from.saturating_sub(ROWS)),
             next: from.checked_add(ROWS).filter(|next| *next < shown.len()),
             administers,
@@ -238,8 +266,25 @@ impl<'a> TokenPage<'a> {
     }
 }
 
-fn row(id: AccessTokenId, record: &AccessTokenRecord, now: SystemTime) -> TokenRow {
+fn row(
+    tokens: &TokenList,
+    id: AccessTokenId,
+    record: &AccessTokenRecord,
+    now: SystemTime,
+    review: &BTreeSet<AccessTokenId>,
+) -> TokenRow {
     let token = record.token.clone();
+    let status = if record.revoked.is_some() {
+        TokenStatus::Revoked
+    } else if !record.is_valid(now.into()) {
+        TokenStatus::Expired
+    } else if tokens.is_orphaned(id) {
+        TokenStatus::OwnerRemoved
+    } else if review.contains(&id) {
+        TokenStatus::Restored
+    } else {
+        TokenStatus::Valid
+    };
     TokenRow {
         id: id.to_string(),
         name: token.name,
@@ -249,8 +294,7 @@ fn row(id: AccessTokenId, record: &AccessTokenRecord, now: SystemTime) -> TokenR
         actions: token.actions,
         expires: token.expires.map(Into::into),
         last_used: record.last_used.map(Into::into),
-        is_revoked: record.revoked.is_some(),
-        is_valid: record.revoked.is_none() && record.is_valid(now.into()),
+        status,
     }
 }
 
@@ -258,6 +302,15 @@ impl From<AccessTokenError> for PageError {
     fn from(error: AccessTokenError) -> Self {
         match error {
             AccessTokenError::Unavailable(error) => RegistryError::from(error).into(),
+            AccessTokenError::NotStored(_) | AccessTokenError::RevocationNotStored(_) => {
+                tracing::warn!("{error}");
+                let text = "The storage did not take the change: a new token was not created, and a revocation holds but may not outlast a restore. The log of the registry has the reason.";
+                Self::Refused(
+                    StatusCode::SERVICE_UNAVAILABLE,
+                    "Try again in a moment",
+                    text.to_owned(),
+                )
+            }
             refused => Self::Refused(
                 StatusCode::BAD_REQUEST,
                 "This did not work",

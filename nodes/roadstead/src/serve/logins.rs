@@ -1,0 +1,54 @@
+//! Access tokens and sessions of a running registry.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use roadstead_config::{AuthSettings, Config};
+use roadstead_registry::Registry;
+use roadstead_registry::http::HttpOptions;
+use tokio_util::sync::CancellationToken;
+
+use super::ServerRole;
+use crate::token::{log, socket};
+use crate::wiring::storage;
+
+/// A start waits this long for the tokens. After that, clients with a token get 503 until they are read.
+const TOKENS_WITHIN: Duration = Duration::from_secs(3);
+
+/// Gives a single registry that starts in read-only mode a copy of its log, which may have tokens of an earlier release.
+pub(super) async fn prepare(
+    registry: Registry,
+    config: &Config,
+    role: ServerRole,
+) -> Result<Registry> {
+    let has_users = matches!(config.auth, AuthSettings::Htpasswd { .. });
+    if !(has_users && config.storage.read_only && role == ServerRole::Alone) {
+        return Ok(registry);
+    }
+    let (copy, failure) = log::copy(config).await?;
+    if let Some(error) = failure {
+        tracing::warn!(%error, "{}", log::UNREAD);
+    }
+    Ok(registry.with_read_only_logins(copy))
+}
+
+/// Follows the access tokens, and lets `roadstead token` change them where this process has their log.
+pub(super) async fn start(
+    config: &Config,
+    role: ServerRole,
+    registry: &Registry,
+    http: &HttpOptions,
+    drain: &CancellationToken,
+) {
+    let Some(users) = http.authenticator.accounts() else {
+        return;
+    };
+    if role == ServerRole::Alone
+        && !config.storage.read_only
+        && let Some(directory) = storage::log_directory(config)
+    {
+        registry.spawn_with_metadata(|metadata| socket::serve(directory, metadata, drain.clone()));
+    }
+    let following = registry.follow_logins(users, drain.clone());
+    let _goes_on = tokio::time::timeout(TOKENS_WITHIN, following).await;
+}
