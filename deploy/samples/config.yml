@@ -130,6 +130,7 @@ health:
 #- immutable:
 #-   - repositories: ["apps/**"]
 #-     tags: ["v*"]
+#-     deletable: false
 
 # Servers that receive events about pushes and deletions (docs/notifications.md).
 #- notifications:

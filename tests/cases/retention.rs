@@ -1,6 +1,8 @@
 //! Rules about tags: immutable ones, retention, and quotas.
 
+mod attachments;
 mod immutable;
 mod pulls;
 mod quotas;
 mod runs;
+mod untagged;

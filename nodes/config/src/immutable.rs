@@ -2,6 +2,7 @@
 
 use crate::patterns;
 use crate::reader::SettingReader;
+use crate::scalar;
 
 /// An item of `immutable`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -10,6 +11,8 @@ pub struct ImmutableRule {
     pub repositories: Vec<String>,
     /// `tags`: globs.
     pub tags: Vec<String>,
+    /// `deletable`: whether clients and retention may remove these tags and their images. Default: true.
+    pub deletable: bool,
 }
 
 impl ImmutableRule {
@@ -18,6 +21,7 @@ impl ImmutableRule {
             Some(Self {
                 repositories: patterns::repositories(rule),
                 tags: patterns::tags(rule),
+                deletable: rule.read("deletable", scalar::boolean).unwrap_or(true),
             })
         })
     }
@@ -41,6 +45,7 @@ mod tests {
         let expected = ImmutableRule {
             repositories: vec!["team/**".to_owned()],
             tags: vec!["v*".to_owned(), "release-*".to_owned()],
+            deletable: true,
         };
         for text in [
             "[{repositories: [team/**], tags: [v*, release-*]}]",

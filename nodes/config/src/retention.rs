@@ -40,6 +40,8 @@ pub struct RetentionRule {
     pub tags: Vec<String>,
     /// `keep`: each of its criteria keeps a tag.
     pub keep: KeepSettings,
+    /// `removeuntagged`: images without a tag go from these repositories, too. Default: false.
+    pub remove_untagged: bool,
 }
 
 /// Settings under `retention.rules[].keep`. At least one is set.
@@ -93,6 +95,7 @@ impl RetentionSettings {
                 always: true,
                 ..KeepSettings::default()
             },
+            remove_untagged: false,
         };
         Self {
             interval: None,
@@ -110,6 +113,9 @@ impl RetentionRule {
             repositories: patterns::repositories(rule),
             tags: patterns::tags(rule),
             keep: KeepSettings::read(&mut rule.below("keep")),
+            remove_untagged: rule
+                .read("removeuntagged", scalar::boolean)
+                .unwrap_or_default(),
         }
     }
 }
@@ -191,6 +197,7 @@ mod tests {
                     pulled_within: None,
                     always: false,
                 },
+                remove_untagged: false,
             }],
         };
         assert_eq!(loaded, Some(expected));

@@ -18,7 +18,7 @@ use tokio::runtime::Runtime;
 
 use crate::serve::collect_socket;
 use crate::wiring::storage::{self, OpenStorage};
-use crate::{configuration, log};
+use crate::{configuration, log, untagged};
 
 /// The request of the operator.
 #[derive(Debug, Clone, Copy)]
@@ -34,6 +34,16 @@ pub(crate) fn run(path: Option<PathBuf>, request: CollectRequest, quiet: bool) -
     // No mails: the operator sees the output, and the CNCF registry sends none either.
     let logging = log::start(&loaded.config.log, &[], &instance)?;
     let ended = run_logged(&loaded.config, &instance, request, quiet);
+    let is_dry_run = matches!(request, CollectRequest::Collect(options) if options.dry_run);
+    // Without retention, the output is that of the CNCF registry, and no untagged image is spared.
+    if ended.is_ok()
+        && is_dry_run
+        && !quiet
+        && loaded.config.retention.is_some()
+        && let Err(error) = untagged::print_all(&loaded.config)
+    {
+        tracing::warn!(%error, "could not list the images without a tag");
+    }
     logging.finish(None);
     ended
 }

@@ -19,6 +19,7 @@ mod serve;
 mod signals;
 mod table;
 mod token;
+mod untagged;
 mod usage;
 mod wiring;
 

@@ -24,7 +24,7 @@ use crate::garbage_collect::{UNASKED, check_is_store, served};
 use crate::serve::collect_socket;
 use crate::table::columns;
 use crate::wiring::storage::{self, OpenStorage};
-use crate::{configuration, log};
+use crate::{configuration, log, untagged};
 
 /// Hex digits of a digest in the table.
 const SHORT: usize = 12;
@@ -152,6 +152,12 @@ async fn preview(config: &Config, json: bool) -> Result<()> {
         if !decided.images.is_empty() {
             writeln!(out, "{text}")?;
         }
+        let untagged = walk.untagged(&decided.name).await?;
+        write!(
+            out,
+            "{}",
+            untagged::previewed(decided.name.as_str(), &untagged, json)
+        )?;
     }
     if !json {
         writeln!(out, "{going} of {all} tags would be removed")?;

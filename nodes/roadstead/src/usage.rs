@@ -1,5 +1,6 @@
 //! `roadstead usage`: the space of repositories and quotas, counted in the storage.
 
+use std::cmp::Reverse;
 use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -8,12 +9,12 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result};
 use clap::Args;
 use roadstead_config::{Config, QuotaSettings};
-use roadstead_registry::{SpaceUsage, UsageCounter, UsageReport};
+use roadstead_registry::{SpaceUsage, UntaggedBytes, UntaggedReport, UsageCounter, UsageReport};
 use serde_json::{Value, json};
 
 use crate::table::{columns, size};
 use crate::wiring::storage;
-use crate::{configuration, retention};
+use crate::{configuration, retention, untagged};
 
 #[derive(Debug, Args)]
 pub(crate) struct UsageArguments {
@@ -23,14 +24,43 @@ pub(crate) struct UsageArguments {
     /// Print one JSON object, with sizes in bytes.
     #[arg(long)]
     json: bool,
+    /// List the images without a tag, and why each stays.
+    #[arg(long, conflicts_with = "json")]
+    untagged: bool,
 }
 
 /// A quota with its used bytes.
 type UsedQuota<'a> = (&'a QuotaSettings, u64);
 
+struct CountedSpace {
+    all: UsageReport,
+    /// `None` if the records of retention cannot be read.
+    untagged: Option<UntaggedReport>,
+}
+
+impl CountedSpace {
+    fn untagged_in_all(&self) -> Option<UntaggedBytes> {
+        Some(self.untagged.as_ref()?.total)
+    }
+
+    /// By name.
+    fn repositories(&self) -> impl Iterator<Item = (&str, &SpaceUsage, Option<UntaggedBytes>)> {
+        self.all.repositories.iter().map(|(name, usage)| {
+            let untagged = self
+                .untagged
+                .as_ref()
+                .and_then(|it| it.repositories.get(name));
+            (name.as_str(), usage, untagged.copied())
+        })
+    }
+}
+
 pub(crate) fn run(options: UsageArguments) -> Result<ExitCode> {
     let config = configuration::load(options.config)?.config;
     retention::check(&config)?;
+    if options.untagged {
+        return untagged::print_all(&config).map(|()| ExitCode::SUCCESS);
+    }
     let (report, quotas) = tokio::runtime::Runtime::new()?.block_on(count(&config))?;
     let text = if options.json {
         object(&report, &quotas).to_string()
@@ -41,7 +71,7 @@ pub(crate) fn run(options: UsageArguments) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-async fn count(config: &Config) -> Result<(UsageReport, Vec<UsedQuota<'_>>)> {
+async fn count(config: &Config) -> Result<(CountedSpace, Vec<UsedQuota<'_>>)> {
     let store = storage::open_unclaimed(config).await?;
     let store = store.context(storage::NO_DRIVER)?;
     let mut quotas = Vec::new();
@@ -49,28 +79,51 @@ async fn count(config: &Config) -> Result<(UsageReport, Vec<UsedQuota<'_>>)> {
         let mut counter = UsageCounter::new(Arc::clone(&store)).for_quota(quota, config);
         quotas.push((quota, counter.count().await?.total.bytes));
     }
-    Ok((UsageCounter::new(store).count().await?, quotas))
+    let mut counter = UsageCounter::new(store);
+    let all = counter.count().await?;
+    let untagged = counter.count_untagged().await;
+    if let Err(error) = &untagged {
+        writeln!(
+            std::io::stderr(),
+            "could not count untagged images: {error}"
+        )?;
+    }
+    let untagged = untagged.ok();
+    Ok((CountedSpace { all, untagged }, quotas))
 }
 
-fn tables(report: &UsageReport, quotas: &[UsedQuota<'_>]) -> String {
-    let row = |name: &str, it: &SpaceUsage| {
+fn tables(counted: &CountedSpace, quotas: &[UsedQuota<'_>]) -> String {
+    let row = |(name, it, untagged): (&str, &SpaceUsage, Option<UntaggedBytes>)| {
+        let part = |part: fn(UntaggedBytes) -> u64| {
+            untagged.map_or_else(|| "?".to_owned(), |it| size(part(it)))
+        };
         [
             name.to_owned(),
             it.tags.to_string(),
             it.manifests.to_string(),
             size(it.bytes),
+            part(|it| it.untagged),
+            part(|it| it.restorable),
+            part(|it| it.in_use),
         ]
     };
-    let mut rows = vec![["REPOSITORY", "TAGS", "MANIFESTS", "SIZE"].map(str::to_owned)];
-    rows.extend(
-        report
-            .largest_first()
-            .into_iter()
-            .map(|(name, it)| row(name.as_str(), it)),
-    );
-    rows.push(row("(all)", &report.total));
-    let numbers = [false, true, true, true];
-    let repositories = columns(&rows, numbers);
+    let mut rows = vec![
+        [
+            "REPOSITORY",
+            "TAGS",
+            "MANIFESTS",
+            "SIZE",
+            "UNTAGGED",
+            "RESTORABLE",
+            "IN USE",
+        ]
+        .map(str::to_owned),
+    ];
+    let mut largest: Vec<_> = counted.repositories().collect();
+    largest.sort_by_key(|(_, usage, _)| Reverse(usage.bytes));
+    largest.push(("(all)", &counted.all.total, counted.untagged_in_all()));
+    rows.extend(largest.into_iter().map(row));
+    let repositories = columns(&rows, [false, true, true, true, true, true, true]);
     if quotas.is_empty() {
         return repositories;
     }
@@ -79,23 +132,35 @@ fn tables(report: &UsageReport, quotas: &[UsedQuota<'_>]) -> String {
         let free = quota.limit.saturating_sub(*used);
         [quota.label(), size(*used), size(quota.limit), size(free)]
     }));
-    format!("{repositories}\n\n{}", columns(&rows, numbers))
+    format!(
+        "{repositories}\n\n{}",
+        columns(&rows, [false, true, true, true])
+    )
 }
 
-fn object(report: &UsageReport, quotas: &[UsedQuota<'_>]) -> Value {
-    let [repositories, namespaces] = [&report.repositories, &report.namespaces].map(|all| {
-        let objects = all.iter().map(|(name, it)| {
-            json!({"name": name.as_str(), "bytes": it.bytes, "tags": it.tags, "manifests": it.manifests})
-        });
-        objects.collect::<Value>()
-    });
+fn object(counted: &CountedSpace, quotas: &[UsedQuota<'_>]) -> Value {
+    let report = &counted.all;
+    let sums = |name: &str, it: &SpaceUsage| json!({"name": name, "bytes": it.bytes, "tags": it.tags, "manifests": it.manifests});
+    let with_untagged = |mut object: Value, bytes: Option<UntaggedBytes>| {
+        object["untagged"] = json!(bytes.map(|it| it.untagged));
+        object["restorable"] = json!(bytes.map(|it| it.restorable));
+        object["inuse"] = json!(bytes.map(|it| it.in_use));
+        object
+    };
+    let repositories = counted.repositories();
+    let repositories = repositories.map(|(name, it, bytes)| with_untagged(sums(name, it), bytes));
+    let namespaces = report
+        .namespaces
+        .iter()
+        .map(|(name, it)| sums(name.as_str(), it));
     let quotas = quotas
         .iter()
         .map(|(it, used)| json!({"prefix": it.label(), "used": used, "limit": it.limit}));
-    json!({
+    let all = json!({
         "bytes": report.total.bytes,
-        "repositories": repositories,
-        "namespaces": namespaces,
+        "repositories": repositories.collect::<Value>(),
+        "namespaces": namespaces.collect::<Value>(),
         "quotas": quotas.collect::<Value>(),
-    })
+    });
+    with_untagged(all, counted.untagged_in_all())
 }

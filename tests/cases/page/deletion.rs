@@ -1,8 +1,8 @@
 //! Deleting tags and repositories on the page.
 
-use roadstead_tests::{Content, Image, Options, Registry};
+use roadstead_tests::{Answer, Content, Image, Options, Registry};
 
-use super::{Guarded, Visitor, assert_in_order};
+use super::{Guarded, Visitor, assert_in_order, between};
 
 fn image(seed: u64) -> Content {
     Image::new(seed).layers(1).layer_size(100).build()
@@ -119,4 +119,63 @@ fn deletion_is_offered_only_where_it_is_allowed() {
     anonymous
         .submit(&login, "/ui/-/delete", &fields)
         .expect_status(303);
+}
+
+#[test]
+fn a_repository_stays_if_it_has_changed_since_the_question() {
+    let registry = Registry::roadstead(Options::default());
+    let repository = registry.repository("shop/api");
+    repository.push("v1", &image(1));
+    let visitor = Visitor::anonymous(registry.client());
+    let page = visitor.get("/ui/shop/api").expect_status(200);
+    let fields = [("name", "shop/api"), ("what", "repository")];
+    let confirm = |question: &Answer| {
+        let named = between(question, "name=\"named\" value=\"", '"');
+        let sure = [fields, [("sure", "yes"), ("named", &named)]].concat();
+        visitor.submit(question, "/ui/-/delete", &sure)
+    };
+    let question = visitor.submit(&page, "/ui/-/delete", &fields);
+    repository.push("v2", &image(2));
+    let again = confirm(&question);
+    assert_in_order(&again, &["Nothing was deleted", "2 tags", "v2<"]);
+    assert_eq!(repository.tags(), ["v1", "v2"]);
+    assert_in_order(&confirm(&again), &["Deleted shop/api"]);
+}
+
+#[test]
+fn immutable_tags_are_named_in_the_question_or_refused() {
+    let immutable = "immutable: [{repositories: [shop/**], tags: ['v*']},
+  {repositories: [shop/web], tags: ['v*'], deletable: false}]";
+    let registry = Registry::roadstead(Options::default().yaml(immutable));
+    let release = image(1);
+    for name in ["shop/api", "shop/web"] {
+        for tag in ["latest", "v1"] {
+            registry.repository(name).push(tag, &release);
+        }
+    }
+    let visitor = Visitor::anonymous(registry.client());
+    let page = visitor.get("/ui/shop/api").expect_status(200);
+    let tags = ["latest", "v1"].map(|tag| selected(tag, &release));
+    for what in ["tags", "repository"] {
+        let submit = |name: &str, sure: &str| {
+            let fields = [
+                ("name", name),
+                ("what", what),
+                ("sure", sure),
+                ("tag", &tags[0]),
+                ("tag", &tags[1]),
+            ];
+            visitor.submit(&page, "/ui/-/delete", &fields)
+        };
+        let question = submit("shop/api", "").expect_status(200);
+        assert_in_order(&question, &["v1 is immutable", "v1 <", "immutable<"]);
+        for sure in ["", "yes"] {
+            let refused = submit("shop/web", sure).expect_status(403);
+            assert_in_order(
+                &refused,
+                &["Nothing was deleted", "tag v1 of shop/web is immutable"],
+            );
+        }
+    }
+    assert_eq!(registry.repository("shop/web").tags(), ["latest", "v1"]);
 }

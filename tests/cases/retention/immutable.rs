@@ -1,8 +1,13 @@
 //! Immutable tags: refused replacements, as clients see them, and pushes that race at several nodes.
 
-use roadstead_tests::proxy::Proxy;
-use roadstead_tests::{Client, Docker, Image, Options, Registry, Seaweed};
+use std::path::Path;
 
+use roadstead_tests::proxy::Proxy;
+use roadstead_tests::{
+    Client, Content, Docker, Family, Image, Options, Registry, Seaweed, wait_until,
+};
+
+use super::runs::{DEADLINE, push, retention};
 use crate::cluster::nodes::Cluster;
 
 const IMMUTABLE: &str = "immutable: [{repositories: [team/**], tags: ['v*']}]\n";
@@ -113,4 +118,92 @@ fn one_of_two_racing_nodes_creates_an_immutable_tag_without_conditional_writes()
     cluster.store_in(storage.replace(&format!("http://{}", seaweed.addr()), &endpoint));
     add_two_nodes(&mut cluster);
     one_of_two_nodes_succeeds(&cluster);
+}
+
+/// `v1.*` goes at once; no rule matches `v3.0`.
+const RELEASES: &str = "retention: {interval: 0, rules: [{repositories: [team/**], tags: ['v1.*'], keep: {pushedwithin: 1ms}},
+  {repositories: [team/**], tags: [latest], keep: {always: true}}]}\n";
+
+fn a_removed_tag_keeps_its_image(client: &Client, config: &Path) {
+    let images = push(client, &["v1.0", "v1.1", "v3.0", "latest"]);
+    let repository = client.repository("team/app");
+    wait_until("retention removes v1.*", DEADLINE, || {
+        retention(config, &["run"]);
+        !repository.tags().iter().any(|tag| tag.starts_with("v1."))
+    });
+    assert_eq!(repository.tags(), ["latest", "v3.0"]);
+
+    let other = images[3].root();
+    let refused = repository.push_manifest("v1.0", other).expect_status(400);
+    assert_eq!(refused.codes(), ["TAG_INVALID"]);
+    assert!(
+        refused.text().contains("can be restored"),
+        "{}",
+        refused.text()
+    );
+    retention(config, &["restore", "team/app:v1.0"]);
+    repository.assert_serves("v1.0", &images[0]);
+
+    repository.push_manifest("v1.1", other).expect_status(400);
+    let deleted = images[1].root().digest.to_string();
+    repository.delete_manifest(&deleted).expect_status(202);
+    repository.push_manifest("v1.1", other).expect_status(201);
+}
+
+#[test]
+fn a_removed_immutable_tag_takes_no_other_image_while_it_can_be_restored() {
+    let registry = Registry::roadstead(Options::default().yaml(IMMUTABLE).yaml(RELEASES));
+    a_removed_tag_keeps_its_image(&registry.client(), &registry.config());
+}
+
+#[test]
+fn a_removed_immutable_tag_takes_no_other_image_in_a_cluster_on_a_bucket() {
+    let seaweed = Seaweed::start();
+    let mut cluster = Cluster::start(0);
+    cluster.store_in(seaweed.storage("restorable"));
+    let keys = format!("http:\n  addr: 127.0.0.1:0\n{IMMUTABLE}{RELEASES}");
+    for _ in 0..2 {
+        cluster.add_with(&keys, None);
+    }
+    let config = cluster.node_with(&keys, None);
+    a_removed_tag_keeps_its_image(&cluster.node(1).client(), &config);
+}
+
+#[test]
+fn no_part_of_an_undeletable_tag_can_be_deleted() {
+    let immutable = IMMUTABLE.replace("}]", ", deletable: false}]");
+    let registry = Registry::roadstead(Options::default().yaml(&immutable).yaml(RELEASES));
+    let repository = registry.repository("team/app");
+    let platforms = [1, 2].map(|seed| Image::new(seed).build());
+    let inner = Content::index(Family::Oci, &platforms);
+    let (release, other) = (Content::index(Family::Oci, &[inner]), Image::new(3).build());
+    repository.push("v1.0", &release);
+    repository.push("pr-7", &release);
+    repository.push("pr-8", &other);
+
+    let refused = repository.delete_manifest("v1.0").expect_status(403);
+    assert!(
+        refused.text().contains("tag v1.0 of team/app is immutable"),
+        "{}",
+        refused.text()
+    );
+    for manifest in release.manifests() {
+        repository
+            .delete_manifest(&manifest.digest.to_string())
+            .expect_status(403);
+    }
+    for blob in release.blobs() {
+        repository.delete_blob(&blob.digest).expect_status(403);
+    }
+    assert_eq!(repository.tags(), ["pr-7", "pr-8", "v1.0"]);
+
+    repository.delete_manifest("pr-7").expect_status(202);
+    repository
+        .delete_manifest(&other.root().digest.to_string())
+        .expect_status(202);
+    repository
+        .delete_blob(&other.config().digest)
+        .expect_status(202);
+    retention(&registry.config(), &["run"]);
+    repository.assert_serves("v1.0", &release);
 }

@@ -167,6 +167,7 @@ impl Inventory {
             path,
             revisions: numbered,
             tagged,
+            in_use: Vec::new(),
             released: HashMap::new(),
             unreadable,
             unreadable_tags,

@@ -9,6 +9,7 @@
 
 mod blobs;
 mod digest_ids;
+mod in_use;
 mod inventory;
 mod links;
 mod manifests;

@@ -74,6 +74,9 @@ impl RemovalPlan {
         let listing = read_repositories(store, inventory, &rules, mirrors).await?;
         let (mut repositories, links_read) = (listing.repositories, listing.read);
         let manifests_read = inventory.read_manifests(store, &mut repositories).await?;
+        for repository in &mut repositories {
+            repository.keep_images_in_use(&inventory.manifests);
+        }
         let damaged = repositories.iter().flat_map(|it| &it.unreadable);
         let damaged = damaged.filter(|it| !it.may_be_a_push(&rules));
         let damaged = damaged.map(DamagedEntry::new).collect();

@@ -38,7 +38,7 @@ pub struct RemovedTag {
     pub removed: Timestamp,
     /// Until then, the tag can be restored, and its image stays.
     pub until: Timestamp,
-    /// The manifests that may go afterwards: that of the tag and those in it. Empty if the image had other tags.
+    /// The manifests that may go afterwards: that of the tag, those in it, and their referrers. Empty if the image had other tags.
     pub released: Vec<Digest>,
 }
 
@@ -92,6 +92,27 @@ pub struct RemovedTagList {
 }
 
 impl RemovedTagList {
+    /// The paths of all lists. A list never gains a tag.
+    pub async fn paths(store: &dyn Driver) -> Result<Vec<StorePath>, StoreError> {
+        files_in(store, DIRECTORY).await
+    }
+
+    /// `None` if another node has removed it.
+    pub async fn read(store: &dyn Driver, path: StorePath) -> Result<Option<Self>, CollectError> {
+        let content = match store.get(&path, LIST_LIMIT).await {
+            Err(StoreError::NotFound(_)) => return Ok(None),
+            Err(StoreError::TooLarge { .. }) => None,
+            content => Some(content?),
+        };
+        let damaged = || CollectRefusal::DamagedList.at(&path);
+        let content = content.ok_or_else(damaged)?;
+        let lines = std::str::from_utf8(&content).ok();
+        let lines = lines.and_then(|text| text.strip_prefix(HEADER));
+        let tags = lines.ok_or_else(damaged)?.lines().map(RemovedTag::decode);
+        let tags = tags.collect::<Option<_>>().ok_or_else(damaged)?;
+        Ok(Some(Self { path, tags }))
+    }
+
     /// Replaces the file by these tags; without any, removes it.
     pub async fn save(&self, store: &dyn Driver) -> Result<(), StoreError> {
         if self.tags.is_empty() {
@@ -134,20 +155,8 @@ pub async fn note_removed_tags(store: &dyn Driver, tags: &[RemovedTag]) -> Resul
 /// All tags that retention removed, as far as they are still listed.
 pub async fn removed_tags(store: &dyn Driver) -> Result<Vec<RemovedTagList>, CollectError> {
     let mut lists = Vec::new();
-    for path in files_in(store, DIRECTORY).await? {
-        let content = match store.get(&path, LIST_LIMIT).await {
-            // Another node has removed it.
-            Err(StoreError::NotFound(_)) => continue,
-            Err(StoreError::TooLarge { .. }) => None,
-            content => Some(content?),
-        };
-        let damaged = || CollectRefusal::DamagedList.at(&path);
-        let content = content.ok_or_else(damaged)?;
-        let lines = std::str::from_utf8(&content).ok();
-        let lines = lines.and_then(|text| text.strip_prefix(HEADER));
-        let tags = lines.ok_or_else(damaged)?.lines().map(RemovedTag::decode);
-        let tags = tags.collect::<Option<_>>().ok_or_else(damaged)?;
-        lists.push(RemovedTagList { path, tags });
+    for path in RemovedTagList::paths(store).await? {
+        lists.extend(RemovedTagList::read(store, path).await?);
     }
     Ok(lists)
 }
@@ -209,7 +218,7 @@ impl Inventory {
                 |digest: &Digest| pulls.find(ManifestKey::of(name, digest)).is_in_use(now);
             let manifests = repository.revisions.iter().map(|revision| revision.name);
             let in_use = manifests.filter(|id| is_in_use(&self.digests.digest(*id)));
-            repository.tagged.extend(in_use);
+            repository.in_use.extend(in_use);
             let from = tags.partition_point(|tag| tag.repository < *name);
             let own = tags[from..]
                 .iter()

@@ -55,6 +55,8 @@ pub(crate) struct Repository {
     pub(crate) revisions: Vec<Revision>,
     /// Also those whose tag retention removed, while it can be restored, and those in use.
     pub(crate) tagged: Vec<DigestId>,
+    /// Pulled by digest or marked, until they are added to `tagged` with their indexes.
+    pub(crate) in_use: Vec<DigestId>,
     /// Manifests whose last tag retention removed, and when. They may go although others stay without a tag.
     pub(crate) released: HashMap<DigestId, SystemTime>,
     /// Entries that may reference any content of the repository.

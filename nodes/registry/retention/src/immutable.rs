@@ -5,21 +5,60 @@ use roadstead_oci::{Name, Tag};
 
 use crate::attachment::subject_of;
 use crate::patterns::ImagePatterns;
+use crate::reason::{KeepReason, RemoveReason};
+use crate::rules::Decision;
 
 /// The tags that the configuration makes immutable.
 #[derive(Debug)]
-pub struct ImmutableTags(Vec<ImagePatterns>);
+pub struct ImmutableTags {
+    all: Vec<ImagePatterns>,
+    undeletable: Vec<ImagePatterns>,
+}
+
+/// Tags of attachments are never immutable: a second signature is added by replacing the first one's tag.
+fn is_among(rules: &[ImagePatterns], name: &Name, tag: &Tag) -> bool {
+    rules.iter().any(|rule| rule.has(name, tag)) && subject_of(tag).is_none()
+}
 
 impl ImmutableTags {
     pub fn new(rules: &[ImmutableRule]) -> Self {
         let patterns = |rule: &ImmutableRule| ImagePatterns::new(&rule.repositories, &rule.tags);
-        Self(rules.iter().map(patterns).collect())
+        let undeletable = rules.iter().filter(|rule| !rule.deletable);
+        Self {
+            all: rules.iter().map(patterns).collect(),
+            undeletable: undeletable.map(patterns).collect(),
+        }
     }
 
-    /// Tags of attachments never are: a second signature is added by replacing the first one's tag.
     pub fn contains(&self, name: &Name, tag: &Tag) -> bool {
-        let is_named = |rule: &ImagePatterns| rule.has_tag(tag) && rule.has_repository(name);
-        self.0.iter().any(is_named) && subject_of(tag).is_none()
+        is_among(&self.all, name, tag)
+    }
+
+    /// One rule with `deletable: false` is enough.
+    pub fn is_undeletable(&self, name: &Name, tag: &Tag) -> bool {
+        is_among(&self.undeletable, name, tag)
+    }
+
+    pub fn has_repository(&self, name: &Name) -> bool {
+        self.all.iter().any(|rule| rule.has_repository(name))
+    }
+
+    pub fn has_undeletable_in(&self, name: &Name) -> bool {
+        self.undeletable
+            .iter()
+            .any(|rule| rule.has_repository(name))
+    }
+
+    /// Keeps a tag that retention would remove: an immutable one goes only by a rule that matches it.
+    pub fn spare(&self, name: &Name, tag: &Tag, decision: &mut Decision) {
+        let Decision::Remove(RemoveReason::Unkept { unmet, .. }) = decision else {
+            return;
+        };
+        if self.is_undeletable(name, tag) {
+            *decision = Decision::Keep(KeepReason::Undeletable);
+        } else if unmet.is_empty() && self.contains(name, tag) {
+            *decision = Decision::Keep(KeepReason::Immutable);
+        }
     }
 }
 
@@ -33,10 +72,12 @@ mod tests {
             ImmutableRule {
                 repositories: vec!["team/**".to_owned()],
                 tags: vec!["v*".to_owned(), "release-*".to_owned()],
+                deletable: true,
             },
             ImmutableRule {
                 repositories: vec!["base".to_owned()],
                 tags: vec!["*".to_owned()],
+                deletable: false,
             },
         ];
         let immutable = ImmutableTags::new(&rules);
@@ -49,8 +90,10 @@ mod tests {
             ("base", "latest", true),
             ("base", &signature, false),
         ] {
-            let (name, tag) = (name.parse().unwrap(), tag.parse().unwrap());
+            let (name, tag): (Name, Tag) = (name.parse().unwrap(), tag.parse().unwrap());
             assert_eq!(immutable.contains(&name, &tag), expected, "{name}:{tag}");
+            let is_undeletable = expected && name.as_str() == "base";
+            assert_eq!(immutable.is_undeletable(&name, &tag), is_undeletable);
         }
         let none = ImmutableTags::new(&[]);
         assert!(!none.contains(&"base".parse().unwrap(), &"v1".parse().unwrap()));

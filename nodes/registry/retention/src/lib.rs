@@ -2,12 +2,14 @@
 
 mod attachment;
 mod immutable;
+mod leftovers;
 mod patterns;
 mod reason;
 mod rules;
 
-pub use attachment::subject_of;
+pub use attachment::{cosign_subject_of, subject_of};
 pub use immutable::ImmutableTags;
+pub use leftovers::LeftoverRules;
 pub use patterns::ImagePatterns;
 pub use reason::{Age, KeepReason, RemoveReason, UnmetRule};
 pub use rules::{Decision, DecisionTime, RetentionRules, TaggedImage};

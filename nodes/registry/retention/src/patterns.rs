@@ -22,6 +22,10 @@ impl ImagePatterns {
         self.repositories.matches(name.as_str())
     }
 
+    pub fn has(&self, name: &Name, tag: &Tag) -> bool {
+        self.has_tag(tag) && self.has_repository(name)
+    }
+
     pub fn has_tag(&self, tag: &Tag) -> bool {
         self.tags.iter().any(|it| matches(it, tag.as_str()))
     }

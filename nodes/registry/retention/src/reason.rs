@@ -37,6 +37,15 @@ pub enum KeepReason {
     },
     /// The tag holds a signature or another attachment of this image.
     Attachment(Digest),
+    /// The same, although the registry lacks the image.
+    WithoutImage {
+        subject: Digest,
+        why: &'static str,
+    },
+    /// The tag is immutable, and no rule matches it.
+    Immutable,
+    /// The tag is immutable, and may not be deleted.
+    Undeletable,
     UnknownPush,
 }
 
@@ -49,7 +58,7 @@ pub enum RemoveReason {
         /// The rules whose patterns match the tag.
         unmet: Vec<UnmetRule>,
     },
-    /// The tag holds a signature or another attachment of this image, which was removed.
+    /// The tag holds a signature or another attachment of this image, which is nowhere in the registry.
     Detached(Digest),
 }
 
@@ -90,6 +99,11 @@ impl fmt::Display for KeepReason {
             }
             Self::Marked { left } => write!(f, "marked as in use for another {}", Age(*left)),
             Self::Attachment(subject) => write!(f, "belongs to {subject}"),
+            Self::WithoutImage { subject, why } => {
+                write!(f, "{subject} is not in the registry, but {why}")
+            }
+            Self::Immutable => f.write_str("immutable, and no rule matches the tag"),
+            Self::Undeletable => f.write_str("immutable, and not deletable"),
             Self::UnknownPush => f.write_str("the storage does not tell when it was pushed"),
         }
     }
@@ -99,7 +113,9 @@ impl fmt::Display for RemoveReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (age, unmet) = match self {
             Self::Unkept { age, unmet } => (Age(*age), unmet),
-            Self::Detached(subject) => return write!(f, "{subject} was removed"),
+            Self::Detached(subject) => {
+                return write!(f, "its image {subject} is not in the registry");
+            }
         };
         write!(f, "pushed {age} ago; ")?;
         if unmet.is_empty() {

@@ -10,7 +10,6 @@ use std::time::{Duration, SystemTime};
 use roadstead_config::{KeepSettings, RetentionRule};
 use roadstead_oci::{Digest, Name, Tag};
 
-use crate::attachment::subject_of;
 use crate::patterns::ImagePatterns;
 use crate::reason::{KeepReason, RemoveReason, UnmetRule};
 
@@ -118,9 +117,9 @@ impl<'a> RankedRule<'a> {
     fn new(rule: &'a Rule, images: &'a [TaggedImage]) -> Self {
         let mut pushed: HashMap<&Digest, Option<SystemTime>> = HashMap::new();
         if rule.keep.newest.is_some() {
-            let ranked = images.iter().filter(|image| {
-                rule.images.has_tag(&image.tag) && subject_of(&image.tag).is_none()
-            });
+            let ranked = images
+                .iter()
+                .filter(|image| rule.images.has_tag(&image.tag) && image.subject().is_none());
             for image in ranked {
                 let last = pushed.entry(&image.digest).or_insert(image.pushed);
                 // An unknown time counts as the latest.
@@ -189,7 +188,7 @@ impl<'a> RankedRule<'a> {
 }
 
 fn decide(rules: &[RankedRule<'_>], image: &TaggedImage, time: DecisionTime) -> Decision {
-    if let Some(subject) = subject_of(&image.tag) {
+    if let Some(subject) = image.subject() {
         return Decision::Keep(KeepReason::Attachment(subject));
     }
     let Some(pushed) = image.pushed else {

@@ -2,6 +2,7 @@
 
 use roadstead_metadata::Unavailable;
 use roadstead_oci::{Digest, ManifestError, Name, Tag};
+use roadstead_retention::Age;
 use roadstead_upstream::PullError;
 
 use crate::body::BodyError;
@@ -58,6 +59,19 @@ pub enum RegistryError {
         tag: Tag,
         current: Digest,
     },
+    #[error(
+        "tag {tag} of {name} is immutable, and has another image ({current}): retention removed the tag, and it can be restored for another {left}; push under a new tag"
+    )]
+    TagRestorable {
+        name: Name,
+        tag: Tag,
+        current: Digest,
+        left: Age,
+    },
+    #[error(
+        "tag {tag} of {name} is immutable, and the configuration forbids deleting it or a part of its image (immutable[].deletable)"
+    )]
+    TagUndeletable { name: Name, tag: Tag },
     #[error(transparent)]
     QuotaExceeded(QuotaRefusal),
     #[error("{0}")]

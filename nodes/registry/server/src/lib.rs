@@ -89,13 +89,17 @@ pub use mirror::operator::{
 };
 pub use mirror::traffic::MirrorTraffic;
 pub use missing::Missing;
+pub use retention::UntaggedDecision;
 pub use retention::{
     ImageReference, InvalidRetentionCommand, RepositoryDecisions, RepositoryWalk, Retention,
     RetentionCommand, RetentionPlanner, TagSelection,
 };
 pub(crate) use roadstead_serve::body;
 pub use roadstead_serve::body::{Body, BodyError};
-pub use usage::{QuotaRefusal, SpaceUsage, UsageCounter, UsageReport};
+pub use usage::{
+    QuotaRefusal, SpaceUsage, UntaggedBytes, UntaggedImage, UntaggedReport, UntaggedState,
+    UsageCounter, UsageReport,
+};
 
 /// Builds the services that answer requests, and hands them out. Cheap to share behind an `Arc`.
 pub struct Registry {

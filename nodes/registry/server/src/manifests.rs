@@ -2,9 +2,11 @@
 
 mod delete;
 mod delete_repository;
+pub(crate) mod graph;
 pub(crate) mod push;
 pub(crate) mod reader;
 mod tree;
+mod undeletable;
 
 use std::borrow::Cow;
 use std::sync::Arc;

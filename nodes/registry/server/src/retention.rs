@@ -8,9 +8,12 @@
 
 mod command;
 mod in_use;
+mod leftovers;
 mod noted_tags;
 mod planner;
+mod presence;
 mod pulls;
+mod release;
 mod removal;
 mod restore;
 mod run;
@@ -28,6 +31,8 @@ use crate::http::Notifier;
 use crate::manifests::Manifests;
 use crate::tags::Tags;
 pub use command::{ImageReference, InvalidRetentionCommand, RetentionCommand, TagSelection};
+pub use leftovers::UntaggedDecision;
+pub(crate) use noted_tags::unreadable;
 pub use planner::{RepositoryDecisions, RepositoryWalk, RetentionPlanner};
 pub(crate) use pulls::PullRecorder;
 pub(crate) use schedule::RetentionSchedule;

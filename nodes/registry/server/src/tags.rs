@@ -3,6 +3,8 @@
 mod creation_lock;
 pub(crate) mod immutable;
 pub(crate) mod moves;
+mod restorable;
+mod undeletable;
 
 use bytes::Bytes;
 use roadstead_oci::{Digest, Name, Tag};
@@ -14,6 +16,7 @@ use crate::error::RegistryError;
 use crate::missing::Missing;
 use crate::removal::end_announced_removal;
 use immutable::TagCreations;
+use restorable::RestorableTags;
 
 /// Directory entries that are checked together.
 const STEP: usize = 1000;
@@ -48,6 +51,7 @@ impl<T> Page<T> {
 pub(crate) struct Tags {
     backend: Backend,
     creations: TagCreations,
+    restorable: RestorableTags,
 }
 
 impl Tags {
@@ -55,6 +59,7 @@ impl Tags {
         Self {
             backend,
             creations: TagCreations::default(),
+            restorable: RestorableTags::default(),
         }
     }
 
@@ -142,6 +147,7 @@ impl Tags {
         is_meant: impl FnOnce(Option<&Digest>) -> bool + Send,
     ) -> Result<bool, RegistryError> {
         self.backend.check_deletion()?;
+        self.check_deletable(name, tag)?;
         let link = layout::tag_current(name, tag);
         let Some((seen, content)) = self.read_version(&link).await? else {
             return Err(RegistryError::manifest_unknown(

@@ -1,8 +1,10 @@
 //! The space that repositories take, and quotas for it. `usage/DESIGN.md` has the reasons.
 
+mod breakdown;
 mod counter;
 mod quotas;
 mod tracker;
+pub(crate) mod untagged;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
@@ -10,10 +12,13 @@ use std::time::SystemTime;
 
 use roadstead_oci::{Digest, Name};
 
+pub use breakdown::{UntaggedBytes, UntaggedReport};
 pub use counter::UsageCounter;
+pub(crate) use counter::UsageScope;
 pub use quotas::QuotaRefusal;
 pub(crate) use quotas::Quotas;
 pub(crate) use tracker::UsageTracker;
+pub use untagged::{UntaggedImage, UntaggedState};
 
 /// The first 128 bits of a digest: no client can find two blobs that share them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

@@ -1,7 +1,7 @@
 //! Deletions: a page that names what will go, and one that says what went.
 
 use askama::Template;
-use roadstead_oci::{Digest, Name, Tag};
+use roadstead_oci::{Algorithm, Digest, Name, Tag};
 
 use crate::format;
 use crate::frame::Frame;
@@ -24,8 +24,12 @@ pub struct DeletionQuestion<'a> {
     pub tags: Vec<SelectedTag>,
     /// The number of all tags to delete.
     pub count: Amount,
+    /// The immutable ones among all tags to delete.
+    pub immutable: Vec<Tag>,
     /// Whether the repository goes, with all its tags and manifests.
     pub is_whole: bool,
+    /// Whether the visitor has confirmed a question that named other tags.
+    pub has_changed: bool,
 }
 
 /// A tag that was not deleted, with the reason.
@@ -50,6 +54,31 @@ pub struct DeletionAnswer<'a> {
 }
 
 impl DeletionQuestion<'_> {
+    /// Identifies what the question names.
+    pub fn fingerprint(&self) -> Digest {
+        let tags = self
+            .tags
+            .iter()
+            .map(|it| format!("{}@{}", it.tag, it.digest));
+        let named: Vec<String> = tags.chain([self.count.text()]).collect();
+        Digest::of(Algorithm::Sha256, named.join(" ").as_bytes())
+    }
+
+    fn is_immutable(&self, selected: &SelectedTag) -> bool {
+        self.immutable.contains(&selected.tag)
+    }
+
+    fn immutable_warning(&self) -> Option<String> {
+        let first = self.immutable.first()?;
+        Some(match self.immutable.len() {
+            1 => format!("{first} is immutable. After the deletion, it can get another image."),
+            count => format!(
+                "{} tags are immutable, such as {first}. After the deletion, they can get other images.",
+                format::number(count)
+            ),
+        })
+    }
+
     /// `3 tags`
     fn what(&self) -> String {
         let plural = if self.count.is_one() { "" } else { "s" };

@@ -3,6 +3,7 @@
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_page::{TagOrder, TagRow};
+use roadstead_retention::subject_of;
 use roadstead_storage::{StorePath, layout};
 
 use super::{Browser, ROWS};
@@ -61,10 +62,13 @@ impl Browser {
         })
     }
 
-    /// Empty if the store cannot tell them soon enough.
+    /// Those of images that may be deleted. Empty if the store cannot tell them soon enough.
     pub(crate) async fn oldest_tags(&self, name: &Name, limit: usize) -> Vec<String> {
         let list = self.times.newest_first(name).await.ok().flatten();
         let oldest = list.iter().flat_map(|list| list.tags.iter().rev());
+        let oldest = oldest.filter(|(_, tag)| {
+            subject_of(tag).is_none() && self.tags.check_deletable(name, tag).is_ok()
+        });
         oldest.take(limit).map(|(_, tag)| tag.to_string()).collect()
     }
 

@@ -28,6 +28,7 @@ pub(super) async fn answer(
 ) -> HandlerResult {
     let (name, digest) = (valid_name(name)?, valid_digest(digest)?);
     if request.method == Method::DELETE {
+        Box::pin(api.registry.manifests().check_deletable(name, &digest)).await?;
         Box::pin(api.registry.blobs().delete(name, &digest)).await?;
         api.notify_digest_deleted(request, name, &digest).await;
         return Ok(empty(StatusCode::ACCEPTED));

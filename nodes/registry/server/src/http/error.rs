@@ -171,26 +171,17 @@ impl From<RegistryError> for ErrorResponse {
             }
             RegistryError::ManifestTooLarge { .. } => Self::new(ErrorCode::ManifestInvalid, detail)
                 .with_status(StatusCode::PAYLOAD_TOO_LARGE),
-            RegistryError::ReferencesUnknown(digests) => {
-                let entry = |digest: &roadstead_oci::Digest| {
-                    ErrorEntry::new(
-                        ErrorCode::ManifestBlobUnknown,
-                        json!({ "digest": digest.to_string() }),
-                    )
-                };
-                Self {
-                    status: ErrorCode::ManifestBlobUnknown.status(),
-                    entries: digests.iter().map(entry).collect(),
-                    headers: Vec::new(),
-                    missing: None,
-                }
-            }
+            RegistryError::ReferencesUnknown(digests) => Self::unknown_references(&digests),
             RegistryError::TooManyTags { .. } => {
                 Self::new(ErrorCode::ManifestInvalid, detail).with_status(StatusCode::URI_TOO_LONG)
             }
-            RegistryError::TagImmutable { tag, current, .. } => {
+            RegistryError::TagImmutable { tag, current, .. }
+            | RegistryError::TagRestorable { tag, current, .. } => {
                 let about = json!({ "tag": tag.as_str(), "digest": current.to_string() });
                 Self::new(ErrorCode::TagInvalid, about).with_message(&detail)
+            }
+            RegistryError::TagUndeletable { .. } => {
+                Self::new(ErrorCode::Denied, detail.clone()).with_message(&detail)
             }
             RegistryError::QuotaExceeded(_) => Self::new(ErrorCode::Denied, detail),
             RegistryError::Unsupported(_) | RegistryError::SwitchedOff(_) => {
@@ -212,6 +203,17 @@ impl From<RegistryError> for ErrorResponse {
 }
 
 impl ErrorResponse {
+    fn unknown_references(digests: &[roadstead_oci::Digest]) -> Self {
+        let code = ErrorCode::ManifestBlobUnknown;
+        let details = digests.iter().map(|it| json!({ "digest": it.as_str() }));
+        Self {
+            status: code.status(),
+            entries: details.map(|it| ErrorEntry::new(code, it)).collect(),
+            headers: Vec::new(),
+            missing: None,
+        }
+    }
+
     /// Content that a mirror does not have. The log has the cause, which may name hosts that clients do not know.
     fn upstream(error: &PullError) -> Self {
         match error {

@@ -1,18 +1,30 @@
 //! The answer to a push beyond a quota: clients show its message, so that has the remedy.
 
 use std::fmt::Write as _;
+use std::time::Duration;
 
-use roadstead_oci::ErrorCode;
+use roadstead_oci::{ErrorCode, Name};
 use roadstead_page::format_size;
 use serde_json::json;
+use tokio::time::timeout;
 
 use super::Api;
 use super::error::ErrorResponse;
 use super::request::ApiRequest;
 use crate::error::RegistryError;
+use crate::manifests::graph::RepositoryGraph;
+use crate::usage::SpaceUsage;
+use crate::usage::untagged::{ImageHolds, UntaggedState, untagged_images};
 
 /// Repositories, and tags of the largest one, in the message.
 const NAMED: usize = 3;
+
+/// Untagged images in the message: enough for the platforms of most indexes.
+const NAMED_UNTAGGED: usize = 8;
+
+/// The search for them reads each manifest of a repository: so it has a time, and a number of manifests, at most.
+const SEARCH_TIME: Duration = Duration::from_secs(3);
+const SEARCHED_MANIFESTS: usize = 10_000;
 
 /// Adds what the client could delete, as far as it may see it. Other results stay as they are.
 pub(super) async fn explained<T>(
@@ -56,6 +68,47 @@ pub(super) async fn explained<T>(
             let _infallible = write!(message, ". Oldest tags of {name}: {}", oldest.join(", "));
         }
     }
+    match timeout(SEARCH_TIME, Box::pin(untagged(api, &largest))).await {
+        Ok(Ok(untagged)) => message.push_str(&untagged),
+        Ok(Err(_)) | Err(_) => {
+            message.push_str(". `roadstead usage --untagged` lists images without a tag");
+        }
+    }
     let detail = json!({"prefix": refusal.prefix, "used": refusal.used, "limit": refusal.limit, "needed": refusal.needed});
     Err(ErrorResponse::new(ErrorCode::Denied, detail).with_message(&message))
+}
+
+/// Names the unused images of the first repository that has some: no list of tags leads to them, as to the platforms of
+/// a deleted index.
+async fn untagged(api: &Api, largest: &[(&Name, &SpaceUsage)]) -> Result<String, RegistryError> {
+    let _turn = api.registry.browser().begin_view().await?;
+    let (store, reader) = (
+        &*api.registry.backend.store,
+        &api.registry.manifests().reader,
+    );
+    let holds = ImageHolds::read(store).await?;
+    for (name, usage) in largest {
+        if usage.manifests > SEARCHED_MANIFESTS {
+            return Err(RegistryError::Busy("the repository has too many manifests"));
+        }
+        let graph = RepositoryGraph::read_whole(store, reader, name).await?;
+        let mut images = untagged_images(&graph, &holds.states(name, &graph));
+        images.retain(|it| matches!(it.state, UntaggedState::Unused | UntaggedState::Released));
+        if images.is_empty() || graph.is_damaged {
+            continue;
+        }
+        let named = images
+            .iter()
+            .take(NAMED_UNTAGGED)
+            .map(|it| it.digest.as_str());
+        let mut text = format!(
+            ". Untagged images of {name}: {}",
+            named.collect::<Vec<_>>().join(", ")
+        );
+        if images.len() > NAMED_UNTAGGED {
+            let _infallible = write!(text, ", and {} more", images.len() - NAMED_UNTAGGED);
+        }
+        return Ok(text);
+    }
+    Ok(String::new())
 }

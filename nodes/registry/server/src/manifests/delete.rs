@@ -126,7 +126,7 @@ impl Manifests {
         digest: &Digest,
         untagged: &mut Vec<Tag>,
     ) -> Result<(), RegistryError> {
-        self.backend.check_deletion()?;
+        self.check_deletable(name, digest).await?;
         let removed = self.remove(name, digest, untagged).await?;
         removed
             .ok_or_else(|| RegistryError::manifest_unknown(name, digest, Missing::NotInRepository))
@@ -243,6 +243,10 @@ impl Manifests {
         tags: &[Tag],
     ) -> Result<(), RegistryError> {
         let Deletion { name, digest, .. } = deletion;
+        for tag in tags {
+            // It may have been pushed since the deletion was admitted.
+            self.tags.check_deletable(name, tag)?;
+        }
         let directories = tags.iter().map(|tag| layout::tag(name, tag));
         let directories: Vec<StorePath> = directories.collect();
         let content = digest.to_string();
@@ -273,13 +277,12 @@ impl Manifests {
         let Some((seen, content)) = self.tags.read_version(&link).await? else {
             return Ok(());
         };
-        if layout::link_target(&content).as_ref() == Some(digest)
-            && self
-                .backend
-                .store
-                .remove_if(&link, Expected::Version(&seen))
-                .await?
-        {
+        if layout::link_target(&content).as_ref() != Some(digest) {
+            return Ok(());
+        }
+        self.tags.check_deletable(name, tag)?;
+        let seen = Expected::Version(&seen);
+        if self.backend.store.remove_if(&link, seen).await? {
             lock(&deletion.untagged).push(tag.clone());
             self.tags.remove_history(name, tag).await?;
         }

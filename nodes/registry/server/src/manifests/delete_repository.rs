@@ -2,7 +2,7 @@
 
 use futures::{StreamExt as _, stream};
 use roadstead_oci::{Algorithm, Digest, Name, Tag};
-use roadstead_storage::{StoreError, layout};
+use roadstead_storage::{ScanContent, StoreError, layout};
 
 use super::Manifests;
 use crate::error::RegistryError;
@@ -20,8 +20,8 @@ pub(crate) struct DeletedContent {
 
 impl Manifests {
     /// Removes each tag and each manifest as a request of its own would, so that the same fences hold for concurrent
-    /// pushes. Content pushed meanwhile may stay, and then the repository stays. Ends early when `is_stopping`; the
-    /// call can be repeated.
+    /// pushes. Ends early when a tag appears after the tags were removed, and when `is_stopping`; the call can be
+    /// repeated.
     pub(crate) async fn delete_repository(
         &self,
         name: &Name,
@@ -29,6 +29,9 @@ impl Manifests {
         is_stopping: &(dyn Fn() -> bool + Send + Sync),
     ) -> Result<(), RegistryError> {
         self.backend.check_deletion()?;
+        if let Some(tag) = self.tags.undeletable_tags(name).await?.first() {
+            self.tags.check_deletable(name, tag)?;
+        }
         self.delete_tags(name, deleted, is_stopping).await?;
         for algorithm in Algorithm::ALL {
             self.delete_manifests(name, algorithm, deleted, is_stopping)
@@ -71,6 +74,28 @@ impl Manifests {
         }
     }
 
+    /// A new tag was not among those to delete, and any manifest may be a part of its image.
+    async fn remove_unless_pushed(
+        &self,
+        name: &Name,
+        digest: &Digest,
+        untagged: &mut Vec<Tag>,
+    ) -> Result<Option<()>, RegistryError> {
+        let (store, directory) = (&self.backend.store, layout::tags(name));
+        let tags = store
+            .scan(&directory, layout::CURRENT_LINK, ScanContent::Nothing)
+            .await?;
+        if tags
+            .iter()
+            .any(|it| it.file.is_some() && it.name.parse::<Tag>().is_ok())
+        {
+            return Err(RegistryError::Busy(
+                "the deletion has stopped, since a client pushed a tag to the repository",
+            ));
+        }
+        self.remove(name, digest, untagged).await
+    }
+
     async fn delete_manifests(
         &self,
         name: &Name,
@@ -98,7 +123,9 @@ impl Manifests {
             let mut deletions = stream::iter(digests)
                 .map(|digest| async move {
                     let mut untagged = Vec::new();
-                    let result = self.remove(name, &digest, &mut untagged).await;
+                    let result = self
+                        .remove_unless_pushed(name, &digest, &mut untagged)
+                        .await;
                     (digest, untagged, result)
                 })
                 .buffer_unordered(AT_ONCE);

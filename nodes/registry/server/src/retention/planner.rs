@@ -17,6 +17,7 @@ use roadstead_storage::{Driver, ScanContent, ScannedEntry, layout};
 use tokio::time::Instant;
 
 use super::AT_ONCE;
+use super::leftovers::{LeftoverSettings, Leftovers, UntaggedDecision};
 use super::noted_tags::unreadable;
 use crate::catalog::{RepositoryFilter, RepositoryNames};
 use crate::error::RegistryError;
@@ -32,6 +33,7 @@ pub struct RetentionPlanner {
     store: Arc<dyn Driver>,
     reader: ManifestReader,
     scope: Arc<RuledRepositories>,
+    leftovers: Arc<LeftoverSettings>,
 }
 
 /// The repositories that a rule names. Mirrors have rules of their own.
@@ -77,6 +79,7 @@ pub struct RepositoryWalk {
     planner: RetentionPlanner,
     names: RepositoryNames,
     pulls: KnownPulls,
+    leftovers: Leftovers,
 }
 
 /// The pull times at a moment.
@@ -127,6 +130,7 @@ impl RetentionPlanner {
             store,
             reader,
             scope,
+            leftovers: Arc::new(LeftoverSettings::new(config)),
         })
     }
 
@@ -140,6 +144,7 @@ impl RetentionPlanner {
             planner: self.clone(),
             names: RepositoryNames::new(None, last),
             pulls: KnownPulls::read(&*self.store).await?,
+            leftovers: Leftovers::new(&self.store, &self.leftovers),
         })
     }
 }
@@ -190,8 +195,22 @@ impl RepositoryWalk {
                 .await?;
             decisions = decide(&images);
         }
-        let images = images.into_iter().zip(decisions).collect();
+        let mut images: Vec<_> = images.into_iter().zip(decisions).collect();
+        self.leftovers.revise(&name, &mut images).await?;
         Ok(RepositoryDecisions { name, images })
+    }
+
+    /// All images of a repository to which no tag leads.
+    pub async fn untagged(&self, name: &Name) -> Result<Vec<UntaggedDecision>, RegistryError> {
+        self.leftovers.untagged(name, true).await
+    }
+
+    /// Those of them that go. To be asked before tags of the repository are removed.
+    pub(super) async fn going_untagged(
+        &self,
+        name: &Name,
+    ) -> Result<Vec<UntaggedDecision>, RegistryError> {
+        self.leftovers.untagged(name, false).await
     }
 
     /// A use of a manifest counts for each index above it. Only the manifests of tags that look unused are read.

@@ -47,7 +47,7 @@ pub(crate) struct PullRecorder {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct RecentPull {
     at: Instant,
-    /// By digest, from a repository with rules.
+    /// By digest, in a registry with retention.
     pins: bool,
 }
 
@@ -84,12 +84,7 @@ impl PullRecorder {
         {
             return;
         }
-        let pins = matches!(asked, Reference::Digest(_))
-            && !self.in_use.is_zero()
-            && self
-                .rules
-                .as_ref()
-                .is_some_and(|it| it.has_repository(name));
+        let pins = matches!(asked, Reference::Digest(_)) && !self.in_use.is_zero();
         let (key, at) = (ManifestKey::of(name, digest), Instant::now());
         let mut unsaved = locked(&self.unsaved);
         if let Some(pull) = unsaved.get_mut(&key) {

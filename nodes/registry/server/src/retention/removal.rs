@@ -15,6 +15,7 @@ use super::planner::{GoingTag, RepositoryDecisions};
 use super::run::RetentionOutput;
 use super::{AT_ONCE, Retention};
 use crate::error::RegistryError;
+use crate::manifests::graph::RepositoryGraph;
 
 /// Tags that are listed, and then removed, together.
 const BATCH: usize = 1000;
@@ -34,9 +35,14 @@ impl Retention {
         let kept = kept.filter(|(_, decision)| matches!(decision, Decision::Keep(_)));
         let kept: HashSet<&Digest> = kept.map(|(image, _)| &image.digest).collect();
         let going: Vec<GoingTag<'_>> = decided.removed().collect();
+        if going.is_empty() {
+            return Ok(0);
+        }
+        let graph =
+            RepositoryGraph::read(&*self.backend.store, &self.manifests.reader, name).await?;
         let mut removed = 0;
         for batch in going.chunks(BATCH) {
-            let noted = self.noted(name, batch, &kept).await?;
+            let noted = self.noted(name, batch, &kept, &graph).await?;
             note_removed_tags(&*self.backend.store, &noted).await?;
             for together in batch.chunks(AT_ONCE) {
                 removed += self.remove_reported(name, together, print).await?;
@@ -79,6 +85,7 @@ impl Retention {
         repository: &Name,
         going: &[GoingTag<'_>],
         kept: &HashSet<&Digest>,
+        graph: &RepositoryGraph,
     ) -> Result<Vec<RemovedTag>, RegistryError> {
         let removed = Timestamp::from(store_time(&*self.backend.store).await?);
         let undo = self.settings().map_or(Duration::ZERO, |it| it.undo);
@@ -86,7 +93,8 @@ impl Retention {
             let released = if kept.contains(&image.digest) {
                 Vec::new()
             } else {
-                self.manifests.reader.tree(&image.digest).await?
+                let tree = self.manifests.reader.tree(&image.digest).await?;
+                graph.below(tree).into_iter().collect()
             };
             Ok::<_, RegistryError>(RemovedTag {
                 repository: repository.clone(),

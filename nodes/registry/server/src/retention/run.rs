@@ -27,8 +27,11 @@ impl Retention {
         let (Some(planner), Some(settings)) = (&self.planner, self.settings()) else {
             return Ok(());
         };
-        let mut state = self.begin_run(planner).await?;
-        let (rules, limit) = (Some(identity(settings)), state.limit());
+        let mut state = self.begin_run().await?;
+        let (rules, limit) = (
+            Some(identity(settings, &self.config().immutable)),
+            state.limit(),
+        );
         let TagCount { all, going } = planner.count().await?;
         if state.rules != rules {
             tracing::info!(
@@ -54,8 +57,8 @@ impl Retention {
         let (Some(planner), Some(settings)) = (&self.planner, self.settings()) else {
             return Err(RegistryError::Unsupported(NO_RULES));
         };
-        let mut state = self.begin_run(planner).await?;
-        state.rules = Some(identity(settings));
+        let mut state = self.begin_run().await?;
+        state.rules = Some(identity(settings, &self.config().immutable));
         let removed = self.remove_all(planner, usize::MAX, print).await?;
         state.add_run(removed);
         self.end_run(&state).await?;
@@ -75,12 +78,15 @@ impl Retention {
     ) -> Result<usize, RegistryError> {
         let (mut walk, mut removed) = (planner.walk().await?, 0);
         while let Some(decided) = walk.next().await? {
-            let going = removed + decided.removed().count();
+            let untagged = walk.going_untagged(&decided.name).await?;
+            let going = removed + decided.removed().count() + untagged.len();
             if going > limit {
                 self.report_waiting(going, limit);
                 break;
             }
             removed += self.remove_tags(&decided, print).await?;
+            self.release_untagged(&decided.name, &untagged, print)
+                .await?;
         }
         if removed > 0 {
             tracing::info!(removed, "retention: removed tags");
@@ -98,17 +104,17 @@ impl Retention {
     }
 
     /// Saves the pulls of this node, so that they count, and returns the state for a run that begins now.
-    async fn begin_run(&self, planner: &RetentionPlanner) -> Result<RetentionState, RegistryError> {
+    async fn begin_run(&self) -> Result<RetentionState, RegistryError> {
         let store = &*self.backend.store;
         self.backend.retention_metrics.set_waiting(0);
         self.backend.pulls.save(&[]).await?;
-        self.clean_up(planner).await?;
         let mut state = RetentionState::load(store).await?;
         state.began = Timestamp::from(store_time(store).await?);
         Ok(state)
     }
 
     async fn end_run(&self, state: &RetentionState) -> Result<(), RegistryError> {
+        self.clean_up().await?;
         state.save(&*self.backend.store).await?;
         self.backend.retention_metrics.ran();
         Ok(())

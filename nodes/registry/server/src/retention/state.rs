@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use roadstead_config::{RetentionRule, RetentionSettings};
+use roadstead_config::{ImmutableRule, RetentionRule, RetentionSettings};
 use roadstead_metadata::Timestamp;
 use roadstead_oci::{Algorithm, Digest};
 use roadstead_storage::{Driver, Put, StoreError, StorePath};
@@ -60,19 +60,31 @@ fn path() -> Result<StorePath, StoreError> {
     FILE.parse().map_err(|_invalid| StoreError::Damaged)
 }
 
-/// Changes with the rules, and with nothing else.
-pub(super) fn identity(settings: &RetentionSettings) -> Digest {
+/// Changes with the rules, and with those for immutable tags, which keep tags, too.
+pub(super) fn identity(settings: &RetentionSettings, immutable: &[ImmutableRule]) -> Digest {
     let rules = settings.rules.iter().map(|rule| {
         let RetentionRule {
             repositories,
             tags,
             keep,
+            remove_untagged,
         } = rule;
         let periods = [keep.pushed_within, keep.pulled_within];
         let periods = periods.map(|period| period.as_ref().map(Duration::as_secs));
-        serde_json::json!([repositories, tags, keep.newest, periods, keep.always])
+        let rule = serde_json::json!([repositories, tags, keep.newest, periods, keep.always]);
+        // Rules without it have the identity that earlier releases stored.
+        if *remove_untagged {
+            serde_json::json!([rule, "removeuntagged"])
+        } else {
+            rule
+        }
     });
-    let rules = rules.collect::<serde_json::Value>().to_string();
+    let immutable = immutable.iter();
+    let immutable = immutable.map(|it| serde_json::json!([it.repositories, it.tags, it.deletable]));
+    let rules = rules
+        .chain(immutable)
+        .collect::<serde_json::Value>()
+        .to_string();
     Digest::of(Algorithm::Sha256, rules.as_bytes())
 }
 
@@ -96,6 +108,20 @@ mod tests {
         let golden = include_str!("../../tests/golden/retention-state-1.json");
         assert_eq!(stored, golden.trim_end());
         assert_eq!(RetentionState::load(&store).await.unwrap(), state);
+    }
+
+    #[test]
+    fn untagged_images_and_immutable_tags_are_part_of_the_rules() {
+        let mut settings = crate::retention::tests::settings(1);
+        let before = identity(&settings, &[]);
+        let immutable = ImmutableRule {
+            repositories: vec!["**".to_owned()],
+            tags: vec!["v*".to_owned()],
+            deletable: true,
+        };
+        assert_ne!(identity(&settings, &[immutable]), before);
+        settings.rules[0].remove_untagged = true;
+        assert_ne!(identity(&settings, &[]), before);
     }
 
     #[test]

@@ -33,6 +33,7 @@ pub(super) fn settings(newest: usize) -> RetentionSettings {
                 newest: Some(newest),
                 ..KeepSettings::default()
             },
+            remove_untagged: false,
         }],
     }
 }

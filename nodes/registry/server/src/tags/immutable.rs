@@ -53,16 +53,20 @@ impl Tags {
         self.backend.immutable.contains(name, tag)
     }
 
-    /// Fails if one of these tags is immutable and has another image.
+    /// Fails if one of these tags is immutable and has another image, or can be restored with another one.
     pub(crate) async fn refuse_replacement(
         &self,
         name: &Name,
         digest: &Digest,
         tags: &[Tag],
     ) -> Result<(), RegistryError> {
-        let immutable = tags.iter().filter(|tag| self.is_immutable(name, tag));
-        let immutable: Vec<Tag> = immutable.cloned().collect();
-        self.check_free(name, digest, &immutable).await
+        for tag in tags {
+            // Retention lists a tag before it removes it: so the lists are read second.
+            if self.is_immutable(name, tag) && !self.check_one(name, digest, tag).await? {
+                Box::pin(self.refuse_restorable(name, digest, tag)).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Creates immutable tags, or finds that they have this image.
@@ -123,20 +127,20 @@ impl Tags {
         Ok(())
     }
 
-    /// Fails if the tag has another image. Removes a torn link, which another registry may leave in a crash: it counts as
-    /// absent.
+    /// Whether the tag exists; fails if it has another image. Removes a torn link, which another registry may leave in a
+    /// crash: it counts as absent.
     async fn check_one(
         &self,
         name: &Name,
         digest: &Digest,
         tag: &Tag,
-    ) -> Result<(), RegistryError> {
+    ) -> Result<bool, RegistryError> {
         let link = layout::tag_current(name, tag);
         let Some((seen, content)) = self.read_version(&link).await? else {
-            return Ok(());
+            return Ok(false);
         };
         match layout::link_target(&content) {
-            Some(current) if current == *digest => Ok(()),
+            Some(current) if current == *digest => Ok(true),
             Some(current) => Err(RegistryError::TagImmutable {
                 name: name.clone(),
                 tag: tag.clone(),
@@ -145,7 +149,7 @@ impl Tags {
             None => {
                 let torn = Expected::Version(&seen);
                 self.backend.store.remove_if(&link, torn).await?;
-                Ok(())
+                Ok(false)
             }
         }
     }

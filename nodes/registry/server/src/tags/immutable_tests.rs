@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::FutureExt as _;
 use futures::future::join_all;
 use roadstead_config::{Config, ImmutableRule};
 use roadstead_metadata::{LocalMetadata, LogLocation, system_clock};
@@ -11,6 +12,7 @@ use roadstead_storage::{Driver, FileStore as _, MemoryDriver, Put};
 
 use super::*;
 use crate::Registry;
+use crate::manifests::DeletedContent;
 use crate::manifests::push::{ManifestPush, PushedManifest};
 
 async fn registry(store: &Arc<MemoryDriver>) -> Registry {
@@ -19,6 +21,12 @@ async fn registry(store: &Arc<MemoryDriver>) -> Registry {
     config.immutable.push(ImmutableRule {
         repositories: vec!["team/**".to_owned()],
         tags: vec!["v*".to_owned()],
+        deletable: true,
+    });
+    config.immutable.push(ImmutableRule {
+        repositories: vec!["team/**".to_owned()],
+        tags: vec!["release".to_owned()],
+        deletable: false,
     });
     let metadata = Arc::new(LocalMetadata::open(LogLocation::Memory, system_clock()).unwrap());
     let store: Arc<dyn Driver> = Arc::<MemoryDriver>::clone(store);
@@ -83,6 +91,43 @@ async fn a_deleted_immutable_tag_may_get_another_image() {
     registry.tags().delete(&name(), &tag).await.unwrap();
     let second = push(&registry, "v1", &[], "b").await.unwrap().digest;
     assert_eq!(tagged(&registry, "v1").await, Some(second));
+}
+
+/// As if the tag was pushed after the deletion was admitted.
+#[tokio::test]
+async fn an_admitted_deletion_stops_at_an_undeletable_tag() {
+    let registry = registry(&Arc::default()).await;
+    let digest = push(&registry, "release", &[], "a").await.unwrap().digest;
+    let removed = registry
+        .manifests()
+        .remove(&name(), &digest, &mut Vec::new())
+        .await;
+    assert!(
+        matches!(removed, Err(RegistryError::TagUndeletable { .. })),
+        "{removed:?}"
+    );
+    assert_eq!(tagged(&registry, "release").await, Some(digest));
+}
+
+#[tokio::test]
+async fn the_deletion_of_a_repository_stops_at_a_new_tag() {
+    let store = Arc::<MemoryDriver>::default();
+    let registry = registry(&store).await;
+    let digest = push(&registry, "v1", &[], "a").await.unwrap().digest;
+    // Called after the removal of the only tag.
+    let is_stopping = || {
+        let new = link_to(
+            layout::tag_current(&name(), &"v2".parse().unwrap()),
+            &digest,
+        );
+        store.put(vec![new]).now_or_never().unwrap().is_err()
+    };
+    let (name, mut deleted) = (name(), DeletedContent::default());
+    let deletion = registry
+        .manifests()
+        .delete_repository(&name, &mut deleted, &is_stopping);
+    assert!(deletion.await.is_err());
+    assert_eq!(tagged(&registry, "v2").await, Some(digest));
 }
 
 #[tokio::test]

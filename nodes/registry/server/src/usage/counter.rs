@@ -6,12 +6,13 @@ use std::sync::Arc;
 use futures::future::try_join_all;
 use roadstead_config::{Config, QuotaSettings};
 use roadstead_garbage::MirrorScope;
-use roadstead_oci::{Algorithm, Digest, Manifest, Name, References};
-use roadstead_storage::{Driver, ScanContent, StoreError, layout};
+use roadstead_oci::{Digest, Manifest, Name, References};
+use roadstead_storage::{Driver, StoreError, layout};
 
 use super::{ContentId, ContentSizes, SpaceUsage, UsageReport};
 use crate::catalog::{RepositoryFilter, RepositoryNames};
 use crate::error::RegistryError;
+use crate::manifests::graph::revisions;
 use crate::manifests::reader::ManifestReader;
 use crate::mirror::eviction::mirror_scope;
 
@@ -20,16 +21,16 @@ const AT_ONCE: usize = 16;
 
 #[derive(Debug)]
 pub struct UsageCounter {
-    store: Arc<dyn Driver>,
-    reader: ManifestReader,
-    scope: UsageScope,
+    pub(super) store: Arc<dyn Driver>,
+    pub(super) reader: ManifestReader,
+    pub(super) scope: UsageScope,
     /// The content of each manifest, itself included, if the store has all of it.
     known: HashMap<ContentId, Box<[(ContentId, u64)]>>,
 }
 
-/// The repositories that are counted.
+/// The repositories that are counted. By default, all.
 #[derive(Debug, Clone, Default)]
-pub(super) struct UsageScope {
+pub(crate) struct UsageScope {
     prefix: Option<Name>,
     excluded: MirrorScope,
 }
@@ -134,25 +135,12 @@ impl UsageCounter {
 
     async fn count_repository(&mut self, name: &Name) -> Result<DistinctSum, RegistryError> {
         let (mut sum, mut unread) = (DistinctSum::default(), Vec::new());
-        for algorithm in Algorithm::ALL {
-            let directory = layout::revisions(name).join(algorithm.as_str());
-            let directory = directory.map_err(|_invalid| StoreError::Damaged)?;
-            for entry in self
-                .store
-                .scan(&directory, "link", ScanContent::Nothing)
-                .await?
-            {
-                let (Some(link), Ok(digest)) =
-                    (entry.file, Digest::from_parts(algorithm, &entry.name))
-                else {
-                    continue;
-                };
-                sum.usage.manifests += 1;
-                sum.usage.pushed = sum.usage.pushed.max(link.modified);
-                match self.known.get(&ContentId::of(&digest)) {
-                    Some(content) => sum.add_content(content.iter().copied()),
-                    None => unread.push(digest),
-                }
+        for (digest, pushed) in revisions(&*self.store, name).await? {
+            sum.usage.manifests += 1;
+            sum.usage.pushed = sum.usage.pushed.max(pushed);
+            match self.known.get(&ContentId::of(&digest)) {
+                Some(content) => sum.add_content(content.iter().copied()),
+                None => unread.push(digest),
             }
         }
         for digests in unread.chunks(AT_ONCE) {
@@ -173,6 +161,17 @@ impl UsageCounter {
             .await?;
         sum.usage.tags = tags.iter().map(Vec::len).sum();
         Ok(sum)
+    }
+
+    /// The content of a manifest, itself included.
+    pub(super) async fn content_of(
+        &self,
+        digest: &Digest,
+    ) -> Result<Vec<(ContentId, u64)>, RegistryError> {
+        match self.known.get(&ContentId::of(digest)) {
+            Some(content) => Ok(content.to_vec()),
+            None => Ok(self.read(digest, &ContentSizes::new()).await?.0),
+        }
     }
 
     /// The content of a manifest, and whether the store has all of it: a mirror fetches layers later.

@@ -46,15 +46,25 @@ pub(super) async fn answer(
     }
     let is_sure = form.field("sure") == "yes";
     if form.field("what") == "repository" {
-        return if is_sure {
+        let mut asked = repository_question(api, frame, name.clone()).await?;
+        // The page of a node of an earlier release has no such field.
+        let named = form.field("named");
+        asked.has_changed = is_sure && !named.is_empty() && named != asked.fingerprint().as_str();
+        return if is_sure && !asked.has_changed {
             delete_repository(api, request, frame, name).await
         } else {
-            ask_for_repository(api, frame, name).await
+            Ok(question(&asked))
         };
     }
     let tags: Option<Vec<SelectedTag>> = form.all("tag").map(doomed).collect();
     let tags = tags.filter(|tags| !tags.is_empty());
     let tags = tags.ok_or_else(|| refused("No tag is selected", "Go back and select some."))?;
+    let rules = api.registry.tags();
+    let immutable = tags.iter().map(|it| it.tag.clone());
+    let immutable =
+        immutable.filter(|it| rules.is_immutable(&name, it) && rules.may_have_immutable(&name));
+    let immutable: Vec<Tag> = immutable.collect();
+    check_deletable(api, &name, &immutable)?;
     if is_sure {
         return delete_tags(api, &request, frame, name, tags).await;
     }
@@ -67,8 +77,21 @@ pub(super) async fn answer(
         name,
         tags,
         count,
+        immutable,
         is_whole: false,
+        has_changed: false,
     }))
+}
+
+fn check_deletable(api: &Api, name: &Name, tags: &[Tag]) -> Result<(), PageError> {
+    let rules = api.registry.tags();
+    let checked = tags
+        .iter()
+        .try_for_each(|it| rules.check_deletable(name, it));
+    checked.map_err(|error| {
+        let text = format!("The {error}.");
+        PageError::Refused(StatusCode::FORBIDDEN, "Nothing was deleted", text)
+    })
 }
 
 fn refused(title: &'static str, text: &str) -> PageError {
@@ -88,7 +111,13 @@ fn doomed(text: &str) -> Option<SelectedTag> {
     })
 }
 
-async fn ask_for_repository(api: &Api, frame: &Frame, name: Name) -> PageResult {
+async fn repository_question<'a>(
+    api: &Api,
+    frame: &'a Frame,
+    name: Name,
+) -> Result<DeletionQuestion<'a>, PageError> {
+    let immutable = api.registry.tags().immutable_tags(&name).await?;
+    check_deletable(api, &name, &immutable)?;
     let browser = api.registry.browser();
     let page = browser.tag_page(&name, &TagQuery::default()).await?;
     let count = match page.order {
@@ -106,13 +135,15 @@ async fn ask_for_repository(api: &Api, frame: &Frame, name: Name) -> PageResult 
         tag: row.tag,
         digest: row.digest,
     });
-    Ok(question(&DeletionQuestion {
+    Ok(DeletionQuestion {
         frame,
         name,
         tags: tags.collect(),
         count,
+        immutable,
         is_whole: true,
-    }))
+        has_changed: false,
+    })
 }
 
 /// Deletes each tag, unless it points to another image than the page named. The store compares it once more when it

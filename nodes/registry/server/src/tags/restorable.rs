@@ -1,0 +1,90 @@
+//! An immutable tag that retention removed takes no other image while it can be restored.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use roadstead_garbage::{CollectError, RemovedTag, RemovedTagList, store_time};
+use roadstead_metadata::Timestamp;
+use roadstead_oci::{Digest, Name, Tag};
+use roadstead_retention::Age;
+use roadstead_storage::{StorePath, layout};
+use tokio::sync::Mutex;
+
+use super::Tags;
+use crate::error::RegistryError;
+
+/// Lists that are read at a time.
+const AT_ONCE: usize = 16;
+
+/// The immutable tags in each list of removed tags, so that a push reads only new lists, and those with its tag.
+#[derive(Debug, Clone, Default)]
+pub(super) struct RestorableTags(Arc<Mutex<TagsByList>>);
+
+type TagsByList = HashMap<StorePath, HashSet<(Name, Tag)>>;
+
+impl Tags {
+    /// Fails if this absent tag can be restored with another image.
+    pub(super) async fn refuse_restorable(
+        &self,
+        name: &Name,
+        digest: &Digest,
+        tag: &Tag,
+    ) -> Result<(), RegistryError> {
+        let mut removals = Vec::new();
+        for path in self.lists_with(name, tag).await? {
+            let listed = self.read_list(&path).await?.into_iter();
+            removals.extend(listed.filter(|it| it.repository == *name && it.tag == *tag));
+        }
+        if removals.is_empty() {
+            return Ok(());
+        }
+        let now = Timestamp::from(store_time(&*self.backend.store).await?);
+        removals.retain(|it| now < it.until);
+        let last = removals.into_iter().max_by_key(|it| it.removed);
+        let Some(last) = last.filter(|it| it.digest != *digest) else {
+            return Ok(());
+        };
+        // A client may have deleted the image since.
+        let image = layout::revision_link(name, &last.digest);
+        if !self.backend.exists(&image).await? {
+            return Ok(());
+        }
+        Err(RegistryError::TagRestorable {
+            name: last.repository,
+            tag: last.tag,
+            current: last.digest,
+            left: Age(Duration::from_millis(last.until.0 - now.0)),
+        })
+    }
+
+    async fn lists_with(&self, name: &Name, tag: &Tag) -> Result<Vec<StorePath>, RegistryError> {
+        let listed = RemovedTagList::paths(&*self.backend.store).await?;
+        let mut listed: HashSet<StorePath> = listed.into_iter().collect();
+        let mut known = self.restorable.0.lock().await;
+        known.retain(|path, _| listed.remove(path));
+        let new: Vec<StorePath> = listed.into_iter().collect();
+        for paths in new.chunks(AT_ONCE) {
+            let lists = try_join_all(paths.iter().map(|path| self.read_list(path))).await?;
+            // An empty list was damaged, and may be repaired.
+            for (path, list) in paths.iter().zip(lists).filter(|(_, it)| !it.is_empty()) {
+                let tags = list.into_iter().map(|it| (it.repository, it.tag));
+                let tags = tags.filter(|(name, tag)| self.is_immutable(name, tag));
+                known.insert(path.clone(), tags.collect());
+            }
+        }
+        let wanted = (name.clone(), tag.clone());
+        let lists = known.iter().filter(|(_, tags)| tags.contains(&wanted));
+        Ok(lists.map(|(path, _)| path.clone()).collect())
+    }
+
+    /// No tag of a damaged list can be restored.
+    async fn read_list(&self, path: &StorePath) -> Result<Vec<RemovedTag>, RegistryError> {
+        match RemovedTagList::read(&*self.backend.store, path.clone()).await {
+            Ok(Some(list)) => Ok(list.tags),
+            Ok(None) | Err(CollectError::Refused { .. }) => Ok(Vec::new()),
+            Err(CollectError::Store(error)) => Err(error.into()),
+        }
+    }
+}
