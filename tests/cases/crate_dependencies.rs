@@ -97,6 +97,15 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     ("roadstead-page", &["roadstead-oci"]),
     (
+        "roadstead-verify",
+        &[
+            "roadstead-config",
+            "roadstead-garbage",
+            "roadstead-oci",
+            "roadstead-storage",
+        ],
+    ),
+    (
         "roadstead-registry",
         &[
             "roadstead-auth",
@@ -112,6 +121,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "roadstead-storage",
             "roadstead-telemetry",
             "roadstead-upstream",
+            "roadstead-verify",
         ],
     ),
     (
@@ -136,6 +146,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "roadstead-serve",
             "roadstead-storage",
             "roadstead-telemetry",
+            "roadstead-verify",
         ],
     ),
     (

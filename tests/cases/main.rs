@@ -41,4 +41,5 @@ mod tls;
 mod type_names;
 mod units;
 mod uploads;
+mod verify;
 mod web;

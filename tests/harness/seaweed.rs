@@ -115,6 +115,15 @@ impl Seaweed {
         format!("http://{}/{BUCKET}/{key}", self.addr)
     }
 
+    /// Writes an object.
+    #[track_caller]
+    pub fn write(&self, key: &str, content: &[u8]) {
+        let file = self.home.path().join("object");
+        std::fs::write(&file, content).expect("a file");
+        let put = self.curl_status().arg("--upload-file").arg(&file);
+        assert_eq!(put.arg(self.url(key)).ok().text(), "200", "{key}");
+    }
+
     /// Whether the object exists.
     #[track_caller]
     pub fn has(&self, key: &str) -> bool {

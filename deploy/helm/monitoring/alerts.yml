@@ -62,6 +62,20 @@ groups:
           summary: "{{ $labels.instance }} does not use Redis, since it failed"
           description: The registry works without it, with more requests to the storage.
 
+      - alert: RoadsteadContentDamaged
+        expr: max by (namespace, job) (roadstead_verify_damaged_blobs + roadstead_verify_broken_references) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} files in the storage are damaged or missing, so images cannot be pulled"
+          description: "`roadstead verify` names the affected tags and the remedy. Run it again afterwards."
+
+      - alert: RoadsteadVerificationFails
+        expr: increase(roadstead_verify_failures_total[3h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} could not check all of the storage for damage"
+          description: Its log has the reason, as has `roadstead verify`.
+
       - alert: RoadsteadCollectionFails
         expr: increase(roadstead_collection_failures_total[1h]) > 5
         labels: {severity: warning}

@@ -48,6 +48,7 @@ mod trusted_proxies;
 mod ui;
 mod url;
 mod validation;
+mod verify;
 
 use std::path::PathBuf;
 
@@ -103,6 +104,7 @@ pub use url::{HttpUrl, HttpUrlError};
 pub use validation::{
     ManifestUrls, PlatformName, RepositoryClass, RequiredPlatforms, UrlPattern, ValidationSettings,
 };
+pub use verify::VerifySettings;
 
 use mistake::Findings;
 use node::{ConfigNode, NodeValue};
@@ -156,6 +158,8 @@ pub struct Config {
     pub retention: Option<RetentionSettings>,
     /// `gc`.
     pub gc: GcSettings,
+    /// `verify`.
+    pub verify: VerifySettings,
     /// `ui`.
     pub ui: UiSettings,
     /// `cluster`. Default: no cluster.
@@ -218,6 +222,7 @@ impl Default for Config {
             quotas: Vec::new(),
             retention: None,
             gc: GcSettings::default(),
+            verify: VerifySettings::default(),
             ui: UiSettings::default(),
             cluster: None,
             metadata: None,
@@ -391,6 +396,7 @@ impl Config {
             quotas: QuotaSettings::read_all(reader),
             retention: RetentionSettings::read(reader),
             gc: GcSettings::read(reader),
+            verify: VerifySettings::read(reader),
             ui: UiSettings::read(reader),
             cluster: ClusterSettings::read(reader),
             metadata: MetadataMember::read(reader),

@@ -21,6 +21,7 @@ mod table;
 mod token;
 mod untagged;
 mod usage;
+mod verify;
 mod wiring;
 
 use std::ffi::OsString;
@@ -132,6 +133,14 @@ enum RoadsteadCommand {
     ///
     /// Reads the storage; the registry may be running. Layers that images share count once.
     Usage(usage::UsageArguments),
+    /// Find damaged and missing content, and name the affected images and the remedy.
+    ///
+    /// Checks tags, manifests, links, and the existence and size of each blob; with --content, it also hashes every blob.
+    /// The registry may be running. Damaged content is no longer served afterwards, and the next push replaces it.
+    ///
+    /// The exit code is 0 without damage, 1 with damage, and 2 if the storage could not be checked.
+    #[command(after_help = verify::EXAMPLES)]
+    Verify(verify::VerifyArguments),
     /// Proxy requests to registry nodes, and retry on another node when one fails.
     ///
     /// The section `gateway` of the configuration has the address for clients and the nodes; the file may be that of the
@@ -273,6 +282,7 @@ fn run(arguments: Arguments) -> Result<ExitCode> {
             garbage_collect::run(config, request, quiet)
         }
         RoadsteadCommand::Usage(options) => usage::run(options),
+        RoadsteadCommand::Verify(options) => Ok(verify::run(&options)),
         RoadsteadCommand::Retention { options, action } => retention::run(options, action),
         RoadsteadCommand::Htpasswd { arguments } => htpasswd::run(arguments),
     }

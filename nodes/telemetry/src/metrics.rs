@@ -18,6 +18,7 @@ mod proxy;
 mod retention;
 mod storage;
 mod upstream;
+mod verify;
 
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
@@ -40,6 +41,7 @@ pub use member::{MemberMetrics, RaftRole, RaftStatus};
 pub use notifications::EndpointMetrics;
 pub use retention::RetentionMetrics;
 pub use upstream::{MirrorSpace, UpstreamMetrics};
+pub use verify::VerifyMetrics;
 
 /// The metrics of a registry process.
 #[derive(Clone, Debug)]
@@ -50,6 +52,7 @@ struct RegistryFamilies {
     registry: Registry,
     cluster: cluster::ClusterMetrics,
     collection: CollectionMetrics,
+    verify: VerifyMetrics,
     retention: RetentionMetrics,
     http: http::HttpMetrics,
     storage: storage::StorageMetrics,
@@ -90,6 +93,7 @@ impl Metrics {
         Self(Arc::new(RegistryFamilies {
             cluster: cluster::ClusterMetrics::new(&mut registry),
             collection: CollectionMetrics::new(&mut registry),
+            verify: VerifyMetrics::new(&mut registry),
             retention: RetentionMetrics::new(&mut registry),
             http: http::HttpMetrics::new(&mut registry),
             storage: storage::StorageMetrics::new(&mut registry),
@@ -198,6 +202,11 @@ impl Metrics {
     /// The metrics of retention and quotas.
     pub fn retention(&self) -> RetentionMetrics {
         self.0.retention.clone()
+    }
+
+    /// The metrics of damage in the storage.
+    pub fn verify(&self) -> VerifyMetrics {
+        self.0.verify.clone()
     }
 
     /// The number of upload sessions.

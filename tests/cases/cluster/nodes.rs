@@ -150,7 +150,7 @@ impl Cluster {
     }
 
     /// Adds a node with this Redis.
-    pub(super) fn add_with_redis(&mut self, addr: &str) {
+    pub(crate) fn add_with_redis(&mut self, addr: &str) {
         let keys = format!("{ORDINARY}redis:\n  addr: '{addr}'\n");
         let config = self.node_with(&keys, None);
         let text = std::fs::read_to_string(&config).expect("a configuration");

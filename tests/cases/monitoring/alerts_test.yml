@@ -76,6 +76,25 @@ tests:
               summary: 10% of the requests fail
               description: "The log has the reasons: lines with `response completed with error` and a status of 500 or more."
 
+  - name: damage in the storage
+    interval: 1m
+    input_series:
+      - {series: 'roadstead_verify_damaged_blobs{job="flipped", instance="a"}', values: '0x5 1x5'}
+      - {series: 'roadstead_verify_broken_references{job="flipped", instance="a"}', values: '0x11'}
+      - {series: 'roadstead_verify_damaged_blobs{job="missing", instance="a"}', values: '0x11'}
+      - {series: 'roadstead_verify_broken_references{job="missing", instance="a"}', values: '0x5 2x5'}
+      - {series: 'roadstead_verify_damaged_blobs{job="healed", instance="a"}', values: '1x5 0x5'}
+      - {series: 'roadstead_verify_broken_references{job="healed", instance="a"}', values: '0x11'}
+      - {series: 'roadstead_verify_failures_total{job="healed", instance="a"}', values: '1x11'}
+      - {series: 'roadstead_verify_failures_total{job="unreadable", instance="a"}', values: '0x5 1x5'}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="RoadsteadContentDamaged", job="flipped"}', value: 1}
+          - {labels: '{alertname="RoadsteadContentDamaged", job="missing"}', value: 1}
+          - {labels: '{alertname="RoadsteadVerificationFails", job="unreadable"}', value: 1}
+
   - name: a cluster without a quorum
     interval: 15s
     input_series:

@@ -1,6 +1,6 @@
 //! The table of keys: format 0.1 as releases 2 and 3 of the CNCF registry read it, and Roadstead's own keys (`access`,
 //! `mirrors`, `proxies`, `probes`, `limits`, `cluster`, `metadata`, `gateway`, `immutable`, `quotas`,
-//! `retention`, `ui`, `gc`).
+//! `retention`, `ui`, `gc`, `verify`).
 //!
 //! `DESIGN.md` says how to add a setting.
 
@@ -187,6 +187,7 @@ pub(super) const KEYS: &[KeyRow] = &[
     used("quotas[].limit"),
     used("ui.enabled"),
     used("gc.{interval,grace,window,untagged,requests,bytes}"),
+    used("verify.{interval,content,bytes}"),
 ];
 
 /// Parent, alias, name: the alias has all settings of the name.

@@ -70,6 +70,7 @@ fn every_top_level_key_of_the_format_is_known() {
         "tags",
         "ui",
         "validation",
+        "verify",
         "version",
     ];
     let names: Vec<&str> = super::ROOT.names.keys().copied().collect();

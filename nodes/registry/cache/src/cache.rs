@@ -166,6 +166,11 @@ impl Cache {
         self.0.generation.void();
     }
 
+    /// Removes the bytes of all manifests, so that damage to their files shows.
+    pub fn clear_manifests(&self) {
+        self.0.memory.clear_manifests();
+    }
+
     /// Sets whether this process knows of every deletion in the store from now on. If not, the cache finds no content.
     pub fn trust(&self, trusted: bool) {
         self.0.memory.trust(trusted);

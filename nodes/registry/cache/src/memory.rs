@@ -155,6 +155,10 @@ impl MemoryTier {
         lock(&self.descriptors).clear();
     }
 
+    pub(crate) fn clear_manifests(&self) {
+        lock(&self.manifests).entries.clear();
+    }
+
     pub(crate) fn is_trusted(&self) -> bool {
         lock(&self.descriptors).trusted
     }

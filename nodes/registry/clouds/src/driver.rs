@@ -144,16 +144,16 @@ impl FileStore for CloudDriver {
     }
 
     /// The store confirms only durable objects: so it is enough that they exist.
-    async fn settle(&self, paths: &[StorePath]) -> Result<(), StoreError> {
+    async fn settle(&self, paths: &[StorePath]) -> Result<Vec<u64>, StoreError> {
         let look = |path: &StorePath| {
             let (path, key) = (path.clone(), self.store.keys.file(path));
             async move {
                 let head = self.store.service.head(&key).await;
-                head.map(drop).map_err(|failure| failure.reading(&path))
+                Ok::<_, StoreError>(head.map_err(|failure| failure.reading(&path))?.size)
             }
         };
         let looks: Vec<_> = paths.iter().map(look).collect();
-        let looked = stream::iter(looks).buffer_unordered(AT_ONCE);
+        let looked = stream::iter(looks).buffered(AT_ONCE);
         looked.try_collect().await
     }
 
@@ -273,13 +273,13 @@ impl UploadStore for CloudDriver {
         &self,
         places: &[StagedUpload],
         target: &StorePath,
-        _attempt: PublishAttempt,
+        attempt: PublishAttempt,
     ) -> Result<PublishOutcome, StoreError> {
         let (store, places, target) = (Arc::clone(&self.store), places.to_vec(), target.clone());
         // A separate task: the client may disconnect before the store has copied a large blob, and its retry waits for it.
         let published = tokio::spawn(async move {
             let _turn = store.locks.lock(&store.keys.file(&target)).await;
-            publish::publish(&store, &places, &target).await
+            publish::publish(&store, &places, &target, attempt).await
         });
         published.await.map_err(|lost| StoreError::Io {
             what: "publishing a blob".to_owned(),

@@ -105,6 +105,11 @@ impl Failure {
         self.status == Some(409) && !self.is_changed()
     }
 
+    /// The object has blocks with ids of another length, to which Azure adds none.
+    pub(crate) fn has_other_blocks(&self) -> bool {
+        self.code == "InvalidBlobOrBlock" || self.code == "InvalidBlockId"
+    }
+
     /// The object cannot be overwritten with bytes.
     pub(crate) fn is_of_other_kind(&self) -> bool {
         self.code == "InvalidBlobType"

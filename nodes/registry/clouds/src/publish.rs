@@ -1,7 +1,7 @@
 //! Publishing staged places as a blob, by copies within the store.
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use roadstead_storage::{PublishOutcome, StagedUpload, StoreError, StorePath};
+use roadstead_storage::{PublishAttempt, PublishOutcome, StagedUpload, StoreError, StorePath};
 
 use crate::failure::Failure;
 use crate::remove;
@@ -17,9 +17,10 @@ pub(crate) async fn publish(
     store: &Store,
     places: &[StagedUpload],
     target: &StorePath,
+    attempt: PublishAttempt,
 ) -> Result<PublishOutcome, StoreError> {
     for _ in 1..ATTEMPTS {
-        match publish_once(store, places, target).await {
+        match publish_once(store, places, target, attempt).await {
             Err(StoreError::Damaged) => {
                 for staged in places {
                     store.forget(&staged.place);
@@ -28,19 +29,21 @@ pub(crate) async fn publish(
             published => return published,
         }
     }
-    publish_once(store, places, target).await
+    publish_once(store, places, target, attempt).await
 }
 
 async fn publish_once(
     store: &Store,
     places: &[StagedUpload],
     target: &StorePath,
+    attempt: PublishAttempt,
 ) -> Result<PublishOutcome, StoreError> {
     let total: u64 = places.iter().map(|staged| staged.length).sum();
     let key = store.keys.file(target);
-    let torn = match store.service.head(&key).await {
-        Ok(head) if head.size == total => return Ok(PublishOutcome::Existed),
-        Ok(torn) => Some(torn),
+    let may_stay = attempt != PublishAttempt::Replace;
+    let damaged = match store.service.head(&key).await {
+        Ok(head) if may_stay && head.size == total => return Ok(PublishOutcome::Existed),
+        Ok(damaged) => Some(damaged),
         Err(failure) if failure.is_absent() => None,
         Err(failure) => return Err(failure.other()),
     };
@@ -50,25 +53,33 @@ async fn publish_once(
         .try_filter(|source| std::future::ready(source.head.size > 0))
         .try_collect()
         .await?;
-    if let Some(torn) = torn {
-        // Its kind may prevent that it is overwritten.
-        let removed = remove::object(store, &key, Some(&torn.version)).await;
+    let mut joined = join(store, &sources, &key).await;
+    // Not every object can be overwritten. One of this length may have been published by another node a moment ago: it
+    // goes only if the store names it as the obstacle.
+    if let (Err(failure), Some(damaged)) = (&joined, &damaged)
+        && (damaged.size != total || failure.is_of_other_kind() || failure.has_other_blocks())
+    {
+        let removed = remove::object(store, &key, Some(&damaged.version)).await;
         removed.map_err(Failure::writing)?;
+        joined = join(store, &sources, &key).await;
     }
-    let joined = if sources.is_empty() {
-        let put = store
-            .service
-            .put(&key, bytes::Bytes::new(), &PutCondition::None);
-        put.await.map(drop)
-    } else {
-        store.service.join(&sources, &key).await
-    };
+    let outcome = damaged.map_or(PublishOutcome::New, |_| PublishOutcome::Replaced);
     match joined {
         // Another node may have published the same blob, and removed the places.
         Err(failure) => match store.service.head(&key).await {
-            Ok(head) if head.size == total => Ok(PublishOutcome::New),
+            Ok(head) if may_stay && head.size == total => Ok(outcome),
             _ => Err(failure.joining()),
         },
-        Ok(()) => Ok(PublishOutcome::New),
+        Ok(()) => Ok(outcome),
     }
+}
+
+async fn join(store: &Store, sources: &[Source], key: &str) -> Result<(), Failure> {
+    if sources.is_empty() {
+        let put = store
+            .service
+            .put(key, bytes::Bytes::new(), &PutCondition::None);
+        return put.await.map(drop);
+    }
+    store.service.join(sources, key).await
 }

@@ -23,6 +23,7 @@ mod refusal;
 mod remove;
 mod removed_tags;
 mod retention;
+mod stored;
 mod walk;
 
 use roadstead_oci::Digest;
@@ -36,6 +37,7 @@ pub use pull_times::{ManifestKey, ManifestUse, PullTimes};
 pub use refusal::{CollectError, CollectRefusal};
 pub use remove::{TagIndexEntries, remove_objects};
 pub use removed_tags::{RemovedTag, RemovedTagList, note_removed_tags, removed_tags, store_time};
+pub use stored::{BlobDirectory, StoredLink, StoredRepository};
 
 /// Directories of a repository.
 const LAYERS: &str = "_layers";

@@ -169,7 +169,7 @@ impl FileStore for SimulatedStore {
     async fn put(&self, _writes: Vec<Put>) -> Result<()> {
         Err(StoreError::Fenced)
     }
-    async fn settle(&self, _paths: &[StorePath]) -> Result<()> {
+    async fn settle(&self, _paths: &[StorePath]) -> Result<Vec<u64>> {
         Err(StoreError::Fenced)
     }
     async fn remove(&self, _path: &StorePath) -> Result<()> {

@@ -76,7 +76,10 @@ impl<'a> BlobAssembly<'a> {
                 Err(failure) => failure,
             };
             let lacks_sources = failure.is_absent() || failure.is_changed();
-            if (lacks_sources || failure.is_overtaken()) && self.is_there().await {
+            // A damaged target has the right length, too.
+            let may_be_there =
+                attempt != PublishAttempt::Replace && (lacks_sources || failure.is_overtaken());
+            if may_be_there && self.is_there().await {
                 return Ok(());
             }
             // An upload that cannot be completed must not be continued forever.

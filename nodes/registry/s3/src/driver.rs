@@ -135,16 +135,16 @@ impl FileStore for S3Driver {
     }
 
     /// S3 confirms only durable objects: so it is enough that they exist.
-    async fn settle(&self, paths: &[StorePath]) -> Result<(), StoreError> {
+    async fn settle(&self, paths: &[StorePath]) -> Result<Vec<u64>, StoreError> {
         let look = |path: &StorePath| {
             let (path, key) = (path.clone(), self.store.keys.file(path));
             async move {
                 let head = self.store.head(&key).await;
-                head.map(drop).map_err(|failure| failure.reading(&path))
+                Ok::<_, StoreError>(head.map_err(|failure| failure.reading(&path))?.size)
             }
         };
         let looks: Vec<_> = paths.iter().map(look).collect();
-        let looked = stream::iter(looks).buffer_unordered(AT_ONCE);
+        let looked = stream::iter(looks).buffered(AT_ONCE);
         looked.try_collect().await
     }
 
@@ -262,7 +262,7 @@ impl UploadStore for S3Driver {
         // A separate task: the client may disconnect before the store has assembled a large blob, and retry.
         let published = tokio::spawn(async move {
             let (_turn, has_waited) = store.object_locks.lock(&store.keys.file(&target)).await;
-            let attempt = if has_waited {
+            let attempt = if has_waited && attempt == PublishAttempt::First {
                 PublishAttempt::Again
             } else {
                 attempt

@@ -27,12 +27,14 @@ pub(crate) async fn publish(
 ) -> Result<PublishOutcome, StoreError> {
     let total: u64 = places.iter().map(|staged| staged.length).sum();
     let key = store.keys.file(target);
-    match store.head(&key).await {
-        Ok(head) if head.size == total => return Ok(PublishOutcome::Existed),
-        Ok(_torn) => {}
-        Err(failure) if failure.is_absent() => {}
+    let outcome = match store.head(&key).await {
+        Ok(head) if head.size == total && attempt != PublishAttempt::Replace => {
+            return Ok(compared(store, places, &head));
+        }
+        Ok(_damaged) => PublishOutcome::Replaced,
+        Err(failure) if failure.is_absent() => PublishOutcome::New,
         Err(failure) => return Err(failure.other()),
-    }
+    };
     let lookups: Vec<_> = places.iter().map(|staged| store.place(staged)).collect();
     let sources: Arc<[CopySource]> = stream::iter(lookups)
         .buffered(AT_ONCE)
@@ -54,7 +56,23 @@ pub(crate) async fn publish(
         _ => assemble(store, &sources, &key, attempt).await,
     };
     published.map_err(S3Failure::joining)?;
-    Ok(PublishOutcome::New)
+    Ok(outcome)
+}
+
+/// Equal entity tags save reading the target. Different ones prove nothing: they also depend on parts and encryption.
+fn compared(store: &Bucket, places: &[StagedUpload], target: &S3Head) -> PublishOutcome {
+    let staged = match places {
+        [only] => store
+            .places()
+            .get(&only.place)
+            .and_then(|head| head.etag.clone()),
+        _ => None,
+    };
+    if staged.is_some() && staged == target.etag {
+        PublishOutcome::Identical
+    } else {
+        PublishOutcome::Existed
+    }
 }
 
 async fn copy(store: &Bucket, (from, head): &CopySource, key: &str) -> Result<(), S3Failure> {

@@ -225,7 +225,7 @@ impl Bucket {
         self.left.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn places(&self) -> MutexGuard<'_, LruCache<String, S3Head>> {
+    pub(crate) fn places(&self) -> MutexGuard<'_, LruCache<String, S3Head>> {
         self.places.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

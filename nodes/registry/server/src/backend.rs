@@ -11,6 +11,7 @@ use roadstead_oci::{Digest, Name};
 use roadstead_retention::ImmutableTags;
 use roadstead_storage::{Driver, StorePath, layout};
 use roadstead_telemetry::metrics::RetentionMetrics;
+use roadstead_verify::DamageRecords;
 use tokio_util::task::TaskTracker;
 
 use crate::collect::collection_tracker::CollectionTracker;
@@ -28,6 +29,8 @@ pub struct Backend {
     pub(crate) store: Arc<dyn Driver>,
     pub(crate) metadata: Arc<dyn Metadata>,
     pub(crate) cache: Cache,
+    /// The content that is known to be damaged.
+    pub(crate) damage: Arc<DamageRecords>,
     pub(crate) config: Arc<Config>,
     pub(crate) immutable: Arc<ImmutableTags>,
     pub(crate) pulls: Arc<PullRecorder>,

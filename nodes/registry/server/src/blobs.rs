@@ -130,7 +130,12 @@ impl Blobs {
     ) -> Result<FoundBlob, RegistryError> {
         let key = CacheKey::blob(name, digest);
         let link = layout::layer_link(name, digest);
-        if let Some(known) = self.backend.known_to_exist(ticket, &key, link).await? {
+        // The cache knows nothing of damage, and may have the size of bytes that have been replaced.
+        let damage = &self.backend.damage;
+        if !damage.is_recorded(digest)
+            && let Some(known) = self.backend.known_to_exist(ticket, &key, link).await?
+            && !damage.is_size_suspect(digest, known.size, None)
+        {
             return Ok(FoundBlob {
                 digest: digest.clone(),
                 size: known.size,
@@ -176,6 +181,13 @@ impl Blobs {
                 let (_, opened) = self.stored_blob(&key, Ticket::default()).await?;
                 Ok(opened)
             }
+            Ok(opened) if opened.size != found.size => {
+                self.backend
+                    .forget(&CacheKey::blob(name, &found.digest))
+                    .await;
+                let why = self.backend.confirm_damage(&found.digest).await?;
+                Err(RegistryError::blob_unknown(name, &found.digest, why))
+            }
             opened => Ok(opened?),
         }
     }
@@ -199,6 +211,9 @@ impl Blobs {
             Err(StoreError::NotFound(_)) => return Err(unknown(Missing::NoBytes)),
             opened => opened?,
         };
+        if self.backend.is_damaged(&linked, opened.size, None).await? {
+            return Err(unknown(Missing::Damaged));
+        }
         if linked == *digest {
             self.backend
                 .cache

@@ -14,6 +14,7 @@ use crate::Registry;
 use crate::error::RegistryError;
 use crate::link::link_to;
 use crate::manifests::push::ManifestPush;
+use crate::missing::Missing;
 
 struct Bench {
     registry: Registry,
@@ -233,9 +234,8 @@ async fn a_blob_deleted_from_the_store_leaves_the_cache() {
     ));
 }
 
-/// Torn bytes on the disk are served as they are.
 #[tokio::test]
-async fn bytes_with_a_wrong_digest_are_not_cached() {
+async fn bytes_with_a_wrong_digest_are_neither_served_nor_cached() {
     let bench = Bench::with_descriptors().await;
     let (digest, bytes) = bench.push_index().await;
     let other = Bench::with_descriptors().await;
@@ -252,7 +252,17 @@ async fn bytes_with_a_wrong_digest_are_not_cached() {
         .await
         .unwrap();
     let text = digest.to_string();
-    assert_eq!(other.manifest(&text).await.unwrap().len(), bytes.len() / 2);
+    let denied = other.manifest(&text).await;
+    assert!(
+        matches!(
+            denied,
+            Err(RegistryError::ManifestUnknown {
+                why: Missing::Damaged,
+                ..
+            })
+        ),
+        "{denied:?}"
+    );
     other.push_index().await;
     assert_eq!(other.manifest(&text).await.unwrap(), bytes);
 }

@@ -49,6 +49,11 @@ pub enum RegistryError {
     /// The manifest refers to content that the repository lacks.
     #[error("the manifest refers to {}, which the repository does not contain", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "))]
     ReferencesUnknown(Vec<Digest>),
+    /// The manifest refers to content that is damaged: the client's next push uploads it.
+    #[error(
+        "the manifest refers to content that is damaged in the registry's storage: push the image again, which replaces it"
+    )]
+    ReferencesDamaged(Vec<Digest>),
     #[error("more than {limit} tags in one request")]
     TooManyTags { limit: usize },
     #[error(

@@ -12,6 +12,7 @@ mod cache_invalidation;
 mod catalog;
 mod client;
 mod collect;
+mod damage;
 mod ended_sessions;
 mod error;
 pub mod health;
@@ -77,6 +78,7 @@ pub use collect::{
     CollectObservers, Collector, DONE, FAILED, GcCommand, GcRequest, StoreRequest,
     StoreRequestError, cancel_collection,
 };
+pub use damage::Repairer;
 pub use ended_sessions::EndedSessions;
 pub use error::RegistryError;
 pub use keys::SigningKeys;
@@ -143,6 +145,7 @@ impl Registry {
                 Arc::clone(&metadata),
                 cache.clone(),
             ),
+            damage: damage::records(&store, &config, &cache),
             pulls: Arc::new(PullRecorder::new(Arc::clone(&store), &config)),
             quotas: Arc::new(Quotas::new(&store, &config)),
             retention_metrics: RetentionMetrics::default(),
@@ -237,6 +240,7 @@ impl Registry {
         let collection =
             CollectionTracker::new(Arc::clone(store), Arc::clone(metadata), cache.clone());
         let backend = Backend {
+            damage: damage::records(store, &self.backend.config, &cache),
             cache,
             collection,
             ..self.backend

@@ -119,7 +119,7 @@ impl Backend {
         &self,
         name: &Name,
         digest: &Digest,
-    ) -> Result<Option<Digest>, RegistryError> {
+    ) -> Result<Option<(Digest, u64)>, RegistryError> {
         self.settle_linked(layout::layer_link(name, digest)).await
     }
 
@@ -127,30 +127,27 @@ impl Backend {
         &self,
         name: &Name,
         digest: &Digest,
-    ) -> Result<Option<Digest>, RegistryError> {
+    ) -> Result<Option<(Digest, u64)>, RegistryError> {
         self.settle_linked(layout::revision_link(name, digest))
             .await
     }
 
-    /// The digest that a link contains, if its bytes exist. Both are durable afterwards.
+    /// The digest that a link contains, with the size of its bytes, if they exist. Both are durable afterwards.
     pub(crate) async fn settle_linked(
         &self,
         link: StorePath,
-    ) -> Result<Option<Digest>, RegistryError> {
+    ) -> Result<Option<(Digest, u64)>, RegistryError> {
         match self.read_settled_link(&link).await? {
-            Some(found) => {
-                let is_there = self.settled(&[layout::blob_data(&found)]).await?;
-                Ok(is_there.then_some(found))
-            }
+            Some(found) => Ok(self.settled_size(&found).await?.map(|size| (found, size))),
             None => Ok(None),
         }
     }
 
-    /// Whether all paths exist. If so, they are durable afterwards.
-    pub(crate) async fn settled(&self, paths: &[StorePath]) -> Result<bool, RegistryError> {
-        match self.store.settle(paths).await {
-            Ok(()) => Ok(true),
-            Err(StoreError::NotFound(_)) => Ok(false),
+    /// The size of content, if it exists. It is durable afterwards.
+    pub(crate) async fn settled_size(&self, digest: &Digest) -> Result<Option<u64>, RegistryError> {
+        match self.store.settle(&[layout::blob_data(digest)]).await {
+            Ok(sizes) => Ok(sizes.first().copied()),
+            Err(StoreError::NotFound(_)) => Ok(None),
             Err(error) => Err(error.into()),
         }
     }

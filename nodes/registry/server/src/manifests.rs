@@ -1,5 +1,6 @@
 //! Manifests: found by tag or digest, pushed and deleted.
 
+mod checked;
 mod delete;
 mod delete_repository;
 pub(crate) mod graph;
@@ -13,7 +14,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use roadstead_cache::{CacheKey, CachedDescriptor, Ticket};
-use roadstead_oci::{Digest, Name, Reference};
+use roadstead_oci::{Digest, Manifest, Name, Reference};
 use roadstead_storage::{OpenFile, layout};
 
 use crate::backend::Backend;
@@ -23,6 +24,7 @@ use crate::memory_budget::SMALL;
 use crate::missing::Missing;
 use crate::referrers::SubjectIndex;
 use crate::tags::Tags;
+use checked::CheckedContent;
 use delete::Deletions;
 pub(crate) use delete_repository::DeletedContent;
 use reader::{ManifestContent, ManifestReader};
@@ -134,7 +136,7 @@ impl Manifests {
             .await?
             .is_some()
         {
-            if let Some(content) = self.reader.content(asked).await? {
+            if let Ok(content) = self.sound_content(asked).await? {
                 return Ok(Ok(StoredManifest::of(asked.clone(), content)));
             }
             self.backend.forget(&key).await;
@@ -142,8 +144,9 @@ impl Manifests {
         let Some(digest) = self.backend.linked_manifest(name, asked).await? else {
             return Ok(Err(Missing::NotInRepository));
         };
-        let Some(content) = self.reader.content(&digest).await? else {
-            return Ok(Err(Missing::NoBytes));
+        let content = match self.sound_content(&digest).await? {
+            Ok(content) => content,
+            Err(why) => return Ok(Err(why)),
         };
         let stored = StoredManifest::of(digest, content);
         if stored.digest == *asked {
@@ -156,6 +159,29 @@ impl Manifests {
         Ok(Ok(stored))
     }
 
+    /// The bytes of a manifest, if they match its digest.
+    async fn sound_content(
+        &self,
+        digest: &Digest,
+    ) -> Result<Result<ManifestContent, Missing>, RegistryError> {
+        if self.backend.damage.is_damaged(digest).await? {
+            return Ok(Err(Missing::Damaged));
+        }
+        match self.reader.content(digest).await? {
+            Some(content) if content.is_cached() => Ok(Ok(content)),
+            Some(content) if content.matches(digest) => {
+                if content.len() <= SMALL
+                    && let Ok(manifest) = Manifest::parse(&content, None)
+                {
+                    self.backend.damage.note_sizes(&manifest);
+                }
+                Ok(Ok(content))
+            }
+            Some(_) => Ok(Err(self.backend.confirm_damage(digest).await?)),
+            None => Ok(Err(Missing::NoBytes)),
+        }
+    }
+
     /// The body for a client, which may read slowly: so a large manifest is streamed from the store.
     pub(crate) async fn send(
         &self,
@@ -165,9 +191,16 @@ impl Manifests {
         if content.len() <= SMALL || !content.is_stored {
             return Ok(ManifestBody::Whole(content.bytes));
         }
-        drop(content);
         let opened = self.backend.store.open(&layout::blob_data(digest)).await?;
-        Ok(ManifestBody::Stream(opened))
+        let checked = CheckedContent::new(opened.object, digest, &self.backend);
+        if opened.size != content.len() as u64 {
+            checked.examine();
+            return Ok(ManifestBody::Whole(content.bytes));
+        }
+        Ok(ManifestBody::Stream(OpenFile {
+            object: Box::new(checked),
+            ..opened
+        }))
     }
 }
 

@@ -113,7 +113,7 @@ pub(crate) struct LocalServices {
 }
 
 /// All mirrors of this registry.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Mirrors {
     all: Vec<Arc<Mirror>>,
     tasks: MirrorTasks,

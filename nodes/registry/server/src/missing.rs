@@ -1,4 +1,5 @@
-//! Why content is missing. Clients only learn that it is, as from the CNCF registry; the log has the reason.
+//! Why content is missing. Unless it is damaged, clients only learn that it is, as from the CNCF registry; the log has the
+//! reason.
 
 use roadstead_metadata::Outcome;
 
@@ -15,6 +16,8 @@ pub enum Missing {
     NotInRepository,
     /// The repository contains it, but the storage lacks its bytes.
     NoBytes,
+    /// The repository contains it, but its bytes do not match its digest.
+    Damaged,
     /// The client accepts only single images, and the list of images has none for it.
     NoImageForClient,
     /// A garbage collection is removing it.
@@ -46,6 +49,7 @@ impl Missing {
             Self::TagWithoutManifest => "tag_without_manifest",
             Self::NotInRepository => "not_in_repository",
             Self::NoBytes => "bytes_missing",
+            Self::Damaged => "damaged",
             Self::NoImageForClient => "no_image_for_client",
             Self::BeingCollected => "being_collected",
             Self::NotUpstream => "not_upstream",
@@ -72,6 +76,9 @@ impl Missing {
             }
             Self::NoBytes => {
                 "the repository contains this digest, but its bytes are not in the storage: push the image again"
+            }
+            Self::Damaged => {
+                "the content is damaged in the registry's storage: push the image again"
             }
             Self::NoImageForClient => {
                 "the client accepts only single images, and the list of images has none for linux/amd64"

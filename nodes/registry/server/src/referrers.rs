@@ -271,13 +271,14 @@ impl Referrers {
         Ok(())
     }
 
-    /// `None` if the manifest has no bytes in the store.
+    /// `None` if the manifest has no bytes in the store, or damaged ones.
     async fn read(
         &self,
         digest: &Digest,
         slot: Option<&Slot<'_>>,
     ) -> Result<Option<ReadManifest>, RegistryError> {
         let bytes = self.reader.bytes_with_slot(digest, slot).await?;
+        let bytes = bytes.filter(|bytes| bytes.matches(digest));
         Ok(bytes.map(|bytes| ReadManifest {
             manifest: Manifest::parse(&bytes, None).ok(),
             size: bytes.len() as u64,
@@ -297,7 +298,7 @@ impl Referrers {
         else {
             return Ok(BTreeMap::new());
         };
-        let Some(bytes) = self.reader.bytes(&index).await? else {
+        let Some(bytes) = self.reader.peek(&index).await? else {
             return Ok(BTreeMap::new());
         };
         if let Ok(Manifest {

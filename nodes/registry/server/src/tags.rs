@@ -3,6 +3,7 @@
 mod creation_lock;
 pub(crate) mod immutable;
 pub(crate) mod moves;
+mod repair;
 mod restorable;
 mod undeletable;
 
@@ -212,6 +213,10 @@ impl Tags {
             .await?;
         match self.backend.store.get(link, layout::LINK_LIMIT).await {
             Ok(content) => Ok(seen.into_iter().next().map(|seen| (seen, content))),
+            // It holds no digest, like an empty one.
+            Err(StoreError::TooLarge { .. }) => {
+                Ok(seen.into_iter().next().map(|seen| (seen, Bytes::new())))
+            }
             Err(StoreError::NotFound(_)) => Ok(None),
             Err(error) => Err(error.into()),
         }

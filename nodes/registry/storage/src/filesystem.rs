@@ -26,6 +26,7 @@ use bytes::Bytes;
 use crate::driver::{DirectoryEntry, FileStore, OpenFile, Put, Stat};
 use crate::{StoreError, StorePath};
 use file::FileObject;
+pub use file::drop_cached_pages;
 pub use home::home;
 pub use tree::OpenRootError;
 use tree::Tree;
@@ -126,12 +127,13 @@ impl FileStore for FilesystemDriver {
         self.on_disk(move |tree| tree.put(&writes)).await
     }
 
-    async fn settle(&self, paths: &[StorePath]) -> Result<(), StoreError> {
-        if paths.iter().all(|path| self.tree.is_known_durable(path)) {
-            return Ok(());
+    async fn settle(&self, paths: &[StorePath]) -> Result<Vec<u64>, StoreError> {
+        let known = paths.iter().map(|path| self.tree.size_if_durable(path));
+        if let Some(sizes) = known.collect() {
+            return Ok(sizes);
         }
         let paths = paths.to_vec();
-        self.on_disk(move |tree| paths.iter().try_for_each(|path| tree.settle(path)))
+        self.on_disk(move |tree| paths.iter().map(|path| tree.settle(path)).collect())
             .await
     }
 

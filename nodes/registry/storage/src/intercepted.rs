@@ -130,7 +130,7 @@ impl<I: Interceptor> FileStore for Intercepted<I> {
         self.run(call, self.driver.put(writes)).await
     }
 
-    async fn settle(&self, paths: &[StorePath]) -> Result<(), StoreError> {
+    async fn settle(&self, paths: &[StorePath]) -> Result<Vec<u64>, StoreError> {
         let call = self.each(Op::Settle, paths);
         self.run(call, self.driver.settle(paths)).await
     }

@@ -24,10 +24,10 @@ pub use driver::{
     UploadStore, UploadWriter, UrlMethod,
 };
 pub use error::StoreError;
-pub use filesystem::{FilesystemDriver, OpenRootError, home};
+pub use filesystem::{FilesystemDriver, OpenRootError, drop_cached_pages, home};
 pub use intercepted::Intercepted;
 pub use interceptor::{CallStats, DriverCall, Interceptor, Operation};
 pub use memory::MemoryDriver;
 pub use metered::{CallTimer, DriverMeter, MeteredDriver};
 pub use path::{PathError, StorePath};
-pub use rate_limiter::{RateLimit, RateLimitedDriver, RateLimiter};
+pub use rate_limiter::{RateBudget, RateLimit, RateLimitedDriver, RateLimiter};

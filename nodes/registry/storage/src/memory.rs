@@ -236,8 +236,11 @@ impl FileStore for MemoryDriver {
         Ok(())
     }
 
-    async fn settle(&self, paths: &[StorePath]) -> Result<(), StoreError> {
-        paths.iter().try_for_each(|path| self.file(path).map(drop))
+    async fn settle(&self, paths: &[StorePath]) -> Result<Vec<u64>, StoreError> {
+        paths
+            .iter()
+            .map(|path| Ok(self.file(path)?.size()))
+            .collect()
     }
 
     async fn remove(&self, path: &StorePath) -> Result<(), StoreError> {

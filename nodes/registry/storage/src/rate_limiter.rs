@@ -114,15 +114,16 @@ fn requests(call: &DriverCall<'_>) -> Option<u64> {
     }
 }
 
+/// Spreads requests or bytes over time.
 #[derive(Debug)]
-struct RateBudget {
+pub struct RateBudget {
     per_second: Option<NonZeroU64>,
     /// When all requests so far are paid.
     paid: Mutex<Instant>,
 }
 
 impl RateBudget {
-    fn new(per_second: Option<NonZeroU64>) -> Self {
+    pub fn new(per_second: Option<NonZeroU64>) -> Self {
         Self {
             per_second,
             paid: Mutex::new(Instant::now()),
@@ -130,7 +131,7 @@ impl RateBudget {
     }
 
     /// Charges for so many, and returns when they may begin.
-    fn charge(&self, count: u64) -> Instant {
+    pub fn charge(&self, count: u64) -> Instant {
         let now = Instant::now();
         let Some(per_second) = self.per_second else {
             return now;

@@ -41,6 +41,8 @@ pub(crate) const CANCEL: &str = "cancel";
 /// Followed by a command about mirrors in JSON. Each line of the answer is a reply in JSON.
 pub(crate) const MIRROR: &str = "mirror ";
 
+/// Followed by a list of repairs in JSON.
+pub(crate) const REPAIR: &str = "repair ";
 /// Begins a command for retention.
 const RETENTION: &str = "retention ";
 
@@ -129,6 +131,9 @@ async fn answer(
         DRY => (GcCommand::Preview, false),
         DRY_UNTAGGED => (GcCommand::Preview, true),
         CANCEL => (GcCommand::Cancel, false),
+        other if let Some(repairs) = other.strip_prefix(REPAIR) => {
+            (GcCommand::Repair(serde_json::from_str(repairs)?), false)
+        }
         other => match other.strip_prefix(RETENTION).map(str::parse) {
             Some(Ok(command)) => (GcCommand::Retention(command), false),
             _ => return Err(io::Error::other("unknown request")),

@@ -50,7 +50,7 @@ impl GcTasks {
             let metrics = metrics.collection();
             tokio::spawn(follow(registry, metrics, ended))
         };
-        let mut others = Vec::new();
+        let mut others = vec![watch_damage(registry, metrics, drain).await];
         if writes {
             let (demand, demands) = mpsc::channel(DEMANDS);
             if let DriverKind::Filesystem { root, .. } = &config.storage.driver
@@ -130,4 +130,25 @@ async fn follow(registry: Arc<Registry>, metrics: CollectionMetrics, served: Can
     };
     let collector = registry.collector();
     tokio::join!(collector.follow(metrics, served.clone()), recording);
+}
+
+/// Follows the records of damaged content, and verifies the storage on its schedule.
+async fn watch_damage(
+    registry: &Arc<Registry>,
+    metrics: &Metrics,
+    drain: &CancellationToken,
+) -> JoinHandle<()> {
+    registry.load_damage().await;
+    let (registry, metrics, drain) = (Arc::clone(registry), metrics.verify(), drain.clone());
+    tokio::spawn(async move {
+        let verifying = async {
+            if !registry.config().storage.read_only {
+                Box::pin(registry.verify_periodically(metrics.clone(), drain.clone())).await;
+            }
+        };
+        tokio::join!(
+            registry.follow_damage(metrics.clone(), drain.clone()),
+            verifying
+        );
+    })
 }

@@ -200,6 +200,11 @@ const FAMILIES: &[(&str, &str, &str)] = &[
         "counter",
         "command",
     ),
+    ("roadstead_verify_broken_references", "gauge", ""),
+    ("roadstead_verify_damaged_blobs", "gauge", ""),
+    ("roadstead_verify_failures_total", "counter", ""),
+    ("roadstead_verify_hashed_bytes_total", "counter", ""),
+    ("roadstead_verify_runs_total", "counter", ""),
 ];
 
 #[test]

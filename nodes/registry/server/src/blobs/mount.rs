@@ -2,7 +2,6 @@
 
 use roadstead_cache::CacheKey;
 use roadstead_oci::{Digest, Name};
-use roadstead_storage::layout;
 
 use super::Blobs;
 use crate::collect::admission::{ADMISSION_ATTEMPTS, Admission, attempts_exhausted, blob_objects};
@@ -54,7 +53,10 @@ impl Blobs {
         let Some(found) = found.filter(|found| found == digest) else {
             return Ok(false);
         };
-        if !self.backend.settled(&[layout::blob_data(&found)]).await? {
+        let Some(size) = self.backend.settled_size(&found).await? else {
+            return Ok(false);
+        };
+        if self.backend.is_damaged(&found, size, None).await? {
             return Ok(false);
         }
         self.backend.link_blob(name, &found, admission).await?;

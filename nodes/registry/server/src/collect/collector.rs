@@ -17,6 +17,7 @@ use super::coordinator::{Coordinator, StopReason};
 use super::report::CollectObservers;
 use super::request_queue::{CancelSwitch, GcRequest, RequestQueue, WaitingRequests};
 use crate::Registry;
+use crate::damage::Repairer;
 use crate::mirror::eviction::Evictor;
 use crate::retention::{Retention, RetentionSchedule};
 
@@ -41,6 +42,7 @@ pub struct Collector {
     /// The doubtful settings that have switched collections off.
     pub(super) refusal: Option<String>,
     retention: Retention,
+    pub(super) repairer: Arc<Repairer>,
 }
 
 impl Registry {
@@ -57,6 +59,7 @@ impl Registry {
             },
             refusal: self.config().doubts.collection(),
             retention: self.retention(),
+            repairer: Arc::new(self.repairer()),
         }
     }
 }

@@ -1,9 +1,10 @@
 //! Requests of operators: a preview runs beside the present collection, a collection waits for its end, and a
 //! cancellation ends it at once.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use roadstead_config::GcSettings;
+use roadstead_verify::Repair;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -25,6 +26,8 @@ pub enum GcCommand {
     Cancel,
     /// Removes or restores tags, beside the present collection.
     Retention(RetentionCommand),
+    /// Repairs damage, beside the present collection.
+    Repair(Vec<Repair>),
 }
 
 #[derive(Debug)]
@@ -130,9 +133,9 @@ impl<'a> RequestQueue<'a> {
         mut requests: mpsc::Receiver<GcRequest>,
         cancelled: &CancellationToken,
     ) {
-        let mut previews = JoinSet::new();
+        let (mut previews, mut repairs) = (JoinSet::new(), JoinSet::new());
         while let Some(Some(request)) = cancelled.run_until_cancelled(requests.recv()).await {
-            while previews.try_join_next().is_some() {}
+            while previews.try_join_next().is_some() || repairs.try_join_next().is_some() {}
             match request.command {
                 GcCommand::Cancel => {
                     self.switch.cancel();
@@ -152,6 +155,9 @@ impl<'a> RequestQueue<'a> {
                             .fail("another run of retention is already waiting");
                     }
                 }
+                GcCommand::Repair(_) => {
+                    repairs.spawn(self.repair(request));
+                }
                 // Each preview reads the whole store.
                 GcCommand::Preview if !previews.is_empty() => {
                     request.fail("another preview is running");
@@ -162,6 +168,20 @@ impl<'a> RequestQueue<'a> {
             }
         }
         previews.shutdown().await;
+        repairs.shutdown().await;
+    }
+
+    fn repair(&self, request: GcRequest) -> impl Future<Output = ()> + use<> {
+        let repairer = Arc::clone(&self.collector.repairer);
+        async move {
+            if let GcCommand::Repair(repairs) = &request.command {
+                let print = |line: String| {
+                    let _reader_gone = request.output.send(line);
+                };
+                repairer.carry_out(repairs, &print).await;
+            }
+            request.finish(None);
+        }
     }
 
     fn preview(&self, request: GcRequest) -> impl Future<Output = ()> + use<> {

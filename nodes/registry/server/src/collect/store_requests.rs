@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use roadstead_storage::{Driver, Put, StoreError, StorePath};
+use roadstead_verify::Repair;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
@@ -47,6 +48,9 @@ struct RequestFile {
     /// A command for retention instead of a collection. Earlier versions do not know it: so it comes with `dry_run`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     retention: Option<String>,
+    /// Repairs instead of a collection, also with `dry_run`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    repairs: Vec<Repair>,
 }
 
 impl RequestFile {
@@ -56,8 +60,10 @@ impl RequestFile {
             dry_run,
             untagged,
             retention,
+            repairs,
         } = self;
         (*dry_run, *untagged, retention) == (other.dry_run, other.untagged, &other.retention)
+            && *repairs == other.repairs
     }
 }
 
@@ -123,6 +129,7 @@ impl StoreRequest {
             dry_run,
             untagged,
             retention: None,
+            repairs: Vec::new(),
         };
         Self::send_request(store, request).await
     }
@@ -137,6 +144,22 @@ impl StoreRequest {
             dry_run: true,
             untagged: false,
             retention: Some(command.to_string()),
+            repairs: Vec::new(),
+        };
+        Self::send_request(store, request).await
+    }
+
+    /// Sends repairs.
+    pub async fn send_repairs(
+        store: Arc<dyn Driver>,
+        repairs: &[Repair],
+    ) -> Result<Self, StoreRequestError> {
+        let request = RequestFile {
+            id: uuid::Uuid::new_v4(),
+            dry_run: true,
+            untagged: false,
+            retention: None,
+            repairs: repairs.to_vec(),
         };
         Self::send_request(store, request).await
     }

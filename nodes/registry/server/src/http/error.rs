@@ -59,10 +59,11 @@ impl ErrorResponse {
         }
     }
 
-    fn with_missing(self, missing: Missing) -> Self {
-        Self {
-            missing: Some(missing),
-            ..self
+    fn with_missing(mut self, missing: Missing) -> Self {
+        self.missing = Some(missing);
+        match missing {
+            Missing::Damaged => self.with_message(missing.explanation()),
+            _ => self,
         }
     }
 
@@ -172,6 +173,9 @@ impl From<RegistryError> for ErrorResponse {
             RegistryError::ManifestTooLarge { .. } => Self::new(ErrorCode::ManifestInvalid, detail)
                 .with_status(StatusCode::PAYLOAD_TOO_LARGE),
             RegistryError::ReferencesUnknown(digests) => Self::unknown_references(&digests),
+            RegistryError::ReferencesDamaged(digests) => {
+                Self::unknown_references(&digests).with_message(&detail)
+            }
             RegistryError::TooManyTags { .. } => {
                 Self::new(ErrorCode::ManifestInvalid, detail).with_status(StatusCode::URI_TOO_LONG)
             }
@@ -205,10 +209,12 @@ impl From<RegistryError> for ErrorResponse {
 impl ErrorResponse {
     fn unknown_references(digests: &[roadstead_oci::Digest]) -> Self {
         let code = ErrorCode::ManifestBlobUnknown;
-        let details = digests.iter().map(|it| json!({ "digest": it.as_str() }));
+        let entries = digests
+            .iter()
+            .map(|digest| ErrorEntry::new(code, json!({ "digest": digest.to_string() })));
         Self {
             status: code.status(),
-            entries: details.map(|it| ErrorEntry::new(code, it)).collect(),
+            entries: entries.collect(),
             headers: Vec::new(),
             missing: None,
         }

@@ -12,6 +12,7 @@ use roadstead_oci::{
     Algorithm, Child, Descriptor, Digest, Manifest, MediaType, Name, Reference, Tag,
 };
 use roadstead_storage::{Put, layout};
+use roadstead_verify::KNOWN_WITHIN;
 
 use super::Manifests;
 use crate::client;
@@ -325,6 +326,8 @@ impl Manifests {
         let data = async { Ok::<_, RegistryError>(data.await?) };
         let link = self.backend.write_links(admission, vec![link.into()]);
         tokio::try_join!(data, link)?;
+        self.backend.damage.remove_record(digest).await;
+        self.backend.damage.note_sizes(pushed.manifest);
         Ok(())
     }
 
@@ -345,6 +348,7 @@ impl Manifests {
         children.sort_unstable_by_key(|child| &child.descriptor().digest);
         children.dedup_by(|one, other| one.is_same_as(other));
         let (mut missing, mut others): (Vec<Digest>, _) = (Vec::new(), Vec::new());
+        let mut has_damage = false;
         for batch in children.chunks(AT_ONCE) {
             // Tens of thousands of references take minutes in a bucket. A push that has begun to write continues.
             if !is_written && client::has_left() {
@@ -356,6 +360,10 @@ impl Manifests {
                 let digest = &child.descriptor().digest;
                 match lookup {
                     ChildLookup::Absent => missing.push(digest.clone()),
+                    ChildLookup::Damaged => {
+                        has_damage = true;
+                        missing.push(digest.clone());
+                    }
                     ChildLookup::Found(found) if found != *digest => others.push(data(&found)),
                     ChildLookup::Found(_) | ChildLookup::NotAsked => {}
                 }
@@ -366,12 +374,18 @@ impl Manifests {
             }
         }
         if missing.is_empty() {
-            Ok(others)
-        } else {
-            missing.truncate(MISSING_REPORTED);
-            self.backend.forget_missing(name, &missing).await;
-            Err(RegistryError::ReferencesUnknown(missing))
+            return Ok(others);
         }
+        missing.truncate(MISSING_REPORTED);
+        self.backend.forget_missing(name, &missing).await;
+        if !has_damage {
+            return Err(RegistryError::ReferencesUnknown(missing));
+        }
+        if !self.backend.lease.is_unlimited() {
+            // The client's next push may ask any node whether the content exists.
+            tokio::time::sleep(KNOWN_WITHIN).await;
+        }
+        Err(RegistryError::ReferencesDamaged(missing))
     }
 
     async fn look_up(
@@ -399,7 +413,14 @@ impl Manifests {
                 }
             }
         };
-        Ok(found.map_or(ChildLookup::Absent, ChildLookup::Found))
+        let stated = Some(child.descriptor().size);
+        Ok(match found {
+            None => ChildLookup::Absent,
+            Some((found, size)) if self.backend.is_damaged(&found, size, stated).await? => {
+                ChildLookup::Damaged
+            }
+            Some((found, _)) => ChildLookup::Found(found),
+        })
     }
 }
 
@@ -422,6 +443,7 @@ enum ChildLookup {
     /// The digest under which the bytes are stored.
     Found(Digest),
     Absent,
+    Damaged,
     /// The reference need not be in the repository.
     NotAsked,
 }

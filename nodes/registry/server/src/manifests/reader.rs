@@ -64,6 +64,15 @@ impl ManifestContent {
         }
     }
 
+    /// Whether these are the bytes of the digest. The cache has checked its own.
+    pub(crate) fn matches(&self, digest: &Digest) -> bool {
+        self.is_cached() || Digest::of(digest.algorithm(), &self.bytes) == *digest
+    }
+
+    pub(super) fn is_cached(&self) -> bool {
+        self.media_type.is_some()
+    }
+
     pub(super) fn media_type(&self) -> Cow<'static, str> {
         let known = self.media_type.clone();
         known.unwrap_or_else(|| Manifest::content_type(&self.bytes))
@@ -100,14 +109,14 @@ impl ManifestReader {
         Ok(content)
     }
 
-    /// The bytes for a reader that must not displace what pulls need from the cache.
+    /// The bytes for a reader that must not displace what pulls need from the cache. Damaged ones count as missing.
     pub(crate) async fn peek(
         &self,
         digest: &Digest,
     ) -> Result<Option<ManifestContent>, RegistryError> {
         match self.cache.manifest(digest) {
             Some(cached) => Ok(Some(ManifestContent::cached(cached))),
-            None => self.bytes(digest).await,
+            None => Ok(self.bytes(digest).await?.filter(|it| it.matches(digest))),
         }
     }
 

@@ -11,6 +11,7 @@ use super::MirroredRepository;
 use super::transfer::ArrivingBlob;
 use super::unstored::UnstoredBlob;
 use super::upstream_blob::UpstreamBlob;
+use crate::backend::Backend;
 use crate::blobs::FoundBlob;
 use crate::error::RegistryError;
 
@@ -89,7 +90,7 @@ impl MirroredRepository {
     }
 
     /// Downloads a blob for an operator, and waits until it is stored or cannot be.
-    pub(super) async fn store_blob(&self, digest: &Digest) -> Result<(), PullError> {
+    pub(crate) async fn store_blob(&self, digest: &Digest) -> Result<(), PullError> {
         let is_stored =
             self.cached_blob(digest).await.is_some() || self.link_stored(digest).await?.is_some();
         if is_stored || !self.may_store() {
@@ -114,7 +115,10 @@ impl MirroredRepository {
 
     /// A blob that the store has, but not this repository. The mirrored registry decides whether the repository has it.
     async fn link_stored(&self, digest: &Digest) -> Result<Option<FoundBlob>, PullError> {
-        let store = &self.mirror.local().backend.store;
+        let Backend { store, damage, .. } = &self.mirror.local().backend;
+        if damage.is_damaged(digest).await.unwrap_or(true) {
+            return Ok(None);
+        }
         let opened = match store.open(&layout::blob_data(digest)).await {
             Ok(opened) => opened,
             Err(StoreError::NotFound(_)) => return Ok(None),

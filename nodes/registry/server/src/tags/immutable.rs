@@ -141,6 +141,7 @@ impl Tags {
         };
         match layout::link_target(&content) {
             Some(current) if current == *digest => Ok(true),
+            Some(_) if Box::pin(self.repair_link(name, tag, Some(digest))).await? => Ok(true),
             Some(current) => Err(RegistryError::TagImmutable {
                 name: name.clone(),
                 tag: tag.clone(),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use roadstead_cache::{CacheKey, CachedDescriptor};
 use roadstead_metadata::{Command, Outcome, Segment, SessionId, SessionOrigin};
 use roadstead_oci::{Digest, Hasher, Name};
-use roadstead_storage::{PublishAttempt, StagedUpload, StoreError, layout};
+use roadstead_storage::{PublishAttempt, StagedUpload, StoreError};
 
 use super::session::{UploadPhase, discard};
 use super::small::is_unstaged;
@@ -230,8 +230,7 @@ impl Uploads {
             })
             .collect();
         self.backend
-            .store
-            .publish(&staged, &layout::blob_data(digest), *attempt)
+            .publish_verified(digest, &staged, *attempt)
             .await?;
         let size = segments.iter().map(|segment| segment.length).sum();
         self.link(name, digest, size, admission).await

@@ -12,7 +12,7 @@ use futures::future::try_join;
 use futures::{FutureExt as _, TryFutureExt as _};
 use roadstead_metadata::{Command, Outcome, Segment, SessionOrigin};
 use roadstead_oci::{Digest, Hasher};
-use roadstead_storage::{PublishAttempt, Put, StagedUpload, StoreError, layout};
+use roadstead_storage::{Put, StagedUpload, layout};
 use tokio_util::sync::CancellationToken;
 
 use super::session::UploadSession;
@@ -155,35 +155,29 @@ impl Uploads {
         Ok(sealed?)
     }
 
-    /// Existing bytes are not replaced: a bucket would fail their readers.
+    /// Sound bytes are not replaced: a bucket would fail their readers.
     async fn store_small(&self, blob: &SmallBlob<'_>) -> Result<(), RegistryError> {
         let (store, path) = (&self.backend.store, layout::blob_data(blob.digest));
         let put = Put {
             path: path.clone(),
             content: blob.bytes.clone(),
         };
-        if store.put_new(put).await? {
+        let is_stored = store.put_new(put).await?
+            || store
+                .get_settled(&path, blob.bytes.len())
+                .await
+                .is_ok_and(|stored| stored == blob.bytes);
+        if is_stored {
+            self.backend.damage.remove_record(blob.digest).await;
             return Ok(());
         }
-        let Segment { place, length } = blob.segment();
-        match store
-            .publish(
-                &[StagedUpload { place, length }],
-                &path,
-                PublishAttempt::First,
-            )
-            .await
-        {
-            // The existing file is torn, or another request is still writing it.
-            Err(StoreError::Damaged) => {}
-            settled => return Ok(settled.map(drop)?),
-        }
+        // The existing file is damaged, or another request is still writing it.
         let hint = blob.origin.session.to_string();
         let staged = [store.stage_whole(&hint, vec![blob.bytes.clone()]).await?];
-        let published = store.publish(&staged, &path, PublishAttempt::First).await;
+        let replaced = Box::pin(self.backend.replace_unless_sound(blob.digest, &staged)).await;
         let [StagedUpload { place, length }] = staged;
         self.discard(vec![Segment { place, length }]);
-        Ok(published.map(drop)?)
+        replaced
     }
 }
 

@@ -119,7 +119,14 @@ pub(super) async fn publishing(driver: &dyn Driver) {
             _ => vec![stage(driver, 0, parts * 70_000).await],
         };
         let published = driver.publish(&again, &target, PublishAttempt::First).await;
-        assert_eq!(published.expect("published again"), PublishOutcome::Existed);
+        let published = published.expect("published again");
+        assert!(
+            matches!(
+                published,
+                PublishOutcome::Existed | PublishOutcome::Identical
+            ),
+            "{published:?}"
+        );
     }
 }
 
@@ -162,9 +169,53 @@ pub(super) async fn publishing_damaged_places(driver: &dyn Driver) {
             .publish(&[whole], &torn, PublishAttempt::First)
             .await
             .expect("replaced"),
-        PublishOutcome::New
+        PublishOutcome::Replaced
     );
     assert_eq!(driver.stat(&torn).await.expect("there").size, 70_000);
+}
+
+/// A target of the right length with other bytes.
+pub(super) async fn replacing_damage(driver: &dyn Driver) {
+    for parts in 1..3_usize {
+        let (target, length) = (path(&format!("/damaged/{parts}/data")), parts * 70_000);
+        let wrong = [stage(driver, 1, length).await];
+        let published = driver.publish(&wrong, &target, PublishAttempt::First);
+        published.await.expect("published");
+        let mut staged = Vec::new();
+        for part in 0..parts {
+            staged.push(stage(driver, part * 70_000, 70_000).await);
+        }
+        let kept = driver
+            .publish(&staged, &target, PublishAttempt::First)
+            .await;
+        assert_eq!(
+            kept.expect("kept"),
+            PublishOutcome::Existed,
+            "other bytes are not identical"
+        );
+
+        let lost = [StagedUpload {
+            place: "contract.lost".to_owned(),
+            length: length as u64,
+        }];
+        let failed = driver
+            .publish(&lost, &target, PublishAttempt::Replace)
+            .await;
+        assert!(matches!(failed, Err(StoreError::Damaged)), "{failed:?}");
+        let sizes = driver.settle(std::slice::from_ref(&target)).await;
+        assert_eq!(
+            sizes.expect("a failed replacement removes nothing"),
+            [length as u64]
+        );
+
+        let replaced = driver
+            .publish(&staged, &target, PublishAttempt::Replace)
+            .await;
+        assert_eq!(replaced.expect("replaced"), PublishOutcome::Replaced);
+        let opened = driver.open(&target).await.expect("there");
+        let read = content(opened, 0..length as u64).await;
+        assert!(is_pattern(&read, 0), "{parts} parts replace the damage");
+    }
 }
 
 pub(super) async fn reading(driver: &dyn Driver, removed: Removed) {

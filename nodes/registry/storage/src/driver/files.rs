@@ -43,9 +43,9 @@ pub trait FileStore: Send + Sync + fmt::Debug {
     /// failure or a crash any of them may be there.
     async fn put(&self, writes: Vec<Put>) -> Result<(), StoreError>;
 
-    /// Makes files durable that another request may have just written, and their names.
+    /// Makes files durable that another request may have just written, and their names. Returns their sizes.
     /// `NotFound` when one is absent.
-    async fn settle(&self, paths: &[StorePath]) -> Result<(), StoreError>;
+    async fn settle(&self, paths: &[StorePath]) -> Result<Vec<u64>, StoreError>;
 
     /// Removes a file, or a directory with all its content. `NotFound` when it is absent.
     async fn remove(&self, path: &StorePath) -> Result<(), StoreError>;

@@ -30,8 +30,8 @@ pub trait UploadStore: Send + Sync + fmt::Debug {
     async fn open_staged(&self, place: &str) -> Result<OpenFile, StoreError>;
 
     /// Makes the concatenation of `places` the content of `target`, all or nothing, durable. Where `target` has that length
-    /// already, it is made durable and the places stay: content is addressed by its digest, so equal names hold equal bytes.
-    /// The places may be gone afterwards, or not.
+    /// already, it is made durable and the places stay, unless the attempt is [`PublishAttempt::Replace`]: a replacement would
+    /// fail the readers of a bucket. The places may be gone afterwards, or not.
     async fn publish(
         &self,
         places: &[StagedUpload],
@@ -79,11 +79,17 @@ pub enum PublishAttempt {
     First,
     /// An earlier request may have been lost.
     Again,
+    /// The target is damaged: it is replaced in one step, whatever its length.
+    Replace,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PublishOutcome {
     New,
-    /// The target had the content already.
+    /// The target had other content.
+    Replaced,
+    /// The target has this length already. Only reading it tells whether its bytes are right.
     Existed,
+    /// The target has this content already, by the checksums of the store.
+    Identical,
 }

@@ -20,6 +20,12 @@ const PIECE: u64 = 256 * 1024;
 /// client can leave very many downloads unread.
 const FIRST: u64 = 64 * 1024;
 
+/// Drops a file from the kernel's page cache, so that the next read tells what the disk holds.
+pub async fn drop_cached_pages(file: Arc<File>) {
+    let advise = move || rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
+    let _only_advice = tokio::task::spawn_blocking(advise).await;
+}
+
 /// An open file.
 #[derive(Debug)]
 pub(super) struct FileObject {

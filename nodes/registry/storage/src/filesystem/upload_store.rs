@@ -51,10 +51,10 @@ impl UploadStore for FilesystemDriver {
         &self,
         places: &[StagedUpload],
         target: &StorePath,
-        _attempt: PublishAttempt,
+        attempt: PublishAttempt,
     ) -> Result<PublishOutcome, StoreError> {
         let (places, target) = (places.to_vec(), target.clone());
-        self.on_disk(move |tree| tree.publish(&places, &target))
+        self.on_disk(move |tree| tree.publish(&places, &target, attempt))
             .await
     }
 

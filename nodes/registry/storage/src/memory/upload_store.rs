@@ -39,15 +39,12 @@ impl UploadStore for MemoryDriver {
         &self,
         places: &[StagedUpload],
         target: &StorePath,
-        _attempt: PublishAttempt,
+        attempt: PublishAttempt,
     ) -> Result<PublishOutcome, StoreError> {
         let mut store = self.lock();
         let total: u64 = places.iter().map(|staged| staged.length).sum();
-        if store
-            .files
-            .get(target.as_str())
-            .is_some_and(|file| file.size() == total)
-        {
+        let before = store.files.get(target.as_str()).map(File::size);
+        if before == Some(total) && attempt != PublishAttempt::Replace {
             return Ok(PublishOutcome::Existed);
         }
         let mut all = Vec::new();
@@ -65,7 +62,7 @@ impl UploadStore for MemoryDriver {
         store
             .files
             .insert(target.as_str().to_owned(), File::new(all));
-        Ok(PublishOutcome::New)
+        Ok(before.map_or(PublishOutcome::New, |_| PublishOutcome::Replaced))
     }
 
     async fn discard(&self, places: &[String]) -> Result<(), StoreError> {

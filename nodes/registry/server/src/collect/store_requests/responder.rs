@@ -155,6 +155,7 @@ impl Collector {
                 Some(Ok(command)) => GcCommand::Retention(command),
                 // A command of a later version does no harm as a preview.
                 Some(Err(_)) => GcCommand::Preview,
+                None if !request.repairs.is_empty() => GcCommand::Repair(request.repairs.clone()),
                 None if request.dry_run => GcCommand::Preview,
                 None => GcCommand::Collect,
             },

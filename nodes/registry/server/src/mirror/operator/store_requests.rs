@@ -126,7 +126,7 @@ impl Registry {
         Ok(taken)
     }
 
-    async fn leads_collection(&self) -> bool {
+    pub(crate) async fn leads_collection(&self) -> bool {
         let Some(epoch) = self.backend.lease.epoch() else {
             return false;
         };

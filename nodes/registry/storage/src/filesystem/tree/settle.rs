@@ -12,20 +12,25 @@ use crate::driver::Put;
 use crate::{StoreError, StorePath};
 
 impl Tree {
-    pub(in super::super) fn settle(&self, path: &StorePath) -> Result<(), StoreError> {
+    /// Returns the size.
+    pub(in super::super) fn settle(&self, path: &StorePath) -> Result<u64, StoreError> {
         let file = self.open_file(path)?;
-        if InodeId::of(&file).is_some_and(|identity| self.durable.contains(&identity)) {
-            return Ok(());
+        if !InodeId::of(&file).is_some_and(|identity| self.durable.contains(&identity)) {
+            fdatasync(&file).map_err(|errno| write_error("syncing", errno.into()))?;
+            self.settle_names(&[path])?;
         }
-        fdatasync(&file).map_err(|errno| write_error("syncing", errno.into()))?;
-        self.settle_names(&[path])
+        Ok(file
+            .metadata()
+            .map_err(|error| write_error("syncing", error))?
+            .len())
     }
 
-    /// Whether the file exists and is known to be durable, if that needs no disk.
-    pub(in super::super) fn is_known_durable(&self, path: &StorePath) -> bool {
-        let file = self.open_cached(path);
-        let identity = file.and_then(|(file, _)| InodeId::of(file));
-        identity.is_some_and(|identity| self.durable.contains(&identity))
+    /// The size of a file that is known to be durable, if that needs no disk.
+    pub(in super::super) fn size_if_durable(&self, path: &StorePath) -> Option<u64> {
+        let (file, metadata) = self.open_cached(path)?;
+        self.durable
+            .contains(&InodeId::of(file)?)
+            .then_some(metadata.len())
     }
 
     /// The files that do not exist with this content. The others are made durable.
@@ -33,7 +38,7 @@ impl Tree {
         let mut absent = Vec::new();
         for write in writes {
             let there = self.get(&write.path, write.content.len());
-            let there = there.and_then(|content| self.settle(&write.path).map(|()| content));
+            let there = there.and_then(|content| self.settle(&write.path).map(|_size| content));
             match there {
                 Ok(content) if content == write.content => {}
                 Ok(_) | Err(StoreError::NotFound(_) | StoreError::TooLarge { .. }) => {

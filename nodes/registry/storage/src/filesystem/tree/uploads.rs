@@ -9,7 +9,7 @@ use rustix::io::Errno;
 
 use super::volumes::{Staging, is_apart};
 use super::{Tree, modified, relative, write_error};
-use crate::driver::{PublishOutcome, StagedUpload};
+use crate::driver::{PublishAttempt, PublishOutcome, StagedUpload};
 use crate::{StoreError, StorePath, layout};
 
 /// Names per page of a listing.
@@ -65,9 +65,11 @@ impl Tree {
         &self,
         places: &[StagedUpload],
         target: &StorePath,
+        attempt: PublishAttempt,
     ) -> Result<PublishOutcome, StoreError> {
         let total: u64 = places.iter().map(|staged| staged.length).sum();
-        if self.is_settled(target, total)? {
+        let (before, may_stay) = (self.length(target)?, attempt != PublishAttempt::Replace);
+        if may_stay && before == Some(total) && self.is_settled(target, total)? {
             return Ok(PublishOutcome::Existed);
         }
         let moved = match places {
@@ -82,29 +84,29 @@ impl Tree {
         match moved {
             // Another request may have published the same session, by moving its file.
             Err(StoreError::Damaged | StoreError::NotFound(_))
-                if self.is_settled(target, total)? =>
+                if may_stay && self.is_settled(target, total)? =>
             {
                 return Ok(PublishOutcome::Existed);
             }
             moved => moved?,
         }
         self.settle_names(&[target])?;
-        Ok(PublishOutcome::New)
+        Ok(before.map_or(PublishOutcome::New, |_| PublishOutcome::Replaced))
+    }
+
+    fn length(&self, target: &StorePath) -> Result<Option<u64>, StoreError> {
+        match self.stat(target) {
+            Ok(stat) => Ok((!stat.is_directory).then_some(stat.size)),
+            Err(StoreError::NotFound(_)) => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 
     /// Whether the target has this length; if so, it is durable.
     fn is_settled(&self, target: &StorePath, length: u64) -> Result<bool, StoreError> {
-        let settled = self.stat(target).and_then(|stat| {
-            let is_whole = !stat.is_directory && stat.size == length;
-            if is_whole {
-                self.settle(target).map(|()| true)
-            } else {
-                Ok(false)
-            }
-        });
-        match settled {
+        match self.settle(target) {
             Err(StoreError::NotFound(_)) => Ok(false),
-            settled => settled,
+            settled => Ok(settled? == length),
         }
     }
 

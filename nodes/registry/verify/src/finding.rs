@@ -1,0 +1,138 @@
+//! Damage that a verification found, with its remedy.
+
+use std::fmt;
+
+use roadstead_oci::{Digest, Name};
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DamageKind {
+    /// Its bytes do not match its digest.
+    DamagedManifest,
+    DamagedBlob,
+    /// The store lacks its bytes.
+    MissingManifest,
+    MissingBlob,
+    /// The store has its bytes, but the repository's link to them is missing or damaged.
+    BrokenManifestLink,
+    BrokenBlobLink,
+    /// The link of a tag holds no digest, or a changed one.
+    BrokenTag,
+}
+
+impl DamageKind {
+    /// Whether the bytes are wrong: registries deny such content by its record.
+    pub(crate) fn is_recorded(self) -> bool {
+        matches!(self, Self::DamagedManifest | Self::DamagedBlob)
+    }
+}
+
+/// A change that restores content, and removes nothing. Commands send it to the registry that serves the store.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(tag = "repair", rename_all = "snake_case")]
+pub enum Repair {
+    LinkBlob {
+        repository: Name,
+        digest: Digest,
+    },
+    LinkManifest {
+        repository: Name,
+        digest: Digest,
+    },
+    RewriteTag {
+        repository: Name,
+        tag: String,
+    },
+    /// From the mirrored registry.
+    FetchBlob {
+        repository: Name,
+        digest: Digest,
+    },
+    FetchManifest {
+        repository: Name,
+        digest: Digest,
+    },
+}
+
+impl fmt::Display for Repair {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::LinkBlob { repository, digest } => {
+                write!(f, "link blob {digest} to {repository}")
+            }
+            Self::LinkManifest { repository, digest } => {
+                write!(f, "link manifest {digest} to {repository}")
+            }
+            Self::RewriteTag { repository, tag } => write!(f, "rewrite the tag {repository}:{tag}"),
+            Self::FetchBlob { repository, digest } | Self::FetchManifest { repository, digest } => {
+                write!(f, "fetch {digest} of {repository} again")
+            }
+        }
+    }
+}
+
+/// One piece of damage in one repository.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Finding {
+    pub kind: DamageKind,
+    /// `None` for content that no manifest references.
+    pub repository: Option<String>,
+    /// `None` for a tag.
+    pub digest: Option<Digest>,
+    /// The images that cannot be pulled: `team/app:v1`, or `team/app@sha256:…` for one without a tag.
+    pub images: Vec<String>,
+    pub repair: Option<Repair>,
+}
+
+impl Finding {
+    pub fn remedy(&self) -> &'static str {
+        match (&self.repair, self.kind) {
+            (Some(Repair::FetchBlob { .. } | Repair::FetchManifest { .. }), _) => {
+                "the next pull fetches it from the mirrored registry, as does `roadstead verify --repair`"
+            }
+            (Some(_), _) => "run `roadstead verify --repair`, or push the image again",
+            (None, _) if self.repository.is_none() => {
+                "no image needs it; `roadstead garbage-collect` removes it"
+            }
+            (None, DamageKind::BrokenTag) => "push the image again, or delete the tag",
+            (None, _) => {
+                "push the image again, restore the file from a backup, or delete the image"
+            }
+        }
+    }
+
+    /// The same for each look at the same damage.
+    pub(crate) fn key(&self) -> (DamageKind, Option<&Digest>, Option<&String>) {
+        let tag = self.images.first().filter(|_| self.digest.is_none());
+        (self.kind, self.digest.as_ref(), tag)
+    }
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(repository) = &self.repository {
+            write!(f, "{repository}: ")?;
+        }
+        let digest = self.digest.as_ref().map_or("", Digest::as_str);
+        match self.kind {
+            DamageKind::DamagedManifest => write!(
+                f,
+                "manifest {digest} is damaged: its bytes do not match its digest"
+            ),
+            DamageKind::DamagedBlob => write!(
+                f,
+                "blob {digest} is damaged: its bytes do not match its digest"
+            ),
+            DamageKind::MissingManifest => write!(f, "manifest {digest} is missing"),
+            DamageKind::MissingBlob => write!(f, "blob {digest} is missing"),
+            DamageKind::BrokenManifestLink => {
+                write!(f, "the link to manifest {digest} is missing or damaged")
+            }
+            DamageKind::BrokenBlobLink => {
+                write!(f, "the link to blob {digest} is missing or damaged")
+            }
+            DamageKind::BrokenTag => f.write_str("the link of a tag is damaged"),
+        }
+    }
+}

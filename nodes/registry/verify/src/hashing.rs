@@ -1,0 +1,185 @@
+//! Hashing every blob once, in the order of the digests, from where an interrupted check ended.
+
+use std::time::Duration;
+
+use futures::{StreamExt as _, stream};
+use roadstead_garbage::{BlobDirectory, store_time};
+use roadstead_oci::Digest;
+use roadstead_storage::StoreError;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use crate::files;
+use crate::records::ContentState;
+use crate::verifier::{ContentCheck, MASS_DAMAGE, StoreVerifier, VerifyError};
+
+/// Blobs read at a time, of as many that are prepared together.
+const CONCURRENT_READS: usize = 8;
+const CHUNK: usize = 256;
+/// The position is saved after a twentieth of the time so far, within these bounds: buckets may keep each version.
+const SAVED_AFTER: (Duration, Duration) = (Duration::from_secs(1), Duration::from_hours(1));
+/// An older position is not continued: it says too little about the blobs before it.
+const POSITION_LIFETIME: Duration = Duration::from_hours(7 * 24);
+
+/// How far the check of all content has come, including earlier parts of it. The store keeps this.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HashProgress {
+    /// All blobs up to this one are checked.
+    pub after: Option<Digest>,
+    pub blobs: u64,
+    pub bytes: u64,
+    /// Blobs that could not be read.
+    pub unreadable: u64,
+}
+
+impl HashProgress {
+    /// An estimate: digests are spread evenly.
+    pub fn percent(&self) -> u32 {
+        let digits = self.after.as_ref().and_then(|after| after.hex().get(..4));
+        let position = digits.and_then(|digits| u32::from_str_radix(digits, 16).ok());
+        position.unwrap_or_default() * 100 / 0x1_0000
+    }
+}
+
+/// A check of all content.
+pub(crate) struct HashPass<'a> {
+    verifier: &'a StoreVerifier,
+    /// The file with the position.
+    file: &'static str,
+    progress: HashProgress,
+    damaged: u64,
+    began: Instant,
+    saved: Instant,
+}
+
+impl<'a> HashPass<'a> {
+    pub(crate) async fn begin(
+        verifier: &'a StoreVerifier,
+        check: ContentCheck,
+    ) -> Result<Self, StoreError> {
+        let file = match check {
+            ContentCheck::Scheduled => files::SCHEDULE_POSITION,
+            ContentCheck::Continued | ContentCheck::Restarted => files::COMMAND_POSITION,
+        };
+        let (store, mut progress) = (&*verifier.store, HashProgress::default());
+        if check != ContentCheck::Restarted
+            && verifier.may_write
+            && let Some(position) = files::load::<HashProgress>(store, file).await?
+        {
+            let saved = store.stat(&files::path(file)?).await?.modified;
+            let now = store_time(store).await?;
+            if saved.is_some_and(|saved| now < saved + POSITION_LIFETIME) {
+                progress = position;
+            }
+        }
+        let began = Instant::now();
+        Ok(Self {
+            verifier,
+            file,
+            progress,
+            damaged: 0,
+            began,
+            saved: began,
+        })
+    }
+
+    /// Calls `report` before the first blob, and after each.
+    pub(crate) async fn run(
+        mut self,
+        report: &(dyn Fn(&HashProgress) + Sync),
+    ) -> Result<HashProgress, VerifyError> {
+        report(&self.progress);
+        if self.progress.unreadable > 0 {
+            let count = self.progress.unreadable;
+            self.verifier.unchecked(format!(
+                "{count} blobs could not be read before the interruption"
+            ))?;
+        }
+        let cancelled = &self.verifier.cancelled;
+        let ended = cancelled.run_until_cancelled(self.hash_all(report)).await;
+        let Some(ended) = ended else {
+            self.save().await;
+            return Err(VerifyError::Interrupted);
+        };
+        ended?;
+        if self.verifier.may_write
+            && let Err(error) = files::remove(&*self.verifier.store, self.file).await
+        {
+            tracing::warn!(%error, "could not remove the position of a finished verification");
+        }
+        Ok(self.progress)
+    }
+
+    async fn hash_all(
+        &mut self,
+        report: &(dyn Fn(&HashProgress) + Sync),
+    ) -> Result<(), VerifyError> {
+        let (verifier, after) = (self.verifier, self.progress.after.clone());
+        for directory in BlobDirectory::all(&*verifier.store).await? {
+            if after
+                .as_ref()
+                .is_some_and(|after| directory.precedes(after))
+            {
+                continue;
+            }
+            let mut blobs = directory.blobs(&*verifier.store).await?;
+            blobs.retain(|(digest, _)| Some(digest) > after.as_ref());
+            for blobs in blobs.chunks(CHUNK) {
+                let reads: Vec<_> = blobs
+                    .iter()
+                    .map(|(digest, _)| verifier.examine(digest))
+                    .collect();
+                let mut reads = stream::iter(reads).buffered(CONCURRENT_READS);
+                for (digest, size) in blobs {
+                    let Some(state) = reads.next().await else {
+                        break;
+                    };
+                    self.count(digest, *size, state)?;
+                    let (shortest, longest) = SAVED_AFTER;
+                    if self.saved.elapsed() >= (self.began.elapsed() / 20).clamp(shortest, longest)
+                    {
+                        self.save().await;
+                    }
+                    report(&self.progress);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn count(
+        &mut self,
+        digest: &Digest,
+        size: u64,
+        state: Result<ContentState, StoreError>,
+    ) -> Result<(), VerifyError> {
+        let progress = &mut self.progress;
+        progress.after = Some(digest.clone());
+        match state {
+            // A collection has removed it.
+            Ok(ContentState::Missing) => {}
+            Ok(state) => {
+                progress.blobs += 1;
+                progress.bytes += size;
+                self.damaged += u64::from(state == ContentState::Damaged);
+            }
+            Err(error) => {
+                progress.unreadable += 1;
+                self.verifier.unchecked(format!("blob {digest}: {error}"))?;
+            }
+        }
+        if self.damaged >= MASS_DAMAGE as u64 && self.damaged * 2 > progress.blobs {
+            return Err(VerifyError::MostlyDamaged);
+        }
+        Ok(())
+    }
+
+    async fn save(&mut self) {
+        self.saved = Instant::now();
+        if self.verifier.may_write
+            && let Err(error) = files::save(&*self.verifier.store, self.file, &self.progress).await
+        {
+            tracing::warn!(%error, "could not save the position of the verification; after an interruption, it begins earlier");
+        }
+    }
+}

@@ -1,0 +1,343 @@
+//! One look at a repository: from its tags to its manifests, and from those to their blobs.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+
+use bytes::Bytes;
+use roadstead_config::RequiredPlatforms;
+use roadstead_garbage::{StoredLink, StoredRepository};
+use roadstead_oci::{Child, Digest, Manifest, Name, References, Tag};
+use roadstead_storage::{StoreError, StorePath, layout};
+
+use crate::finding::{DamageKind, Finding, Repair};
+use crate::records::ContentState;
+use crate::sizes::BlobSizes;
+use crate::tags::intended_target;
+use crate::verifier::{StoreVerifier, VerifyError};
+
+/// Manifests read by one call to the store. Larger ones than `SMALL` are read one by one, which bounds the memory.
+const BATCH: usize = 64;
+const SMALL: usize = 64 << 10;
+/// Manifests may have been pushed under a larger limit than the present one.
+const READ_LIMIT: usize = 64 << 20;
+
+/// How a repository leads to content.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum LinkState<'a> {
+    /// To the bytes of this digest.
+    To(&'a Digest),
+    Damaged,
+    Absent,
+}
+
+impl<'a> LinkState<'a> {
+    fn of(links: &'a [StoredLink], digest: &Digest) -> Self {
+        let Ok(at) = links.binary_search_by(|link| link.name.cmp(digest)) else {
+            return Self::Absent;
+        };
+        match &links[at].target {
+            // Registries store content under another digest only if a client names it by another algorithm.
+            Some(target) if target == digest || target.algorithm() != digest.algorithm() => {
+                Self::To(target)
+            }
+            _ => Self::Damaged,
+        }
+    }
+
+    fn content(self) -> Option<&'a Digest> {
+        match self {
+            Self::To(content) => Some(content),
+            Self::Damaged | Self::Absent => None,
+        }
+    }
+}
+
+pub(crate) struct RepositoryCheck<'a> {
+    verifier: &'a StoreVerifier,
+    sizes: &'a BlobSizes,
+    stored: &'a StoredRepository,
+    /// `None` if it is not valid: then nothing is repaired.
+    name: Option<Name>,
+    is_mirror: bool,
+    /// The tags of each manifest, and the indexes that list it.
+    tags: HashMap<Digest, Vec<&'a str>>,
+    indexes: HashMap<Digest, Vec<Digest>>,
+    /// Manifests to read, and those among them that are needed and have no link.
+    pending: Vec<Digest>,
+    unlinked: HashSet<Digest>,
+    /// Blobs that were found missing.
+    missing: HashSet<Digest>,
+    /// Each with the manifests that it makes useless.
+    damage: BTreeMap<(DamageKind, Digest), Vec<Digest>>,
+    findings: Vec<Finding>,
+}
+
+impl<'a> RepositoryCheck<'a> {
+    pub(crate) fn new(
+        verifier: &'a StoreVerifier,
+        sizes: &'a BlobSizes,
+        stored: &'a StoredRepository,
+    ) -> Self {
+        let name = stored.name.parse::<Name>().ok();
+        Self {
+            verifier,
+            sizes,
+            stored,
+            is_mirror: name
+                .as_ref()
+                .is_some_and(|name| verifier.mirrors.contains(name)),
+            name,
+            tags: HashMap::new(),
+            indexes: HashMap::new(),
+            pending: stored
+                .manifests
+                .iter()
+                .map(|link| link.name.clone())
+                .collect(),
+            unlinked: HashSet::new(),
+            missing: HashSet::new(),
+            damage: BTreeMap::new(),
+            findings: Vec::new(),
+        }
+    }
+
+    pub(crate) async fn run(mut self) -> Result<Vec<Finding>, VerifyError> {
+        let (stored, store) = (self.stored, &*self.verifier.store);
+        for (tag, target) in &stored.tags {
+            self.check_tag(tag, target.as_ref()).await?;
+        }
+        while !self.pending.is_empty() {
+            let batch = self
+                .pending
+                .split_off(self.pending.len().saturating_sub(BATCH));
+            let paths = batch.iter().map(|digest| {
+                let link = LinkState::of(&stored.manifests, digest);
+                layout::blob_data(link.content().unwrap_or(digest))
+            });
+            let paths: Vec<StorePath> = paths.collect();
+            let mut contents = store.get_each(&paths, SMALL).await?.into_iter();
+            for (digest, path) in batch.iter().zip(&paths) {
+                let content = match contents.next() {
+                    None | Some(Err(StoreError::TooLarge { .. })) => {
+                        store.get(path, READ_LIMIT).await
+                    }
+                    Some(content) => content,
+                };
+                if let Err(error) = self.check_manifest(digest, content).await {
+                    self.verifier
+                        .unchecked(format!("{}: manifest {digest}: {error}", stored.name))?;
+                }
+            }
+            // Early, since each missing blob costs a request.
+            StoreVerifier::refuse_mass_loss(self.missing.len(), self.sizes)?;
+        }
+        Ok(self.into_findings())
+    }
+
+    async fn check_tag(
+        &mut self,
+        tag: &'a str,
+        current: Option<&Digest>,
+    ) -> Result<(), StoreError> {
+        let is_linked = current
+            .is_some_and(|it| LinkState::of(&self.stored.manifests, it) != LinkState::Absent);
+        let mut target = current.cloned();
+        if !is_linked {
+            if self.is_mirror {
+                return Ok(());
+            }
+            let mut repair = None;
+            if let (Some(repository), Ok(tag)) = (self.name.clone(), tag.parse::<Tag>())
+                && let Some(intended) =
+                    intended_target(&*self.verifier.store, (&repository, &tag), current, None)
+                        .await?
+            {
+                target = Some(intended);
+                repair = Some(Repair::RewriteTag {
+                    repository,
+                    tag: tag.to_string(),
+                });
+            }
+            if repair.is_some() || current.is_none() {
+                self.findings.push(Finding {
+                    kind: DamageKind::BrokenTag,
+                    repository: Some(self.stored.name.clone()),
+                    digest: None,
+                    images: vec![format!("{}:{tag}", self.stored.name)],
+                    repair,
+                });
+            }
+        }
+        if let Some(target) = target {
+            self.need_manifest(&target);
+            self.tags.entry(target).or_default().push(tag);
+        }
+        Ok(())
+    }
+
+    fn need_manifest(&mut self, digest: &Digest) {
+        if LinkState::of(&self.stored.manifests, digest) == LinkState::Absent
+            && self.unlinked.insert(digest.clone())
+        {
+            self.pending.push(digest.clone());
+        }
+    }
+
+    async fn check_manifest(
+        &mut self,
+        digest: &Digest,
+        content: Result<Bytes, StoreError>,
+    ) -> Result<(), StoreError> {
+        let link = LinkState::of(&self.stored.manifests, digest);
+        let stored_as = link.content().unwrap_or(digest);
+        let bytes = match content {
+            Ok(bytes) if Digest::of(stored_as.algorithm(), &bytes) == *stored_as => bytes,
+            Ok(_) | Err(StoreError::TooLarge { .. } | StoreError::NotFound(_)) => {
+                let kind = match self.verifier.examine(stored_as).await? {
+                    ContentState::Damaged => DamageKind::DamagedManifest,
+                    ContentState::Missing => DamageKind::MissingManifest,
+                    // A push has just written it.
+                    ContentState::Sound => return Ok(()),
+                };
+                self.add(kind, stored_as, digest);
+                return Ok(());
+            }
+            Err(error) => return Err(error),
+        };
+        if link.content().is_none() {
+            self.add(DamageKind::BrokenManifestLink, digest, digest);
+        }
+        self.check_children(digest, &bytes).await
+    }
+
+    async fn check_children(&mut self, parent: &Digest, bytes: &[u8]) -> Result<(), StoreError> {
+        let Ok(manifest) = Manifest::parse(bytes, None) else {
+            // Of another registry: not every digest in it need be a blob.
+            for digest in References::of(bytes).blobs {
+                self.check_blob(parent, &digest, None, false).await?;
+            }
+            return Ok(());
+        };
+        let validation = &self.verifier.validation;
+        let needs_layers = !validation.disabled && !self.is_mirror;
+        for child in manifest.children() {
+            let (digest, size) = (&child.descriptor().digest, Some(child.descriptor().size));
+            let is_elsewhere = child
+                .descriptor()
+                .urls
+                .as_ref()
+                .is_some_and(|urls| !urls.is_empty());
+            // Clients may push the manifests of an index as blobs.
+            let is_manifest = matches!(child, Child::Manifest(_))
+                && (LinkState::of(&self.stored.manifests, digest) != LinkState::Absent
+                    || LinkState::of(&self.stored.layers, digest) == LinkState::Absent);
+            if is_manifest {
+                self.indexes
+                    .entry(digest.clone())
+                    .or_default()
+                    .push(parent.clone());
+                if needs_layers && validation.indexes == RequiredPlatforms::All {
+                    self.need_manifest(digest);
+                }
+            } else {
+                self.check_blob(parent, digest, size, needs_layers && !is_elsewhere)
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn check_blob(
+        &mut self,
+        parent: &Digest,
+        digest: &Digest,
+        stated: Option<u64>,
+        is_needed: bool,
+    ) -> Result<(), StoreError> {
+        let link = LinkState::of(&self.stored.layers, digest);
+        if link == LinkState::Absent && !is_needed {
+            return Ok(());
+        }
+        let stored_as = link.content().unwrap_or(digest);
+        let state = if self.missing.contains(stored_as) {
+            ContentState::Missing
+        } else {
+            self.verifier
+                .blob_state(stored_as, self.sizes.get(stored_as), stated)
+                .await?
+        };
+        match state {
+            ContentState::Damaged => self.add(DamageKind::DamagedBlob, stored_as, parent),
+            ContentState::Missing if self.is_mirror => {}
+            ContentState::Missing => {
+                self.missing.insert(stored_as.clone());
+                self.add(DamageKind::MissingBlob, stored_as, parent);
+            }
+            ContentState::Sound if link.content().is_none() => {
+                self.add(DamageKind::BrokenBlobLink, digest, parent);
+            }
+            ContentState::Sound => {}
+        }
+        Ok(())
+    }
+
+    /// A mirror fetches whatever it lacks.
+    fn add(&mut self, kind: DamageKind, digest: &Digest, manifest: &Digest) {
+        if kind.is_recorded() || !self.is_mirror {
+            self.damage
+                .entry((kind, digest.clone()))
+                .or_default()
+                .push(manifest.clone());
+        }
+    }
+
+    fn into_findings(mut self) -> Vec<Finding> {
+        let mut findings = std::mem::take(&mut self.findings);
+        for ((kind, digest), manifests) in std::mem::take(&mut self.damage) {
+            findings.push(Finding {
+                kind,
+                repository: Some(self.stored.name.clone()),
+                images: self.images(manifests),
+                repair: self.repair(kind, digest.clone()),
+                digest: Some(digest),
+            });
+        }
+        findings
+    }
+
+    /// The images that contain one of these manifests.
+    fn images(&self, mut manifests: Vec<Digest>) -> Vec<String> {
+        let (mut images, mut seen) = (BTreeSet::new(), HashSet::new());
+        let name = &self.stored.name;
+        while let Some(manifest) = manifests.pop() {
+            if !seen.insert(manifest.clone()) {
+                continue;
+            }
+            let (tags, indexes) = (self.tags.get(&manifest), self.indexes.get(&manifest));
+            images.extend(
+                tags.into_iter()
+                    .flatten()
+                    .map(|tag| format!("{name}:{tag}")),
+            );
+            manifests.extend(indexes.into_iter().flatten().cloned());
+            if tags.is_none() && indexes.is_none() {
+                images.insert(format!("{name}@{manifest}"));
+            }
+        }
+        images.into_iter().collect()
+    }
+
+    fn repair(&self, kind: DamageKind, digest: Digest) -> Option<Repair> {
+        let repository = self.name.clone()?;
+        match kind {
+            DamageKind::BrokenBlobLink => Some(Repair::LinkBlob { repository, digest }),
+            DamageKind::BrokenManifestLink => Some(Repair::LinkManifest { repository, digest }),
+            DamageKind::DamagedBlob if self.is_mirror => {
+                Some(Repair::FetchBlob { repository, digest })
+            }
+            DamageKind::DamagedManifest if self.is_mirror => {
+                Some(Repair::FetchManifest { repository, digest })
+            }
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,65 @@
+//! The manifest that a tag with a damaged link stood for.
+
+use roadstead_oci::{Algorithm, Digest, Name, Tag};
+use roadstead_storage::{Driver, StoreError, layout};
+
+/// Digests of different content differ in more hex digits than this: nobody can find content for the other 48.
+const CHANGED_DIGITS: usize = 16;
+
+/// The digest that a damaged link of a tag held, if that can be proved. `current` is the digest that it holds now, and
+/// `pushed` a further candidate.
+///
+/// `None` also if the link is not damaged: the store knows its digest, though it may have lost the manifest.
+pub async fn intended_target(
+    store: &dyn Driver,
+    (name, tag): (&Name, &Tag),
+    current: Option<&Digest>,
+    pushed: Option<&Digest>,
+) -> Result<Option<Digest>, StoreError> {
+    if let Some(current) = current {
+        let traces = [
+            layout::revision_link(name, current),
+            layout::blob_data(current),
+            layout::tag_index(name, tag, current),
+        ];
+        if store.which_exist(&traces).await?.contains(&true) {
+            return Ok(None);
+        }
+    }
+    let history = history(store, name, tag).await?;
+    let is_near = |other: &&Digest| current.is_some_and(|current| is_near(current, other));
+    Ok(
+        match (
+            history.iter().chain(pushed).find(is_near),
+            history.as_slice(),
+        ) {
+            (Some(near), _) | (None, [near]) => Some(near.clone()),
+            (None, _) => None,
+        },
+    )
+}
+
+/// The manifests that the tag ever pointed to.
+async fn history(store: &dyn Driver, name: &Name, tag: &Tag) -> Result<Vec<Digest>, StoreError> {
+    let mut found = Vec::new();
+    for algorithm in Algorithm::ALL {
+        let directory = layout::tag_indexes(name, tag).join(algorithm.as_str());
+        let directory = directory.map_err(|_invalid| StoreError::Damaged)?;
+        let entries = match store.list(&directory, None, usize::MAX).await {
+            Err(StoreError::NotFound(_)) => continue,
+            entries => entries?,
+        };
+        found.extend(
+            entries
+                .iter()
+                .filter_map(|it| Digest::from_parts(algorithm, &it.name).ok()),
+        );
+    }
+    Ok(found)
+}
+
+fn is_near(one: &Digest, other: &Digest) -> bool {
+    let pairs = one.hex().bytes().zip(other.hex().bytes());
+    let changed = pairs.filter(|(one, other)| one != other).count();
+    one.algorithm() == other.algorithm() && changed <= CHANGED_DIGITS
+}

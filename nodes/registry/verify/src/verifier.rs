@@ -1,0 +1,358 @@
+//! A verification of a whole store: the recorded damage, all content if that is wanted, and then each repository.
+
+use std::collections::{BTreeSet, HashSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures::{StreamExt as _, stream};
+use roadstead_config::{Config, DriverKind, ValidationSettings};
+use roadstead_garbage::{CollectError, MirrorScope, StoredRepository};
+use roadstead_oci::Digest;
+use roadstead_storage::{
+    Driver, RateBudget, RateLimit, RateLimitedDriver, StoreError, StorePath, layout,
+};
+use tokio_util::sync::CancellationToken;
+
+use crate::files;
+use crate::finding::{DamageKind, Finding};
+use crate::hashing::{HashPass, HashProgress};
+use crate::records::{ContentState, DamageRecords};
+use crate::sizes::BlobSizes;
+use crate::structure::RepositoryCheck;
+
+/// Repositories checked at a time, of as many that are prepared together.
+const CONCURRENT_CHECKS: usize = 8;
+const CHUNK: usize = 256;
+/// The pause before the second look at a repository, in which pushes and deletions end that the first look saw half done.
+const SECOND_LOOK_AFTER: Duration = Duration::from_secs(1);
+/// From so many cases on, damage to most of the content is taken for a failure of the storage as a whole.
+pub(crate) const MASS_DAMAGE: usize = 100;
+/// Affected images after which no further repository is checked, which bounds the memory.
+const MOST_IMAGES: usize = 200_000;
+
+/// How all content is hashed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ContentCheck {
+    /// From where an interrupted command ended.
+    Continued,
+    Restarted,
+    /// From where an interrupted scheduled verification ended.
+    Scheduled,
+}
+
+/// Why a verification has no result.
+#[derive(Debug, thiserror::Error)]
+pub enum VerifyError {
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error("{0}")]
+    Unreadable(String),
+    #[error("most or all of the {0} are missing; check that all of the storage is mounted")]
+    NotMounted(&'static str),
+    #[error(
+        "most blobs do not match their digests; check the storage, its encryption and this machine's memory"
+    )]
+    MostlyDamaged,
+    #[error("stopped after {MASS_DAMAGE} failures to read; the last one: {0}")]
+    Failing(String),
+    #[error("interrupted")]
+    Interrupted,
+}
+
+impl From<CollectError> for VerifyError {
+    fn from(error: CollectError) -> Self {
+        match error {
+            CollectError::Refused { path, refusal } => {
+                Self::Unreadable(format!("{path}: {refusal}"))
+            }
+            CollectError::Store(error) => Self::Store(error),
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct VerifyReport {
+    pub repositories: usize,
+    pub tags: usize,
+    pub manifests: usize,
+    /// Stored blobs, including manifests.
+    pub blobs: usize,
+    pub hashed: Option<HashProgress>,
+    pub findings: Vec<Finding>,
+    /// What could not be checked, and why.
+    pub unchecked: Vec<String>,
+    /// Whether registries have been told of the findings.
+    pub is_announced: bool,
+}
+
+/// Checks a store, which registries may serve meanwhile.
+#[derive(Debug)]
+pub struct StoreVerifier {
+    pub(crate) store: Arc<dyn Driver>,
+    pub(crate) may_write: bool,
+    pub(crate) mirrors: MirrorScope,
+    /// What a push may leave out is not missing.
+    pub(crate) validation: ValidationSettings,
+    pub(crate) cancelled: CancellationToken,
+    /// Whether the store may consist of several disks.
+    has_disks: bool,
+    records: DamageRecords,
+    budget: RateBudget,
+    found: Mutex<FoundSoFar>,
+}
+
+#[derive(Debug, Default)]
+struct FoundSoFar {
+    damaged: BTreeSet<Digest>,
+    unchecked: BTreeSet<String>,
+}
+
+impl StoreVerifier {
+    /// Without `may_write`, damage is only reported, and an interrupted check begins again.
+    pub fn new(
+        store: Arc<dyn Driver>,
+        config: &Config,
+        mirrors: MirrorScope,
+        may_write: bool,
+        cancelled: CancellationToken,
+    ) -> Self {
+        let limit = RateLimit {
+            requests: config.gc.requests,
+            bytes: config.verify.bytes,
+        };
+        let store: Arc<dyn Driver> = if limit == RateLimit::default() {
+            store
+        } else {
+            Arc::new(RateLimitedDriver::new(store, limit))
+        };
+        Self {
+            records: DamageRecords::new(Arc::clone(&store), may_write, || {}),
+            store,
+            may_write,
+            mirrors,
+            validation: config.validation.clone(),
+            cancelled,
+            has_disks: matches!(config.storage.driver, DriverKind::Filesystem { .. }),
+            budget: RateBudget::new(config.verify.bytes),
+            found: Mutex::default(),
+        }
+    }
+
+    /// Checks the structure, after the content if that is wanted. `progress` is called before the first blob is hashed,
+    /// and after each.
+    pub async fn run(
+        self,
+        content: Option<ContentCheck>,
+        progress: &(dyn Fn(&HashProgress) + Sync),
+    ) -> Result<VerifyReport, VerifyError> {
+        let recorded = self
+            .cancelled
+            .run_until_cancelled(Box::pin(self.check_records()));
+        recorded.await.ok_or(VerifyError::Interrupted)??;
+        let mut report = VerifyReport::default();
+        if let Some(check) = content {
+            let pass = HashPass::begin(&self, check).await?;
+            report.hashed = Some(Box::pin(pass.run(progress)).await?);
+        }
+        let checked = self
+            .cancelled
+            .run_until_cancelled(Box::pin(self.check_structure(&mut report)));
+        checked.await.ok_or(VerifyError::Interrupted)??;
+
+        let FoundSoFar {
+            mut damaged,
+            unchecked,
+        } = std::mem::take(&mut *self.found());
+        for digest in report.findings.iter().filter_map(|it| it.digest.as_ref()) {
+            damaged.remove(digest);
+        }
+        report
+            .findings
+            .extend(damaged.into_iter().map(|digest| Finding {
+                kind: DamageKind::DamagedBlob,
+                repository: None,
+                digest: Some(digest),
+                images: Vec::new(),
+                repair: None,
+            }));
+        report.unchecked = unchecked.into_iter().collect();
+        report.is_announced = self.announce(&report.findings).await;
+        Ok(report)
+    }
+
+    fn found(&self) -> MutexGuard<'_, FoundSoFar> {
+        self.found.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Hashes the recorded content: an operator may have restored it.
+    async fn check_records(&self) -> Result<(), VerifyError> {
+        self.records.refresh().await?;
+        for digest in self.records.digests() {
+            if let Err(error) = self.examine(&digest).await {
+                self.unchecked(format!("blob {digest}: {error}"))?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn check_structure(&self, report: &mut VerifyReport) -> Result<(), VerifyError> {
+        let sizes = BlobSizes::list(&*self.store).await?;
+        let directories = StoredRepository::directories(&*self.store).await?;
+        (report.blobs, report.repositories) = (sizes.count(), directories.len());
+        if self.has_disks
+            && sizes.count() > 0
+            && directories.is_empty()
+            && self.has_no_directories().await?
+        {
+            return Err(VerifyError::NotMounted("repositories"));
+        }
+        let (mut missing, mut images) = (HashSet::new(), 0);
+        for directories in directories.chunks(CHUNK) {
+            let checks: Vec<_> = directories
+                .iter()
+                .map(|it| self.check_twice(it, &sizes))
+                .collect();
+            let mut checks = stream::iter(checks).buffered(CONCURRENT_CHECKS);
+            for directory in directories {
+                let checked = match checks.next().await {
+                    Some(Err(error @ (VerifyError::Store(_) | VerifyError::Unreadable(_)))) => {
+                        self.unchecked(format!("{directory}: {error}"))?;
+                        continue;
+                    }
+                    Some(checked) => checked?,
+                    None => break,
+                };
+                report.tags += checked.tags;
+                report.manifests += checked.manifests;
+                for finding in checked.findings {
+                    images += finding.images.len();
+                    if matches!(
+                        finding.kind,
+                        DamageKind::MissingBlob | DamageKind::MissingManifest
+                    ) {
+                        missing.insert(finding.digest.clone());
+                    }
+                    report.findings.push(finding);
+                }
+                Self::refuse_mass_loss(missing.len(), &sizes)?;
+                if images > MOST_IMAGES {
+                    return self.unchecked(format!(
+                        "the repositories after {directory}: too many findings"
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Deleted repositories leave their directories; a disk that is not mounted leaves none.
+    async fn has_no_directories(&self) -> Result<bool, StoreError> {
+        match self.store.list(&layout::repositories(), None, 1).await {
+            Err(StoreError::NotFound(_)) => Ok(true),
+            entries => Ok(entries?.is_empty()),
+        }
+    }
+
+    pub(crate) fn refuse_mass_loss(missing: usize, sizes: &BlobSizes) -> Result<(), VerifyError> {
+        if missing > sizes.count() && (missing >= MASS_DAMAGE || sizes.count() == 0) {
+            return Err(VerifyError::NotMounted("blobs"));
+        }
+        Ok(())
+    }
+
+    /// A reference is broken if two looks find it so: pushes, deletions and collections go on meanwhile.
+    async fn check_twice(
+        &self,
+        directory: &StorePath,
+        sizes: &BlobSizes,
+    ) -> Result<VerifyReport, VerifyError> {
+        let first = self.check_once(directory, sizes).await?;
+        if first.findings.iter().all(|it| it.kind.is_recorded()) {
+            return Ok(first);
+        }
+        tokio::time::sleep(SECOND_LOOK_AFTER).await;
+        let mut second = self.check_once(directory, sizes).await?;
+        let before: BTreeSet<_> = first.findings.iter().map(Finding::key).collect();
+        second
+            .findings
+            .retain(|it| it.kind.is_recorded() || before.contains(&it.key()));
+        Ok(second)
+    }
+
+    async fn check_once(
+        &self,
+        directory: &StorePath,
+        sizes: &BlobSizes,
+    ) -> Result<VerifyReport, VerifyError> {
+        let stored = StoredRepository::read(&*self.store, directory).await?;
+        let findings = Box::pin(RepositoryCheck::new(self, sizes, &stored).run()).await?;
+        Ok(VerifyReport {
+            tags: stored.tags.len(),
+            manifests: stored.manifests.len(),
+            findings,
+            ..VerifyReport::default()
+        })
+    }
+
+    /// Hashes content, unless it has been found damaged already.
+    pub(crate) async fn examine(&self, digest: &Digest) -> Result<ContentState, StoreError> {
+        if self.found().damaged.contains(digest) {
+            return Ok(ContentState::Damaged);
+        }
+        let (state, _size) =
+            Box::pin(self.records.examine_within(digest, Some(&self.budget))).await?;
+        if state == ContentState::Damaged {
+            self.found().damaged.insert(digest.clone());
+        }
+        Ok(state)
+    }
+
+    /// The state of a blob by its size in the listing and in a manifest. It is hashed only if they differ.
+    pub(crate) async fn blob_state(
+        &self,
+        digest: &Digest,
+        listed: Option<u64>,
+        stated: Option<u64>,
+    ) -> Result<ContentState, StoreError> {
+        if self.found().damaged.contains(digest) {
+            return Ok(ContentState::Damaged);
+        }
+        let stored = match listed {
+            Some(size) => size,
+            // It may have been pushed since the listing.
+            None => match self.store.stat(&layout::blob_data(digest)).await {
+                Ok(stat) if !stat.is_directory => stat.size,
+                Ok(_) | Err(StoreError::NotFound(_)) => return Ok(ContentState::Missing),
+                Err(error) => return Err(error),
+            },
+        };
+        if !self.records.has_wrong_size(digest, stored, stated).await? {
+            return Ok(ContentState::Sound);
+        }
+        self.found().damaged.insert(digest.clone());
+        Ok(ContentState::Damaged)
+    }
+
+    /// Notes something that could not be checked. Fails if that happens all the time.
+    pub(crate) fn unchecked(&self, what: String) -> Result<(), VerifyError> {
+        let mut found = self.found();
+        if found.unchecked.len() >= MASS_DAMAGE {
+            return Err(VerifyError::Failing(what));
+        }
+        found.unchecked.insert(what);
+        Ok(())
+    }
+
+    /// Registries export the number of broken references, and their caches may hold what is missing.
+    async fn announce(&self, findings: &[Finding]) -> bool {
+        let broken = findings.iter().filter(|it| !it.kind.is_recorded()).count();
+        let has_changed = broken != self.records.broken_references();
+        if !self.may_write || (findings.is_empty() && !has_changed) {
+            return false;
+        }
+        if has_changed && let Err(error) = files::save(&*self.store, files::BROKEN, &broken).await {
+            tracing::warn!(%error, "could not save the result of the verification for the metrics");
+        }
+        self.records.announce().await
+    }
+}

@@ -1,0 +1,196 @@
+//! `roadstead verify`: checks the storage in this process, whether a registry serves it or not.
+
+mod output;
+mod repair;
+
+use std::collections::HashSet;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use anyhow::{Context as _, Result, bail};
+use clap::Args;
+use roadstead_config::{Config, DriverKind};
+use roadstead_registry::mirror_scope;
+use roadstead_storage::Driver;
+use roadstead_verify::{
+    ContentCheck, Finding, KNOWN_WITHIN, StoreVerifier, VerifyError, VerifyReport,
+};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio_util::sync::CancellationToken;
+
+use crate::garbage_collect::{check_is_store, served};
+use crate::wiring::storage;
+use crate::{configuration, log};
+use output::HashProgressPrinter;
+
+const DAMAGED: u8 = 1;
+const UNCHECKED: u8 = 2;
+
+pub(crate) const EXAMPLES: &str = "\
+Examples:
+  roadstead verify config.yml              check the structure
+  roadstead verify --content config.yml    hash every blob, too
+  roadstead verify --repair config.yml     rewrite links, and fetch content of mirrors again";
+
+#[derive(Debug, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "options of the command line")]
+pub(crate) struct VerifyArguments {
+    /// The configuration file: that of the registry.
+    #[arg(long, value_name = "FILE", conflicts_with = "file")]
+    config: Option<PathBuf>,
+    /// The same as --config.
+    file: Option<PathBuf>,
+    /// Also hash every blob. An interrupted check continues where it ended.
+    #[arg(long)]
+    content: bool,
+    /// With --content: begin with the first blob, also after an interrupted check.
+    #[arg(long, requires = "content")]
+    restart: bool,
+    /// Rewrite links that can be derived, and fetch damaged content of mirrors again. Deletes nothing.
+    #[arg(long)]
+    repair: bool,
+    /// Print one JSON object.
+    #[arg(long)]
+    json: bool,
+}
+
+pub(crate) fn run(options: &VerifyArguments) -> ExitCode {
+    let printed = verify(options).and_then(|(report, repaired)| {
+        output::print(&report, &repaired, options.json)?;
+        Ok(report)
+    });
+    match printed {
+        Ok(report) if !report.findings.is_empty() => ExitCode::from(DAMAGED),
+        Ok(report) if !report.unchecked.is_empty() => ExitCode::from(UNCHECKED),
+        Ok(_) => ExitCode::SUCCESS,
+        Err(error) => {
+            let error = error.context("could not check the storage");
+            if options.json {
+                output::print_failure(&log::causes(&error));
+            }
+            log::fatal(&error);
+            ExitCode::from(UNCHECKED)
+        }
+    }
+}
+
+/// Also returns the findings that have been repaired.
+fn verify(options: &VerifyArguments) -> Result<(VerifyReport, Vec<Finding>)> {
+    let config =
+        configuration::load(options.config.clone().or_else(|| options.file.clone()))?.config;
+    let instance = uuid::Uuid::new_v4().to_string();
+    let logging = log::start(&config.log, &[], &instance)?;
+    let runtime = tokio::runtime::Runtime::new()?;
+    let ended = runtime.block_on(Box::pin(verify_and_repair(options, &config, &instance)));
+    logging.finish(None);
+    ended
+}
+
+async fn verify_and_repair(
+    options: &VerifyArguments,
+    config: &Config,
+    instance: &str,
+) -> Result<(VerifyReport, Vec<Finding>)> {
+    let (store, may_write) = open(config).await?;
+    if options.repair && !may_write {
+        bail!("the storage is read-only, so --repair cannot change it");
+    }
+    let interrupted = interruption()?;
+    let check = async |content| {
+        let verifier = StoreVerifier::new(
+            Arc::clone(&store),
+            config,
+            mirror_scope(config),
+            may_write,
+            interrupted.clone(),
+        );
+        let printer = HashProgressPrinter::new(config.verify.bytes);
+        match verifier
+            .run(content, &|progress| printer.print(progress))
+            .await
+        {
+            Err(VerifyError::Interrupted) if content.is_some() && may_write => {
+                bail!("interrupted; run the command again to continue")
+            }
+            report => Ok(report?),
+        }
+    };
+    let content = if options.restart {
+        ContentCheck::Restarted
+    } else {
+        ContentCheck::Continued
+    };
+    let mut report: VerifyReport = check(options.content.then_some(content)).await?;
+    let mut repaired = Vec::new();
+    let repairs: Vec<_> = report
+        .findings
+        .iter()
+        .filter_map(|it| it.repair.clone())
+        .collect();
+    if options.repair && !repairs.is_empty() {
+        let repairing = Box::pin(repair::carry_out(config, instance, &repairs));
+        let ended = interrupted.run_until_cancelled(repairing).await;
+        if let Err(error) = ended.context("interrupted")? {
+            log::fatal(&error.context("could not repair"));
+        }
+        let after: VerifyReport = check(None).await?;
+        repaired = update(&mut report, after);
+    }
+    // An operator pushes the image again as soon as this command has ended.
+    if report.is_announced
+        && !report.findings.is_empty()
+        && (repair::connect(config).is_some() || served(config).await.is_some())
+    {
+        tokio::time::sleep(KNOWN_WITHIN).await;
+    }
+    Ok((report, repaired))
+}
+
+/// Takes the findings of the check after the repairs. Returns those that are gone.
+fn update(report: &mut VerifyReport, after: VerifyReport) -> Vec<Finding> {
+    let left: HashSet<_> = after
+        .findings
+        .iter()
+        .filter_map(|it| it.repair.clone())
+        .collect();
+    let mut repaired = std::mem::replace(&mut report.findings, after.findings);
+    repaired.retain(|before| before.repair.as_ref().is_some_and(|it| !left.contains(it)));
+    report.unchecked.extend(after.unchecked);
+    report.unchecked.sort_unstable();
+    report.unchecked.dedup();
+    repaired
+}
+
+/// The storage, and whether this process may write to it.
+async fn open(config: &Config) -> Result<(Arc<dyn Driver>, bool)> {
+    let is_directory = match &config.storage.driver {
+        DriverKind::InMemory => {
+            bail!("storage.inmemory: no other process can read content in memory")
+        }
+        DriverKind::Filesystem { root, .. } => check_is_store(root).map(|()| true)?,
+        _ => false,
+    };
+    if !config.storage.read_only {
+        match storage::open_unclaimed(config).await {
+            // A snapshot, or a user who may only read.
+            Err(_unwritable) if is_directory => {}
+            opened => return Ok((opened?.context(storage::NO_DRIVER)?, true)),
+        }
+    }
+    let store = storage::open_to_read(config).await?;
+    Ok((store.context(storage::NO_DRIVER)?, false))
+}
+
+/// Cancelled by SIGINT or SIGTERM, so that the position is saved.
+fn interruption() -> Result<CancellationToken> {
+    let mut terminate = signal(SignalKind::terminate()).context("SIGTERM")?;
+    let mut interrupt = signal(SignalKind::interrupt()).context("SIGINT")?;
+    let interrupted = CancellationToken::new();
+    let signalled = interrupted.clone();
+    tokio::spawn(async move {
+        tokio::select! { _ = terminate.recv() => {}, _ = interrupt.recv() => {} }
+        signalled.cancel();
+    });
+    Ok(interrupted)
+}

@@ -1,0 +1,162 @@
+//! The output of `roadstead verify`: results on standard output, progress on standard error.
+
+use std::io::{self, IsTerminal as _, Write as _};
+use std::num::NonZeroU64;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use roadstead_verify::{Finding, HashProgress, VerifyReport};
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use crate::table::size;
+
+/// Affected images in the text of a finding.
+const IMAGES: usize = 50;
+/// The time between two lines of progress. In a log file it grows with the time so far, up to the second.
+const PROGRESS_INTERVAL: (Duration, Duration) = (Duration::from_secs(2), Duration::from_mins(1));
+
+pub(super) struct HashProgressPrinter {
+    limit: Option<NonZeroU64>,
+    began: Instant,
+    /// When the next line is due; `None` before the first.
+    due: Mutex<Option<Instant>>,
+}
+
+impl HashProgressPrinter {
+    pub(super) fn new(limit: Option<NonZeroU64>) -> Self {
+        Self {
+            limit,
+            began: Instant::now(),
+            due: Mutex::default(),
+        }
+    }
+
+    pub(super) fn print(&self, progress: &HashProgress) {
+        let mut due = self.due.lock().unwrap_or_else(PoisonError::into_inner);
+        let done = || {
+            format!(
+                "{} blobs, {}, about {}%",
+                progress.blobs,
+                size(progress.bytes),
+                progress.percent()
+            )
+        };
+        let limit = || {
+            self.limit.map_or_else(String::new, |limit| {
+                format!(", at most {} a second (verify.bytes)", size(limit.get()))
+            })
+        };
+        let line = match *due {
+            Some(due) if Instant::now() < due => return,
+            Some(_) => format!("hashed {}", done()),
+            None if progress.after.is_some() => {
+                format!(
+                    "continuing an interrupted check after {}{}; --restart begins again",
+                    done(),
+                    limit()
+                )
+            }
+            None => format!("hashing all blobs{}", limit()),
+        };
+        let (shortest, longest) = PROGRESS_INTERVAL;
+        let longest = if io::stderr().is_terminal() {
+            shortest
+        } else {
+            longest
+        };
+        *due = Some(Instant::now() + (self.began.elapsed() / 10).clamp(shortest, longest));
+        let _closed = writeln!(io::stderr(), "{line}");
+    }
+}
+
+pub(super) fn print(report: &VerifyReport, repaired: &[Finding], json: bool) -> io::Result<()> {
+    let mut out = io::BufWriter::new(io::stdout().lock());
+    if json {
+        writeln!(out, "{}", object(report, repaired))?;
+        return out.flush();
+    }
+    for finding in repaired {
+        writeln!(out, "repaired: {finding}\n{}", affected(finding))?;
+    }
+    for finding in &report.findings {
+        writeln!(
+            out,
+            "{finding}\n{}  remedy: {}\n",
+            affected(finding),
+            finding.remedy()
+        )?;
+    }
+    for unchecked in &report.unchecked {
+        writeln!(out, "could not check {unchecked}")?;
+    }
+    writeln!(out, "{}", summary(report))?;
+    out.flush()
+}
+
+pub(super) fn print_failure(error: &str) {
+    let _closed = writeln!(io::stdout(), "{}", json!({ "error": error }));
+}
+
+/// A line, or nothing.
+fn affected(finding: &Finding) -> String {
+    let (named, others) = finding.images.split_at(finding.images.len().min(IMAGES));
+    match (named.join(", "), others.len()) {
+        (named, _) if named.is_empty() => named,
+        (named, 0) => format!("  affects: {named}\n"),
+        (named, others) => format!("  affects: {named} and {others} more, which --json lists\n"),
+    }
+}
+
+fn summary(report: &VerifyReport) -> String {
+    let VerifyReport {
+        repositories,
+        tags,
+        manifests,
+        blobs,
+        ..
+    } = report;
+    let hashed = match &report.hashed {
+        Some(hashed) => format!("hashed {} blobs, {}", hashed.blobs, size(hashed.bytes)),
+        None => "--content also hashes the blobs".to_owned(),
+    };
+    let result = match report.findings.len() {
+        0 if report.unchecked.is_empty() => "no damage found".to_owned(),
+        0 => "no damage found, but not everything could be checked".to_owned(),
+        count if report.is_announced => format!("problems found: {count}"),
+        count => format!(
+            "problems found: {count}; they could not be recorded in the storage, so a push may skip damaged layers: verify again when it is writable"
+        ),
+    };
+    format!(
+        "checked {repositories} repositories, {tags} tags, {manifests} manifests and {blobs} blobs; {hashed}\n{result}"
+    )
+}
+
+fn object(report: &VerifyReport, repaired: &[Finding]) -> Value {
+    let finding = |it: &Finding| {
+        json!({
+            "kind": it.kind,
+            "repository": it.repository,
+            "digest": it.digest,
+            "images": it.images,
+            "text": it.to_string(),
+            "remedy": it.remedy(),
+            "repairable": it.repair.is_some(),
+        })
+    };
+    let hashed = report
+        .hashed
+        .as_ref()
+        .map(|it| json!({"blobs": it.blobs, "bytes": it.bytes}));
+    json!({
+        "repositories": report.repositories,
+        "tags": report.tags,
+        "manifests": report.manifests,
+        "blobs": report.blobs,
+        "hashed": hashed,
+        "findings": report.findings.iter().map(finding).collect::<Value>(),
+        "repaired": repaired.iter().map(finding).collect::<Value>(),
+        "unchecked": report.unchecked,
+    })
+}
