@@ -9,6 +9,12 @@ use super::{Tree, parent, relative, write_error};
 use crate::driver::RemovalOutcome;
 use crate::{StoreError, StorePath};
 
+/// Opens a directory, but no symbolic link to one.
+const NO_LINK: OFlags = OFlags::RDONLY
+    .union(OFlags::DIRECTORY)
+    .union(OFlags::NOFOLLOW)
+    .union(OFlags::CLOEXEC);
+
 /// A directory to remove, opened; `None` if it did not exist.
 #[derive(Debug)]
 pub(in super::super) struct Doomed {
@@ -23,9 +29,10 @@ impl Tree {
     ) -> Result<Vec<Doomed>, StoreError> {
         self.check_root()?;
         let open = |path: &StorePath| {
-            let found = match self.open_directory(relative(path)) {
+            // Of a symbolic link, only the link goes: other programs may use its target.
+            let found = match openat(&self.root, relative(path), NO_LINK, Mode::empty()) {
                 Ok(found) => Some(found),
-                Err(Errno::NOENT | Errno::NOTDIR) => None,
+                Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => None,
                 Err(errno) => return Err(write_error("removing", errno.into())),
             };
             let path = path.clone();
@@ -85,8 +92,7 @@ pub(super) fn empty(directory: &OwnedFd) -> Result<(), Errno> {
             Err(Errno::ISDIR | Errno::PERM) => {}
             Err(errno) => return Err(errno),
         }
-        let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        match openat(directory, name, flags, Mode::empty()) {
+        match openat(directory, name, NO_LINK, Mode::empty()) {
             Ok(inner) => empty(&inner)?,
             Err(Errno::NOENT) => continue,
             Err(errno) => return Err(errno),

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io;
 use std::time::SystemTime;
 
-use rustix::fs::{AtFlags, Mode, OFlags, openat, statat, unlinkat};
+use rustix::fs::{AtFlags, FileType, Mode, OFlags, openat, statat, unlinkat};
 use rustix::io::Errno;
 
 use super::volumes::{Staging, is_apart};
@@ -184,6 +184,7 @@ impl Tree {
         for directory in self.all_at(Staging::Uploads) {
             let (mut after, end) = (after.map(str::to_owned), all.len() + limit);
             let listed = StorePath::of(format_args!("/{directory}"));
+            let is_own = self.is_own_directory(&directory);
             while all.len() < end {
                 let page = match self.list(&listed, after.as_deref(), PAGE) {
                     Err(StoreError::NotFound(_)) => break,
@@ -191,7 +192,10 @@ impl Tree {
                 };
                 let Some(last) = page.last() else { break };
                 after = Some(last.name.clone());
-                let names = page.into_iter().map(|entry| entry.name);
+                let files = page.into_iter().filter(|entry| !entry.is_directory);
+                let names = files
+                    .map(|entry| entry.name)
+                    .filter(|name| checked(name).is_ok() && (is_own || is_generated(name)));
                 all.extend(names.filter(|place| self.is_older(&directory, place, before)));
             }
         }
@@ -204,8 +208,11 @@ impl Tree {
         let mut swept = 0;
         for directory in self.all_at(Staging::Temporary) {
             let listed = StorePath::of(format_args!("/{directory}"));
+            let is_own = self.is_own_directory(&directory);
             for entry in self.list_if_there(&listed, usize::MAX)? {
-                if !self.is_older(&directory, &entry.name, before) {
+                if !(is_own || is_generated(&entry.name))
+                    || !self.is_older(&directory, &entry.name, before)
+                {
                     continue;
                 }
                 let path = self.path.join(&directory).join(&entry.name);
@@ -225,6 +232,12 @@ impl Tree {
         Ok(swept)
     }
 
+    /// A symbolic link may lead to a directory that other programs use as well, such as `/tmp`.
+    fn is_own_directory(&self, directory: &str) -> bool {
+        let stat = statat(&self.root, directory, AtFlags::SYMLINK_NOFOLLOW);
+        stat.is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::Directory)
+    }
+
     fn is_older(&self, directory: &str, name: &str, before: SystemTime) -> bool {
         let stat = statat(
             &self.root,
@@ -233,6 +246,12 @@ impl Tree {
         );
         stat.is_ok_and(|stat| modified(&stat) < before)
     }
+}
+
+/// Whether a name has the form of this driver's staged files: a random UUID, after a hint or alone.
+fn is_generated(name: &str) -> bool {
+    let id = name.rsplit('.').next().unwrap_or(name);
+    id.len() == 32 && uuid::Uuid::try_parse(id).is_ok_and(|id| id.get_version_num() == 4)
 }
 
 /// Checks the name of a place, which comes from the metadata log.
