@@ -14,6 +14,7 @@
 //! claim; one write that began before may end late.
 
 mod guard;
+mod probe;
 mod question;
 mod record;
 
@@ -24,6 +25,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
 pub use guard::{ClaimGuard, ClaimedDriver};
+pub use probe::OwnerProbe;
 use question::LivenessQuestion;
 use record::ClaimRecord;
 

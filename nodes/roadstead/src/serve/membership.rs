@@ -41,6 +41,10 @@ impl ClusterMembership {
             keeping,
             place,
         };
+        if let Err(refused) = node.confirm_storage().await {
+            joined.leave().await;
+            return Err(refused);
+        }
         Ok((Arc::new(registry), Some(joined)))
     }
 

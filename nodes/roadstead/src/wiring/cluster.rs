@@ -21,10 +21,12 @@ use uuid::Uuid;
 use super::storage::{self, BucketPlace, OpenStorage, SharedStorage};
 use crate::debug::LeaseReader;
 use crate::metadata;
+use storage_proof::StorageProof;
 use user_comparison::UserComparison;
 
 mod node_id;
 mod storage_marks;
+mod storage_proof;
 mod user_comparison;
 
 /// The object that identifies the storage. Like the claim, it is outside the CNCF registry's layout.
@@ -51,6 +53,7 @@ pub(crate) struct JoiningNode {
     /// The storage driver, and the id of the storage.
     store: String,
     driver: Arc<dyn Driver>,
+    proof: StorageProof,
 }
 
 /// Opens the storage that the nodes share. Waits for the metadata service without a time limit.
@@ -75,13 +78,20 @@ pub(crate) async fn open(config: &Config) -> Result<OpenStorage> {
         host: format!("cluster {cluster}"),
         liveness: liveness(&config.storage.driver),
     };
-    let claim = Claim::take(Arc::clone(&driver), claimant).await;
-    let claim = claim.with_context(|| match &config.storage.driver {
+    let setting = match &config.storage.driver {
         DriverKind::Filesystem { root, .. } => {
             format!("storage.filesystem.rootdirectory: {}", root.display())
         }
         driver => BucketPlace::of(driver).map_or_else(String::new, |place| place.root_setting()),
-    })?;
+    };
+    let mut proof = StorageProof::new(node_id::new()?, &driver, &metadata, setting.clone());
+    // Any other storage is refused at once, for its ids.
+    let found = driver.get(&CLUSTER.parse()?, MARK_BYTES).await;
+    if found.is_ok_and(|found| found == name) {
+        proof.before_joining().await?;
+    }
+    let claim = Claim::take(Arc::clone(&driver), claimant).await;
+    let claim = claim.context(setting)?;
     let marked = async {
         let marked = mark(&*driver).await;
         marked.context("could not write the id of the storage")
@@ -105,6 +115,7 @@ pub(crate) async fn open(config: &Config) -> Result<OpenStorage> {
             cluster,
             store,
             driver,
+            proof,
         }),
     })
 }
@@ -212,7 +223,7 @@ impl JoiningNode {
         listeners: &[Listener],
     ) -> Result<LeaseKeeper> {
         registry.in_group(self.cluster.0);
-        let id = node_id::new()?;
+        let id = self.proof.node;
         let keys = registry.keys().clone();
         let hears: SecretsHook = Arc::new(move |secrets| keys.update(secrets));
         let hearing = LeaseHooks {
@@ -236,6 +247,13 @@ impl JoiningNode {
                 }
             }
         }
+    }
+
+    /// To be called while the lease is renewed, before the node serves. From then on, it answers joining nodes.
+    pub(crate) async fn confirm_storage(self) -> Result<()> {
+        self.proof.after_joining().await?;
+        tokio::spawn(self.proof.answer());
+        Ok(())
     }
 
     fn compare_users(&self, auth: &AuthSettings, address: String) {

@@ -27,6 +27,13 @@ impl LivenessQuestion {
         Ok(Self(path))
     }
 
+    pub(super) async fn withdraw(self, store: &dyn Driver) -> Result<(), StoreError> {
+        match store.remove(&self.0).await {
+            Err(StoreError::NotFound(_)) => Ok(()),
+            removed => removed,
+        }
+    }
+
     pub(super) async fn is_answered(&self, store: &dyn Driver) -> Result<bool, ClaimError> {
         match store.get(&self.0, LIMIT).await {
             Err(StoreError::NotFound(_)) => Ok(true),

@@ -1,0 +1,232 @@
+//! A joining node proves that it shares the storage with the running nodes. A copy has the storage's id, too: so the
+//! node writes a question, and waits until another node has written the answer.
+//!
+//! ```text
+//! /roadstead/joins/<node>.asks       written by the joining node
+//! /roadstead/joins/<node>.seen       written by a serving node
+//! /roadstead/joins/<node>.answers    this serving node answers; those of earlier releases do not
+//! ```
+//! While only nodes of earlier releases serve, a sign of life from their claim is the proof.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use bytes::Bytes;
+use roadstead_metadata::{Metadata, NodeId, Nodes};
+use roadstead_storage::claim::OwnerProbe;
+use roadstead_storage::{Driver, Put, StoreError, StorePath};
+use tokio::time::{Instant, sleep};
+
+use super::{ASK_AGAIN_AFTER, node_id};
+
+const DIRECTORY: &str = "/roadstead/joins";
+const ASKS: &str = "asks";
+const SEEN: &str = "seen";
+const ANSWERS: &str = "answers";
+
+/// Twice the time in which a node answers, or else loses its lease.
+const PATIENCE: Duration = Duration::from_secs(20);
+
+/// Interval at which a joining node looks for the answer, and a serving node in a directory for questions.
+const LOOK: Duration = Duration::from_millis(250);
+
+/// In a bucket, each look costs money. Nodes mostly start one after the other, so a new one looks more often.
+const BUCKET_LOOK: Duration = Duration::from_secs(10);
+const NEW_BUCKET_LOOK: Duration = Duration::from_secs(1);
+const NEW_FOR: Duration = Duration::from_secs(30);
+
+#[derive(Debug)]
+pub(super) struct StorageProof {
+    pub(super) node: NodeId,
+    store: Arc<dyn Driver>,
+    metadata: Arc<dyn Metadata>,
+    /// The setting that names the storage.
+    setting: String,
+    /// The nodes that served when the proof succeeded.
+    witnesses: BTreeSet<NodeId>,
+}
+
+impl StorageProof {
+    pub(super) fn new(
+        node: NodeId,
+        store: &Arc<dyn Driver>,
+        metadata: &Arc<dyn Metadata>,
+        setting: String,
+    ) -> Self {
+        Self {
+            node,
+            store: Arc::clone(store),
+            metadata: Arc::clone(metadata),
+            setting,
+            witnesses: BTreeSet::new(),
+        }
+    }
+
+    /// To be called before this node renews the claim: it would take its own renewals for those of others.
+    pub(super) async fn before_joining(&mut self) -> Result<()> {
+        let mut probe = None;
+        let proved = self.prove(Some(&mut probe)).await;
+        if let Some(probe) = probe {
+            let _or_the_next_owner = probe.end(&*self.store).await;
+        }
+        self.witnesses = proved?;
+        Ok(())
+    }
+
+    /// Of nodes that joined an empty cluster at the same time, the later ones prove that they share the first one's
+    /// storage.
+    pub(super) async fn after_joining(&self) -> Result<()> {
+        self.prove(None).await.map(drop)
+    }
+
+    /// Returns the earlier nodes that share the storage. `probe` allows the proof by the claim.
+    async fn prove(&self, mut probe: Option<&mut Option<OwnerProbe>>) -> Result<BTreeSet<NodeId>> {
+        let (mut silent, mut since) = (BTreeSet::new(), Instant::now());
+        let proved = loop {
+            let Ok(view) = self.metadata.cluster_view().await else {
+                // Leases do not expire meanwhile.
+                silent.clear();
+                sleep(ASK_AGAIN_AFTER).await;
+                continue;
+            };
+            let others = self.earlier_nodes(&view.nodes);
+            if others.is_empty() || !others.is_disjoint(&self.witnesses) {
+                break Some(others);
+            }
+            let is_answered = self.is_answered(&others, probe.as_deref_mut()).await;
+            if is_answered.with_context(|| self.setting.clone())? {
+                break Some(others);
+            }
+            silent.retain(|node| others.contains(node));
+            if silent.is_empty() {
+                (silent, since) = (others, Instant::now());
+            } else if since.elapsed() > PATIENCE {
+                break None;
+            }
+            sleep(LOOK).await;
+        };
+        if !silent.is_empty() {
+            for kind in [ASKS, SEEN] {
+                let _or_the_next_node = self.remove(&format!("{}.{kind}", self.node)).await;
+            }
+        }
+        match proved {
+            Some(others) => Ok(others),
+            None => bail!(
+                "{}: the running nodes of the cluster do not see what this node writes there: it is another storage than theirs or a copy of it, or they cannot reach it. The setting storage must be the same on all nodes (to change it, stop them all)",
+                self.setting
+            ),
+        }
+    }
+
+    /// The nodes that joined before this one, and may still run.
+    fn earlier_nodes(&self, nodes: &Nodes) -> BTreeSet<NodeId> {
+        let own = nodes.get(&self.node).map_or(u64::MAX, |node| node.epoch);
+        let earlier = nodes.iter().filter(|(_, node)| node.epoch < own);
+        let earlier = earlier.map(|(id, _)| *id);
+        earlier.filter(|id| !node_id::has_ended(*id)).collect()
+    }
+
+    /// Asks, unless the question is there.
+    async fn is_answered(
+        &self,
+        others: &BTreeSet<NodeId>,
+        probe: Option<&mut Option<OwnerProbe>>,
+    ) -> Result<bool> {
+        let files = self.files().await?;
+        let has = |node: &NodeId, kind: &str| files.contains(&format!("{node}.{kind}"));
+        if has(&self.node, SEEN) {
+            return Ok(true);
+        }
+        if !has(&self.node, ASKS) {
+            self.write(&format!("{}.{ASKS}", self.node)).await?;
+        }
+        // A replica shows the renewals of a claim, too: they count only if no node can answer.
+        match probe.filter(|_| !others.iter().any(|node| has(node, ANSWERS))) {
+            None => Ok(false),
+            Some(Some(probe)) => Ok(probe.is_alive(&*self.store).await?),
+            Some(none) => {
+                let host = crate::wiring::host_name();
+                *none = Some(OwnerProbe::begin(&*self.store, &host).await?);
+                Ok(false)
+            }
+        }
+    }
+
+    /// Answers joining nodes until the process ends.
+    pub(super) async fn answer(self) {
+        let (began, mut is_clean) = (Instant::now(), false);
+        loop {
+            if !is_clean {
+                is_clean = self.remove_leftovers().await.is_ok();
+            }
+            if let Err(error) = self.answer_once().await {
+                tracing::debug!(%error, "could not answer joining nodes through the storage");
+            }
+            sleep(if self.store.name() == "filesystem" {
+                LOOK
+            } else if began.elapsed() < NEW_FOR {
+                NEW_BUCKET_LOOK
+            } else {
+                BUCKET_LOOK
+            })
+            .await;
+        }
+    }
+
+    async fn answer_once(&self) -> Result<(), StoreError> {
+        let (files, own) = (self.files().await?, format!("{}.{ANSWERS}", self.node));
+        if !files.contains(&own) {
+            self.write(&own).await?;
+        }
+        for file in &files {
+            if let Some(node) = file.strip_suffix(ASKS) {
+                self.write(&format!("{node}{SEEN}")).await?;
+                self.remove(file).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the files of former nodes. A joining node that misses its answer asks again.
+    async fn remove_leftovers(&self) -> Result<()> {
+        let files = self.files().await?;
+        let nodes = self.metadata.cluster_view().await?.nodes;
+        for file in &files {
+            let is_former = |node: &str| nodes.keys().all(|id| id.to_string() != node);
+            if let Some((node, SEEN | ANSWERS)) = file.split_once('.')
+                && is_former(node)
+            {
+                self.remove(file).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn files(&self) -> Result<BTreeSet<String>, StoreError> {
+        match self.store.list(&path("")?, None, usize::MAX).await {
+            Err(StoreError::NotFound(_)) => Ok(BTreeSet::new()),
+            entries => Ok(entries?.into_iter().map(|entry| entry.name).collect()),
+        }
+    }
+
+    async fn write(&self, file: &str) -> Result<(), StoreError> {
+        let (path, content) = (path(file)?, Bytes::from_static(b"\n"));
+        self.store.put(vec![Put { path, content }]).await
+    }
+
+    async fn remove(&self, file: &str) -> Result<(), StoreError> {
+        match self.store.remove(&path(file)?).await {
+            Err(StoreError::NotFound(_)) => Ok(()),
+            removed => removed,
+        }
+    }
+}
+
+fn path(file: &str) -> Result<StorePath, StoreError> {
+    let path = format!("{DIRECTORY}/{file}");
+    let path = path.trim_end_matches('/').parse();
+    path.map_err(|_malformed| StoreError::Damaged)
+}
