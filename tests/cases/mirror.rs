@@ -10,6 +10,7 @@ mod migration;
 mod operators;
 mod outages;
 mod private;
+mod pushed;
 mod registries;
 mod several;
 mod signatures;

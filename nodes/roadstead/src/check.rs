@@ -17,6 +17,9 @@ pub(crate) fn run(config: Option<PathBuf>) -> Result<ExitCode> {
         writeln!(out, "warning: {warning}")?;
     }
     let config = &loaded.config;
+    for warning in crate::mirror::unmanaged_warnings(config) {
+        writeln!(out, "warning: {warning}")?;
+    }
     match (&config.storage.driver, &config.metadata) {
         (DriverKind::Unnamed, Some(member)) => writeln!(
             out,

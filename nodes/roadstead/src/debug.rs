@@ -116,7 +116,11 @@ fn exposition(
             metrics.set_lease_status(place());
         }
         drop(reported);
-        for mirror in registry.mirror_space() {
+        let mirrors = registry.mirror_space();
+        let unmanaged = mirrors.iter().flat_map(|mirror| &mirror.unmanaged);
+        let unmanaged = unmanaged.map(|it| (it.repository.as_str(), it.images));
+        metrics.set_unmanaged_images(&unmanaged.collect::<Vec<_>>());
+        for mirror in mirrors {
             let space = MirrorSpace {
                 images: mirror.images,
                 bytes: mirror.bytes,

@@ -12,16 +12,18 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result, anyhow, bail};
 use clap::{Args, Subcommand};
 use roadstead_config::{Config, DriverKind};
+use roadstead_garbage::MirrorScope;
 use roadstead_registry::{
-    ImageName, MirrorCommand, MirrorReply, MirrorStoreRequest, WantedPlatform,
+    ImageName, MirrorCommand, MirrorReply, MirrorStoreRequest, UnmanagedRepository, WantedPlatform,
+    mirror_scope, read_unmanaged,
 };
-use roadstead_storage::Driver;
+use roadstead_storage::{Driver, FilesystemDriver};
 
 use crate::configuration;
 use crate::garbage_collect::{check_is_store, served};
 use crate::serve::collect_socket;
 use crate::wiring::storage;
-use output::MirrorOutput;
+use output::{MirrorOutput, UNMANAGED};
 
 #[derive(Debug, Args)]
 pub(crate) struct MirrorArguments {
@@ -78,6 +80,18 @@ pub(crate) enum MirrorSubcommand {
         #[arg(required = true, value_name = "IMAGE")]
         images: Vec<ImageName>,
     },
+    /// Hand images over to the mirror that it is not known to have fetched (`status` lists their repositories).
+    ///
+    /// The mirror then evicts them like cached images, and moves their tags with those of the mirrored registry. An
+    /// image that the mirrored registry does not have is lost with its eviction.
+    Adopt {
+        /// Adopt the images of all repositories below all mirrors.
+        #[arg(long, conflicts_with = "images")]
+        all: bool,
+        /// The repositories or images, as in docker.io/library/nginx:1.27.
+        #[arg(required_unless_present = "all", value_name = "IMAGE")]
+        images: Vec<ImageName>,
+    },
 }
 
 impl From<MirrorSubcommand> for MirrorCommand {
@@ -92,6 +106,8 @@ impl From<MirrorSubcommand> for MirrorCommand {
             MirrorSubcommand::Pin { images } => Self::Pin { images },
             MirrorSubcommand::Unpin { images } => Self::Unpin { images },
             MirrorSubcommand::Evict { images } => Self::Evict { images },
+            MirrorSubcommand::Adopt { all: true, .. } => Self::AdoptAll,
+            MirrorSubcommand::Adopt { images, .. } => Self::Adopt { images },
         }
     }
 }
@@ -119,6 +135,35 @@ pub(crate) fn run(options: MirrorArguments, command: MirrorSubcommand) -> Result
         runtime.block_on(ask_through_storage(&config, &command, &mut output))?;
     }
     output.finish()
+}
+
+/// Warnings of `roadstead check` about repositories that were pushed to before they became a mirror's. Only a directory
+/// is read: the check sends no requests.
+pub(crate) fn unmanaged_warnings(config: &Config) -> Vec<String> {
+    let DriverKind::Filesystem { root, .. } = &config.storage.driver else {
+        return Vec::new();
+    };
+    if mirror_scope(config) == MirrorScope::None || !root.join("docker").is_dir() {
+        return Vec::new();
+    }
+    let read = || -> Result<_> {
+        let store = FilesystemDriver::open_read_only(root)?;
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?;
+        Ok(runtime.block_on(read_unmanaged(&store, config))?)
+    };
+    let warning = |UnmanagedRepository { repository, images }| {
+        format!(
+            "{repository} lies below a mirror, and has content that no mirror is known to have fetched (images: {images}): {UNMANAGED}"
+        )
+    };
+    match read() {
+        Ok(unmanaged) => unmanaged.into_iter().map(warning).collect(),
+        Err(error) => vec![format!(
+            "could not read the repositories of the mirrors: {error}"
+        )],
+    }
 }
 
 /// Refuses configurations without anything to manage.

@@ -174,6 +174,11 @@ impl Metrics {
         self.0.upstreams.set_space(mirror, url, space);
     }
 
+    /// All repositories below mirrors that have content which no mirror fetched, with the number of such images.
+    pub fn set_unmanaged_images(&self, repositories: &[(&str, u64)]) {
+        self.0.upstreams.set_unmanaged(repositories);
+    }
+
     /// Counts an open connection until the guard is dropped.
     pub fn connection_opened(&self) -> GaugeGuard {
         GaugeGuard::new(self.0.connections.clone())

@@ -1,6 +1,7 @@
 //! Damaged or unusual manifests do not stop a collection.
 
 use roadstead_oci::Digest;
+use roadstead_tests::registry::command;
 use roadstead_tests::{Document, Image, Options, Registry, Repository, scratch, wait_until};
 
 use super::{DEADLINE, GC, blobs};
@@ -97,4 +98,105 @@ fn manifests_with_ambiguous_fields_are_collected_like_others() {
     }
     let log = registry.log();
     assert!(!log.contains("nothing was removed"), "{log}");
+}
+
+/// Collects while the registry serves, and then after it has stopped. Returns what each command said.
+fn collect_both_ways(registry: &mut Registry) -> [String; 2] {
+    let config = registry.config();
+    let collect = || {
+        let collecting = command().args(["garbage-collect", "-m"]).arg(&config);
+        collecting.deadline(DEADLINE).ok().said()
+    };
+    let serving = collect();
+    registry.stop();
+    [serving, collect()]
+}
+
+const AT_ONCE: &str = "gc: {grace: 0s, window: 1s}\n";
+
+#[test]
+fn one_wrong_digit_or_a_lost_link_costs_no_layer() {
+    let mut registry = Registry::roadstead(Options::default().yaml(AT_ONCE));
+    let images = [85, 86, 87].map(|seed| Image::new(seed).build());
+    for (name, image) in ["manifest", "link", "tag"].into_iter().zip(&images) {
+        registry.repository(name).push("v1", image);
+    }
+    let replace = |file: std::path::PathBuf, digest: &Digest| {
+        let (start, last) = digest.hex().split_at(63);
+        let wrong = format!("{start}{}", u8::from(last == "0"));
+        let text = std::fs::read_to_string(&file).expect("a file");
+        std::fs::write(file, text.replace(digest.hex(), &wrong)).expect("a file");
+    };
+    let [manifest, _, tagged] = &images;
+    replace(
+        data(&registry, &manifest.root().digest),
+        &manifest.config().digest,
+    );
+    let repositories = registry.root().join("docker/registry/v2/repositories");
+    std::fs::remove_dir_all(repositories.join("link/_manifests/revisions")).expect("a link");
+    let tag = repositories.join("tag/_manifests/tags/v1/current/link");
+    replace(tag, &tagged.root().digest);
+    let before = blobs(registry.root());
+    for said in collect_both_ways(&mut registry) {
+        for name in ["manifest", "link", "tag"] {
+            let place = format!("repositories/{name}/_manifests/");
+            assert!(said.contains(&place), "{place}: {said}");
+        }
+    }
+    assert_eq!(blobs(registry.root()), before);
+}
+
+/// The page removes the directory of a deleted repository's manifests.
+#[test]
+fn the_last_deleted_repository_is_collected_and_an_empty_directory_refused() {
+    let mut registry = Registry::roadstead(Options::default().yaml(AT_ONCE));
+    registry
+        .repository("last")
+        .push("v1", &Image::new(88).build());
+    let (root, config) = (registry.root().to_owned(), registry.config());
+    let repository = root.join("docker/registry/v2/repositories/last");
+    std::fs::rename(&repository, root.join("unmounted")).expect("a repository");
+    let collecting = command().arg("garbage-collect").arg(config);
+    let said = collecting.deadline(DEADLINE).fails().said();
+    assert!(said.contains("is mounted"), "{said}");
+    std::fs::rename(root.join("unmounted"), &repository).expect("a repository");
+    std::fs::remove_dir_all(repository.join("_manifests")).expect("manifests");
+    collect_both_ways(&mut registry);
+    assert_eq!(blobs(&root), 0);
+}
+
+#[test]
+fn no_clean_up_empties_a_directory_to_which_a_symbolic_link_leads() {
+    let (root, image) = (scratch(), Image::new(89).build());
+    let mut registry = Registry::roadstead(Options::default().root(root.path()));
+    registry.repository("app").push("v1", &image);
+    registry
+        .repository("app")
+        .delete_manifest(&image.root().digest.to_string())
+        .expect_status(202);
+    registry.stop();
+    let blob = data(&registry, &image.config().digest);
+    let [temporary, uploads] = ["tmp", "uploads"].map(|it| root.path().join("roadstead").join(it));
+    let links = [
+        temporary,
+        uploads,
+        blob.parent().expect("a directory").to_owned(),
+    ];
+    let shared = [0, 1, 2].map(|n| root.path().join(format!("shared-{n}")));
+    for (link, shared) in links.iter().zip(&shared) {
+        std::fs::rename(link, shared).expect("a directory");
+        std::fs::write(shared.join("foreign"), "of another program").expect("a file");
+        std::os::unix::fs::symlink(shared, link).expect("a link");
+    }
+    let left = shared[0].join("0f8fad5bd9cb469fa16570867728950e");
+    std::fs::write(&left, "of a crash").expect("a file");
+    registry.restart();
+    wait_until("the registry's own file is gone", DEADLINE, || {
+        !left.is_file()
+    });
+    registry.stop();
+    command().arg("garbage-collect").arg(registry.config()).ok();
+    for shared in shared {
+        assert!(shared.join("foreign").is_file(), "{}", shared.display());
+    }
 }

@@ -4,10 +4,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use roadstead_tests::{
-    Content, Fault, Image, MockUpstream, Options, Registry, Run, scratch, wait_until,
+    Content, Fault, Image, MockUpstream, Options, Registry, scratch, wait_until,
 };
 
 use super::mirrors;
+use super::pushed::{age, fetch};
 
 /// The first pass begins some seconds after the start.
 const EVICTED_WITHIN: Duration = Duration::from_mins(1);
@@ -28,22 +29,31 @@ fn image(seed: u64) -> Content {
     Image::new(seed).build()
 }
 
-/// A directory whose files are as old as the table says.
+/// A cache whose files are as old as the table says, without its last uses.
 fn aged_directory(root: &std::path::Path) {
-    let mut registry = Registry::roadstead(Options::default().root(root));
+    let upstream = MockUpstream::start();
+    let settings = mirrors(&[
+        ("aged", &upstream.url(), ""),
+        ("small", &upstream.url(), ""),
+    ]);
+    let mut registry = Registry::roadstead(Options::default().root(root).yaml(&settings));
     for ((repository, ..), seed) in IMAGES.iter().zip(220..) {
-        registry.repository(repository).push("v1", &image(seed));
+        if let Some(("aged" | "small", name)) = repository.split_once('/') {
+            upstream.push(name, "v1", &image(seed));
+            fetch(&registry, repository, "v1", &image(seed));
+        } else {
+            registry.repository(repository).push("v1", &image(seed));
+        }
     }
     registry.stop();
+    std::fs::remove_dir_all(root.join("roadstead/mirror/uses")).expect("the last uses");
     for (repository, days, _) in IMAGES {
-        Run::new("find")
-            .arg(
-                root.join("docker/registry/v2/repositories")
-                    .join(repository),
-            )
-            .args(["-exec", "touch", "--date"])
-            .args([&format!("{days} days ago"), "{}", "+"])
-            .ok();
+        age(
+            &root
+                .join("docker/registry/v2/repositories")
+                .join(repository),
+            days,
+        );
     }
 }
 

@@ -9,6 +9,7 @@ use roadstead_oci::{Digest, Name};
 use roadstead_storage::{Driver, ScanContent, ScannedEntry, StorePath, layout};
 
 use crate::digest_ids::{DigestId, DigestIds, DigestSet};
+use crate::implied::ImpliedManifests;
 use crate::links::{self, KnownLinks, LinkListing, LinkTarget};
 use crate::manifests::{self, UnreadManifest};
 use crate::mirrored::MirrorScope;
@@ -41,18 +42,16 @@ struct KnownRepository {
     tags: Arc<BTreeMap<String, Digest>>,
 }
 
-/// The repositories and entries to read.
+/// The repositories to read, with those that are mirrors.
 #[derive(Clone, Copy)]
-pub(crate) struct Scope<'a> {
-    pub(crate) with_tags: bool,
-    pub(crate) mirrors: &'a MirrorScope,
-    pub(crate) only_mirrors: bool,
+pub(crate) enum Scope<'a> {
+    All(&'a MirrorScope),
+    OnlyMirrors(&'a MirrorScope),
 }
 
 /// All repositories, without their layers.
 pub(crate) struct RepositoryListing {
     pub(crate) repositories: Vec<Repository>,
-    pub(crate) with_manifests: usize,
     /// Links whose content was read.
     pub(crate) read: u64,
 }
@@ -63,8 +62,9 @@ struct RepositoryContent {
     name: Option<Name>,
     is_mirror: bool,
     revisions: LinkListing,
-    /// `None` if they were not read.
-    tags: Option<TagListing>,
+    tags: TagListing,
+    /// A directory in place of that of the manifests.
+    misnamed: Option<UnreadableEntry>,
 }
 
 #[derive(Default)]
@@ -80,43 +80,37 @@ impl Inventory {
         store: &dyn Driver,
         scope: Scope<'_>,
     ) -> Result<RepositoryListing, CollectError> {
-        let found = walk::repositories(store).await?;
-        let (mut repositories, mut read) = (Vec::with_capacity(found.paths.len()), 0);
-        for paths in found.paths.chunks(BATCH) {
+        let (Scope::All(mirrors) | Scope::OnlyMirrors(mirrors)) = scope;
+        let found = match scope {
+            Scope::OnlyMirrors(MirrorScope::One(name)) => vec![layout::repository(name)],
+            Scope::All(_) | Scope::OnlyMirrors(_) => walk::repositories(store).await?,
+        };
+        let (mut repositories, mut read) = (Vec::with_capacity(found.len()), 0);
+        for paths in found.chunks(BATCH) {
             let contents: Vec<_> = paths
                 .iter()
                 .filter_map(|path| {
                     let name = repository_name(path).parse::<Name>().ok();
-                    let is_mirror = name.as_ref().is_some_and(|it| scope.mirrors.contains(it));
-                    if scope.only_mirrors && !is_mirror {
+                    let is_mirror = name.as_ref().is_some_and(|it| mirrors.contains(it));
+                    if matches!(scope, Scope::OnlyMirrors(_)) && !is_mirror {
                         return None;
                     }
                     let known = self.repositories.get(path).cloned().unwrap_or_default();
-                    let path = path.clone();
-                    Some(async move {
-                        let (revisions, tags) =
-                            read_repository(store, &path, known, scope.with_tags).await?;
-                        Ok::<_, CollectError>(RepositoryContent {
-                            path,
-                            name,
-                            is_mirror,
-                            revisions,
-                            tags,
-                        })
-                    })
+                    Some(read_repository(
+                        store,
+                        path.clone(),
+                        known,
+                        (name, is_mirror),
+                    ))
                 })
                 .collect();
             let mut contents = stream::iter(contents).buffered(CONCURRENT_READS);
             while let Some(content) = contents.try_next().await? {
-                read += content.revisions.read + content.tags.as_ref().map_or(0, |tags| tags.read);
+                read += content.revisions.read + content.tags.read;
                 repositories.push(self.add(content)?);
             }
         }
-        Ok(RepositoryListing {
-            repositories,
-            with_manifests: found.with_manifests,
-            read,
-        })
+        Ok(RepositoryListing { repositories, read })
     }
 
     fn add(&mut self, content: RepositoryContent) -> Result<Repository, CollectError> {
@@ -126,16 +120,14 @@ impl Inventory {
             is_mirror,
             revisions,
             tags,
+            misnamed,
         } = content;
         let known = self.repositories.entry(path.clone()).or_default();
         known.revisions = revisions.known;
-        let (mut unreadable, mut tagged) = (Vec::new(), Vec::new());
-        let mut unreadable_tags = Vec::new();
-        if let Some(tags) = tags {
-            unreadable_tags = tags.unreadable;
-            tagged.extend(tags.targets.values().map(|digest| self.digests.id(digest)));
-            known.tags = Arc::new(tags.targets);
-        }
+        let mut unreadable = Vec::from_iter(misnamed);
+        let tagged = tags.targets.values().map(|digest| self.digests.id(digest));
+        let tagged = tagged.collect();
+        known.tags = Arc::new(tags.targets);
         let links = revisions.links.iter();
         for link in links.filter(|link| link.target == LinkTarget::Torn) {
             let link_path = revision_link(&path, &link.name)?;
@@ -152,15 +144,11 @@ impl Inventory {
             Revision {
                 name,
                 content,
+                is_fetched: false,
                 modified: link.modified,
             }
         });
         let numbered = numbered.collect();
-        if is_mirror {
-            // Its content can be fetched again.
-            unreadable.clear();
-            unreadable_tags.clear();
-        }
         Ok(Repository {
             name,
             is_mirror,
@@ -170,7 +158,13 @@ impl Inventory {
             in_use: Vec::new(),
             released: HashMap::new(),
             unreadable,
-            unreadable_tags,
+            implied: ImpliedManifests::default(),
+            // All manifests of a mirror stay anyway.
+            unreadable_tags: if is_mirror {
+                Vec::new()
+            } else {
+                tags.unreadable
+            },
         })
     }
 
@@ -181,16 +175,29 @@ impl Inventory {
         repositories: &mut [Repository],
     ) -> Result<u64, CollectError> {
         self.forget_damaged();
-        let mut seen = HashSet::new();
-        let mut unread = Vec::new();
-        for revision in repositories.iter().flat_map(|it| &it.revisions) {
-            let id = revision.content;
-            if !self.manifests.contains_key(&id) && seen.insert(id) {
-                let digest = self.digests.digest(id);
-                unread.push(UnreadManifest { id, digest });
-            }
+        let revisions = repositories.iter().flat_map(|it| &it.revisions);
+        let contents = revisions.map(|revision| revision.content).collect();
+        let read = self.read_unread(store, contents).await?;
+        if !self.damaged.is_empty() {
+            self.report_damaged(repositories)?;
         }
+        Ok(read)
+    }
+
+    /// Reads those of these manifests that are not known. Returns their number.
+    pub(crate) async fn read_unread(
+        &mut self,
+        store: &dyn Driver,
+        mut ids: Vec<DigestId>,
+    ) -> Result<u64, CollectError> {
+        let mut seen = HashSet::new();
+        ids.retain(|id| !self.manifests.contains_key(id) && seen.insert(*id));
         drop(seen);
+        let unread = ids.into_iter().map(|id| {
+            let digest = self.digests.digest(id);
+            UnreadManifest { id, digest }
+        });
+        let unread: Vec<_> = unread.collect();
         for unread in unread.chunks(BATCH * CONCURRENT_READS) {
             let batches = unread.chunks(BATCH);
             let batches: Vec<_> = batches.map(|it| manifests::read(store, it)).collect();
@@ -205,15 +212,23 @@ impl Inventory {
                 }
             }
         }
-        if !self.damaged.is_empty() {
-            self.report_damaged(repositories)?;
-        }
         Ok(unread.len() as u64)
+    }
+
+    /// Whether a manifest that was read is missing, or differs from its digest.
+    pub(crate) fn is_damaged(&self, id: DigestId) -> bool {
+        self.damaged.contains_key(&id)
+    }
+
+    /// The tags of a repository that was read.
+    pub(crate) fn tags(&self, repository: &StorePath) -> Arc<BTreeMap<String, Digest>> {
+        let known = self.repositories.get(repository);
+        known.map(|it| Arc::clone(&it.tags)).unwrap_or_default()
     }
 
     /// Adds each damaged manifest to every repository that has it.
     fn report_damaged(&self, repositories: &mut [Repository]) -> Result<(), CollectError> {
-        for repository in repositories.iter_mut().filter(|it| !it.is_mirror) {
+        for repository in repositories {
             for revision in &repository.revisions {
                 if let Some(damage) = self.damaged.get(&revision.content) {
                     let name = self.digests.digest(revision.name);
@@ -252,6 +267,9 @@ impl Inventory {
         for revision in repositories.iter().flat_map(|it| &it.revisions) {
             used.add(revision.content);
         }
+        for id in repositories.iter().flat_map(|it| &it.implied.all) {
+            used.add(*id);
+        }
         self.manifests.retain(|id, _| used.contains(*id));
         for refs in self.manifests.values() {
             for id in refs.children().iter().chain(refs.subjects()) {
@@ -286,25 +304,61 @@ impl fmt::Debug for Inventory {
     }
 }
 
-fn revision_link(repository: &StorePath, digest: &Digest) -> Result<StorePath, CollectError> {
+pub(crate) fn revision_link(
+    repository: &StorePath,
+    digest: &Digest,
+) -> Result<StorePath, CollectError> {
     let link = format!("{REVISIONS}/{}/link", digest_path(digest));
     below(repository, &link)
 }
 
 async fn read_repository(
     store: &dyn Driver,
-    path: &StorePath,
+    path: StorePath,
     known: KnownRepository,
-    with_tags: bool,
-) -> Result<(LinkListing, Option<TagListing>), CollectError> {
-    let revisions = below(path, REVISIONS)?;
-    let revisions = links::revisions(store, &revisions, &known.revisions).await?;
-    let tags = if with_tags {
-        Some(read_tags(store, &below(path, TAGS)?, &known.tags).await?)
+    (name, is_mirror): (Option<Name>, bool),
+) -> Result<RepositoryContent, CollectError> {
+    let revisions = below(&path, REVISIONS)?;
+    let mut revisions = links::revisions(store, &revisions, &known.revisions).await?;
+    let mut tags = read_tags(store, &below(&path, TAGS)?, &known.tags).await?;
+    let unreadable =
+        |found: StorePath| UnreadableEntry::new(&found, CollectRefusal::Misnamed, None);
+    let mut misnamed = None;
+    if revisions.links.is_empty() {
+        if let Some(found) = walk::misnamed(store, &path, REVISIONS).await? {
+            revisions = misnamed_revisions(store, &path, &found).await?;
+            misnamed = Some(unreadable(found));
+        }
+    } else if tags.targets.is_empty() {
+        let found = walk::misnamed(store, &path, TAGS).await?;
+        tags.unreadable.extend(found.map(unreadable));
+    }
+    Ok(RepositoryContent {
+        path,
+        name,
+        is_mirror,
+        revisions,
+        tags,
+        misnamed,
+    })
+}
+
+/// The links below a directory that stands in place of `_manifests` or `revisions`. They keep their manifests.
+async fn misnamed_revisions(
+    store: &dyn Driver,
+    repository: &StorePath,
+    found: &StorePath,
+) -> Result<LinkListing, CollectError> {
+    let directory = if found.parent().as_ref() == Some(repository) {
+        below(found, "revisions")?
     } else {
-        None
+        found.clone()
     };
-    Ok((revisions, tags))
+    match links::revisions(store, &directory, &KnownLinks::default()).await {
+        // A client may have given such a name to a nested repository.
+        Err(CollectError::Refused { .. }) => Ok(LinkListing::default()),
+        listed => listed,
+    }
 }
 
 /// A tag with an invalid name still keeps its manifest. A tag that cannot be read could point to any manifest of the
@@ -350,7 +404,10 @@ async fn read_tag(
     let Some(tag) = tag else { return Ok(None) };
     let link = below(&tag, layout::CURRENT_LINK)?;
     match &leaf.file {
-        None => walk::read_link(store, &link).await,
+        None => match walk::misnamed(store, &tag, layout::CURRENT_LINK).await? {
+            Some(found) => Err(CollectRefusal::Misnamed.at(&found)),
+            None => walk::read_link(store, &link).await,
+        },
         Some(file) => {
             let target = file.content.as_deref().and_then(layout::link_target);
             target

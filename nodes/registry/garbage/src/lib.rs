@@ -9,6 +9,9 @@
 
 mod blobs;
 mod digest_ids;
+mod fetched;
+mod holdings;
+mod implied;
 mod in_use;
 mod inventory;
 mod links;
@@ -30,6 +33,8 @@ use roadstead_oci::Digest;
 use roadstead_storage::{StorePath, layout};
 
 pub use digest_ids::{DigestId, DigestIds};
+pub use fetched::FetchRecord;
+pub use holdings::{MirrorHoldings, UnmanagedContent};
 pub use mark::{DamagedEntry, GarbageReason, MarkPolicy, MarkResult, Marker, UnneededObject};
 pub use mirrored::{CachedContent, CachedLink, CachedManifest, CachedRepository, MirrorScope};
 pub use offline::{CollectOptions, CollectSummary, collect};
@@ -56,6 +61,8 @@ fn digest_path(digest: &Digest) -> String {
     format!("{}/{}", digest.algorithm(), digest.hex())
 }
 
+#[cfg(test)]
+mod damage_tests;
 #[cfg(test)]
 mod mark_tests;
 #[cfg(test)]

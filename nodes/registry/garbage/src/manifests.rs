@@ -69,10 +69,10 @@ async fn parse(digest: &Digest, bytes: Bytes) -> (References, Option<CollectRefu
     }
 }
 
-/// Content without the fields of a manifest may have been stored so by another registry: then it matches its digest.
+/// One wrong digit in a reference would make the content that it names look unneeded: so each manifest is hashed.
 fn parse_now(digest: &Digest, bytes: &[u8]) -> (References, Option<CollectRefusal>) {
     let references = References::of(bytes);
-    let is_intact = references.is_manifest || Digest::of(digest.algorithm(), bytes) == *digest;
+    let is_intact = Digest::of(digest.algorithm(), bytes) == *digest;
     let damage = (!is_intact).then(|| CollectRefusal::DamagedManifest(digest.clone()));
     (references, damage)
 }

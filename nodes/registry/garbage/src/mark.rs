@@ -83,7 +83,7 @@ impl fmt::Display for GarbageReason {
 pub struct DamagedEntry {
     pub path: String,
     pub refusal: CollectRefusal,
-    /// Repairs the entry when written under a lease. Without a repair, the repository is not collected.
+    /// Repairs the entry when written under a lease. Without a repair, what it may reference stays.
     pub repair: Option<Put>,
 }
 
@@ -106,8 +106,7 @@ impl fmt::Display for DamagedEntry {
         } = self;
         write!(f, "{path}: {refusal}")?;
         if repair.is_none() {
-            let remedy = refusal.remedy();
-            write!(f, "; all content of this repository stays. {remedy}")?;
+            write!(f, "; {}. {}", refusal.consequence(), refusal.remedy())?;
         }
         Ok(())
     }

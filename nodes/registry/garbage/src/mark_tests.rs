@@ -20,7 +20,7 @@ pub(crate) struct TestStore {
     pub(crate) driver: Arc<dyn Driver>,
     pub(crate) marker: Marker,
     pub(crate) mirrors: MirrorScope,
-    _root: Option<tempfile::TempDir>,
+    pub(crate) root: Option<tempfile::TempDir>,
 }
 
 pub(crate) fn name(text: &str) -> Name {
@@ -69,7 +69,7 @@ impl TestStore {
             driver,
             marker: Marker::new(),
             mirrors: MirrorScope::None,
-            _root: root,
+            root,
         }
     }
 
@@ -337,11 +337,10 @@ async fn later_marks_read_only_new_content() {
             store.objects().await,
             [layer("a", &digest_of("3")), data(&digest_of("3"))]
         );
-        store
-            .driver
-            .remove(&layout::revision_link(&name("a"), &image))
-            .await
-            .unwrap();
+        let tag = layout::tag(&name("a"), &"t3".parse().unwrap());
+        for deleted in [tag, layout::revision_link(&name("a"), &image)] {
+            store.driver.remove(&deleted).await.unwrap();
+        }
         let objects = sorted(store.objects().await);
         let new = [layer("a", &content), data(&content), data(&image)];
         let three = [layer("a", &digest_of("3")), data(&digest_of("3"))];

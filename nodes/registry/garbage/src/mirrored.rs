@@ -1,25 +1,16 @@
-//! Repositories that cache another registry. Their content can be fetched again, so a collection treats them more
-//! freely: nothing in them can be damaged in a way that matters, and their manifests go by age, not by tags.
+//! Repositories that cache another registry. What a mirror has fetched can be fetched again, so a collection treats it
+//! more freely: it cannot be damaged in a way that matters, and its manifests go by age, not by tags.
 
 use std::collections::HashMap;
 
-use futures::{StreamExt as _, stream};
 use roadstead_machine::Timestamp;
 use roadstead_oci::{Digest, Name};
 use roadstead_storage::Driver;
 
+use crate::blobs;
 use crate::digest_ids::{DigestId, DigestSet};
-use crate::inventory::{Inventory, Scope};
-use crate::links::{self, LinkTarget, RepositoryLink};
 use crate::mark::Marker;
-use crate::references::ManifestRefs;
 use crate::refusal::CollectError;
-use crate::retention::{Repository, Revision};
-use crate::walk::below;
-use crate::{LAYERS, blobs};
-
-/// Repositories whose links are read at a time.
-const CONCURRENT_READS: usize = 8;
 
 /// Which repositories cache another registry.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -84,50 +75,28 @@ pub struct CachedLink {
 }
 
 impl Marker {
-    /// Reads the repositories of mirrors, and the sizes of their content. Other repositories are not read.
-    pub async fn read_mirrors(
-        &mut self,
+    /// Adds the sizes to the content of mirrors, from a listing of all blobs.
+    pub async fn with_sizes(
+        &self,
         store: &dyn Driver,
-        mirrors: &MirrorScope,
+        repositories: Vec<CachedRepository>,
     ) -> Result<CachedContent, CollectError> {
-        let inventory = &mut self.inventory;
-        let scope = Scope {
-            with_tags: false,
-            mirrors,
-            only_mirrors: true,
-        };
-        let mut listing = inventory.read_repositories(store, scope).await?;
-        let repositories = &mut listing.repositories;
-        inventory.read_manifests(store, repositories).await?;
-        let mut content = CachedContent::default();
         let mut wanted = DigestSet::default();
-        for repositories in repositories.chunks(CONCURRENT_READS) {
-            let mut reads = Vec::with_capacity(repositories.len());
-            for repository in repositories {
-                let known = inventory.known_layers(&repository.path);
-                let directory = below(&repository.path, LAYERS)?;
-                reads.push(async move { links::layers(store, &directory, &known).await });
-            }
-            let mut reads = stream::iter(reads).buffered(CONCURRENT_READS);
-            for repository in repositories {
-                let Some(layers) = reads.next().await.transpose()? else {
-                    break;
-                };
-                inventory.remember_layers(&repository.path, layers.known);
-                if let Some(mirrored) = mirrored(inventory, repository, &layers.links) {
-                    let manifests = mirrored.manifests.iter().map(|manifest| &manifest.link);
-                    for link in manifests.chain(&mirrored.layers) {
-                        wanted.add(link.content);
-                    }
-                    content.repositories.push(mirrored);
-                }
+        for repository in &repositories {
+            let manifests = repository.manifests.iter().map(|manifest| &manifest.link);
+            for link in manifests.chain(&repository.layers) {
+                wanted.add(link.content);
             }
         }
+        let mut content = CachedContent {
+            repositories,
+            ..CachedContent::default()
+        };
         let shards = blobs::shards(store).await?;
         blobs::list(store, &shards, |algorithm, leaf| {
             content.blobs += 1;
             let digest = Digest::from_parts(algorithm, &leaf.name).ok();
-            let id = digest.and_then(|digest| inventory.digests.find(&digest));
+            let id = digest.and_then(|digest| self.inventory.digests.find(&digest));
             if let (Some(id), Some(file)) = (id.filter(|id| wanted.contains(*id)), leaf.file) {
                 content.sizes.insert(id, file.size);
             }
@@ -140,53 +109,6 @@ impl Marker {
     /// The digest of a number, until the next mark.
     pub fn digest(&self, id: DigestId) -> Digest {
         self.inventory.digests.digest(id)
-    }
-}
-
-/// `None` for a repository with an invalid name.
-fn mirrored(
-    inventory: &mut Inventory,
-    repository: &Repository,
-    layers: &[RepositoryLink],
-) -> Option<CachedRepository> {
-    let name = repository.name.clone()?;
-    let manifests = repository.revisions.iter().map(|revision| {
-        let refs = inventory.manifests.get(&revision.content);
-        CachedManifest {
-            link: CachedLink::from(*revision),
-            children: refs.map_or(&[][..], ManifestRefs::children).into(),
-        }
-    });
-    let manifests = manifests.collect();
-    let layers = layers.iter().filter_map(|link| {
-        let name = inventory.digests.id(&link.name);
-        let content = match &link.target {
-            LinkTarget::Name => name,
-            LinkTarget::Other(content) => inventory.digests.id(content),
-            // Requests do not find these.
-            LinkTarget::Torn | LinkTarget::Missing => return None,
-        };
-        let written = link.modified.map(Timestamp::from);
-        Some(CachedLink {
-            name,
-            content,
-            written,
-        })
-    });
-    Some(CachedRepository {
-        name,
-        manifests,
-        layers: layers.collect(),
-    })
-}
-
-impl From<Revision> for CachedLink {
-    fn from(revision: Revision) -> Self {
-        Self {
-            name: revision.name,
-            content: revision.content,
-            written: revision.modified.map(Timestamp::from),
-        }
     }
 }
 

@@ -16,6 +16,38 @@ fn with_mirror(mut store: TestStore) -> TestStore {
     store
 }
 
+/// Records all present content of the mirror as fetched.
+async fn record_fetched(store: &mut TestStore) {
+    let read = store.marker.read_holdings(&*store.driver, &store.mirrors);
+    for mut holdings in read.await.unwrap() {
+        let content = &holdings.content;
+        let manifests = content.manifests.iter().map(|it| &it.link);
+        let all = manifests.chain(&content.layers).map(|it| it.name).collect();
+        let records = holdings.adopt(&all, &store.marker);
+        let written = FetchRecord::write(&*store.driver, &holdings.content.name, &records);
+        written.await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_damaged_manifest_that_no_mirror_fetched_keeps_its_layers() {
+    for store in TestStore::each_driver() {
+        let mut store = with_mirror(store);
+        let cached = store.blob(HUB, "cached").await;
+        store.image(HUB, Some("cached"), &cached, "").await;
+        record_fetched(&mut store).await;
+        let pushed = store.blob(HUB, "pushed").await;
+        let image = store.image(HUB, Some("pushed"), &pushed, "").await;
+        store.put(layout::blob_data(&image), "").await;
+        let marked = store.mark().await;
+        assert_eq!((marked.unneeded, marked.damaged.len()), (Vec::new(), 1));
+        let read = store.marker.read_holdings(&*store.driver, &store.mirrors);
+        let (cached, unmanaged) = read.await.unwrap().remove(0).split();
+        assert_eq!((cached.manifests.len(), cached.layers.len()), (1, 0));
+        assert_eq!((unmanaged.images, unmanaged.links.len()), (1, 3));
+    }
+}
+
 #[tokio::test]
 async fn missing_content_of_a_mirror_ends_no_collection() {
     for store in TestStore::each_driver() {
@@ -32,6 +64,7 @@ async fn missing_content_of_a_mirror_ends_no_collection() {
         store
             .put(layout::layer_link(&name(HUB), &expired), "")
             .await;
+        record_fetched(&mut store).await;
         let marked = store.mark().await;
         assert_eq!(marked.damaged, []);
         let objects: Vec<GcObject> = marked.unneeded.into_iter().map(|it| it.object).collect();
@@ -65,6 +98,7 @@ async fn data_stays_for_links_and_for_references_of_pushed_images() {
             let link = layout::layer_link(&name(HUB), digest);
             store.driver.remove(&link).await.unwrap();
         }
+        record_fetched(&mut store).await;
         let asked = BTreeSet::from([&evicted, &linked, &pushed].map(data));
         let policy = MarkPolicy {
             untagged: false,
@@ -89,8 +123,11 @@ async fn the_content_of_mirrors_is_read_with_its_sizes() {
         let content = store.blob(HUB, "content").await;
         let image = store.image(HUB, Some("t"), &content, "").await;
         let index = store.index(HUB, None, &image).await;
+        record_fetched(&mut store).await;
         let (driver, mirrors) = (&*store.driver, &store.mirrors);
-        let read = store.marker.read_mirrors(driver, mirrors).await.unwrap();
+        let held = store.marker.read_holdings(driver, mirrors).await.unwrap();
+        let cached = held.into_iter().map(|it| it.split().0).collect();
+        let read = store.marker.with_sizes(driver, cached).await.unwrap();
         let [repository] = read.repositories.as_slice() else {
             panic!("one mirrored repository: {read:?}");
         };

@@ -1,6 +1,7 @@
 //! Decides what to remove: manifests first, then the links to layers, then blobs.
 
 mod blobs;
+mod incomplete;
 mod layers;
 
 use std::collections::BTreeSet;
@@ -17,6 +18,7 @@ use crate::mirrored::MirrorScope;
 use crate::refusal::CollectError;
 use crate::removed_tags;
 use crate::retention::{self, Depth, MarkRules, Repository};
+use incomplete::FoundParts;
 
 /// The objects that a caller asks for.
 #[derive(Debug, Clone, Copy)]
@@ -77,12 +79,12 @@ impl RemovalPlan {
         for repository in &mut repositories {
             repository.keep_images_in_use(&inventory.manifests);
         }
+        inventory.mark_fetched(store, &mut repositories).await?;
+        let dangling = inventory.add_implied(store, &mut repositories).await?;
         let damaged = repositories.iter().flat_map(|it| &it.unreadable);
         let damaged = damaged.filter(|it| !it.may_be_a_push(&rules));
-        let damaged = damaged.map(DamagedEntry::new).collect();
+        let damaged = damaged.map(DamagedEntry::new).chain(dangling).collect();
         let kept = retention::kept_manifests(&repositories, &inventory.manifests, &rules);
-        // Only a file system keeps the directory `_manifests` after its last manifest.
-        let may_be_emptied = store.name() != "filesystem" && !repositories.is_empty();
         let mut planner = Planner {
             store,
             inventory,
@@ -90,7 +92,7 @@ impl RemovalPlan {
             selection,
             needed: DigestSet::default(),
             has_unneeded_links: false,
-            has_manifests: listing.with_manifests > 0 || may_be_emptied,
+            parts: FoundParts::default(),
             plan: Self {
                 repositories,
                 kept,
@@ -107,6 +109,7 @@ impl RemovalPlan {
         planner.plan_layers().await?;
         planner.plan.needed = planner.needed.count();
         planner.plan_blobs().await?;
+        planner.report_incomplete();
         let Planner {
             inventory, plan, ..
         } = planner;
@@ -132,21 +135,17 @@ impl RemovalPlan {
     }
 }
 
-/// Reads the repositories, with their tags if those matter.
+/// Reads the repositories, with the removed tags if those matter.
 async fn read_repositories(
     store: &dyn Driver,
     inventory: &mut Inventory,
     rules: &MarkRules,
     mirrors: &MirrorScope,
 ) -> Result<RepositoryListing, CollectError> {
-    let with_tags = rules.untagged || removed_tags::are_listed(store).await?;
-    let scope = Scope {
-        with_tags,
-        mirrors,
-        only_mirrors: false,
-    };
-    let mut listing = inventory.read_repositories(store, scope).await?;
-    if with_tags {
+    let mut listing = inventory
+        .read_repositories(store, Scope::All(mirrors))
+        .await?;
+    if rules.untagged || removed_tags::are_listed(store).await? {
         let repositories = &mut listing.repositories;
         inventory.add_removed_tags(store, repositories).await?;
         for repository in repositories {
@@ -164,8 +163,7 @@ struct Planner<'a> {
     needed: DigestSet,
     /// There is a link that no manifest needs.
     has_unneeded_links: bool,
-    /// There is a repository to which a manifest was ever pushed.
-    has_manifests: bool,
+    parts: FoundParts,
     plan: RemovalPlan,
 }
 

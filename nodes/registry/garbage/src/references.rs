@@ -35,6 +35,10 @@ impl ManifestRefs {
         &self.ids[..self.subjects_at]
     }
 
+    pub(crate) fn blobs(&self) -> &[DigestId] {
+        &self.ids[..self.manifests_at]
+    }
+
     pub(crate) fn manifests(&self) -> &[DigestId] {
         &self.ids[self.manifests_at..self.subjects_at]
     }

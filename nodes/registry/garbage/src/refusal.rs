@@ -35,6 +35,14 @@ pub enum CollectRefusal {
     MissingManifest(Digest),
     /// The content of a manifest does not match its digest.
     DamagedManifest(Digest),
+    /// A name of the layout with one wrong byte.
+    Misnamed,
+    /// A tag names a manifest to which the repository has no link.
+    TagWithoutManifest(Digest),
+    /// The same for a manifest that an index names.
+    UnlinkedManifest(Digest),
+    /// A manifest names a layer whose content or link is missing.
+    MissingLayer(Digest),
     /// A list of removed tags that this version cannot read.
     DamagedList,
     /// A file with pull times that this version cannot read.
@@ -50,6 +58,16 @@ impl CollectRefusal {
         CollectError::Refused {
             path,
             refusal: self,
+        }
+    }
+
+    /// The consequence, if the collection goes on.
+    pub(crate) fn consequence(&self) -> &'static str {
+        match self {
+            Self::TagWithoutManifest(_) => "all that the tag may mean stays",
+            Self::UnlinkedManifest(_) => "its layers stay",
+            Self::MissingLayer(_) => "its images cannot be pulled",
+            _ => "all content of this repository stays",
         }
     }
 
@@ -70,6 +88,10 @@ impl CollectRefusal {
             Self::DamagedManifest(_) => {
                 "Push the image again, which repairs it, or delete the manifest through the registry's API"
             }
+            Self::Misnamed => "Correct the name, or move the entry out of the storage",
+            Self::TagWithoutManifest(_) => "Push the image again, or delete the tag",
+            Self::UnlinkedManifest(_) => "Push the image again, or delete the index",
+            Self::MissingLayer(_) => "Push an image with this layer again",
             Self::DamagedPullTimes => {
                 "Use the newest version that has served the storage, or remove the file's directory and mark the images in use again"
             }
@@ -98,6 +120,20 @@ impl fmt::Display for CollectRefusal {
             Self::DamagedManifest(digest) => {
                 write!(f, "the content of manifest {digest} is damaged")
             }
+            Self::Misnamed => f.write_str("one character differs from a name that belongs here"),
+            Self::TagWithoutManifest(digest) => {
+                write!(
+                    f,
+                    "the tag names manifest {digest}, which the repository lacks"
+                )
+            }
+            Self::UnlinkedManifest(digest) => {
+                write!(
+                    f,
+                    "an index names manifest {digest}, which the repository lacks"
+                )
+            }
+            Self::MissingLayer(digest) => write!(f, "layer {digest} is missing"),
             Self::DamagedPullTimes => f.write_str("not a file with pull times"),
             Self::DamagedList => f.write_str("not a list of removed tags"),
         }

@@ -158,7 +158,10 @@ impl TagIndexEntries {
 }
 
 /// The manifests in a tag's index.
-async fn read_index(store: &dyn Driver, tag: &StorePath) -> Result<Vec<Digest>, CollectError> {
+pub(crate) async fn read_index(
+    store: &dyn Driver,
+    tag: &StorePath,
+) -> Result<Vec<Digest>, CollectError> {
     let (index, mut found) = (below(tag, layout::INDEXES)?, Vec::new());
     for algorithm in walk::entries(store, &index).await? {
         let Ok(algorithm) = algorithm.name.parse::<Algorithm>() else {

@@ -7,6 +7,7 @@ use roadstead_oci::Name;
 use roadstead_storage::StorePath;
 
 use crate::digest_ids::DigestId;
+use crate::implied::ImpliedManifests;
 use crate::references::{ManifestRefs, RefsByManifest};
 use crate::refusal::CollectRefusal;
 
@@ -61,6 +62,7 @@ pub(crate) struct Repository {
     pub(crate) released: HashMap<DigestId, SystemTime>,
     /// Entries that may reference any content of the repository.
     pub(crate) unreadable: Vec<UnreadableEntry>,
+    pub(crate) implied: ImpliedManifests,
     /// Tags that may point to any manifest of the repository.
     pub(crate) unreadable_tags: Vec<UnreadableEntry>,
 }
@@ -138,6 +140,8 @@ pub(crate) struct Revision {
     pub(crate) name: DigestId,
     /// The digest that the link holds: where the content is stored.
     pub(crate) content: DigestId,
+    /// A mirror has fetched it, and can fetch it and its children again.
+    pub(crate) is_fetched: bool,
     pub(crate) modified: Option<SystemTime>,
 }
 

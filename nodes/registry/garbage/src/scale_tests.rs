@@ -32,6 +32,9 @@ const PAGE: u64 = 1000;
 #[derive(Debug)]
 struct SimulatedStore {
     repositories: u64,
+    /// The hex digits of each manifest, which a mark compares with its content, and the reverse.
+    digests: Vec<String>,
+    numbers: std::collections::HashMap<String, u64>,
     listings: AtomicU64,
     reads: AtomicU64,
 }
@@ -48,11 +51,6 @@ fn hex(n: u64) -> String {
     format!("{shard:02x}{mixed:016x}{mixed:016x}{:014x}{n:016x}", 0)
 }
 
-fn number(hex: &str) -> u64 {
-    let (_, number) = hex.split_at(48);
-    u64::from_str_radix(number, 16).unwrap()
-}
-
 fn directory(name: impl Into<String>) -> DirectoryEntry {
     let name = name.into();
     DirectoryEntry {
@@ -62,6 +60,23 @@ fn directory(name: impl Into<String>) -> DirectoryEntry {
 }
 
 impl SimulatedStore {
+    fn new(repositories: u64) -> Self {
+        let digest = |m| {
+            let content = Self::manifest(m * OBJECTS);
+            let digest = Digest::of(roadstead_oci::Algorithm::Sha256, &content);
+            digest.hex().to_owned()
+        };
+        let digests: Vec<String> = (0..repositories * MANIFESTS).map(digest).collect();
+        let numbers = digests.iter().cloned().zip((0..).map(|m| m * OBJECTS));
+        Self {
+            repositories,
+            numbers: numbers.collect(),
+            digests,
+            listings: AtomicU64::new(0),
+            reads: AtomicU64::new(0),
+        }
+    }
+
     fn manifests(&self) -> u64 {
         self.repositories * MANIFESTS
     }
@@ -80,8 +95,7 @@ impl SimulatedStore {
         self.listings.fetch_add(pages, Ordering::Relaxed);
     }
 
-    fn manifest(digest: &str) -> Bytes {
-        let at = number(digest);
+    fn manifest(at: u64) -> Bytes {
         let named = |at: u64| format!(r#"{{"digest":"sha256:{}","size":1}}"#, hex(at));
         let layers: Vec<String> = (at + 2..=at + LAYERS).map(named).collect();
         let (config, layers) = (named(at + 1), layers.join(","));
@@ -94,16 +108,18 @@ impl SimulatedStore {
 
     /// The names in a directory and, for links, their content.
     fn names(&self, path: &[&str]) -> Vec<(String, Option<String>)> {
-        let own = |at: u64| (hex(at), Some(format!("sha256:{}", hex(at))));
+        let link = |hex: String| (hex.clone(), Some(format!("sha256:{hex}")));
+        let own = |at: u64| link(hex(at));
+        let manifest = |m: u64| link(self.digests[usize::try_from(m).unwrap()].clone());
         let repository = |name: &&str| name.trim_start_matches('r').parse().unwrap();
         match path {
             ["repositories", name, "_manifests", "revisions", "sha256"] => {
                 let manifests = Self::manifests_of(repository(name));
-                manifests.map(|m| own(m * OBJECTS)).collect()
+                manifests.map(manifest).collect()
             }
             ["repositories", name, "_manifests", "tags"] => {
                 let manifests = Self::manifests_of(repository(name));
-                let tag = |m: u64| (format!("t{m}"), own(m * OBJECTS).1);
+                let tag = |m: u64| (format!("t{m}"), manifest(m).1);
                 manifests.map(tag).collect()
             }
             ["repositories", name, "_layers", "sha256"] => {
@@ -115,7 +131,10 @@ impl SimulatedStore {
             ["blobs", "sha256", shard] => {
                 let first = u64::from_str_radix(shard, 16).unwrap();
                 let all = (first..self.objects()).step_by(usize::try_from(SHARDS).unwrap());
-                all.map(|at| (hex(at), None)).collect()
+                let layers = all.filter(|at| at % OBJECTS != 0 || *at >= self.orphan(0));
+                let manifests = self.digests.iter().filter(|hex| hex.starts_with(shard));
+                let all = layers.map(hex).chain(manifests.cloned());
+                all.map(|hex| (hex, None)).collect()
             }
             other => panic!("{other:?} is listed"),
         }
@@ -249,7 +268,7 @@ impl BulkReads for SimulatedStore {
     async fn get_each(&self, paths: &[StorePath], _limit: usize) -> Result<Vec<Result<Bytes>>> {
         self.reads.fetch_add(paths.len() as u64, Ordering::Relaxed);
         let manifest = |path: &StorePath| match parts(path).as_slice() {
-            ["blobs", "sha256", _, digest, "data"] => Ok(Self::manifest(digest)),
+            ["blobs", "sha256", _, digest, "data"] => Ok(Self::manifest(self.numbers[*digest])),
             other => panic!("{other:?} is read"),
         };
         Ok(paths.iter().map(manifest).collect())
@@ -307,11 +326,7 @@ fn blobs() -> u64 {
 
 #[tokio::test]
 async fn a_mark_costs_listings_and_later_ones_nothing_else() {
-    let store = SimulatedStore {
-        repositories: (blobs() / (MANIFESTS * OBJECTS)).max(1),
-        listings: AtomicU64::new(0),
-        reads: AtomicU64::new(0),
-    };
+    let store = SimulatedStore::new((blobs() / (MANIFESTS * OBJECTS)).max(1));
     let mut marker = Marker::new();
     let before = memory();
     let limit = 50;

@@ -32,7 +32,7 @@ pub struct StoredRepository {
 impl StoredRepository {
     /// The directories of all repositories, sorted.
     pub async fn directories(store: &dyn Driver) -> Result<Vec<StorePath>, CollectError> {
-        Ok(walk::repositories(store).await?.paths)
+        walk::repositories(store).await
     }
 
     /// Reads in the reverse order of a push, so that a push in between leaves no reference without its link.

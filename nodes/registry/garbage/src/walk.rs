@@ -17,15 +17,8 @@ const LOST_AND_FOUND: &str = "lost+found";
 const CONCURRENT_LISTINGS: usize = 16;
 
 /// The directories of all repositories, sorted.
-#[derive(Debug, Default)]
-pub(crate) struct RepositoryPaths {
-    pub(crate) paths: Vec<StorePath>,
-    /// Repositories to which a manifest was ever pushed.
-    pub(crate) with_manifests: usize,
-}
-
-pub(crate) async fn repositories(store: &dyn Driver) -> Result<RepositoryPaths, CollectError> {
-    let (mut found, mut pending) = (RepositoryPaths::default(), vec![layout::repositories()]);
+pub(crate) async fn repositories(store: &dyn Driver) -> Result<Vec<StorePath>, CollectError> {
+    let (mut found, mut pending) = (Vec::new(), vec![layout::repositories()]);
     while !pending.is_empty() {
         let listings = std::mem::take(&mut pending).into_iter();
         let listings = listings.map(|directory| async move {
@@ -35,9 +28,8 @@ pub(crate) async fn repositories(store: &dyn Driver) -> Result<RepositoryPaths, 
         let mut listings = stream::iter(listings).buffer_unordered(CONCURRENT_LISTINGS);
         while let Some((directory, children)) = listings.try_next().await? {
             let has = |wanted: &str| children.iter().any(|(name, _)| name == wanted);
-            found.with_manifests += usize::from(has("_manifests"));
             if has("_manifests") || has("_layers") {
-                found.paths.push(directory);
+                found.push(directory);
             }
             let nested = children
                 .into_iter()
@@ -45,7 +37,7 @@ pub(crate) async fn repositories(store: &dyn Driver) -> Result<RepositoryPaths, 
             pending.extend(nested.map(|(_, path)| path));
         }
     }
-    found.paths.sort_unstable();
+    found.sort_unstable();
     Ok(found)
 }
 
@@ -95,6 +87,31 @@ pub(crate) async fn read_link(
     target
         .map(Some)
         .ok_or_else(|| CollectRefusal::TornLink.at(link))
+}
+
+/// An entry on the way from `directory` to `rest` whose name has one wrong byte.
+pub(crate) async fn misnamed(
+    store: &dyn Driver,
+    directory: &StorePath,
+    rest: &str,
+) -> Result<Option<StorePath>, CollectError> {
+    let mut directory = directory.clone();
+    for expected in rest.split('/') {
+        let entries = match store.list(&directory, None, usize::MAX).await {
+            Err(StoreError::NotFound(_)) => return Ok(None),
+            entries => entries?,
+        };
+        if entries.iter().all(|entry| entry.name != expected) {
+            let is_similar = |name: &&str| {
+                let differing = name.bytes().zip(expected.bytes()).filter(|(a, b)| a != b);
+                name.len() == expected.len() && differing.count() == 1
+            };
+            let similar = entries.iter().map(|it| it.name.as_str()).find(is_similar);
+            return similar.map(|name| below(&directory, name)).transpose();
+        }
+        directory = below(&directory, expected)?;
+    }
+    Ok(None)
 }
 
 pub(crate) async fn directory_exists(

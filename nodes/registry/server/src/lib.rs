@@ -84,6 +84,7 @@ pub use error::RegistryError;
 pub use keys::SigningKeys;
 pub use maintenance::{Maintenance, Reclaimed, first_purge};
 pub use mirror::eviction::requested::CachedImage;
+pub use mirror::eviction::unmanaged::{UnmanagedRepository, read_unmanaged};
 pub use mirror::eviction::{MirrorSpaceStatus, mirror_scope, read_mirror_space};
 pub use mirror::operator::{
     ImageName, ImageNameError, ImageOutcome, ImageResult, MirrorCommand, MirrorReply,
@@ -138,6 +139,8 @@ impl Registry {
             let begun = store.begin_epoch(SINGLE_NODE_EPOCH).await;
             begun.map_err(Unavailable::because)?;
         }
+        let mut eviction = Eviction::new(&config, roadstead_metadata::system_clock());
+        eviction.short_names = mirror::find_short_names(&*store, &config).await;
         let cache = Cache::of_manifests(roadstead_cache::CacheOptions::default().manifest_bytes);
         let backend = Backend {
             collection: CollectionTracker::new(
@@ -152,7 +155,7 @@ impl Registry {
             store,
             metadata,
             cache,
-            eviction: Arc::new(Eviction::new(&config, roadstead_metadata::system_clock())),
+            eviction: Arc::new(eviction),
             immutable: Arc::new(ImmutableTags::new(&config.immutable)),
             config: Arc::new(config),
             lease: Lease::unlimited(),

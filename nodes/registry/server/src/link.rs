@@ -61,6 +61,7 @@ impl Backend {
         digest: &Digest,
         admission: &Admission,
     ) -> Result<(), RegistryError> {
+        self.record_layer(name, digest).await?;
         let link = FencedPut {
             put: link_to(layout::layer_link(name, digest), digest),
             existing: Existing::KeepEqual,

@@ -8,6 +8,7 @@ mod claims;
 pub(crate) mod eviction;
 mod expiring_map;
 mod failed_pulls;
+mod fetched;
 mod lists;
 mod manifests;
 mod node_files;
@@ -53,7 +54,7 @@ use failed_pulls::FailedPulls;
 use manifests::ManifestPulls;
 use public_repositories::PublicRepositories;
 pub(crate) use public_repositories::RequestedContent;
-pub(crate) use routing::RepositoryRoute;
+pub(crate) use routing::{RepositoryRoute, find_short_names};
 use store_gate::StoreGate;
 use tags::{CheckedTags, TagChecks};
 use tasks::MirrorTasks;
@@ -194,6 +195,8 @@ pub(crate) struct Mirror {
     unstored_manifests: MemoryBudget,
     tag_checks: TagChecks,
     checked_tags: CheckedTags,
+    /// Tags that were found not to be the mirror's.
+    pushed_tags: CheckedTags,
     public: PublicRepositories,
     /// Whether the upstream registry listed referrers for a manifest when it last responded.
     has_referrers: ExpiringMap<(Name, Digest), bool>,
@@ -222,6 +225,7 @@ impl Mirror {
             unstored_manifests: MemoryBudget::of_kib(UNSTORED_MANIFESTS),
             tag_checks: TagChecks::default(),
             checked_tags: ExpiringMap::default(),
+            pushed_tags: ExpiringMap::default(),
             public: PublicRepositories::default(),
             has_referrers: ExpiringMap::default(),
         }

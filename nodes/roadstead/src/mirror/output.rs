@@ -9,6 +9,9 @@ use serde_json::json;
 
 use crate::table::{columns, period, size};
 
+/// What becomes of images that no mirror is known to have fetched.
+pub(crate) const UNMANAGED: &str = "they are never evicted, and their tags do not follow the upstream; `roadstead mirror adopt` hands them over to the mirror";
+
 /// Collects what becomes a table or a JSON object. Results of commands are printed as they come.
 pub(super) struct MirrorOutput {
     is_json: bool,
@@ -87,7 +90,17 @@ fn result_line(result: &ImageResult) -> String {
 
 /// The space and the traffic of each mirror.
 pub(crate) fn mirror_tables(mirrors: &[MirrorSpaceStatus]) -> String {
-    format!("{}\n\n{}", space_table(mirrors), traffic_table(mirrors))
+    let mut tables = vec![space_table(mirrors), traffic_table(mirrors)];
+    let unmanaged = mirrors.iter().flat_map(|mirror| &mirror.unmanaged);
+    let mut rows = vec![["UNMANAGED", "IMAGES"].map(str::to_owned)];
+    rows.extend(unmanaged.map(|it| [it.repository.to_string(), it.images.to_string()]));
+    if rows.len() > 1 {
+        tables.push(columns(&rows, [false, true]));
+        tables.push(format!(
+            "No mirror is known to have fetched these images: {UNMANAGED}."
+        ));
+    }
+    tables.join("\n\n")
 }
 
 fn mirror_name(mirror: &MirrorSpaceStatus) -> &str {
@@ -206,6 +219,7 @@ docker.io/library/redis:8           -  not cached  yes";
                 pulls_remaining: limit.and(Some(76)),
                 ..Default::default()
             },
+            unmanaged: Vec::new(),
             evicted_images: 0,
             evicted_bytes: 0,
         };

@@ -251,6 +251,11 @@ pub(crate) struct UpstreamLabels {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+pub(crate) struct UnmanagedLabels {
+    pub(crate) repository: Escaped,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(crate) struct MirrorLabels {
     /// The path of its repositories; empty for `proxy`.
     pub(crate) mirror: Escaped,

@@ -50,6 +50,7 @@ fn all_observed() -> Metrics {
         ..MirrorSpace::default()
     };
     metrics.set_mirror_space("hub", "https://registry.example", space);
+    metrics.set_unmanaged_images(&[("hub/app", 1)]);
     metrics.upload_sessions(2);
     metrics.doubtful_settings("gc", 1);
     metrics.observe_proposal("append", "appended", Duration::from_millis(3));
@@ -185,6 +186,7 @@ const FAMILIES: &[(&str, &str, &str)] = &[
         "registry result",
     ),
     ("roadstead_mirror_served_bytes_total", "counter", "registry"),
+    ("roadstead_mirror_unmanaged_images", "gauge", "repository"),
     ("roadstead_open_connections", "gauge", ""),
     ("roadstead_quota_limit_bytes", "gauge", "prefix"),
     ("roadstead_quota_refusals_total", "counter", "prefix"),

@@ -7,7 +7,9 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-use super::labels::{Escaped, MirrorLabels, UpstreamLabels, UpstreamResult, UpstreamResultLabels};
+use super::labels::{
+    Escaped, MirrorLabels, UnmanagedLabels, UpstreamLabels, UpstreamResult, UpstreamResultLabels,
+};
 
 #[derive(Debug, Default)]
 pub(super) struct UpstreamFamilies {
@@ -20,6 +22,7 @@ pub(super) struct UpstreamFamilies {
     images: Family<MirrorLabels, Gauge>,
     bytes: Family<MirrorLabels, Gauge>,
     limit: Family<MirrorLabels, Gauge>,
+    unmanaged: Family<UnmanagedLabels, Gauge>,
     evicted_images: Family<MirrorLabels, Counter>,
     evicted_bytes: Family<MirrorLabels, Counter>,
 }
@@ -48,6 +51,11 @@ impl UpstreamFamilies {
             "roadstead_mirror_pulls_remaining",
             "Pulls that a mirrored registry still allows, by its last response",
             families.remaining.clone(),
+        );
+        registry.register(
+            "roadstead_mirror_unmanaged_images",
+            "Images below a mirror that no mirror is known to have fetched, and that are never evicted",
+            families.unmanaged.clone(),
         );
         families.register_traffic(registry);
         families.register_space(registry);
@@ -137,6 +145,17 @@ impl UpstreamFamilies {
         ] {
             let counter = counter.get_or_create(&labels);
             counter.inner().store(value, Ordering::Relaxed);
+        }
+    }
+
+    pub(super) fn set_unmanaged(&self, repositories: &[(&str, u64)]) {
+        self.unmanaged.clear();
+        for (repository, images) in repositories {
+            let repository = Escaped::new(repository);
+            let gauge = self
+                .unmanaged
+                .get_or_create(&UnmanagedLabels { repository });
+            gauge.set(i64::try_from(*images).unwrap_or(i64::MAX));
         }
     }
 

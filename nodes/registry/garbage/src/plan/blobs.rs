@@ -54,10 +54,13 @@ impl Planner<'_> {
         let Ok(digest) = Digest::from_parts(algorithm, &leaf.name) else {
             return Ok(());
         };
-        if !self.has_manifests && !self.selection.may_be_empty {
+        if self.plan.repositories.is_empty() && !self.selection.may_be_empty {
             return Err(CollectRefusal::NoRepositories.at(&layout::repositories()));
         }
         let id = self.inventory.digests.find(&digest);
+        if let (Some(id), Some(_)) = (id, &leaf.file) {
+            self.parts.stored.add(id);
+        }
         if id.is_some_and(|id| self.needed.contains(id)) {
             return Ok(());
         }

@@ -10,6 +10,7 @@ use super::{Candidate, Planner, RemovalKind};
 use crate::digest_ids::DigestId;
 use crate::links::{self, LinkListing, LinkTarget, RepositoryLink};
 use crate::mark::DamagedEntry;
+use crate::references::ManifestRefs;
 use crate::refusal::CollectError;
 use crate::walk::{self, below};
 use crate::{LAYERS, digest_path};
@@ -43,20 +44,31 @@ impl Planner<'_> {
         listing: LinkListing,
     ) -> Result<(), CollectError> {
         self.plan.read += listing.read;
-        let referenced = self.referenced_in(repository);
+        let referenced = self.referenced_in(repository, false);
         let is_mirror = self.plan.repositories[repository].is_mirror;
-        if !is_mirror {
-            for id in &referenced {
-                self.needed.add(*id);
-            }
+        let pushed = is_mirror.then(|| self.referenced_in(repository, true));
+        let tagged = &self.plan.repositories[repository].implied.tagged;
+        for id in pushed.as_ref().unwrap_or(&referenced).iter().chain(tagged) {
+            self.needed.add(*id);
         }
+        let digests = &self.inventory.digests;
+        let links = listing.links.iter();
+        let links = links.filter(|link| link.target != LinkTarget::Missing);
+        let own = links.clone().filter(|link| link.target == LinkTarget::Name);
+        let own: Vec<_> = own.filter_map(|link| digests.find(&link.name)).collect();
+        let links = links.filter_map(|link| digests.find(&link.name)).collect();
+        self.note_links(repository, &links, &own);
         for digest in &listing.unsupported_targets {
             self.need(digest);
         }
         for link in listing.links {
             let id = self.inventory.digests.find(&link.name);
             let is_referenced = id.is_some_and(|id| referenced.contains(&id));
-            if is_referenced && is_mirror {
+            let is_cached = pushed
+                .as_ref()
+                .zip(id)
+                .is_some_and(|(it, id)| !it.contains(&id));
+            if is_referenced && is_cached {
                 self.keep_mirrored_link(&link);
             } else if is_referenced {
                 self.keep_referenced_link(repository, link).await?;
@@ -69,23 +81,39 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// The digests that the repository's manifests reference, and its kept manifests. While clients push, manifests
-    /// that are about to go count as well.
-    fn referenced_in(&self, repository: usize) -> HashSet<DigestId> {
-        let kept = &self.plan.kept[repository];
-        let mut referenced = HashSet::new();
-        for (revision, is_kept) in self.plan.repositories[repository]
-            .revisions
-            .iter()
-            .zip(kept)
+    /// The digests that the manifests of the repository reference, and those that are kept. While clients push,
+    /// manifests that are about to go count as well. Implied manifests count like the tag or index that names them.
+    fn referenced_in(&self, repository: usize, only_pushed: bool) -> HashSet<DigestId> {
+        let (content, kept) = (
+            &self.plan.repositories[repository],
+            &self.plan.kept[repository],
+        );
+        let children = |id: &DigestId| {
+            let refs = self.inventory.manifests.get(id);
+            refs.map_or(&[][..], ManifestRefs::children)
+        };
+        let mut referenced = HashSet::<DigestId>::new();
+        if !only_pushed {
+            referenced.extend(&content.implied.tagged);
+        }
+        let revisions = content.revisions.iter().zip(kept);
+        for (revision, is_kept) in
+            revisions.filter(|(revision, _)| !(only_pushed && revision.is_fetched))
         {
-            if (*is_kept || self.is_online())
-                && let Some(refs) = self.inventory.manifests.get(&revision.content)
-            {
-                referenced.extend(refs.children());
+            if *is_kept || self.is_online() {
+                referenced.extend(children(&revision.content));
             }
             if *is_kept {
                 referenced.insert(revision.name);
+            }
+        }
+        let implied = &content.implied.all;
+        let mut pending: Vec<DigestId> = implied.intersection(&referenced).copied().collect();
+        while let Some(id) = pending.pop() {
+            for child in children(&id) {
+                if referenced.insert(*child) && implied.contains(child) {
+                    pending.push(*child);
+                }
             }
         }
         referenced
@@ -134,7 +162,7 @@ impl Planner<'_> {
         }
     }
 
-    /// A mirror serves content only through its own links: without one, a reference keeps nothing.
+    /// A mirror serves content only through its own links: without one, a fetched manifest keeps nothing.
     fn keep_mirrored_link(&mut self, link: &RepositoryLink) {
         if !matches!(link.target, LinkTarget::Torn | LinkTarget::Missing) {
             self.need(&link.name);

@@ -53,6 +53,7 @@ impl Registry {
             state: self.backend.collection.clone(),
             lease: self.backend.lease.clone(),
             evictor: Evictor {
+                backend: self.backend.clone(),
                 eviction: Arc::clone(&self.backend.eviction),
                 manifests: Arc::clone(&self.manifests),
                 blobs: Arc::clone(&self.blobs),

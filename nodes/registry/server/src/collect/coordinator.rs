@@ -24,6 +24,7 @@ use tokio_util::sync::CancellationToken;
 use super::collector::Collector;
 use super::report::{CollectObservers, CollectReport};
 use crate::error::RegistryError;
+use crate::link::exists;
 use crate::mirror::eviction::schedule::EvictionSchedule;
 
 /// Interval of the check whether all nodes have acknowledged.
@@ -170,7 +171,7 @@ impl Coordinator {
             return Err(StopReason::Cancelled);
         }
         if self.is_eviction_due() {
-            self.evict(term).await?;
+            Box::pin(self.evict(term)).await?;
             return Ok(NextStep::Continue);
         }
         let Some(run) = collection.run() else {
@@ -221,9 +222,9 @@ impl Coordinator {
         let marked = match self.mark(None).await {
             // No client has pushed an image yet.
             Err(StopReason::Collect(CollectError::Refused {
-                refusal: CollectRefusal::MissingDirectory | CollectRefusal::NoRepositories,
+                refusal: CollectRefusal::MissingDirectory,
                 ..
-            })) => MarkResult::default(),
+            })) if !exists(&*self.store, &layout::blobs()).await? => MarkResult::default(),
             marked => marked?,
         };
         self.report.marked(&marked);
@@ -298,7 +299,7 @@ impl Coordinator {
         &mut self,
         policy: &MarkPolicy<'_>,
     ) -> Result<MarkResult, StopReason> {
-        let marking = self.marker.mark(&*self.store, policy);
+        let marking = Box::pin(self.marker.mark(&*self.store, policy));
         if let Some(marked) = self.cancelled.run_until_cancelled(marking).await {
             return Ok(marked?);
         }

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_garbage::{CachedContent, MirrorScope};
+use roadstead_garbage::CachedContent;
 use roadstead_metadata::Timestamp;
 
 use super::coordinator::{Coordinator, StopReason};
-use crate::mirror::eviction::evicted_data;
 use crate::mirror::eviction::pins::PinnedImages;
 use crate::mirror::eviction::schedule::EvictionPass;
+use crate::mirror::eviction::{Eviction, evicted_data};
 
 impl Coordinator {
     pub(super) fn is_eviction_due(&self) -> bool {
@@ -30,7 +30,7 @@ impl Coordinator {
         eviction.usage.merge(&*store, eviction.cncf_ttl()).await?;
         let requested = eviction.requested();
         eviction.begin_measurement();
-        let content = self.read_mirrors(&eviction.repositories).await?;
+        let content = self.read_mirrors(eviction).await?;
         let blobs = content.blobs;
         let now = self.collector.metadata.now().await?;
         let removal = eviction.removals.lock().await;
@@ -61,9 +61,9 @@ impl Coordinator {
         Ok(())
     }
 
-    async fn read_mirrors(&mut self, mirrors: &MirrorScope) -> Result<CachedContent, StopReason> {
-        let reading = self.marker.read_mirrors(&*self.store, mirrors);
-        let read = self.cancelled.run_until_cancelled(reading).await;
-        Ok(read.ok_or(StopReason::Cancelled)??)
+    async fn read_mirrors(&mut self, eviction: &Eviction) -> Result<CachedContent, StopReason> {
+        let reading = eviction.read_content(&*self.store, &mut self.marker, &eviction.repositories);
+        let read = self.cancelled.run_until_cancelled(Box::pin(reading)).await;
+        Ok(read.ok_or(StopReason::Cancelled)??.cached)
     }
 }

@@ -324,7 +324,16 @@ impl Manifests {
         }]);
         let link = link_to(layout::revision_link(name, digest), digest);
         let data = async { Ok::<_, RegistryError>(data.await?) };
-        let link = self.backend.write_links(admission, vec![link.into()]);
+        let link = async {
+            if pushed.is_complete || pushed.is_restored {
+                return self.backend.write_links(admission, vec![link.into()]).await;
+            }
+            Box::pin(
+                self.backend
+                    .link_fetched(admission, (name, digest, pushed.tags)),
+            )
+            .await
+        };
         tokio::try_join!(data, link)?;
         self.backend.damage.remove_record(digest).await;
         self.backend.damage.note_sizes(pushed.manifest);

@@ -17,8 +17,10 @@ pub(crate) mod requested;
 pub(crate) mod schedule;
 mod shared_space;
 mod space;
+mod takeover;
+pub(crate) mod unmanaged;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -31,7 +33,7 @@ use roadstead_metadata::{LogClock, Timestamp};
 use roadstead_oci::{Digest, Name};
 
 use super::traffic::TrafficAccount;
-use super::usage::{MirrorUsage, UseKey, use_key};
+use super::usage::{EarlierCaches, MirrorUsage, UseKey, use_key};
 use kept_mirror::KeptMirror;
 pub use kept_mirror::MirrorSpaceStatus;
 use pins::PinnedImages;
@@ -63,6 +65,9 @@ pub(crate) struct Eviction {
     pub(crate) is_directory: bool,
     /// Held while images are chosen and removed, and while a pin is written: so a pin holds from its answer on.
     pub(crate) removals: tokio::sync::Mutex<()>,
+    /// Repositories that keep a name which Docker Hub knows only with `library/`.
+    pub(crate) short_names: HashSet<String>,
+    earlier: tokio::sync::RwLock<EarlierCaches>,
     is_read_only: bool,
     /// Evictions by operators, and those whose data is gone.
     requested: AtomicU64,
@@ -107,6 +112,8 @@ impl Eviction {
             repositories: mirror_scope(config),
             is_directory: matches!(config.storage.driver, DriverKind::Filesystem { .. }),
             removals: tokio::sync::Mutex::default(),
+            short_names: HashSet::new(),
+            earlier: tokio::sync::RwLock::default(),
             requested: AtomicU64::default(),
             completed: AtomicU64::default(),
             is_read_only: config.storage.read_only,
@@ -134,9 +141,21 @@ impl Eviction {
         self.is_exceeded() || self.completed.load(Ordering::Relaxed) < self.requested()
     }
 
+    /// Brings the next pass forward.
+    pub(crate) fn request_pass(&self) {
+        self.requested.fetch_add(1, Ordering::Relaxed);
+    }
+
     fn mirror(&self, repository: &Name) -> Option<&KeptMirror> {
-        let mut mirrors = self.mirrors.iter();
-        mirrors.find(|mirror| mirror.repositories.contains(repository))
+        self.mirror_at(repository).map(|at| &self.mirrors[at])
+    }
+
+    /// Of nested prefixes, the longest counts, as for requests.
+    fn mirror_at(&self, repository: &Name) -> Option<usize> {
+        let mirrors = self.mirrors.iter().enumerate();
+        let above = mirrors.filter(|(_, it)| it.repositories.contains(repository));
+        let nearest = above.max_by_key(|(_, it)| it.prefix.as_ref().map(|it| it.as_str().len()));
+        nearest.map(|(at, _)| at)
     }
 
     /// The traffic of a repository's mirror, which nodes report together with its space.
@@ -231,12 +250,10 @@ impl Eviction {
         let mut by_mirror: Vec<(KeepRules, Vec<UsedRepository>)> = Vec::new();
         by_mirror.extend(self.mirrors.iter().map(|it| (it.rules, Vec::new())));
         for repository in repositories {
-            let mirrors = self.mirrors.iter().zip(&mut by_mirror);
-            let mut mirrors = mirrors.filter(|(it, _)| it.repositories.contains(&repository.name));
-            if let Some((mirror, (_, repositories))) = mirrors.next() {
+            if let Some(at) = self.mirror_at(&repository.name) {
                 let mut used = self.with_uses(repository, marker, now, &mut kept);
-                mirror.pin(&mut used, pins, marker);
-                repositories.push(used);
+                self.mirrors[at].pin(&mut used, pins, marker);
+                by_mirror[at].1.push(used);
             }
             // A million digests take a second.
             tokio::task::yield_now().await;

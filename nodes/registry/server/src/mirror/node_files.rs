@@ -13,6 +13,9 @@ use roadstead_storage::{Driver, PathError, Put, StoreError, StorePath};
 /// nothing to tell.
 const REMOVED_AFTER: Duration = Duration::from_hours(1);
 
+/// The end of a name since mirrors record what they fetch.
+const RELEASE: &str = "-2";
+
 #[derive(Debug)]
 pub(super) struct NodeFiles {
     directory: &'static str,
@@ -35,7 +38,7 @@ impl NodeFiles {
         now: Timestamp,
         content: Bytes,
     ) -> Result<(), StoreError> {
-        let name = format!("{}-{}", now.0, uuid::Uuid::new_v4().simple());
+        let name = format!("{}-{}{RELEASE}", now.0, uuid::Uuid::new_v4().simple());
         let path = self.directory()?.join(&name).map_err(damaged)?;
         let write = Put {
             path: path.clone(),
@@ -96,6 +99,10 @@ pub(super) async fn read(
         Err(StoreError::NotFound(_)) => Ok(None),
         content => Ok(Some(content?)),
     }
+}
+
+pub(super) fn is_of_earlier_release(path: &StorePath) -> bool {
+    !path.as_str().ends_with(RELEASE)
 }
 
 /// The time in a file's name.

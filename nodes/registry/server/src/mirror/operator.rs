@@ -1,5 +1,6 @@
 //! Commands of operators, `roadstead mirror`, and the replies to them.
 
+mod adopt;
 mod image_name;
 mod images;
 mod platform;
@@ -51,6 +52,11 @@ pub enum MirrorCommand {
     Evict {
         images: Vec<ImageName>,
     },
+    /// Hands content over to its mirror that it is not known to have fetched.
+    Adopt {
+        images: Vec<ImageName>,
+    },
+    AdoptAll,
 }
 
 /// A part of the response to a command.
@@ -95,6 +101,7 @@ pub enum ImageOutcome {
     Pinned,
     Unpinned,
     Evicted,
+    Adopted,
     Failed,
 }
 
@@ -106,6 +113,12 @@ pub(crate) enum OperatorError {
     NotAllowed,
     #[error("it is not cached")]
     NotCached,
+    #[error(
+        "it is not in the cache, and images of this repository that no mirror is known to have fetched stay as they are; `roadstead mirror adopt` hands them over"
+    )]
+    Unmanaged,
+    #[error("the storage does not have it")]
+    NoImage,
     #[error(
         "it is pinned; use `roadstead mirror unpin`, or change the setting `pinned` of the mirror"
     )]
@@ -197,6 +210,13 @@ impl Registry {
                 }
                 Ok(())
             }
+            MirrorCommand::Adopt { images } => {
+                for image in images {
+                    report(&image, self.adopt(&image).await, replies).await;
+                }
+                Ok(())
+            }
+            MirrorCommand::AdoptAll => self.adopt_all(replies).await,
         }
     }
 

@@ -1,9 +1,11 @@
 //! Finds the mirror of a request by the repository's name, or by the registry that the client names in `ns`.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
-use roadstead_config::MirrorSettings;
+use roadstead_config::{Config, MirrorSettings};
 use roadstead_oci::Name;
+use roadstead_storage::{Driver, StoreError, layout};
 
 use super::{Mirror, MirroredRepository, Mirrors};
 
@@ -90,15 +92,17 @@ impl Mirror {
 
     /// The repository with this name in the mirrored registry.
     fn repository(self: &Arc<Self>, upstream: &str) -> RepositoryRoute {
-        let upstream = if is_docker_hub(&self.settings) && !upstream.contains('/') {
-            format!("{OFFICIAL}/{upstream}")
-        } else {
-            upstream.to_owned()
-        };
-        let name = match self.prefix() {
+        let here = |upstream: &str| match self.prefix() {
             Some(prefix) => format!("{prefix}/{upstream}"),
-            None => upstream.clone(),
+            None => upstream.to_owned(),
         };
+        let (mut name, mut upstream) = (here(upstream), upstream.to_owned());
+        if !upstream.contains('/') && is_docker_hub(&self.settings) {
+            upstream = format!("{OFFICIAL}/{upstream}");
+            if !self.local().backend.eviction.short_names.contains(&name) {
+                name = here(&upstream);
+            }
+        }
         match (name.parse(), upstream.parse()) {
             (Ok(name), Ok(upstream)) => RepositoryRoute::Mirrored(MirroredRepository {
                 mirror: Arc::clone(self),
@@ -109,6 +113,42 @@ impl Mirror {
             _ => RepositoryRoute::UnknownNamespace,
         }
     }
+}
+
+/// The stored repositories whose names a mirror of Docker Hub would take for those of official images. They were pushed
+/// before it became one, and keep their names.
+pub(crate) async fn find_short_names(store: &dyn Driver, config: &Config) -> HashSet<String> {
+    let mut found = HashSet::new();
+    for settings in config.proxy.iter().chain(&config.mirrors) {
+        if is_docker_hub(settings) {
+            match repositories_in(store, settings.prefix.as_ref()).await {
+                Ok(names) => found.extend(names),
+                Err(StoreError::NotFound(_)) => {}
+                Err(error) => {
+                    tracing::warn!(%error, "could not list the repositories below the mirror of Docker Hub: until the next start, a name without a namespace means library/NAME, also if images were pushed to it");
+                }
+            }
+        }
+    }
+    found
+}
+
+/// The repositories directly below a prefix.
+async fn repositories_in(
+    store: &dyn Driver,
+    prefix: Option<&Name>,
+) -> Result<Vec<String>, StoreError> {
+    let directory = prefix.map_or_else(layout::repositories, layout::repository);
+    let entries = store.list(&directory, None, usize::MAX).await?;
+    let names = entries.into_iter().filter_map(|entry| match prefix {
+        Some(prefix) => format!("{prefix}/{}", entry.name).parse().ok(),
+        None => entry.name.parse().ok(),
+    });
+    let names: Vec<Name> = names.collect();
+    let manifests: Vec<_> = names.iter().map(layout::manifests).collect();
+    let found = names.iter().zip(store.which_exist(&manifests).await?);
+    let found = found.filter(|(_, exists)| *exists);
+    Ok(found.map(|(name, _)| name.to_string()).collect())
 }
 
 /// Whether official images may be named without `library/`.

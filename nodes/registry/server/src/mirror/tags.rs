@@ -5,6 +5,7 @@
 
 use std::time::{Duration, SystemTime};
 
+use roadstead_garbage::{CollectError, FetchRecord, Marker, MirrorScope};
 use roadstead_oci::{Digest, Manifest, Name, Reference, Tag};
 use roadstead_storage::layout;
 use roadstead_upstream::{PullError, PullIdentity};
@@ -23,6 +24,10 @@ const WAIT_WITH_CACHED: Duration = Duration::from_secs(4);
 
 /// A tag compared by a clock that is this much ahead counts as fresh.
 const CLOCK_SKEW: Duration = Duration::from_mins(1);
+
+/// Time for which a tag is not examined again that was found not to be the mirror's. During an upgrade, a node of an
+/// earlier release saves its pulls this often.
+const PUSHED_FOR: Duration = Duration::from_mins(5);
 
 /// Calls that compare a tag, by repository and tag.
 pub(super) type TagChecks = SharedCalls<(Name, Tag), Result<PulledManifest, PullError>>;
@@ -122,17 +127,67 @@ impl MirroredRepository {
         let pulled = self.resolve_tag(&Reference::Tag(tag.clone())).await?;
         let freshness = self.mirror.settings.freshness;
         let backend = &self.mirror.local().backend;
-        let pointed = backend.tagged(&self.name, tag).await;
-        let has_moved = !matches!(pointed, Ok(Some(digest)) if digest == pulled.digest);
+        let link = layout::tag_current(&self.name, tag);
+        // A tag that cannot be read may have been pushed: it is not written.
+        let Ok(pointed) = backend.read_link(&link).await else {
+            return Ok(pulled);
+        };
         // Without `freshness`, no request needs the time of this comparison.
-        if has_moved || !freshness.is_zero() {
+        if freshness.is_zero() && pointed.as_ref() == Some(&pulled.digest) {
+            return Ok(pulled);
+        }
+        let pushed = match pointed {
+            None => None,
+            Some(digest) => match Box::pin(self.is_pushed_tag(tag, &digest)).await {
+                Ok(is_pushed) => is_pushed.then_some(digest),
+                Err(error) => {
+                    tracing::warn!(%error, name = %self.name, %tag, "could not find out whether a mirror has fetched a tag: it stays as it is");
+                    Some(digest)
+                }
+            },
+        };
+        let served = if let Some(digest) = pushed {
+            let stored = self.cached_manifest(&Reference::Digest(digest)).await;
+            PulledManifest::cached(&stored.ok_or(PullError::NotFound)?)
+        } else {
             let PulledManifest { digest, bytes, .. } = &pulled;
             self.store_manifest(digest, bytes, Some(tag), moves).await;
-            let key = (self.name.clone(), tag.clone());
-            let checked = &self.mirror.checked_tags;
-            checked.insert(key, digest.clone(), freshness);
+            pulled
+        };
+        let key = (self.name.clone(), tag.clone());
+        let checked = &self.mirror.checked_tags;
+        checked.insert(key, served.digest.clone(), freshness);
+        Ok(served)
+    }
+
+    /// Whether a tag leads to a manifest, and no mirror is known to have pointed it there: then it is never moved.
+    pub(super) async fn is_pushed_tag(
+        &self,
+        tag: &Tag,
+        digest: &Digest,
+    ) -> Result<bool, CollectError> {
+        let backend = &self.mirror.local().backend;
+        let (store, name) = (&*backend.store, &self.name);
+        // The CNCF registry leaves such tags in its cache.
+        let Some(linked) = backend.linked_at(name, digest).await? else {
+            return Ok(false);
+        };
+        let record = FetchRecord::Tag(tag.clone(), digest.clone());
+        if record.holds(store, name, Some(linked)).await? {
+            return Ok(false);
         }
-        Ok(pulled)
+        let key = (name.clone(), tag.clone());
+        if self.mirror.pushed_tags.get(&key).as_ref() == Some(digest) {
+            return Ok(true);
+        }
+        let (mut marker, only) = (Marker::default(), MirrorScope::One(name.clone()));
+        let holdings = backend.eviction.read_holdings(store, &mut marker, &only);
+        let is_pushed = !holdings.await?.iter().all(|it| it.is_fetched_tag(tag));
+        if is_pushed {
+            let pushed = &self.mirror.pushed_tags;
+            pushed.insert(key, digest.clone(), PUSHED_FOR);
+        }
+        Ok(is_pushed)
     }
 
     /// A HEAD, which registries do not count as a pull, and a GET of the manifest if the store lacks it.

@@ -69,7 +69,7 @@ impl Bench {
             registries: registries.collect(),
             measured: Some((metrics, roadstead_telemetry::system_clock())),
         };
-        let registry = Registry::build(store, metadata, config).await;
+        let registry = Box::pin(Registry::build(store, metadata, config)).await;
         let registry = registry.unwrap();
         Self {
             upstream,

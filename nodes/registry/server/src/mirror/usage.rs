@@ -4,6 +4,7 @@
 //! latest use of each digest counts. So the files need no order and no lock, and a node that dies takes the uses of a few
 //! minutes with it.
 
+mod earlier_caches;
 mod last_uses;
 mod scheduler_state;
 
@@ -19,6 +20,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::node_files::{self, NodeFiles};
+pub(crate) use earlier_caches::EarlierCaches;
 pub(crate) use last_uses::{LastUses, UseKey, use_key};
 use scheduler_state::read_scheduler_state;
 
@@ -114,7 +116,7 @@ impl MirrorUsage {
             self.uses().merge(state);
             saved.has_scheduler_state = true;
         }
-        let others = saved.files.others(store).await?;
+        let mut others = saved.files.others(store).await?;
         for path in &others {
             if !saved.merged.contains(path)
                 && let Some(uses) = read(store, path).await?
@@ -126,6 +128,8 @@ impl MirrorUsage {
         drop(saved);
         // The file of this process then has all of them.
         self.save(store).await?;
+        // They tell which content an earlier release has fetched.
+        others.retain(|path| !node_files::is_of_earlier_release(path));
         let saved = self.files.lock().await;
         saved.files.remove_replaced(store, self.now(), others).await
     }

@@ -195,6 +195,7 @@ fn the_space_of_mirrors_is_shown_or_explained() {
         bytes: 1_234_567_890,
         limit: None,
         traffic: roadstead_registry::MirrorTraffic::default(),
+        unmanaged: Vec::new(),
         evicted_images: 0,
         evicted_bytes: 0,
     };

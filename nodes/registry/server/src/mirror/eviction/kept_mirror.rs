@@ -1,6 +1,7 @@
 //! The cache of one mirror: its rules, its pins and its space.
 
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
 
 use roadstead_auth::NamePatterns;
 use roadstead_config::MirrorSettings;
@@ -11,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::pins::PinnedImages;
 use super::plan::{CachedAmount, KeepRules, UsedRepository};
 use super::space::SpaceAccount;
+use super::unmanaged::UnmanagedRepository;
 use crate::mirror::traffic::{MirrorTraffic, TrafficAccount};
 
 /// The space that a mirror takes, and its traffic.
@@ -27,6 +29,9 @@ pub struct MirrorSpaceStatus {
     /// The sum over all nodes.
     #[serde(default)]
     pub traffic: MirrorTraffic,
+    /// Not part of `images` and `bytes`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unmanaged: Vec<UnmanagedRepository>,
     /// Images and bytes that this process has evicted.
     #[serde(skip)]
     pub evicted_images: u64,
@@ -42,6 +47,8 @@ pub(super) struct KeptMirror {
     upstream: String,
     pub(super) space: SpaceAccount,
     pub(super) traffic: TrafficAccount,
+    /// As of the last reading of all mirrors by this process.
+    pub(super) unmanaged: Mutex<Vec<UnmanagedRepository>>,
     evicted_images: AtomicU64,
     evicted_bytes: AtomicU64,
 }
@@ -62,6 +69,7 @@ impl KeptMirror {
             upstream: settings.remote_url.to_string(),
             space: SpaceAccount::new(settings.max_size),
             traffic: TrafficAccount::default(),
+            unmanaged: Mutex::default(),
             evicted_images: AtomicU64::default(),
             evicted_bytes: AtomicU64::default(),
         }
@@ -75,6 +83,10 @@ impl KeptMirror {
 
     pub(super) fn space(&self) -> MirrorSpaceStatus {
         let CachedAmount { images, bytes } = self.space.amount();
+        let unmanaged = self
+            .unmanaged
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         MirrorSpaceStatus {
             mirror: self.prefix.as_ref().map_or("", Name::as_str).to_owned(),
             upstream: self.upstream.clone(),
@@ -82,6 +94,7 @@ impl KeptMirror {
             bytes,
             limit: self.space.limit(),
             traffic: self.traffic.total(),
+            unmanaged: unmanaged.clone(),
             evicted_images: self.evicted_images.load(Ordering::Relaxed),
             evicted_bytes: self.evicted_bytes.load(Ordering::Relaxed),
         }

@@ -37,6 +37,8 @@ pub(crate) struct PinnedImages {
     /// As operators named them, sorted.
     pub(crate) names: Vec<ImageName>,
     repositories: HashMap<Name, RepositoryPins>,
+    /// A pin that cannot be read may be of any image.
+    has_unreadable: bool,
 }
 
 impl PinnedImages {
@@ -46,13 +48,23 @@ impl PinnedImages {
             Err(StoreError::NotFound(_)) => return Ok(Self::default()),
             entries => entries?,
         };
-        let paths = entries.iter().map(|entry| directory.join(&entry.name));
+        let names = entries.iter().map(|entry| &entry.name);
+        let names = names.filter(|name| Digest::from_parts(Algorithm::Sha256, name).is_ok());
+        let paths = names.map(|name| directory.join(name));
         let paths: Vec<StorePath> = paths.collect::<Result<_, _>>().map_err(damaged)?;
         let reads: Vec<_> = paths.iter().map(|path| read_pin(store, path)).collect();
         let reads = stream::iter(reads).buffer_unordered(AT_ONCE);
         let pins: Vec<_> = reads.try_collect().await?;
         let mut pinned = Self::default();
-        for (name, digest) in pins.into_iter().flatten() {
+        for pin in pins {
+            let (name, digest) = match pin {
+                StoredPin::Of(name, digest) => (name, digest),
+                StoredPin::Removed => continue,
+                StoredPin::Unreadable => {
+                    pinned.has_unreadable = true;
+                    continue;
+                }
+            };
             let repository = pinned
                 .repositories
                 .entry(name.repository.clone())
@@ -67,7 +79,7 @@ impl PinnedImages {
 
     pub(crate) fn has_all_of(&self, repository: &Name) -> bool {
         let pins = self.repositories.get(repository);
-        pins.is_some_and(|pins| pins.has_all)
+        self.has_unreadable || pins.is_some_and(|pins| pins.has_all)
     }
 
     /// The pinned ones of these manifests.
@@ -85,20 +97,25 @@ impl PinnedImages {
     }
 }
 
-/// The image, and its digest if it is cached. `None` for a pin that was removed meanwhile, or whose format is unknown.
-async fn read_pin(
-    store: &dyn Driver,
-    path: &StorePath,
-) -> Result<Option<(ImageName, Option<Digest>)>, StoreError> {
-    let content = match store.get(path, FILE_LIMIT).await {
-        Err(StoreError::NotFound(_)) => return Ok(None),
+/// The content of a pin's file.
+enum StoredPin {
+    /// The image, and its digest if it is cached.
+    Of(ImageName, Option<Digest>),
+    Removed,
+    Unreadable,
+}
+
+async fn read_pin(store: &dyn Driver, file: &StorePath) -> Result<StoredPin, StoreError> {
+    let content = match store.get(file, FILE_LIMIT).await {
+        Err(StoreError::NotFound(_)) => return Ok(StoredPin::Removed),
         content => content?,
     };
     let text = String::from_utf8_lossy(&content);
     let name = text.strip_prefix(HEADER).map(str::trim_end);
-    let Some(name) = name.and_then(|name| name.parse::<ImageName>().ok()) else {
-        tracing::warn!(file = %path, "ignored the pin of an image: a newer release wrote it");
-        return Ok(None);
+    let name = name.and_then(|name| name.parse::<ImageName>().ok());
+    let Some(name) = name.filter(|name| path(name).is_ok_and(|path| path == *file)) else {
+        tracing::warn!(%file, "the pin of an image is damaged, or a newer release wrote it: mirrors evict nothing until the file is removed");
+        return Ok(StoredPin::Unreadable);
     };
     let digest = match &name.reference {
         None => None,
@@ -112,7 +129,7 @@ async fn read_pin(
             }
         }
     };
-    Ok(Some((name, digest)))
+    Ok(StoredPin::Of(name, digest))
 }
 
 pub(crate) async fn add(store: &dyn Driver, image: &ImageName) -> Result<(), StoreError> {
@@ -165,5 +182,18 @@ mod tests {
         assert!(!pins.has_all_of(&image.repository));
         assert!(remove(&store, &image).await.unwrap());
         assert!(!remove(&store, &image).await.unwrap());
+    }
+
+    #[tokio::test]
+    async fn a_damaged_pin_holds_for_all_images() {
+        let store = MemoryDriver::new();
+        let image: ImageName = "hub/a:1".parse().unwrap();
+        let damaged = Put {
+            path: path(&image).unwrap(),
+            content: format!("{HEADER}hub/b:1\n").into(),
+        };
+        store.put(vec![damaged]).await.unwrap();
+        let pins = PinnedImages::read(&store).await.unwrap();
+        assert!(pins.has_all_of(&image.repository));
     }
 }

@@ -4,8 +4,10 @@ use std::fmt;
 use std::sync::Arc;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use roadstead_garbage::FetchRecord;
 
 use super::{EvictedRepository, Eviction};
+use crate::backend::Backend;
 use crate::blobs::Blobs;
 use crate::error::RegistryError;
 use crate::manifests::Manifests;
@@ -16,6 +18,7 @@ const AT_ONCE: usize = 16;
 /// Carries out evictions. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Evictor {
+    pub(crate) backend: Backend,
     pub(crate) eviction: Arc<Eviction>,
     pub(crate) manifests: Arc<Manifests>,
     pub(crate) blobs: Arc<Blobs>,
@@ -52,17 +55,24 @@ impl Evictor {
         } = links;
         let removals = manifests.iter().map(|digest| async move {
             let mut untagged = Vec::new();
-            self.manifests.remove(name, digest, &mut untagged).await
+            self.manifests.remove(name, digest, &mut untagged).await?;
+            self.backend.forget_fetched(name, digest, untagged).await?;
+            Ok::<_, RegistryError>(())
         });
         all(removals.collect()).await?;
-        let removals = layers.iter().map(|digest| self.blobs.remove(name, digest));
+        let removals = layers.iter().map(|digest| async move {
+            self.blobs.remove(name, digest).await?;
+            let record = FetchRecord::Layer(digest.clone());
+            record.remove(&*self.backend.store, name).await?;
+            Ok::<_, RegistryError>(())
+        });
         all(removals.collect()).await
     }
 }
 
 /// Waits for all removals, some at a time.
 async fn all(
-    removals: Vec<impl Future<Output = Result<Option<()>, RegistryError>>>,
+    removals: Vec<impl Future<Output = Result<(), RegistryError>>>,
 ) -> Result<(), RegistryError> {
     let mut removals = stream::iter(removals).buffer_unordered(AT_ONCE);
     while removals.try_next().await?.is_some() {}

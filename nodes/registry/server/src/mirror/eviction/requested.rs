@@ -1,7 +1,6 @@
 //! Cached images as operators see them, and evictions that they ask for.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::atomic::Ordering;
 
 use roadstead_garbage::{CachedRepository, DigestId, Marker, MirrorScope};
 use roadstead_metadata::Timestamp;
@@ -49,6 +48,8 @@ pub(crate) struct RequestedEviction {
     pub(crate) evicted: CachedAmount,
     /// Whether pinned images of the repository stay.
     pub(crate) has_pinned: bool,
+    /// The same for content that no mirror is known to have fetched.
+    pub(crate) has_unmanaged: bool,
 }
 
 /// The content of mirrors at one moment.
@@ -179,6 +180,7 @@ impl Eviction {
             result: RequestedEviction {
                 evicted,
                 has_pinned,
+                has_unmanaged: false,
             },
         })
     }
@@ -220,7 +222,8 @@ impl Evictor {
         let eviction = &self.eviction;
         let mut marker = Marker::default();
         let only = MirrorScope::One(repository.clone());
-        let mut content = marker.read_mirrors(store, &only).await?;
+        let read = eviction.read_content(store, &mut marker, &only).await?;
+        let (mut content, has_unmanaged) = (read.cached, !read.unmanaged.is_empty());
         let cached = content.repositories.pop().ok_or(OperatorError::NotCached)?;
         let _removal = eviction.removals.lock().await;
         let pins = PinnedImages::read(store).await?;
@@ -230,13 +233,19 @@ impl Evictor {
             pins: &pins,
             now: eviction.usage.now(),
         };
-        let plan = eviction.plan_requested(cached, reference, tags, &read)?;
+        let plan = match eviction.plan_requested(cached, reference, tags, &read) {
+            Err(OperatorError::NotCached) if has_unmanaged => Err(OperatorError::Unmanaged),
+            plan => plan,
+        }?;
         evicted_data::write(store, &plan.unlinked).await?;
         self.remove_links(&plan.links).await?;
         if let Some(mirror) = eviction.mirror(repository) {
             mirror.count_evicted(plan.result.evicted);
         }
-        eviction.requested.fetch_add(1, Ordering::Relaxed);
-        Ok(plan.result)
+        eviction.request_pass();
+        Ok(RequestedEviction {
+            has_unmanaged: has_unmanaged && reference.is_none(),
+            ..plan.result
+        })
     }
 }

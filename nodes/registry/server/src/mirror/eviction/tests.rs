@@ -196,7 +196,13 @@ impl TestMirror {
             content_type: None,
             bytes: json.into(),
         };
-        let pushed = self.registry.manifests().push(push).await.unwrap();
+        let manifests = self.registry.manifests();
+        let pushed = if repository == APP {
+            manifests.push(push).await.unwrap()
+        } else {
+            let moves = self.registry.tags().begin_moves(push.name, &[], None);
+            manifests.push_fetched(push, moves).await.unwrap()
+        };
         self.pull(repository, &pushed.digest);
         pushed.digest
     }
@@ -368,4 +374,19 @@ fn pins_are_written_for_names_of_the_mirrored_registry() {
     assert!(!is_pinned(Some("hub"), "hub/library/redis"));
     assert!(is_pinned(None, "library/postgres"));
     assert!(!is_pinned(None, "hub/library/postgres"));
+}
+
+#[test]
+fn the_rules_of_the_longest_prefix_apply() {
+    let config = Config {
+        mirrors: vec![
+            settings(Some("hub"), hours(1)),
+            settings(Some("hub/slow"), hours(100)),
+        ],
+        ..Config::default()
+    };
+    let eviction = Eviction::new(&config, system_clock());
+    let ttl = |repository| eviction.mirror(&name(repository)).unwrap().rules.ttl;
+    assert_eq!(ttl("hub/slow/a"), hours(100).ttl);
+    assert_eq!(ttl("hub/other/a"), hours(1).ttl);
 }

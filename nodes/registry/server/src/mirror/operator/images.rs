@@ -39,7 +39,8 @@ impl Registry {
     pub(super) async fn count_cached(&self) -> Result<Vec<MirrorSpaceStatus>, OperatorError> {
         let (eviction, store) = (&self.backend.eviction, &*self.backend.store);
         let mut marker = Marker::default();
-        let content = marker.read_mirrors(store, &eviction.repositories).await?;
+        let content = eviction.read_content(store, &mut marker, &eviction.repositories);
+        let content = content.await?.cached;
         let now = eviction.usage.now();
         let no_pins = PinnedImages::default();
         let plan = eviction.plan(content, &no_pins, &marker, now).await;
@@ -67,7 +68,10 @@ impl Registry {
         let is_wanted = |image: &ImageName| reference.is_none() || image.reference == reference;
         eviction.usage.merge(store, eviction.cncf_ttl()).await?;
         let mut marker = Marker::default();
-        let content = marker.read_mirrors(store, &scope).await?;
+        let content = eviction
+            .read_content(store, &mut marker, &scope)
+            .await?
+            .cached;
         let pins = PinnedImages::read(store).await?;
         let read = ReadRepositories {
             marker: &marker,
@@ -138,10 +142,13 @@ impl Registry {
         let RequestedEviction {
             evicted: CachedAmount { images, bytes },
             has_pinned,
+            has_unmanaged,
         } = evictor.evict_requested(store, wanted, &tags).await?;
         tracing::info!(%image, images, bytes, "evicted cached images on request");
         let text = if has_pinned {
             "evicted, except for pinned images"
+        } else if has_unmanaged {
+            "evicted, except for content that no mirror is known to have fetched"
         } else {
             "evicted"
         };

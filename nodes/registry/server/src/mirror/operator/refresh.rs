@@ -64,6 +64,11 @@ impl Registry {
         tag: &Tag,
     ) -> Result<(Option<Digest>, Digest), OperatorError> {
         let before = self.backend.tagged(&repository.name, tag).await?;
+        if let Some(before) = &before
+            && repository.is_pushed_tag(tag, before).await?
+        {
+            return Err(OperatorError::Unmanaged);
+        }
         let digest = repository.ask_for_tag(tag).await?.digest;
         let now = self.backend.tagged(&repository.name, tag).await?;
         if now.as_ref() == Some(&digest) {

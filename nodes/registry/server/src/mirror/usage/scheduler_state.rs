@@ -32,8 +32,7 @@ pub(super) async fn read_scheduler_state(
     store: &dyn Driver,
     ttl: Duration,
 ) -> Result<LastUses, StoreError> {
-    let path: Result<StorePath, _> = STATE.parse();
-    let path = path.map_err(|_impossible| StoreError::Damaged)?;
+    let path = path()?;
     let content = match store.get(&path, STATE_LIMIT).await {
         Err(StoreError::NotFound(_)) => return Ok(LastUses::default()),
         Err(StoreError::TooLarge { .. }) => {
@@ -49,6 +48,20 @@ pub(super) async fn read_scheduler_state(
         tracing::warn!(file = %path, "could not read the CNCF registry's cache state: cached images count as last used when they were stored");
     }
     Ok(parsed.unwrap_or_default())
+}
+
+/// `None` if there is no such file.
+pub(super) async fn scheduler_state_written(
+    store: &dyn Driver,
+) -> Result<Option<Timestamp>, StoreError> {
+    match store.stat(&path()?).await {
+        Err(StoreError::NotFound(_)) => Ok(None),
+        stat => Ok(stat?.modified.map(Timestamp::from)),
+    }
+}
+
+fn path() -> Result<StorePath, StoreError> {
+    STATE.parse().map_err(|_impossible| StoreError::Damaged)
 }
 
 fn parse(content: &[u8], ttl: Duration) -> Option<LastUses> {

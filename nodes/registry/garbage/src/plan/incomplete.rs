@@ -1,0 +1,98 @@
+//! Images that lack a part: the listings of a mark show them at no further cost.
+
+use std::collections::HashSet;
+
+use super::Planner;
+use crate::digest_ids::{DigestId, DigestSet};
+use crate::implied::halves;
+use crate::mark::DamagedEntry;
+use crate::references::ManifestRefs;
+use crate::refusal::CollectRefusal;
+use crate::retention::{Repository, Revision};
+use crate::{LAYERS, REVISIONS, digest_path};
+
+/// What the listings of layers and blobs have found.
+#[derive(Default)]
+pub(super) struct FoundParts {
+    /// Referenced layers with a link. A manifest may name others that clients fetch from another server.
+    linked: DigestSet,
+    /// Referenced layers without a link, with the index of their repository.
+    unlinked: Vec<(usize, DigestId)>,
+    pub(super) stored: DigestSet,
+}
+
+/// The pushed manifests of a repository that stay.
+fn staying<'a>(repository: &'a Repository, kept: &'a [bool]) -> impl Iterator<Item = &'a Revision> {
+    let revisions = repository.revisions.iter().zip(kept);
+    revisions
+        .filter_map(|(revision, is_kept)| (*is_kept && !revision.is_fetched).then_some(revision))
+}
+
+impl Planner<'_> {
+    /// Compares the links to layers with the manifests. `own` are the links that hold the digest in their path.
+    pub(super) fn note_links(&mut self, at: usize, links: &HashSet<DigestId>, own: &[DigestId]) {
+        let repository = &self.plan.repositories[at];
+        if repository.is_mirror {
+            return;
+        }
+        for id in own {
+            self.parts.linked.add(*id);
+        }
+        let manifests = &self.inventory.manifests;
+        let refs = staying(repository, &self.plan.kept[at]);
+        let refs = refs.filter_map(|revision| manifests.get(&revision.content));
+        let blobs = refs.flat_map(ManifestRefs::blobs).copied();
+        let unlinked: HashSet<DigestId> = blobs.filter(|id| !links.contains(id)).collect();
+        let unlinked = unlinked.into_iter().map(|id| (at, id));
+        self.parts.unlinked.extend(unlinked);
+        let implied = repository.implied.all.iter();
+        for id in implied.filter(|id| !repository.implied.tagged.contains(id)) {
+            let blobs = manifests.get(id).map_or(&[][..], ManifestRefs::blobs);
+            if blobs.iter().any(|blob| links.contains(blob)) {
+                let digest = self.inventory.digests.digest(*id);
+                self.plan.damaged.push(DamagedEntry {
+                    path: format!("{}/{REVISIONS}/{}", repository.path, digest_path(&digest)),
+                    refusal: CollectRefusal::UnlinkedManifest(digest),
+                    repair: None,
+                });
+            }
+        }
+    }
+
+    /// Names the missing layers, after the blobs were listed. A blob whose name is nearly that of a missing one stays.
+    pub(super) fn report_incomplete(&mut self) {
+        let (digests, parts) = (&self.inventory.digests, &self.parts);
+        let unlinked = parts.unlinked.iter().copied();
+        let mut lacking: Vec<_> = unlinked
+            .filter(|(_, id)| parts.stored.contains(*id))
+            .collect();
+        let mut similar = HashSet::new();
+        for (at, repository) in self.plan.repositories.iter().enumerate() {
+            let mut missing = HashSet::new();
+            for revision in staying(repository, &self.plan.kept[at]) {
+                let refs = self.inventory.manifests.get(&revision.content);
+                let children = refs.map_or(&[][..], ManifestRefs::children).iter();
+                let all = children.chain([&revision.content]).copied();
+                missing.extend(all.filter(|id| !parts.stored.contains(*id)));
+            }
+            for id in missing {
+                similar.extend(halves(&digests.digest(id)).map(str::to_owned));
+                if parts.linked.contains(id) && !repository.is_mirror {
+                    lacking.push((at, id));
+                }
+            }
+        }
+        for (at, id) in lacking {
+            let (repository, digest) = (&self.plan.repositories[at].path, digests.digest(id));
+            self.plan.damaged.push(DamagedEntry {
+                path: format!("{repository}/{LAYERS}/{}", digest_path(&digest)),
+                refusal: CollectRefusal::MissingLayer(digest),
+                repair: None,
+            });
+        }
+        self.plan.blobs.retain(|blob| {
+            let halves = halves(&blob.digest);
+            !halves.iter().any(|half| similar.contains(*half))
+        });
+    }
+}

@@ -1,0 +1,72 @@
+//! Hands content over to a mirror that it is not known to have fetched.
+
+use std::collections::HashSet;
+
+use roadstead_garbage::{DigestId, FetchRecord, Marker, MirrorHoldings, MirrorScope};
+use roadstead_oci::Reference;
+
+use super::{ImageName, ImageOutcome, ImageResult, OperatorError, Replies, done, report};
+use crate::Registry;
+
+impl Registry {
+    /// Adopts all content of all mirrors.
+    pub(super) async fn adopt_all(&self, replies: &Replies) -> Result<(), OperatorError> {
+        let (eviction, store) = (&self.backend.eviction, &*self.backend.store);
+        let mut marker = Marker::default();
+        let all = eviction.read_holdings(store, &mut marker, &eviction.repositories);
+        for holdings in all.await? {
+            let repository = holdings.content.name.clone();
+            if !holdings.split().1.links.is_empty() {
+                let image = ImageName {
+                    repository,
+                    reference: None,
+                };
+                report(&image, self.adopt(&image).await, replies).await;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn adopt(&self, image: &ImageName) -> Result<ImageResult, OperatorError> {
+        let (_, image) = self.mirrored(image)?;
+        let (eviction, store) = (&self.backend.eviction, &*self.backend.store);
+        let (name, mut marker) = (&image.repository, Marker::default());
+        let only = MirrorScope::One(name.clone());
+        let holdings = eviction.read_holdings(store, &mut marker, &only).await?;
+        let mut holdings = holdings.into_iter().next().ok_or(OperatorError::NoImage)?;
+        let adopted = self.named_content(&image, &holdings, &marker).await?;
+        if adopted.is_empty() {
+            return Err(OperatorError::NoImage);
+        }
+        // Before the records: the content gets a whole `ttl`.
+        for id in &adopted {
+            eviction.used(name, &marker.digest(*id));
+        }
+        eviction.usage.save(store).await?;
+        FetchRecord::write(store, name, &holdings.adopt(&adopted, &marker)).await?;
+        eviction.request_pass();
+        tracing::info!(%image, "handed content over to its mirror on request");
+        let text = "adopted: the mirror may evict it, and its tags follow the upstream";
+        Ok(done(image, ImageOutcome::Adopted, text))
+    }
+
+    /// The manifests and layers of an image, or of a repository.
+    async fn named_content(
+        &self,
+        image: &ImageName,
+        holdings: &MirrorHoldings,
+        marker: &Marker,
+    ) -> Result<HashSet<DigestId>, OperatorError> {
+        let digest = match &image.reference {
+            Some(Reference::Tag(tag)) => self.backend.tagged(&image.repository, tag).await?,
+            Some(Reference::Digest(digest)) => Some(digest.clone()),
+            None => None,
+        };
+        let manifests = holdings.content.manifests.iter().map(|it| it.link.name);
+        if image.reference.is_none() {
+            let layers = holdings.content.layers.iter().map(|it| it.name);
+            return Ok(manifests.chain(layers).collect());
+        }
+        Ok(holdings.below(manifests.filter(|id| Some(marker.digest(*id)) == digest)))
+    }
+}
