@@ -5,4 +5,6 @@ mod immutable;
 mod pulls;
 mod quotas;
 mod runs;
+mod settings;
+mod times;
 mod untagged;

@@ -185,6 +185,15 @@ impl Seaweed {
         said.matches(&format!("<Key>{key}</Key>")).count()
     }
 
+    /// Stores a file as an object.
+    #[track_caller]
+    pub fn put(&self, key: &str, file: &std::path::Path) {
+        let put = self.curl().arg("--fail").arg("--upload-file").arg(file);
+        put.args(["--header", "x-amz-content-sha256: UNSIGNED-PAYLOAD"])
+            .arg(self.url(key))
+            .ok();
+    }
+
     /// The number of unfinished multipart uploads.
     #[track_caller]
     pub fn multiparts(&self) -> usize {

@@ -13,10 +13,10 @@ use anyhow::{Result, anyhow, bail};
 use clap::{Args, Subcommand};
 use roadstead_config::Config;
 use roadstead_metadata::{
-    AdminError, BUDGET, ClusterCommand, ClusterOutcome, Command as Proposal, Metadata as _,
+    AdminError, BUDGET, ClusterCommand, ClusterOutcome, Command as Proposal, Metadata as _, Nodes,
     Outcome, RemoteMetadata, RemoteOptions, boot_clock,
 };
-use roadstead_registry::{MirrorSpaceStatus, read_mirror_space};
+use roadstead_registry::{MirrorSpaceStatus, read_mirror_space, retention_differences};
 
 use crate::wiring::storage;
 use crate::{configuration, metadata};
@@ -168,7 +168,9 @@ async fn status(remote: &RemoteMetadata, config: &Config, json: bool) -> Result<
     } else {
         None
     };
-    let view = ClusterReport::new(answers, nodes).with_mirrors(mirrors);
+    let retention = retention_problems(config, nodes.as_ref()).await;
+    let mut view = ClusterReport::new(answers, nodes).with_mirrors(mirrors);
+    view.retention = retention;
     let text = if json {
         report::json(&view)
     } else {
@@ -197,6 +199,27 @@ async fn mirror_space(config: &Config) -> Result<Vec<MirrorSpaceStatus>, String>
         .await
         .unwrap_or_else(|_elapsed| Err(anyhow!("the storage does not answer")));
     read.map_err(|error| format!("{error:#}"))
+}
+
+/// The nodes with other settings for retention, if the configuration has rules, and the storage of the nodes.
+async fn retention_problems(config: &Config, nodes: Option<&Nodes>) -> Vec<String> {
+    let Some(nodes) = nodes.filter(|_| config.retention.is_some()) else {
+        return Vec::new();
+    };
+    let reading = async {
+        match storage::open_to_read(config).await? {
+            Some(store) => Ok(retention_differences(&*store, nodes).await?),
+            None => Ok(Vec::new()),
+        }
+    };
+    let read: Result<_> = tokio::time::timeout(STATUS_WITHIN, reading)
+        .await
+        .unwrap_or_else(|_elapsed| Err(anyhow!("the storage does not answer")));
+    read.unwrap_or_else(|error| {
+        vec![format!(
+            "the nodes' settings for retention are unknown: {error:#}"
+        )]
+    })
 }
 
 async fn drain(remote: &RemoteMetadata, addr: String, on: bool) -> Result<ExitCode> {

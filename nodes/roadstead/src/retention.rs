@@ -3,17 +3,19 @@
 //! A preview reads the storage by itself. The registry or cluster that serves the storage removes and restores tags;
 //! without one, this process does.
 
+mod answer;
+
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use anyhow::{Context as _, Result, anyhow, bail};
+use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
 use roadstead_config::{Config, DriverKind};
 use roadstead_registry::{
-    DONE, FAILED, ImageReference, Registry, RepositoryDecisions, RetentionCommand,
+    ImageReference, Registry, RepositoryDecisions, RetentionCommand, RetentionFingerprint,
     RetentionPlanner, StoreRequest, TagSelection,
 };
 use roadstead_retention::Decision;
@@ -25,6 +27,7 @@ use crate::serve::collect_socket;
 use crate::table::columns;
 use crate::wiring::storage::{self, OpenStorage};
 use crate::{configuration, log, untagged};
+use answer::{RetentionAnswer, warn};
 
 /// Hex digits of a digest in the table.
 const SHORT: usize = 12;
@@ -51,8 +54,8 @@ pub(crate) enum Action {
     },
     /// Remove all tags that no rule keeps.
     ///
-    /// Runs at once, also if the rules are new, and whatever the number of tags. If a registry serves the storage, it
-    /// removes them.
+    /// Runs at once, also if the rules are new, and whatever the number of tags, and so confirms what scheduled runs wait
+    /// for. If a registry serves the storage, it removes them; it refuses if its settings differ from the file's.
     Run,
     /// Restore removed tags within `retention.undo`. Without an image, list those that can be restored.
     #[command(
@@ -87,7 +90,9 @@ pub(crate) fn run(options: RetentionArguments, action: Action) -> Result<ExitCod
             Action::Preview { json } => {
                 return runtime.block_on(preview(&loaded.config, json));
             }
-            Action::Run => vec![RetentionCommand::Run],
+            Action::Run => vec![RetentionCommand::RunWith(RetentionFingerprint::of(
+                &loaded.config,
+            ))],
             Action::Restore { images } if images.is_empty() => vec![RetentionCommand::List],
             Action::Restore { images } => in_parts(&images, RetentionCommand::Restore),
             Action::Mark { images } => in_parts(&images, RetentionCommand::Mark),
@@ -96,7 +101,7 @@ pub(crate) fn run(options: RetentionArguments, action: Action) -> Result<ExitCod
             if let DriverKind::Filesystem { root, .. } = &loaded.config.storage.driver
                 && let Ok(server) = UnixStream::connect(collect_socket::path(root))
             {
-                return ask(server, command);
+                return ask(server, &loaded.config, command);
             }
             runtime.block_on(carry_out_or_ask(&loaded.config, &instance, command))
         };
@@ -139,7 +144,7 @@ async fn preview(config: &Config, json: bool) -> Result<()> {
     let planner = RetentionPlanner::new(store, config);
     let planner = planner.context("retention: the configuration has no rules")?;
     let (mut walk, mut all, mut going) = (planner.walk().await?, 0, 0);
-    let mut out = std::io::stdout().lock();
+    let (mut out, mut warnings) = (std::io::stdout().lock(), Vec::new());
     while let Some(decided) = walk.next().await? {
         let decisions = decided.images.iter().map(|(_, decision)| decision);
         going += decisions.filter(|decision| decision.removes()).count();
@@ -158,8 +163,23 @@ async fn preview(config: &Config, json: bool) -> Result<()> {
             "{}",
             untagged::previewed(decided.name.as_str(), &untagged, json)
         )?;
+        warnings.extend(decided.warning());
+    }
+    warnings.extend(walk.unmatched_patterns());
+    for warning in &warnings {
+        if json {
+            warn(warning);
+        } else {
+            writeln!(out, "warning: {warning}")?;
+        }
     }
     if !json {
+        if !warnings.is_empty() {
+            writeln!(
+                out,
+                "`roadstead retention run` carries out these decisions, and confirms them"
+            )?;
+        }
         writeln!(out, "{going} of {all} tags would be removed")?;
     }
     Ok(())
@@ -198,27 +218,16 @@ fn objects(decided: &RepositoryDecisions) -> String {
 }
 
 /// Asks through the socket in the storage root.
-fn ask(mut server: UnixStream, command: &RetentionCommand) -> Result<()> {
+fn ask(mut server: UnixStream, config: &Config, command: &RetentionCommand) -> Result<()> {
     let question = collect_socket::retention_question(command);
     writeln!(server, "{question}").context(UNASKED)?;
+    let mut answer = RetentionAnswer::new(config, command);
     for line in BufReader::new(server).lines() {
-        if let Some(ended) = print_line(&line.context(UNASKED)?) {
+        if let Some(ended) = answer.add(&line.context(UNASKED)?) {
             return ended;
         }
     }
-    bail!("the registry that serves the storage stopped before the end; run the command again")
-}
-
-/// The result, if this is the last line.
-fn print_line(line: &str) -> Option<Result<()>> {
-    if line == DONE {
-        return Some(Ok(()));
-    }
-    if let Some(reason) = line.strip_prefix(FAILED) {
-        return Some(Err(anyhow!("{reason}")));
-    }
-    let written = writeln!(std::io::stdout(), "{line}");
-    written.err().map(|error| Err(error.into()))
+    Err(answer.interrupted())
 }
 
 async fn carry_out_or_ask(
@@ -230,7 +239,7 @@ async fn carry_out_or_ask(
     match storage::open(config, instance).await {
         Ok(opened) => carry_out(config, opened, command).await,
         Err(refused) => match served(config).await {
-            Some(store) => ask_through_storage(store, command).await,
+            Some(store) => ask_through_storage(store, config, command).await,
             None => Err(refused).context("could not use the storage"),
         },
     }
@@ -251,7 +260,7 @@ async fn carry_out(config: &Config, opened: OpenStorage, command: &RetentionComm
         let registry = Registry::build(driver, metadata, config.clone()).await?;
         registry.begin_alone().await?;
         let print = |line: String| {
-            let _printed = print_line(&line);
+            let _no_reader = writeln!(std::io::stdout(), "{line}");
         };
         let retention = registry.retention();
         retention.carry_out(command, &print).await?;
@@ -270,12 +279,17 @@ async fn carry_out(config: &Config, opened: OpenStorage, command: &RetentionComm
     ended
 }
 
-async fn ask_through_storage(store: Arc<dyn Driver>, command: &RetentionCommand) -> Result<()> {
+async fn ask_through_storage(
+    store: Arc<dyn Driver>,
+    config: &Config,
+    command: &RetentionCommand,
+) -> Result<()> {
+    let mut answer = RetentionAnswer::new(config, command);
     let request = StoreRequest::send_retention(store, command);
     let mut request = request.await.context(UNASKED)?;
     loop {
         for line in request.next_lines().await.context(UNASKED)? {
-            if let Some(ended) = print_line(&line) {
+            if let Some(ended) = answer.add(&line) {
                 // The next request removes what is left.
                 if let Err(error) = request.remove_response().await {
                     tracing::debug!(%error, "could not remove the answered request from the storage");

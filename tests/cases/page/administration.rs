@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use roadstead_tests::{Image, Options, Registry, wait_until};
 
-use super::{Guarded, Visitor, assert_in_order};
+use super::{Guarded, Visitor, assert_in_order, between};
 
 const RETENTION: &str = "/ui/-/retention";
 
@@ -46,6 +46,31 @@ fn retention_is_previewed_confirmed_and_undone() {
         .submit(&page, RETENTION, &[("restore", "shop/api:old")])
         .expect_status(303);
     assert_eq!(repository.tags(), ["old", "v1"]);
+}
+
+#[test]
+fn a_run_refuses_a_preview_of_other_rules() {
+    let rules = "retention: {interval: 0, rules: [{repositories: [shop/**], tags: [v*, prod], keep: {always: true}}]}";
+    let mut registry = Registry::roadstead(Options::default().yaml(rules));
+    for tag in ["prod", "old"] {
+        registry
+            .repository("shop/api")
+            .push(tag, &Image::new(1).build());
+    }
+    let preview = Visitor::anonymous(registry.client()).get(RETENTION);
+    let config = std::fs::read_to_string(registry.config()).expect("a file");
+    std::fs::write(registry.config(), config.replace("prod]", "old]")).expect("a file");
+    registry.restart();
+    let visitor = Visitor::anonymous(registry.client());
+    let page = visitor.get(RETENTION);
+    assert_in_order(&page, &["matches no tag"]);
+    for (previewed, status) in [(&preview, 409), (&page, 200)] {
+        assert_eq!(registry.repository("shop/api").tags(), ["old", "prod"]);
+        let settings = between(previewed, "name=\"settings\" value=\"", '"');
+        visitor
+            .submit(&page, RETENTION, &[("sure", "1"), ("settings", &settings)])
+            .expect_status(status);
+    }
 }
 
 #[test]

@@ -102,9 +102,13 @@ fn pulls_of_a_scanner_do_not_count() {
 fn a_tag_without_pulls_goes_after_a_full_period() {
     let rules = PULLED
         .replace("1h", "2s")
-        .replace("interval: 0", "interval: 1s");
+        .replace("interval: 0", "interval: 1s")
+        .replace(
+            "}]}",
+            "}, {repositories: [team/**], tags: [kept], keep: {always: true}}]}",
+        );
     let registry = Registry::roadstead(Options::default().yaml(&rules));
-    push(&registry.client(), &["unused"]);
+    push(&registry.client(), &["kept", "unused"]);
     wait_until("the tag is removed", DEADLINE, || {
         registry
             .log()

@@ -193,3 +193,51 @@ fn each_removal_has_an_event_an_audit_line_and_a_count() {
         assert!(metrics.contains(&line), "{line}");
     }
 }
+
+#[test]
+fn a_scheduled_run_empties_no_repository() {
+    let rules = ONLY_V3.replace("interval: 0", "interval: 1s");
+    let (registry, debug) = observed(&rules);
+    let images = push(&registry.client(), &["v1", "v2"]);
+    let signature = format!("sha256-{}.sig", images[0].root().digest.hex());
+    let (app, other) = (
+        registry.repository("team/app"),
+        registry.repository("team/other"),
+    );
+    app.push(&signature, &Image::new(9).build());
+    other.push("v3", &images[0]);
+    other.push("old", &images[1]);
+    wait_until("other repositories do not wait", DEADLINE, || {
+        other.tags() == ["v3"]
+    });
+    assert_eq!(app.tags(), [signature.as_str(), "v1", "v2"]);
+    wait_until("the metric counts the tags", DEADLINE, || {
+        let metrics = debug.get("/metrics").text();
+        metrics.contains("roadstead_retention_waiting_tags 2\n")
+    });
+    let log = registry.log();
+    let is_named = |line: &str| line.contains("no rule keeps any") && line.contains("team/app");
+    assert!(log.lines().any(is_named), "{log}");
+    retention(&registry.config(), &["run"]);
+    assert_eq!(app.tags(), [signature]);
+}
+
+#[test]
+fn a_preview_and_the_first_run_name_patterns_that_match_nothing() {
+    let mut before = Registry::roadstead(Options::default());
+    push(&before.client(), &["v1", "latest"]);
+    before.stop();
+    let rules = "retention: {interval: 1s, rules: [{repositories: [team/**, taem/**], tags: [latest, 'r-*'], keep: {always: true}}]}\n";
+    let registry = Registry::roadstead(Options::default().root(before.root()).yaml(rules));
+    let preview = retention(&registry.config(), &["preview"]);
+    let warnings = preview.lines().filter(|line| line.starts_with("warning"));
+    let expected = [
+        "warning: rule 1: the pattern \"taem/**\" matches no repository",
+        "warning: rule 1: the pattern \"r-*\" matches no tag",
+    ];
+    assert_eq!(warnings.collect::<Vec<_>>(), expected);
+    wait_until("the log names them", DEADLINE, || {
+        let log = registry.log();
+        log.contains("taem/**") && log.contains("matches no tag")
+    });
+}

@@ -26,6 +26,7 @@ mod refusal;
 mod remove;
 mod removed_tags;
 mod retention;
+mod store_copy;
 mod stored;
 mod walk;
 
@@ -42,6 +43,7 @@ pub use pull_times::{ManifestKey, ManifestUse, PullTimes};
 pub use refusal::{CollectError, CollectRefusal};
 pub use remove::{TagIndexEntries, remove_objects};
 pub use removed_tags::{RemovedTag, RemovedTagList, note_removed_tags, removed_tags, store_time};
+pub use store_copy::StoreCopy;
 pub use stored::{BlobDirectory, StoredLink, StoredRepository};
 
 /// Directories of a repository.

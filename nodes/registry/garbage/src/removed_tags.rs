@@ -20,6 +20,7 @@ use crate::inventory::Inventory;
 use crate::pull_times::{ManifestKey, PullTimes};
 use crate::refusal::{CollectError, CollectRefusal};
 use crate::retention::Repository;
+use crate::store_copy::StoreCopy;
 
 const DIRECTORY: &str = "/roadstead/retention/removed";
 const HEADER: &str = "roadstead removed tags 1\n";
@@ -208,6 +209,7 @@ impl Inventory {
             return Ok(());
         }
         let now = Timestamp::from(store_time(store).await?);
+        let copy = StoreCopy::find(store).await?;
         let mut tags: Vec<&RemovedTag> = lists.iter().flat_map(|list| &list.tags).collect();
         tags.sort_unstable_by(|one, other| one.repository.cmp(&other.repository));
         for repository in repositories {
@@ -236,6 +238,7 @@ impl Inventory {
                     *last = removed.max(*last);
                 }
             }
+            repository.release_copied(copy);
         }
         Ok(())
     }

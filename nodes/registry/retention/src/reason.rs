@@ -15,6 +15,14 @@ pub enum KeepReason {
         rule: usize,
         limit: usize,
     },
+    /// The image may be among the newest: the time of its tag is not that of its push.
+    UnknownOrder {
+        rule: usize,
+        limit: usize,
+    },
+    Restored {
+        left: Duration,
+    },
     PushedWithin {
         rule: usize,
         age: Duration,
@@ -78,6 +86,11 @@ impl fmt::Display for KeepReason {
         match self {
             Self::Always { rule } => write!(f, "rule {rule}: always"),
             Self::Newest { rule, limit } => write!(f, "rule {rule}: among the newest {limit}"),
+            Self::UnknownOrder { rule, limit } => write!(
+                f,
+                "rule {rule}: may be among the newest {limit}; the order of pushes is unknown"
+            ),
+            Self::Restored { left } => write!(f, "restored; stays for another {}", Age(*left)),
             Self::PushedWithin { rule, age, limit } => {
                 let (age, limit) = (Age(*age), Age(*limit));
                 write!(f, "rule {rule}: pushed {age} ago, within {limit}")

@@ -3,7 +3,6 @@
 //! Rules only say what is kept, and any of them keeps a tag. The other tags go, but only in repositories that a rule
 //! names. In doubt a tag stays.
 
-use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::time::{Duration, SystemTime};
 
@@ -18,12 +17,47 @@ use crate::reason::{KeepReason, RemoveReason, UnmetRule};
 pub struct TaggedImage {
     pub tag: Tag,
     pub digest: Digest,
-    /// `None` if the storage does not tell.
+    /// The time of its file. `None` if the storage does not tell.
     pub pushed: Option<SystemTime>,
+    pub time: PushTime,
+    /// An operator has restored the tag.
+    pub restored_until: Option<SystemTime>,
     /// The last pull of its manifest, or of a manifest in it.
     pub pulled: Option<SystemTime>,
     /// An operator has marked the image as in use.
     pub marked_until: Option<SystemTime>,
+}
+
+/// When a tag was pushed. Only a tag with the time of its file takes a place among the newest.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PushTime {
+    OfFile,
+    /// The file is from a restoration.
+    Restored(SystemTime),
+    /// At an unknown time up to this one.
+    Before(SystemTime),
+}
+
+impl TaggedImage {
+    pub fn new(tag: Tag, digest: Digest, pushed: Option<SystemTime>) -> Self {
+        Self {
+            tag,
+            digest,
+            pushed,
+            time: PushTime::OfFile,
+            restored_until: None,
+            pulled: None,
+            marked_until: None,
+        }
+    }
+
+    /// The latest time at which it may have been pushed.
+    pub fn last_push(&self) -> Option<SystemTime> {
+        match self.time {
+            PushTime::OfFile => self.pushed,
+            PushTime::Restored(time) | PushTime::Before(time) => Some(time),
+        }
+    }
 }
 
 /// The moment of a decision, by the clock of the storage.
@@ -93,6 +127,12 @@ impl RetentionRules {
         self.0.iter().any(|rule| rule.images.has_repository(name))
     }
 
+    /// Whether the order of pushes matters in this repository.
+    pub fn has_newest(&self, name: &Name) -> bool {
+        let mut counting = self.0.iter().filter(|rule| rule.keep.newest.is_some());
+        counting.any(|rule| rule.images.has_repository(name))
+    }
+
     /// The shortest `pulledwithin`.
     pub fn shortest_pull_period(&self) -> Option<Duration> {
         self.0.iter().filter_map(|it| it.keep.pulled_within).min()
@@ -116,26 +156,30 @@ impl RetentionRules {
 impl<'a> RankedRule<'a> {
     fn new(rule: &'a Rule, images: &'a [TaggedImage]) -> Self {
         let mut pushed: HashMap<&Digest, Option<SystemTime>> = HashMap::new();
+        let mut certain: HashMap<&Digest, Option<SystemTime>> = HashMap::new();
         if rule.keep.newest.is_some() {
             let ranked = images
                 .iter()
                 .filter(|image| rule.images.has_tag(&image.tag) && image.subject().is_none());
             for image in ranked {
-                let last = pushed.entry(&image.digest).or_insert(image.pushed);
-                // An unknown time counts as the latest.
-                *last = last.zip(image.pushed).map(|(one, other)| one.max(other));
+                let own = image.last_push();
+                let last = pushed.entry(&image.digest).or_insert(own);
+                // An unknown time may be the latest.
+                *last = last.zip(own).map(|(one, other)| one.max(other));
+                if image.time == PushTime::OfFile {
+                    let last = certain.entry(&image.digest).or_default();
+                    *last = own.max(*last);
+                }
             }
         }
-        let mut pushed: Vec<_> = pushed.into_iter().collect();
-        pushed.sort_unstable_by_key(|(digest, last)| (last.is_some(), Reverse(*last), *digest));
-        let (mut places, mut shared) = (HashMap::new(), (0, None));
-        for ((digest, last), place) in pushed.into_iter().zip(1..) {
-            // Some stores tell whole seconds: images of the same time share the better place.
-            if shared.1 != Some(last) {
-                shared = (place, Some(last));
-            }
-            places.insert(digest, shared.0);
-        }
+        let mut certain: Vec<SystemTime> = certain.into_values().flatten().collect();
+        certain.sort_unstable();
+        // Only images that are certainly newer count. Some stores tell whole seconds: images of the same time share the
+        // better place.
+        let newer = |last| certain.len() - certain.partition_point(|other| *other <= last);
+        let places = pushed.into_iter();
+        let places = places.map(|(digest, last)| (digest, 1 + last.map_or(0, newer)));
+        let places = places.collect();
         Self { rule, places }
     }
 
@@ -156,6 +200,9 @@ impl<'a> RankedRule<'a> {
         if let Some((limit, place)) = newest
             && place <= limit
         {
+            if matches!(image.time, PushTime::Before(_)) && self.places.len() > limit {
+                return Ok(KeepReason::UnknownOrder { rule, limit });
+            }
             return Ok(KeepReason::Newest { rule, limit });
         }
         // A push counts as a use: a new image has had no time to be pulled.
@@ -191,7 +238,7 @@ fn decide(rules: &[RankedRule<'_>], image: &TaggedImage, time: DecisionTime) -> 
     if let Some(subject) = image.subject() {
         return Decision::Keep(KeepReason::Attachment(subject));
     }
-    let Some(pushed) = image.pushed else {
+    let Some(pushed) = image.last_push() else {
         return Decision::Keep(KeepReason::UnknownPush);
     };
     let age = time.age(pushed);
@@ -201,6 +248,9 @@ fn decide(rules: &[RankedRule<'_>], image: &TaggedImage, time: DecisionTime) -> 
             Ok(reason) => return Decision::Keep(reason),
             Err(rule) => unmet.push(rule),
         }
+    }
+    if let Some(Ok(left)) = image.restored_until.map(|it| it.duration_since(time.now)) {
+        return Decision::Keep(KeepReason::Restored { left });
     }
     if let Some(Ok(left)) = image.marked_until.map(|it| it.duration_since(time.now)) {
         return Decision::Keep(KeepReason::Marked { left });

@@ -24,13 +24,8 @@ fn digest(which: u32) -> Digest {
 }
 
 fn image(tag: &str, which: u32, hours: u32) -> TaggedImage {
-    TaggedImage {
-        tag: tag.parse().unwrap(),
-        digest: digest(which),
-        pushed: Some(now() - hours * HOUR),
-        pulled: None,
-        marked_until: None,
-    }
+    let pushed = Some(now() - hours * HOUR);
+    TaggedImage::new(tag.parse().unwrap(), digest(which), pushed)
 }
 
 fn rule(tags: &[&str], keep: KeepSettings) -> RetentionRule {
@@ -154,7 +149,33 @@ fn a_tag_of_unknown_age_stays() {
     let mut unknown = image("v1", 1, 0);
     unknown.pushed = None;
     let images = [unknown, image("v2", 2, 1)];
-    assert_eq!(kept(&[rule(&["*"], newest(1))], &images), ["v1"]);
+    assert_eq!(kept(&[rule(&["*"], newest(1))], &images), ["v1", "v2"]);
+}
+
+#[test]
+fn a_restored_tag_has_its_old_time_and_takes_no_place() {
+    let mut images = [image("v1", 1, 0), image("v2", 2, 5), image("v0", 0, 20)];
+    images[0].time = PushTime::Restored(now() - 9 * HOUR);
+    let rules = [rule(&["*"], newest(1)), rule(&["*"], pushed_within(1))];
+    assert_eq!(kept(&rules, &images), ["v2"]);
+    assert_eq!(
+        kept(&[rule(&["*"], newest(2))], &images),
+        ["v1", "v2", "v0"]
+    );
+    images[0].restored_until = Some(now() + HOUR);
+    assert_eq!(kept(&rules, &images), ["v1", "v2"]);
+}
+
+#[test]
+fn tags_of_unknown_order_stay_until_enough_are_newer() {
+    let mut images = vec![image("a", 1, 9), image("b", 2, 8), image("old", 3, 20)];
+    for image in &mut images[..2] {
+        image.time = PushTime::Before(now() - 8 * HOUR);
+    }
+    let rules = [rule(&["*"], newest(1))];
+    assert_eq!(kept(&rules, &images), ["a", "b", "old"]);
+    images.push(image("new", 4, 1));
+    assert_eq!(kept(&rules, &images), ["new"]);
 }
 
 #[test]

@@ -95,7 +95,7 @@ pub use missing::Missing;
 pub use retention::UntaggedDecision;
 pub use retention::{
     ImageReference, InvalidRetentionCommand, RepositoryDecisions, RepositoryWalk, Retention,
-    RetentionCommand, RetentionPlanner, TagSelection,
+    RetentionCommand, RetentionFingerprint, RetentionPlanner, TagSelection, retention_differences,
 };
 pub(crate) use roadstead_serve::body;
 pub use roadstead_serve::body::{Body, BodyError};

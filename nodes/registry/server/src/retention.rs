@@ -7,18 +7,25 @@
 //! `roadstead_retention` decides; `retention/DESIGN.md` explains why no image is lost.
 
 mod command;
+mod doubts;
+mod files;
+mod fingerprint;
 mod in_use;
 mod leftovers;
+mod node_settings;
 mod noted_tags;
 mod planner;
 mod presence;
 mod pulls;
+mod pushed_again;
 mod release;
 mod removal;
 mod restore;
+mod restored;
 mod run;
 mod schedule;
 mod state;
+mod waiting;
 
 use std::fmt;
 use std::sync::Arc;
@@ -31,7 +38,9 @@ use crate::http::Notifier;
 use crate::manifests::Manifests;
 use crate::tags::Tags;
 pub use command::{ImageReference, InvalidRetentionCommand, RetentionCommand, TagSelection};
+pub use fingerprint::RetentionFingerprint;
 pub use leftovers::UntaggedDecision;
+pub use node_settings::retention_differences;
 pub(crate) use noted_tags::unreadable;
 pub use planner::{RepositoryDecisions, RepositoryWalk, RetentionPlanner};
 pub(crate) use pulls::PullRecorder;
@@ -72,6 +81,10 @@ impl Retention {
 
     fn config(&self) -> &Config {
         &self.backend.config
+    }
+
+    pub(crate) fn fingerprint(&self) -> RetentionFingerprint {
+        RetentionFingerprint::of(self.config())
     }
 
     fn settings(&self) -> Option<&RetentionSettings> {

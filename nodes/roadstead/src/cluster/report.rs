@@ -145,6 +145,7 @@ fn problems(view: &ClusterReport) -> Vec<String> {
             problems.push(format!("no certificate was issued for {names}: {failure}"));
         }
     }
+    problems.extend(view.retention.iter().cloned());
     if let Some(error) = view.unknown_mirrors() {
         problems.push(format!("the space of the mirrors is unknown: {error}"));
     }
@@ -228,6 +229,7 @@ pub(super) fn json(view: &ClusterReport) -> String {
         "nodes": nodes,
         "certificates": certificates,
         "mirrors": view.mirrors(),
+        "retention_problems": view.retention,
         "versions": view.versions(),
         "asked": asked.collect::<Vec<_>>(),
     })

@@ -21,6 +21,8 @@ pub(super) struct ClusterReport {
     pub(super) has_quorum: bool,
     /// From the storage of the nodes.
     mirrors: Result<Vec<MirrorSpaceStatus>, String>,
+    /// Sentences about nodes with different settings for retention.
+    pub(super) retention: Vec<String>,
 }
 
 /// The state of the metadata service.
@@ -43,6 +45,7 @@ impl ClusterReport {
             nodes: nodes.unwrap_or_default(),
             has_quorum,
             mirrors: Ok(Vec::new()),
+            retention: Vec::new(),
         };
         if !has_quorum && let Some(best) = view.best() {
             view.nodes = decode_nodes(&best.nodes).unwrap_or_default();

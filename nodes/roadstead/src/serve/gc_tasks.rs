@@ -67,6 +67,7 @@ impl GcTasks {
                 let answering = Arc::clone(registry).answer_mirror_requests(drain.clone());
                 others.push(tokio::spawn(answering));
             }
+            registry.retention().note_copy().await;
             let (reading, ended) = (Arc::clone(registry), drain.clone());
             others.push(tokio::spawn(async move {
                 reading

@@ -32,6 +32,9 @@ pub struct RetentionView<'a> {
     /// The doubtful settings that have switched retention off.
     pub problem: Option<String>,
     pub may_run: bool,
+    /// Identifies the settings of this node: another one may receive the form.
+    pub settings: String,
+    pub warnings: Vec<String>,
     pub decisions: Vec<DecisionRow>,
     /// The next page begins after this repository and so many further tags.
     pub next: Option<(String, usize)>,
@@ -57,4 +60,6 @@ pub struct RetentionQuestion<'a> {
     pub all: usize,
     pub going: usize,
     pub undo: Duration,
+    pub settings: String,
+    pub warnings: Vec<String>,
 }

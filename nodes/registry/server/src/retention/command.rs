@@ -5,11 +5,16 @@ use std::str::FromStr;
 
 use roadstead_oci::{Name, Reference, Tag};
 
+use super::fingerprint::RetentionFingerprint;
+
 /// An operator's retention request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RetentionCommand {
     /// Removes tags now: also if the rules are new, and any number.
     Run,
+    /// The same, if the process has these settings. Its text begins with a word of its own: earlier releases ignore what
+    /// follows `run`.
+    RunWith(RetentionFingerprint),
     /// Lists the tags that can be restored.
     List,
     /// Restores removed tags.
@@ -35,7 +40,7 @@ pub struct TagSelection {
 /// A text that is not a command.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not an image; write for example team/app:v1, without the host of the registry")]
-pub struct InvalidRetentionCommand(String);
+pub struct InvalidRetentionCommand(pub(super) String);
 
 impl TagSelection {
     pub(super) fn has(&self, repository: &Name, tag: &Tag) -> bool {
@@ -100,6 +105,7 @@ impl FromStr for RetentionCommand {
         let mut words = text.split(' ');
         match words.next() {
             Some("run") => Ok(Self::Run),
+            Some("run-with") => Ok(Self::RunWith(words.next().unwrap_or_default().parse()?)),
             Some("list") => Ok(Self::List),
             Some("restore") => Ok(Self::Restore(
                 words.map(str::parse).collect::<Result<_, _>>()?,
@@ -114,6 +120,7 @@ impl fmt::Display for RetentionCommand {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Run => f.write_str("run"),
+            Self::RunWith(settings) => write!(f, "run-with {settings}"),
             Self::List => f.write_str("list"),
             Self::Mark(images) => {
                 f.write_str("mark")?;
@@ -135,6 +142,7 @@ mod tests {
     fn commands_are_sent_as_text() {
         for text in [
             "run",
+            "run-with immutable=4f,retention.rules=0b",
             "list",
             "restore team/app:v1 team/other",
             "mark team/app:v1",
@@ -142,7 +150,7 @@ mod tests {
             let command: RetentionCommand = text.parse().unwrap();
             assert_eq!(command.to_string(), text);
         }
-        for text in ["", "restore Team/app", "restore a:-", "runs"] {
+        for text in ["", "restore Team/app", "restore a:-", "runs", "run-with"] {
             assert!(text.parse::<RetentionCommand>().is_err(), "{text}");
         }
     }

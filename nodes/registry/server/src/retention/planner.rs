@@ -6,19 +6,22 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use roadstead_config::Config;
-use roadstead_garbage::{ManifestKey, ManifestUse, MirrorScope, PullTimes, store_time};
+use roadstead_config::{Config, RetentionRule};
+use roadstead_garbage::{ManifestKey, ManifestUse, MirrorScope, PullTimes, StoreCopy, store_time};
 use roadstead_metadata::Timestamp;
 use roadstead_oci::{Digest, Name};
 use roadstead_retention::{
     Decision, DecisionTime, KeepReason, RemoveReason, RetentionRules, TaggedImage,
+    UnmatchedPatterns,
 };
-use roadstead_storage::{Driver, ScanContent, ScannedEntry, layout};
+use roadstead_storage::{Driver, ScanContent, ScannedEntry, StorePath, layout};
 use tokio::time::Instant;
 
 use super::AT_ONCE;
+use super::doubts::{DoubtRecord, RepositoryDoubts};
 use super::leftovers::{LeftoverSettings, Leftovers, UntaggedDecision};
 use super::noted_tags::unreadable;
+use super::restored::apply_restorations;
 use crate::catalog::{RepositoryFilter, RepositoryNames};
 use crate::error::RegistryError;
 use crate::manifests::reader::ManifestReader;
@@ -39,6 +42,7 @@ pub struct RetentionPlanner {
 /// The repositories that a rule names. Mirrors have rules of their own.
 struct RuledRepositories {
     rules: RetentionRules,
+    written: Vec<RetentionRule>,
     mirrors: MirrorScope,
 }
 
@@ -57,6 +61,9 @@ impl RepositoryFilter for RuledRepositories {
 pub struct RepositoryDecisions {
     pub name: Name,
     pub images: Vec<(TaggedImage, Decision)>,
+    pub(super) doubts: RepositoryDoubts,
+    /// Records of restorations that concern none of its tags any more.
+    pub(super) obsolete_records: Vec<StorePath>,
 }
 
 /// A tag that no rule keeps.
@@ -80,6 +87,9 @@ pub struct RepositoryWalk {
     names: RepositoryNames,
     pulls: KnownPulls,
     leftovers: Leftovers,
+    pub(super) doubts: DoubtRecord,
+    copy: StoreCopy,
+    unmatched: UnmatchedPatterns,
 }
 
 /// The pull times at a moment.
@@ -122,6 +132,7 @@ impl RetentionPlanner {
         let settings = settings.filter(|_| config.doubts.retention().is_none())?;
         let scope = RuledRepositories {
             rules: RetentionRules::new(&settings.rules),
+            written: settings.rules.clone(),
             mirrors: mirror_scope(config),
         };
         let scope = Arc::new(scope);
@@ -145,6 +156,9 @@ impl RetentionPlanner {
             names: RepositoryNames::new(None, last),
             pulls: KnownPulls::read(&*self.store).await?,
             leftovers: Leftovers::new(&self.store, &self.leftovers),
+            doubts: DoubtRecord::load(&*self.store).await?,
+            copy: StoreCopy::find(&*self.store).await?,
+            unmatched: UnmatchedPatterns::new(&self.scope.written),
         })
     }
 }
@@ -152,13 +166,12 @@ impl RetentionPlanner {
 /// Tags with an invalid name or a torn link are left alone.
 fn tagged_image(entry: ScannedEntry) -> Option<TaggedImage> {
     let file = entry.file?;
-    Some(TaggedImage {
-        tag: entry.name.parse().ok()?,
-        digest: layout::link_target(&file.content?)?,
-        pushed: file.modified,
-        pulled: None,
-        marked_until: None,
-    })
+    let digest = layout::link_target(&file.content?)?;
+    Some(TaggedImage::new(
+        entry.name.parse().ok()?,
+        digest,
+        file.modified,
+    ))
 }
 
 impl RepositoryWalk {
@@ -170,7 +183,14 @@ impl RepositoryWalk {
         if self.pulls.read.elapsed() > PULLS_VALID {
             self.pulls = KnownPulls::read(&**store).await?;
         }
-        Ok(Some(self.decide(name).await?))
+        let decided = self.decide(name).await?;
+        self.unmatched.add(&decided.name, &decided.images);
+        Ok(Some(decided))
+    }
+
+    /// A sentence for each pattern that has matched nothing so far.
+    pub fn unmatched_patterns(&self) -> Vec<String> {
+        self.unmatched.sentences()
     }
 
     pub(super) async fn decide(&self, name: Name) -> Result<RepositoryDecisions, RegistryError> {
@@ -181,6 +201,13 @@ impl RepositoryWalk {
         let mut images: Vec<TaggedImage> =
             tags.await?.into_iter().filter_map(tagged_image).collect();
         images.sort_unstable_by(|one, other| one.tag.cmp(&other.tag));
+        let now = self.pulls.time.now + self.pulls.read.elapsed();
+        let obsolete_records = apply_restorations(&**store, &name, &mut images, now.into()).await?;
+        let mut doubts = RepositoryDoubts::default();
+        if scope.rules.has_newest(&name) {
+            let tags = (&name, images.as_mut_slice());
+            doubts = self.doubts.apply(&**store, tags, self.copy, now).await?;
+        }
         for image in &mut images {
             let own = [image.digest.clone()];
             self.pulls.credit(image, &name, &own);
@@ -197,7 +224,18 @@ impl RepositoryWalk {
         }
         let mut images: Vec<_> = images.into_iter().zip(decisions).collect();
         self.leftovers.revise(&name, &mut images).await?;
-        Ok(RepositoryDecisions { name, images })
+        // Also a signature whose image is gone.
+        for (image, decision) in images.iter_mut().filter(|it| it.1.removes()) {
+            if let Some(Ok(left)) = image.restored_until.map(|it| it.duration_since(now)) {
+                *decision = Decision::Keep(KeepReason::Restored { left });
+            }
+        }
+        Ok(RepositoryDecisions {
+            name,
+            images,
+            doubts,
+            obsolete_records,
+        })
     }
 
     /// All images of a repository to which no tag leads.

@@ -100,7 +100,7 @@ impl Retention {
                 repository: repository.clone(),
                 tag: image.tag.clone(),
                 digest: image.digest.clone(),
-                pushed: Timestamp::from(image.pushed.unwrap_or(SystemTime::UNIX_EPOCH)),
+                pushed: Timestamp::from(image.last_push().unwrap_or(SystemTime::UNIX_EPOCH)),
                 removed,
                 until: removed.plus(undo),
                 released,

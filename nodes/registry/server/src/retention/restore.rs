@@ -11,9 +11,14 @@ use roadstead_storage::{StorePath, layout};
 
 use super::Retention;
 use super::command::{RetentionCommand, TagSelection};
+use super::files;
 use super::noted_tags::unreadable;
+use super::restored::{Restoration, TAGS_IN_RECORD};
 use super::run::RetentionOutput;
 use crate::error::RegistryError;
+
+/// Restored tags stay for this time where `retention.inuse` names none: long enough to mend the rules.
+const STAY: Duration = Duration::from_hours(720);
 
 impl Retention {
     /// Carries out a command, and prints its progress.
@@ -23,12 +28,20 @@ impl Retention {
         print: RetentionOutput<'_>,
     ) -> Result<(), RegistryError> {
         if let Some(refusal) = self.config().doubts.retention()
-            && matches!(command, RetentionCommand::Run)
+            && matches!(
+                command,
+                RetentionCommand::Run | RetentionCommand::RunWith(_)
+            )
         {
             return Err(RegistryError::SwitchedOff(refusal));
         }
         match command {
-            RetentionCommand::Run => self.run_on_request(print).await,
+            RetentionCommand::RunWith(settings) if *settings != self.fingerprint() => Err(
+                RegistryError::Unsupported("the registry runs with other settings for retention"),
+            ),
+            RetentionCommand::Run | RetentionCommand::RunWith(_) => {
+                Box::pin(self.run_on_request(print)).await
+            }
             RetentionCommand::List => self.list_restorable(print).await,
             RetentionCommand::Restore(selected) => self.restore(selected, print).await,
             RetentionCommand::Mark(images) => self.mark(images, print).await,
@@ -85,31 +98,15 @@ impl Retention {
         selected: &[TagSelection],
         print: RetentionOutput<'_>,
     ) -> Result<(), RegistryError> {
-        let (mut restored, mut failed) = (0, 0);
-        for removed in self.restorable().await? {
-            let RemovedTag {
-                repository,
-                tag,
-                digest,
-                ..
-            } = &removed;
-            if !selected.iter().any(|it| it.has(repository, tag)) {
-                continue;
-            }
-            match self.manifests.tag_again(repository, digest, tag).await {
-                Ok(()) => {
-                    restored += 1;
-                    self.backend.retention_metrics.restored();
-                    tracing::info!(audit = "restore", %repository, %tag, %digest, "retention: restored a tag");
-                    print(format!("{repository}:{tag} restored: {digest}"));
-                }
-                Err(error) => {
-                    failed += 1;
-                    tracing::warn!(%error, %repository, %tag, "retention: could not restore a tag");
-                    print(format!("{repository}:{tag} not restored: {error}"));
-                }
+        let mut removed = self.restorable().await?;
+        removed.retain(|tag| selected.iter().any(|it| it.has(&tag.repository, &tag.tag)));
+        let mut restored = 0;
+        for repository in removed.chunk_by(|one, next| one.repository == next.repository) {
+            for together in repository.chunks(TAGS_IN_RECORD) {
+                restored += self.restore_recorded(together, print).await?;
             }
         }
+        let failed = removed.len() - restored;
         if restored + failed == 0 {
             return Err(RegistryError::Unsupported(
                 "no removed tag matches; `roadstead retention restore` lists those that can be restored",
@@ -122,5 +119,38 @@ impl Retention {
             ));
         }
         Ok(())
+    }
+
+    /// Restores tags of one repository, and returns their number.
+    async fn restore_recorded(
+        &self,
+        removed: &[RemovedTag],
+        print: RetentionOutput<'_>,
+    ) -> Result<usize, RegistryError> {
+        let (store, repository) = (&*self.backend.store, &removed[0].repository);
+        let stay = self.settings().map(|it| it.in_use);
+        let stay = stay.filter(|it| !it.is_zero()).unwrap_or(STAY);
+        let mut record = Restoration::new(removed, store_time(store).await?.into(), stay);
+        let path = record.new_path(repository)?;
+        files::write_json(store, path.clone(), &record).await?;
+        let mut restored = 0;
+        for (at, RemovedTag { tag, digest, .. }) in removed.iter().enumerate() {
+            if let Err(error) = self.manifests.tag_again(repository, digest, tag).await {
+                tracing::warn!(%error, %repository, %tag, "retention: could not restore a tag");
+                print(format!("{repository}:{tag} not restored: {error}"));
+                continue;
+            }
+            restored += 1;
+            self.backend.retention_metrics.restored();
+            tracing::info!(audit = "restore", %repository, %tag, %digest, "retention: restored a tag");
+            print(format!("{repository}:{tag} restored: {digest}"));
+            // Without this time, the tag takes no place either.
+            let written = store.stat(&layout::tag_current(repository, tag)).await;
+            if let Some(written) = written.ok().and_then(|it| it.modified) {
+                record.set_written(at, written);
+            }
+        }
+        files::write_json(store, path, &record).await?;
+        Ok(restored)
     }
 }

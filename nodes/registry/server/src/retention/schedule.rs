@@ -6,11 +6,12 @@ use std::time::Duration;
 use roadstead_garbage::store_time;
 use roadstead_metadata::Timestamp;
 use tokio::sync::mpsc;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::Retention;
 use super::command::RetentionCommand;
+use super::fingerprint::RetentionFingerprint;
 use super::state::RetentionState;
 use crate::collect::{Collector, GcCommand, GcRequest, StopReason, next_request};
 
@@ -20,11 +21,16 @@ const FIRST_AFTER: Duration = Duration::from_mins(1);
 /// Another node runs retention, or this one failed.
 const POSTPONED: Duration = Duration::from_mins(1);
 
+/// A store that hangs must not delay the end of the process.
+const LAST_CHECK_WITHIN: Duration = Duration::from_secs(1);
+
 pub(crate) struct RetentionSchedule {
     retention: Retention,
     collector: Collector,
     /// The last failure, so that a repeated one is logged once.
     failure: Option<String>,
+    /// The epoch under which the settings of this node are published.
+    published: Option<u64>,
 }
 
 impl RetentionSchedule {
@@ -33,6 +39,7 @@ impl RetentionSchedule {
             retention,
             collector,
             failure: None,
+            published: None,
         }
     }
 
@@ -49,6 +56,7 @@ impl RetentionSchedule {
             .await
         {
             let turn = async {
+                self.publish_settings().await;
                 match (request, interval) {
                     (Some(request), _) => self.answer(request).await,
                     (None, Some(interval)) if due.is_some_and(|due| due <= Instant::now()) => {
@@ -59,8 +67,27 @@ impl RetentionSchedule {
                 }
             };
             if cancelled.run_until_cancelled(turn).await.is_none() {
-                return;
+                break;
             }
+        }
+        // Stores are mostly copied while they are not served.
+        if self.retention.settings().is_some()
+            && let Ok(Err(error)) =
+                timeout(LAST_CHECK_WITHIN, self.retention.keep_pushed_again()).await
+        {
+            tracing::debug!(%error, "retention: could not look for images that were pushed again");
+        }
+    }
+
+    async fn publish_settings(&mut self) {
+        let lease = &self.collector.lease;
+        let epoch = lease.epoch().filter(|_| !lease.is_unlimited());
+        let Some(epoch) = epoch.filter(|epoch| self.published != Some(*epoch)) else {
+            return;
+        };
+        match self.retention.publish_settings(epoch).await {
+            Ok(()) => self.published = Some(epoch),
+            Err(error) => tracing::debug!(%error, "retention: could not publish the settings"),
         }
     }
 
@@ -123,6 +150,8 @@ impl RetentionSchedule {
         let print = move |line| {
             let _reader_gone = output.send(line);
         };
+        let (line, settings) = (RetentionFingerprint::LINE, self.retention.fingerprint());
+        print(format!("{line}{settings}"));
         Ok(self.retention.carry_out(command, &print).await?)
     }
 }

@@ -211,12 +211,14 @@ async fn an_interrupted_run_loses_no_image() {
         };
         let marked = Marker::new().mark(&*store, &policy).await.unwrap();
         assert_eq!(marked.unneeded, [], "after {calls} calls");
-        if tagged(&whole).await.len() < all.len() {
+        let removed = all.len() - tagged(&whole).await.len();
+        if removed > 0 {
             carried_out(&whole, "restore team/app").await.unwrap();
         }
         assert_eq!(tagged(&whole).await, all, "after {calls} calls");
         carried_out(&whole, "run").await.unwrap();
-        assert_eq!(tagged(&whole).await.len(), 1, "after {calls} calls");
+        let left = tagged(&whole).await.len();
+        assert_eq!(left, 1 + removed, "restored tags stay, after {calls} calls");
         if is_complete {
             assert!(calls > 10, "the run needs more calls than {calls}");
             return;

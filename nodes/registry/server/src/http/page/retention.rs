@@ -17,10 +17,13 @@ use super::{PageError, PageResult, html_response, message, redirect};
 use crate::body::Body as Incoming;
 use crate::browse::ROWS;
 use crate::error::RegistryError;
-use crate::retention::{RetentionCommand, RetentionPlanner};
+use crate::retention::{Retention, RetentionCommand, RetentionPlanner};
 
 /// Interval at which a run looks whether the registry is stopping.
 const DRAIN_CHECK: Duration = Duration::from_millis(200);
+
+/// The preview is shown without the metadata service, too.
+const COMPARED_WITHIN: Duration = Duration::from_secs(1);
 
 /// The decisions, a page at a time, and the tags that can be restored.
 pub(super) async fn preview(
@@ -37,11 +40,14 @@ pub(super) async fn preview(
         digest: it.digest.clone(),
         until: it.until.into(),
     });
+    let differences = timeout(COMPARED_WITHIN, retention.differences()).await;
     let mut view = RetentionView {
         frame,
         has_rules: retention.planner.is_some(),
         problem: api.registry.config().doubts.retention(),
         may_run: may_run(api),
+        settings: retention.fingerprint().to_string(),
+        warnings: differences.ok().and_then(Result::ok).unwrap_or_default(),
         decisions: Vec::new(),
         next: None,
         filter: filter.to_owned(),
@@ -63,7 +69,9 @@ async fn add_decisions(
     let mut after = request.query.get("after").unwrap_or_default().to_owned();
     let from = request.query.get("from").and_then(|from| from.parse().ok());
     let (mut walk, mut from) = (planner.walk_after(&after).await?, from.unwrap_or(0));
+    let is_first_page = after.is_empty();
     while let Some(decided) = walk.next().await? {
+        view.warnings.extend(decided.warning());
         for (at, (image, decision)) in decided.images.iter().enumerate().skip(from) {
             if view.decisions.len() == ROWS {
                 view.next = Some((after, at));
@@ -76,6 +84,9 @@ async fn add_decisions(
             });
         }
         (after, from) = (decided.name.to_string(), 0);
+    }
+    if is_first_page {
+        view.warnings.extend(walk.unmatched_patterns());
     }
     Ok(())
 }
@@ -113,7 +124,8 @@ pub(super) async fn answer(
             refusal,
         ));
     }
-    let planner = retention.planner.filter(|_| may_run(api));
+    check_settings(&retention, form.field("settings")).await?;
+    let planner = retention.planner.as_ref().filter(|_| may_run(api));
     let counted = planner.ok_or_else(PageError::not_found)?.count().await?;
     let (all, going) = (counted.all, counted.going);
     // The visitor is asked again if more tags would go than the page named.
@@ -129,6 +141,8 @@ pub(super) async fn answer(
             all,
             going,
             undo,
+            settings: retention.fingerprint().to_string(),
+            warnings: [counted.warnings, counted.unmatched].concat(),
         };
         return Ok(html_response(StatusCode::OK, render(&question)));
     }
@@ -143,6 +157,26 @@ pub(super) async fn answer(
         Err(_elapsed) => "The run goes on in the background.".to_owned(),
     };
     Ok(message(frame, StatusCode::OK, "Retention", &text))
+}
+
+/// Refuses a run by other settings than those of the preview, which another node may have shown, or this one before a
+/// restart. Pages of earlier releases name no settings.
+async fn check_settings(retention: &Retention, previewed: &str) -> Result<(), PageError> {
+    let text = match retention.differences().await?.first() {
+        Some(difference) => format!("The {difference}. Restart them with the same settings."),
+        None if previewed.is_empty() || previewed == retention.fingerprint().to_string() => {
+            return Ok(());
+        }
+        None => {
+            "The preview was made with other settings than this process has. Go back and reload it."
+                .to_owned()
+        }
+    };
+    Err(PageError::Refused(
+        StatusCode::CONFLICT,
+        "Nothing was removed",
+        text,
+    ))
 }
 
 /// Returns the last line of the output. A run may end anywhere, and does when the registry stops.

@@ -1,0 +1,178 @@
+//! Notices that the store was copied without its file times: a file that is never written again has become younger.
+//!
+//! ```text
+//! /roadstead/retention/witness/<id>      written once
+//! /roadstead/retention/copy              roadstead copy 1 <path of the witness> <its time> <from> <to>
+//! ```
+//! Times are milliseconds since 1970. Files with a time from `<from>` to `<to>` have it from the last copy; both are 0
+//! before the first one.
+
+use std::time::Duration;
+
+use roadstead_machine::Timestamp;
+use roadstead_storage::{Driver, Put, StoreError, StorePath};
+
+use crate::removed_tags::{new_file_in, store_time};
+use crate::retention::Repository;
+
+const RECORD: &str = "/roadstead/retention/copy";
+const WITNESSES: &str = "/roadstead/retention/witness";
+const HEADER: &str = "roadstead copy 1 ";
+const LIMIT: usize = 1024;
+
+/// Files that are older or younger than the witness by more than this are not from the same copy.
+const LONGEST_COPY: Duration = Duration::from_hours(24);
+
+/// The file times that a copy has set.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct StoreCopy {
+    pub from: Timestamp,
+    pub to: Timestamp,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct CopyRecord {
+    witness: StorePath,
+    written: Timestamp,
+    last: StoreCopy,
+}
+
+impl StoreCopy {
+    /// The last copy; it contains no time if there was none. Until it is [noted](Self::note), it ends now.
+    pub async fn find(store: &dyn Driver) -> Result<Self, StoreError> {
+        let Some(record) = CopyRecord::load(store).await? else {
+            return Ok(Self::default());
+        };
+        let present = record.present(store).await?;
+        Ok(present.unwrap_or(record).last)
+    }
+
+    /// Records the end of a copy, before clients can push. With `begin`, it begins to watch a store that has no witness.
+    pub async fn note(store: &dyn Driver, begin: bool) -> Result<(), StoreError> {
+        if let Some(record) = CopyRecord::load(store).await?
+            && let Some(present) = record.present(store).await?
+        {
+            if present != record {
+                present.save(store).await?;
+            }
+            return Ok(());
+        }
+        if !begin {
+            return Ok(());
+        }
+        let witness = new_file_in(WITNESSES)?;
+        let (path, content) = (
+            witness.clone(),
+            "the time of this file shows copies\n".into(),
+        );
+        store.put(vec![Put { path, content }]).await?;
+        let Some(written) = store.stat(&witness).await?.modified else {
+            return store.remove(&witness).await;
+        };
+        let record = CopyRecord {
+            witness,
+            written: written.into(),
+            last: Self::default(),
+        };
+        record.save(store).await
+    }
+
+    pub fn contains(self, time: Timestamp) -> bool {
+        self.from < time && time <= self.to
+    }
+}
+
+impl CopyRecord {
+    /// Content that cannot be read counts as absent: then no image is released that was not before.
+    async fn load(store: &dyn Driver) -> Result<Option<Self>, StoreError> {
+        match store.get(&path()?, LIMIT).await {
+            Err(StoreError::NotFound(_) | StoreError::TooLarge { .. }) => Ok(None),
+            content => Ok(Self::decode(&String::from_utf8_lossy(&content?))),
+        }
+    }
+
+    /// The record as it should be now. `None` without the witness.
+    async fn present(&self, store: &dyn Driver) -> Result<Option<Self>, StoreError> {
+        let written = match store.stat(&self.witness).await {
+            Err(StoreError::NotFound(_)) => None,
+            stat => stat?.modified.map(Timestamp::from),
+        };
+        let Some(written) = written else {
+            return Ok(None);
+        };
+        // An archive that keeps whole seconds makes it older.
+        if written <= self.written {
+            return Ok(Some(self.clone()));
+        }
+        let now = Timestamp::from(store_time(store).await?);
+        let last = StoreCopy {
+            from: self.written.max(written.minus(LONGEST_COPY)),
+            to: now.clamp(written, written.plus(LONGEST_COPY)),
+        };
+        Ok(Some(Self {
+            witness: self.witness.clone(),
+            written,
+            last,
+        }))
+    }
+
+    async fn save(&self, store: &dyn Driver) -> Result<(), StoreError> {
+        let (path, content) = (path()?, self.encode().into());
+        store.put(vec![Put { path, content }]).await
+    }
+
+    fn encode(&self) -> String {
+        let (written, from, to) = (self.written.0, self.last.from.0, self.last.to.0);
+        format!("{HEADER}{} {written} {from} {to}\n", self.witness)
+    }
+
+    fn decode(text: &str) -> Option<Self> {
+        let mut fields = text.strip_prefix(HEADER)?.strip_suffix('\n')?.split(' ');
+        let witness = fields.next()?.parse().ok()?;
+        let mut time = || fields.next()?.parse().ok().map(Timestamp);
+        let (written, from, to) = (time()?, time()?, time()?);
+        Some(Self {
+            witness,
+            written,
+            last: StoreCopy { from, to },
+        })
+    }
+}
+
+fn path() -> Result<StorePath, StoreError> {
+    RECORD.parse().map_err(|_invalid| StoreError::Damaged)
+}
+
+impl Repository {
+    /// A link that a copy has written was not pushed again.
+    pub(crate) fn release_copied(&mut self, copy: StoreCopy) {
+        for revision in &self.revisions {
+            if let Some(written) = revision.modified.filter(|it| copy.contains((*it).into()))
+                && let Some(released) = self.released.get_mut(&revision.name)
+            {
+                *released = written.max(*released);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_record_has_a_frozen_format() {
+        let record = CopyRecord {
+            witness: format!("{WITNESSES}/0f").parse().unwrap(),
+            written: Timestamp(1_800_000_000_500),
+            last: StoreCopy {
+                from: Timestamp(1_700_000_000_000),
+                to: Timestamp(1_800_000_600_000),
+            },
+        };
+        let golden = include_str!("../tests/golden/store-copy-1.txt");
+        assert_eq!(record.encode(), golden);
+        assert_eq!(CopyRecord::decode(golden), Some(record));
+        assert_eq!(CopyRecord::decode(golden.split_at(80).0), None);
+    }
+}
