@@ -9,7 +9,7 @@ use std::fmt;
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
-use crate::{Algorithm, Digest, MediaType};
+use crate::{Algorithm, Digest};
 
 /// Levels below a field of the manifest whose keys are examined. Known descriptors are at the second. Each level parses the
 /// text below it again.
@@ -17,12 +17,6 @@ const LEVELS: usize = 4;
 
 /// Bytes of a digest as a JSON string with all characters escaped.
 const LONGEST: usize = 6 * ("sha512:".len() + 128) + 2;
-
-/// Docker's first schema. Manifests with it are served unchanged.
-const SCHEMA1: [&str; 2] = [
-    "application/vnd.docker.distribution.manifest.v1+json",
-    "application/vnd.docker.distribution.manifest.v1+prettyjws",
-];
 
 /// The digests in a manifest.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -32,18 +26,15 @@ pub struct References {
     pub manifests: Vec<Digest>,
     /// Subjects. A reference to a subject does not keep it.
     pub subjects: Vec<Digest>,
-    /// Whether the document has the fields of an accepted manifest. A truncated file never has.
-    pub is_manifest: bool,
 }
 
 impl References {
     /// Reads any bytes. Outside of a JSON object, each digest in the text counts.
     pub fn of(bytes: &[u8]) -> Self {
         let text = String::from_utf8_lossy(bytes);
-        let mut fields = ManifestFields::default();
-        let read = each_member(&text, |key, value| fields.take(key, value));
-        if read.is_ok() {
-            return fields.done();
+        let mut found = Self::default();
+        if each_member(&text, |key, value| found.take(key, value)).is_ok() {
+            return found;
         }
         let mut blobs = Vec::new();
         digests_in(&text, &mut blobs);
@@ -52,65 +43,21 @@ impl References {
             ..Self::default()
         }
     }
-}
 
-#[derive(Default)]
-struct ManifestFields {
-    found: References,
-    has_version: bool,
-    has_content: bool,
-    has_other_type: bool,
-}
-
-impl ManifestFields {
     fn take(&mut self, key: &str, value: &RawValue) {
         let into = match folded(key).as_str() {
-            "schemaversion" => {
-                self.has_version |= matches!(value.get(), "1" | "2");
-                return;
-            }
-            "annotations" => return,
-            "mediatype" => {
-                self.has_other_type |= key == "mediaType" && is_other_type(value);
-                return;
-            }
-            "subject" => &mut self.found.subjects,
-            "manifests" => {
-                self.has_content = true;
-                &mut self.found.manifests
-            }
-            "config" | "layers" | "fslayers" => {
-                self.has_content = true;
-                &mut self.found.blobs
-            }
-            _ => &mut self.found.blobs,
+            "schemaversion" | "mediatype" | "annotations" => return,
+            "subject" => &mut self.subjects,
+            "manifests" => &mut self.manifests,
+            _ => &mut self.blobs,
         };
         gather(value, LEVELS, into);
-    }
-
-    fn done(self) -> References {
-        References {
-            is_manifest: self.has_version && self.has_content && !self.has_other_type,
-            ..self.found
-        }
     }
 }
 
 /// Folds the case as Go does for keys: a long s equals s, and the Kelvin sign k.
 fn folded(key: &str) -> String {
     key.to_uppercase().to_lowercase()
-}
-
-fn is_other_type(value: &RawValue) -> bool {
-    match serde_json::from_str::<Option<String>>(value.get()) {
-        Ok(None) => false,
-        Ok(Some(text)) => {
-            let is_known =
-                MediaType::of_manifest(&text).is_some() || SCHEMA1.contains(&text.as_str());
-            !text.is_empty() && !is_known
-        }
-        Err(_) => true,
-    }
 }
 
 /// All digests in a value.

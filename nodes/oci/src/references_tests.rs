@@ -19,7 +19,6 @@ fn keys_match_in_any_case_and_duplicates_count() {
             "Layers":[{{"digest":"{b}"}}],"layers":[{{"digeſt":"{c}"}}]}}"#
     );
     let found = of(&image);
-    assert!(found.is_manifest);
     assert_eq!(found.blobs, [a, b, c]);
 }
 
@@ -61,7 +60,6 @@ fn damaged_manifests_keep_their_remaining_references() {
     let whole = format!(r#"{{"schemaVersion":2,"config":{{"digest":"{a}"}},"layers":["{b}"]}}"#);
     for length in 0..whole.len() {
         let found = References::of(&whole.as_bytes()[..length]);
-        assert!(!found.is_manifest, "{length}");
         let has_first = length >= whole.find(&a.to_string()).unwrap() + a.to_string().len();
         assert_eq!(found.blobs.contains(&a), has_first, "{length}");
     }
@@ -155,7 +153,6 @@ proptest! {
         json.push(b'}');
         let found = References::of(&json);
         if let Ok(manifest) = Manifest::parse(&json, None) {
-            prop_assert!(found.is_manifest);
             for child in manifest.children() {
                 let of_kind = match child {
                     Child::Manifest(_) => &found.manifests,
