@@ -176,6 +176,8 @@ async fn serve_from(
     let rules = http_options.authenticator.access_rules();
     access_reload::start(process.file.as_deref(), config, rules, &drain)?;
     logins::start(config, role, &registry, &http_options, &drain).await;
+    // Scripts send commands as soon as the log says that the registry listens.
+    let socket = collect_socket::open(config, &registry);
     startup_report::log(config, role, &listeners, process.file.is_some());
     start_maintenance(config, &registry, metrics, &drain).await;
     certificates::keep(config, tls.as_ref(), metrics, signals);
@@ -192,7 +194,7 @@ async fn serve_from(
         place: member.and_then(ClusterMembership::take_lease_reader),
     };
     debug::serve(config.http.debug.as_ref(), subject, drain.clone()).await?;
-    let collections = GcTasks::start(config, &registry, metrics, notifier, &drain);
+    let collections = GcTasks::start(config, &registry, metrics, notifier, socket, &drain);
     let collections = collections
         .await?
         .after_crash(&registry, store.own.as_deref());

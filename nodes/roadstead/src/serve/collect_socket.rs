@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use roadstead_config::{Config, DriverKind};
 use roadstead_registry::{GcCommand, GcRequest, Registry, RetentionCommand};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::unix::OwnedWriteHalf;
@@ -64,20 +65,32 @@ pub(crate) fn question(dry_run: bool, untagged: bool) -> &'static str {
     }
 }
 
-/// Forwards requests until the drain. The registry holds the lock of the root, so a socket that is there is stale.
+/// The socket of a single registry in a directory, with its path. The registry holds the lock of the root, so a socket
+/// that is there is stale.
+pub(super) fn open(config: &Config, registry: &Registry) -> Option<(UnixListener, PathBuf)> {
+    let DriverKind::Filesystem { root, .. } = &config.storage.driver else {
+        return None;
+    };
+    if config.storage.read_only || !registry.lease().is_unlimited() {
+        return None;
+    }
+    let path = path(root);
+    match bind(&path) {
+        Ok(listener) => Some((listener, path)),
+        Err(error) => {
+            tracing::warn!(%error, socket = %path.display(), "could not create the socket for garbage-collect requests");
+            None
+        }
+    }
+}
+
+/// Forwards requests until the drain.
 pub(super) async fn serve(
-    path: PathBuf,
+    (listener, path): (UnixListener, PathBuf),
     requests: mpsc::Sender<GcRequest>,
     registry: Arc<Registry>,
     drain: CancellationToken,
 ) {
-    let listener = match bind(&path) {
-        Ok(listener) => listener,
-        Err(error) => {
-            tracing::warn!(%error, socket = %path.display(), "could not create the socket for garbage-collect requests");
-            return;
-        }
-    };
     let mut answers = JoinSet::new();
     while let Some(accepted) = drain.run_until_cancelled(listener.accept()).await {
         let Ok((stream, _)) = accepted else { continue };

@@ -1,14 +1,16 @@
 //! The tasks for garbage collection in a running registry.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
-use roadstead_config::{Config, DriverKind};
+use roadstead_config::Config;
 use roadstead_metadata::LocalMetadata;
 use roadstead_registry::http::Notifier;
 use roadstead_registry::{CollectObservers, Registry};
 use roadstead_telemetry::metrics::{CollectionMetrics, Metrics};
+use tokio::net::UnixListener;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -38,6 +40,7 @@ impl GcTasks {
         registry: &Arc<Registry>,
         metrics: &Metrics,
         notifier: Option<Notifier>,
+        socket: Option<(UnixListener, PathBuf)>,
         drain: &CancellationToken,
     ) -> Result<Self> {
         let writes = !config.storage.read_only;
@@ -53,15 +56,9 @@ impl GcTasks {
         let mut others = vec![watch_damage(registry, metrics, drain).await];
         if writes {
             let (demand, demands) = mpsc::channel(DEMANDS);
-            if let DriverKind::Filesystem { root, .. } = &config.storage.driver
-                && registry.lease().is_unlimited()
-            {
-                let asked = collect_socket::serve(
-                    collect_socket::path(root),
-                    demand.clone(),
-                    Arc::clone(registry),
-                    drain.clone(),
-                );
+            if let Some(socket) = socket {
+                let (registry, drain) = (Arc::clone(registry), drain.clone());
+                let asked = collect_socket::serve(socket, demand.clone(), registry, drain);
                 others.push(tokio::spawn(asked));
             } else {
                 let answering = Arc::clone(registry).answer_mirror_requests(drain.clone());
