@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use flate2::read::GzDecoder;
 use roadstead_oci::{Algorithm, Digest};
-use roadstead_tests::{Options, Registry, Repository, registry, scratch};
+use roadstead_tests::{MockUpstream, Options, Registry, Repository, Run, registry, scratch};
 use serde_json::Value;
 use tempfile::TempDir;
 
 use super::nodes::{Cluster, DEADLINE};
+use crate::auth::access_tokens::status;
 use crate::metadata::group::Group;
 use crate::operations::Receiver;
 
@@ -37,11 +37,9 @@ impl Stored {
 
     fn unpack(archive: &Path) -> Self {
         let home = scratch();
-        let packed = std::fs::File::open(archive).expect("an archive");
-        let mut unpacked = tar::Archive::new(GzDecoder::new(packed));
-        unpacked
-            .unpack(home.path())
-            .expect("the storage is unpacked");
+        // The crate tar would round the file times, which are a part of what was stored.
+        let tar = Run::new("tar").args(["--extract", "--no-same-owner", "--file"]);
+        tar.arg(archive).dir(home.path()).ok();
         let note = std::fs::read(home.path().join("note.json")).expect("a note");
         Self {
             release: archive.display().to_string(),
@@ -71,31 +69,37 @@ fn digest_at(value: &Value) -> Digest {
         .expect("a digest in the note")
 }
 
+fn pull_blob(repository: &Repository, digest: &Digest) {
+    let blob = repository.blob(digest).expect_status(200);
+    assert_eq!(Digest::of(digest.algorithm(), &blob.body), *digest);
+}
+
+/// Pulls an image with its configuration and layers.
+fn pull(repository: &Repository, reference: &str, digest: &Digest) {
+    let manifest = repository.manifest(reference).expect_status(200);
+    assert_eq!(Digest::of(digest.algorithm(), &manifest.body), *digest);
+    let manifest = manifest.json();
+    let layers = manifest["layers"].as_array().expect("layers");
+    for blob in layers.iter().chain([&manifest["config"]]) {
+        pull_blob(repository, &digest_at(&blob["digest"]));
+    }
+}
+
 /// Pulls every tag with its content, the referrer, and, if `whole`, the blobs without a manifest.
 fn pull_all(repository: &Repository, note: &Value, whole: bool) {
     let tags = note["tags"].as_object().expect("tags");
-    let mut blobs = BTreeSet::new();
     let referrer = note["referrer"].as_str().expect("a referrer");
     for (reference, digest) in tags
         .iter()
         .map(|(tag, digest)| (tag.as_str(), digest_at(digest)))
         .chain([(referrer, digest_at(&note["referrer"]))])
     {
-        let manifest = repository.manifest(reference).expect_status(200);
-        assert_eq!(Digest::of(digest.algorithm(), &manifest.body), digest);
-        let manifest = manifest.json();
-        let layers = manifest["layers"].as_array().expect("layers");
-        let named = layers.iter().chain([&manifest["config"]]);
-        blobs.extend(named.map(|one| digest_at(&one["digest"]).to_string()));
+        pull(repository, reference, &digest);
     }
     if whole {
-        let known = note["blobs"].as_array().expect("blobs").iter();
-        blobs.extend(known.map(|digest| digest_at(digest).to_string()));
-    }
-    for digest in blobs {
-        let digest: Digest = digest.parse().expect("a digest");
-        let blob = repository.blob(&digest).expect_status(200);
-        assert_eq!(Digest::of(digest.algorithm(), &blob.body), digest);
+        for blob in note["blobs"].as_array().expect("blobs") {
+            pull_blob(repository, &digest_at(blob));
+        }
     }
     let referrers = repository.referrers(&digest_at(&note["subject"]));
     assert!(
@@ -173,5 +177,64 @@ fn a_cluster_opens_the_storage_of_each_earlier_release() {
         collect(&cluster.node_with(&keys, Some(&root)));
         pull_all(&cluster.node(0).repository("team/app"), note, false);
         finish_upload(&cluster.node(1).repository("team/app"), note, &first);
+        if let Some(token) = note["token"].as_str() {
+            (0..2).for_each(|n| cluster.stop(n));
+            let keys = format!("{keys}{}", robots_only(stored.home.path()));
+            cluster.add_with(&keys, Some(&root));
+            let url = cluster.node(2).url();
+            assert_eq!(status(&url, token, "GET", "/v2/"), 200, "its access token");
+        }
+    }
+}
+
+/// The section `auth` with an empty file of users in this directory.
+fn robots_only(directory: &Path) -> String {
+    let users = directory.join("no-users");
+    std::fs::write(&users, "").expect("a file");
+    let users = users.display();
+    format!("auth: {{htpasswd: {{realm: a, path: {users}}}}}\n")
+}
+
+#[test]
+fn tokens_removed_tags_and_mirrors_of_each_earlier_release_are_kept() {
+    let mut all = Stored::all();
+    all.retain(|stored| stored.note["rich"].is_object());
+    assert!(!all.is_empty(), "no release has these features");
+    for stored in all {
+        let (root, note) = (stored.path("rich"), &stored.note["rich"]);
+        let text = |key: &str| note[key].as_str().expect("a text");
+        let (mut settings, upstream) = (note["settings"].clone(), MockUpstream::start());
+        settings["mirrors"]["up"]["remoteurl"] = upstream.url().into();
+        let (rules, mirrors) = (&settings["retention"], &settings["mirrors"]);
+        let settings = format!("retention: {rules}\nmirrors: {mirrors}\n{GC}");
+        let options = Options::default().root(&root).yaml(&settings);
+
+        let mut registry = Registry::roadstead(options.clone().yaml(&robots_only(&root)));
+        let statuses =
+            ["token", "revoked"].map(|key| status(&registry.url(), text(key), "GET", "/v2/"));
+        assert_eq!(statuses, [200, 401], "{}", stored.release);
+        registry.stop();
+        let says = |registry: &Registry, arguments: &[&str]| {
+            let command = registry::command().args(arguments).arg(registry.config());
+            command.dir(stored.home.path()).ok().text()
+        };
+        says(&registry, &["garbage-collect", "--delete-untagged"]);
+        says(&registry, &["verify", "--content", "--config"]);
+
+        let registry = Registry::roadstead(options);
+        let pinned = says(&registry, &["mirror", "list", "--json", "--config"]);
+        let pinned: Value = serde_json::from_str(&pinned).expect("JSON");
+        assert_eq!(pinned["images"][0]["digest"], note["cached"], "{pinned}");
+        assert_eq!(pinned["images"][0]["pinned"], true, "{pinned}");
+        says(
+            &registry,
+            &["retention", "restore", "ci/app:old", "--config"],
+        );
+        for (name, tag, key) in [
+            ("ci/app", "old", "removed"),
+            ("up/lib/base", "v1", "cached"),
+        ] {
+            pull(&registry.repository(name), tag, &digest_at(&note[key]));
+        }
     }
 }
