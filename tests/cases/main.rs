@@ -18,6 +18,7 @@ mod gateway;
 mod htpasswd;
 mod kubernetes;
 mod load;
+mod loss;
 mod mail;
 mod metadata;
 mod mirror;

@@ -1,0 +1,90 @@
+//! What happens to the files of a storage: copies, and flipped bytes.
+
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+
+use roadstead_tests::{Content, Document};
+
+use super::model::ImageName;
+use crate::failures::dice::Dice;
+
+/// Replaces the storage by a copy that was written in a random order, as by `rsync -r` or between buckets.
+pub(super) fn copy_without_times(root: &Path, with_records: bool, dice: &mut Dice) {
+    let old = root.with_extension("old");
+    fs::rename(root, &old).expect("the storage is moved");
+    if !with_records {
+        fs::remove_dir_all(old.join("roadstead")).expect("the records are removed");
+    }
+    let (mut directories, mut files) = (vec![PathBuf::new()], Vec::new());
+    while let Some(directory) = directories.pop() {
+        fs::create_dir(root.join(&directory)).expect("a directory");
+        for entry in fs::read_dir(old.join(&directory)).expect("a listing") {
+            let entry = entry.expect("an entry");
+            let kind = entry.file_type().expect("a type");
+            if kind.is_dir() {
+                directories.push(directory.join(entry.file_name()));
+            } else if kind.is_file() {
+                files.push(directory.join(entry.file_name()));
+            }
+        }
+    }
+    while !files.is_empty() {
+        let file = files.swap_remove(dice.size(0, files.len()));
+        fs::copy(old.join(&file), root.join(&file)).expect("a copy");
+    }
+    fs::remove_dir_all(old).expect("the original is removed");
+}
+
+/// A hexadecimal digit or another byte of a file has changed, and its time has not.
+#[derive(Debug)]
+pub(super) struct FlippedByte {
+    pub(super) file: PathBuf,
+    at: u64,
+    was: u8,
+}
+
+impl FlippedByte {
+    /// In one of the files that a pull of this image reads.
+    pub(super) fn of(root: &Path, name: &ImageName, image: &Content, dice: &mut Dice) -> Self {
+        let layout = root.join("docker/registry/v2");
+        let repository = layout.join("repositories").join(name.0);
+        let mut any = |all: &[Document]| all[dice.size(0, all.len())].digest.hex().to_owned();
+        let (manifest, blob) = (any(image.manifests()), any(image.blobs()));
+        let data =
+            |hex: &str| layout.join(format!("blobs/sha256/{}/{hex}/data", hex.split_at(2).0));
+        let file = match dice.below(7) {
+            0 | 1 => data(&manifest),
+            2 | 3 => data(&blob),
+            4 => repository.join(format!("_manifests/tags/{}/current/link", name.1)),
+            5 => repository.join(format!("_manifests/revisions/sha256/{manifest}/link")),
+            _ => repository.join(format!("_layers/sha256/{blob}/link")),
+        };
+        let bytes = fs::read(&file).expect("a file of the image");
+        // Most harmful within a digest: the file stays well-formed.
+        let digests = bytes.windows(7).enumerate();
+        let digests: Vec<_> = digests.filter(|(_, text)| text == b"sha256:").collect();
+        let at = match digests.len() {
+            0 => dice.size(0, bytes.len()),
+            count => digests[dice.size(0, count)].0 + dice.size(7, 7 + 64),
+        };
+        let (at, was) = (at as u64, bytes[at]);
+        overwrite(&file, at, if was == b'0' { b'1' } else { b'0' });
+        Self { file, at, was }
+    }
+
+    /// The operator takes this one file from a backup, if it is still there.
+    pub(super) fn undo(self) {
+        if self.file.is_file() {
+            overwrite(&self.file, self.at, self.was);
+        }
+    }
+}
+
+fn overwrite(path: &Path, at: u64, byte: u8) {
+    let file = File::options().write(true).open(path).expect("a file");
+    let modified = file.metadata().and_then(|facts| facts.modified());
+    file.write_all_at(&[byte], at).expect("a byte is written");
+    file.set_modified(modified.expect("a time"))
+        .expect("the time is set");
+}
