@@ -158,7 +158,7 @@ impl MirrorSettings {
         let ttl = reader.period("ttl", scalar::duration).unwrap_or(TTL);
         let cache_write = reader.read("cachewritetimeout", scalar::duration);
         let repositories = reader.list("repositories", text);
-        let pinned = reader.list("pinned", text);
+        let pinned = with_and_without(prefix.as_ref(), reader.list("pinned", text));
         patterns::check_repositories(reader, "repositories");
         patterns::check_repositories(reader, "pinned");
         let max_size = byte_limit(reader, "maxsize");
@@ -185,6 +185,17 @@ impl MirrorSettings {
             ca_cert,
         })
     }
+}
+
+/// A pattern that begins with the mirror's prefix may mean either name.
+fn with_and_without(prefix: Option<&Name>, mut patterns: Vec<String>) -> Vec<String> {
+    let without = |pattern: &String| {
+        let rest = pattern.strip_prefix(prefix?.as_str())?;
+        Some(rest.strip_prefix('/')?.to_owned())
+    };
+    let shorter: Vec<String> = patterns.iter().filter_map(without).collect();
+    patterns.extend(shorter);
+    patterns
 }
 
 /// Reads a size, and warns if it seems to lack its unit.

@@ -285,3 +285,57 @@ fn a_cluster_on_a_bucket_keeps_pushed_images() {
     repository.assert_serves("pushed", &pushed);
     repository.manifest("cached").expect_status(404);
 }
+
+#[test]
+fn a_copy_in_the_order_of_a_pull_makes_no_pushed_image_a_cached_one() {
+    let (root, upstream, pushed) = (scratch(), MockUpstream::start(), image(360));
+    let mut plain = on(root.path(), "");
+    plain.repository(APP).push("v1", &pushed);
+    plain.stop();
+    let layout = root.path().join("docker/registry/v2");
+    let manifest = [(pushed.root(), "_manifests/revisions")];
+    let layers = pushed.blobs().iter().map(|blob| (blob, "_layers"));
+    let files = manifest.into_iter().chain(layers).flat_map(|(it, links)| {
+        let hex = it.digest.hex();
+        let data = format!("blobs/sha256/{}/{hex}/data", hex.split_at(2).0);
+        [
+            data,
+            format!("repositories/{APP}/{links}/sha256/{hex}/link"),
+        ]
+    });
+    for (file, age) in files.zip((1..100).rev()) {
+        let touch = Run::new("touch").arg(format!("--date={age} seconds ago"));
+        touch.arg(layout.join(file)).ok();
+    }
+    let registry = on(root.path(), &partner(&upstream, ""));
+    let _if_any = mirror(&registry.config(), &["evict", APP]).ends();
+    registry.repository(APP).assert_serves("v1", &pushed);
+}
+
+#[test]
+fn below_a_mirror_clients_delete_no_undeletable_tag_and_a_pin_may_have_the_prefix() {
+    let (root, upstream) = (scratch(), MockUpstream::start());
+    let [pushed, cached, pinned] = [370, 371, 372].map(image);
+    let rule = "immutable: [{repositories: ['**'], tags: ['v*'], deletable: false}]\n";
+    let mut plain = on(root.path(), rule);
+    plain.repository(APP).push("v1", &pushed);
+    plain.stop();
+    let settings = partner(&upstream, "ttl: 1s\npinned: [partner/base]");
+    let registry = on(root.path(), &format!("{rule}{settings}"));
+    let repository = registry.repository(APP);
+    for reference in ["v1", pushed.root().digest.as_str()] {
+        repository.delete_manifest(reference).expect_status(403);
+    }
+    repository
+        .delete_blob(&pushed.config().digest)
+        .expect_status(403);
+    for (name, content) in [("base", &pinned), ("app", &cached)] {
+        upstream.push(name, "v2", content);
+        fetch(&registry, &format!("partner/{name}"), "v2", content);
+    }
+    wait_until("the cached image is gone", EVICTED_WITHIN, || {
+        !is_stored(root.path(), &cached)
+    });
+    assert!(is_stored(root.path(), &pinned), "the pinned image is gone");
+    repository.assert_serves("v1", &pushed);
+}

@@ -245,7 +245,7 @@ impl Manifests {
         let Deletion { name, digest, .. } = deletion;
         for tag in tags {
             // It may have been pushed since the deletion was admitted.
-            self.tags.check_deletable(name, tag)?;
+            self.tags.check_removable(name, tag)?;
         }
         let directories = tags.iter().map(|tag| layout::tag(name, tag));
         let directories: Vec<StorePath> = directories.collect();
@@ -280,7 +280,7 @@ impl Manifests {
         if layout::link_target(&content).as_ref() != Some(digest) {
             return Ok(());
         }
-        self.tags.check_deletable(name, tag)?;
+        self.tags.check_removable(name, tag)?;
         let seen = Expected::Version(&seen);
         if self.backend.store.remove_if(&link, seen).await? {
             lock(&deletion.untagged).push(tag.clone());

@@ -1,4 +1,5 @@
-//! Immutable tags as deletions see them. Those of a mirror are not immutable: they follow the mirrored registry.
+//! Immutable tags as deletions see them. Those of a mirror follow the mirrored registry, but `deletable: false` holds
+//! for clients there, too: the image may have been pushed before.
 
 use roadstead_oci::{Name, Tag};
 
@@ -7,15 +8,27 @@ use crate::error::RegistryError;
 use crate::mirror::eviction::mirror_scope;
 
 impl Tags {
-    /// Whether a rule makes tags of the repository immutable.
-    pub(crate) fn may_have_immutable(&self, name: &Name) -> bool {
-        self.backend.immutable.has_repository(name)
-            && !mirror_scope(&self.backend.config).contains(name)
+    fn is_mirrored(&self, name: &Name) -> bool {
+        mirror_scope(&self.backend.config).contains(name)
+    }
+
+    /// Whether a deletion of the tag is refused, or needs a warning.
+    pub(crate) fn is_protected(&self, name: &Name, tag: &Tag) -> bool {
+        self.backend.immutable.is_undeletable(name, tag)
+            || (self.is_immutable(name, tag) && !self.is_mirrored(name))
+    }
+
+    /// For a tag that goes with its manifest. A mirror gets no pushes, and evicts what it has fetched.
+    pub(crate) fn check_removable(&self, name: &Name, tag: &Tag) -> Result<(), RegistryError> {
+        if self.is_mirrored(name) {
+            return Ok(());
+        }
+        self.check_deletable(name, tag)
     }
 
     /// Fails for a tag of a rule with `deletable: false`.
     pub(crate) fn check_deletable(&self, name: &Name, tag: &Tag) -> Result<(), RegistryError> {
-        if self.backend.immutable.is_undeletable(name, tag) && self.may_have_immutable(name) {
+        if self.backend.immutable.is_undeletable(name, tag) {
             let (name, tag) = (name.clone(), tag.clone());
             return Err(RegistryError::TagUndeletable { name, tag });
         }
@@ -25,7 +38,7 @@ impl Tags {
     /// The immutable tags that the repository has.
     pub(crate) async fn immutable_tags(&self, name: &Name) -> Result<Vec<Tag>, RegistryError> {
         let (mut found, mut after) = (Vec::new(), None);
-        let mut has_more = self.may_have_immutable(name);
+        let mut has_more = self.backend.immutable.has_repository(name);
         while has_more {
             let page = match self.list(name, after.as_ref().map(Tag::as_str), STEP).await {
                 Err(RegistryError::NameUnknown(_)) => break,
@@ -35,7 +48,7 @@ impl Tags {
             found.extend(
                 page.items
                     .into_iter()
-                    .filter(|it| self.is_immutable(name, it)),
+                    .filter(|it| self.is_protected(name, it)),
             );
         }
         Ok(found)

@@ -61,8 +61,7 @@ pub(super) async fn answer(
     let tags = tags.ok_or_else(|| refused("No tag is selected", "Go back and select some."))?;
     let rules = api.registry.tags();
     let immutable = tags.iter().map(|it| it.tag.clone());
-    let immutable =
-        immutable.filter(|it| rules.is_immutable(&name, it) && rules.may_have_immutable(&name));
+    let immutable = immutable.filter(|it| rules.is_protected(&name, it));
     let immutable: Vec<Tag> = immutable.collect();
     check_deletable(api, &name, &immutable)?;
     if is_sure {

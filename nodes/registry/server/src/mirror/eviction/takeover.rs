@@ -1,8 +1,8 @@
 //! Recognizes the fetched content of caches that have no records: those of the CNCF registry and of earlier releases.
 //!
 //! A push stores the layers of an image and then its manifest; a mirror stores them in the opposite order. A copy
-//! without times has any order, but it writes all of `blobs` before or after all of `repositories`: so an order counts
-//! only if the times of both directories alternate, or if a recorded pull confirms them.
+//! without times has any order: so an order counts only for files that are older than a pull which an earlier release
+//! has recorded, and only if the times of `blobs` and `repositories` alternate, or a pull of the image confirms them.
 
 use std::collections::{HashMap, HashSet};
 use std::time::{Duration, SystemTime};
@@ -109,6 +109,9 @@ impl<'a> CacheTakeover<'a> {
 
     async fn is_fetched_image(&self, image: &CachedManifest) -> Result<bool, StoreError> {
         let (was_served, linked) = (self.was_served(&image.link), image.link.written);
+        if !self.earlier.has_mirrored_since(linked) {
+            return Ok(false);
+        }
         let children = image.children.iter();
         let mut layers: Vec<&CachedLink> = children.filter_map(|it| self.layers.get(it)).collect();
         if layers.is_empty() {

@@ -16,6 +16,7 @@ pub(crate) struct EarlierCaches {
     files: Vec<StorePath>,
     /// Pulls through a mirror of an earlier release, also of pushed images.
     uses: LastUses,
+    latest_use: Option<Timestamp>,
     /// The content that the CNCF registry has fetched, and when it last wrote that list.
     scheduled: LastUses,
     scheduled_at: Option<Timestamp>,
@@ -29,6 +30,7 @@ impl EarlierCaches {
         for path in files.iter().filter(|path| !self.files.contains(path)) {
             self.uses
                 .merge(read(store, path).await?.unwrap_or_default());
+            self.latest_use = self.uses.latest();
         }
         self.files = files;
         let written = scheduler_state_written(store).await?;
@@ -41,6 +43,11 @@ impl EarlierCaches {
 
     pub(crate) fn last_use(&self, key: UseKey) -> Option<Timestamp> {
         self.uses.find(key)
+    }
+
+    /// Whether an earlier release was a mirror after this time: then no copy has set the time.
+    pub(crate) fn has_mirrored_since(&self, written: Option<Timestamp>) -> bool {
+        written.is_some() && written <= self.latest_use
     }
 
     /// Whether the CNCF registry has fetched the content. A link that is newer than its list has been pushed since.

@@ -52,6 +52,10 @@ impl LastUses {
         self.uses.get(&key).copied()
     }
 
+    pub(super) fn latest(&self) -> Option<Timestamp> {
+        self.uses.values().max().copied()
+    }
+
     pub(crate) fn record(&mut self, key: UseKey, at: Timestamp) {
         let latest = self.uses.entry(key).or_default();
         if *latest < at {
