@@ -173,3 +173,30 @@ fn a_node_with_an_outdated_file_ends_no_token() {
         logins() == [200, 200]
     });
 }
+
+#[test]
+fn a_read_only_registry_names_the_revocations_that_it_cannot_store() {
+    let (mut guarded, secrets) = two_owners();
+    let log = guarded.registry.log();
+    assert!(!log.contains("could not answer"), "{log}");
+    let config = guarded.registry.config();
+    let settings = std::fs::read_to_string(&config).expect("the configuration");
+    let read_only = "storage:\n  maintenance: {readonly: {enabled: true}}\n";
+    std::fs::write(&config, settings.replacen("storage:\n", read_only, 1)).expect("a file");
+    guarded.registry.restart();
+    let (file, ann) = (guarded.home.path().join("htpasswd"), line("ann"));
+    write(&file, &[&ann]);
+    assert_eq!(logins(&guarded, &secrets), [200, 401]);
+    write(&file, &[&ann, &line("dan")]);
+    wait_until("the log names the remedy", DEADLINE, || {
+        guarded
+            .registry
+            .log()
+            .contains("run `roadstead token revoke`")
+    });
+    token(&config, &["revoke", "laptop", "--owner", "dan"]).ok();
+    guarded.registry.stop();
+    std::fs::write(&config, settings).expect("a file");
+    guarded.registry.restart();
+    assert_eq!(logins(&guarded, &secrets), [200, 401]);
+}

@@ -48,4 +48,10 @@ fn tokens_are_valid_and_revoked_at_all_nodes_and_outlast_the_metadata_service() 
     cluster.stop_metadata();
     assert_eq!(statuses(&cluster, &kept), [404, 404]);
     assert_eq!(statuses(&cluster, &revoked), [401, 401]);
+    token(&config, &["revoke", "kept"]).ok();
+    wait_until(
+        "both nodes find the revocation in the storage",
+        DEADLINE,
+        || statuses(&cluster, &kept) == [401, 401],
+    );
 }

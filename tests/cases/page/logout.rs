@@ -1,11 +1,12 @@
 //! Sessions that end before they expire.
 
-use roadstead_tests::{Client, scratch};
+use roadstead_tests::registry::command;
+use roadstead_tests::{Client, Options, Registry, scratch, wait_until};
 
 use super::tokens::TOKENS;
 use super::{Guarded, Visitor};
 use crate::auth::access_tokens::{status, token};
-use crate::cluster::nodes::Cluster;
+use crate::cluster::nodes::{Cluster, DEADLINE};
 
 impl Visitor {
     /// A visitor with a copy of the cookie.
@@ -69,4 +70,42 @@ fn ended_sessions_stay_ended_after_a_restart() {
     assert_eq!(logged_in(), [false, false, true, true]);
     token(&registry.config(), &["logout", "bob"]).ok();
     assert_eq!(logged_in(), [false, false, true, false]);
+}
+
+#[test]
+fn the_sessions_of_a_removed_user_do_not_come_back_with_the_same_password_hash() {
+    let home = scratch();
+    let file = home.path().join("htpasswd");
+    let line = format!("ann:{}\n", bcrypt::hash("secret", 4).expect("a hash"));
+    std::fs::write(&file, &line).expect("a file");
+    let auth = format!(
+        "auth: {{htpasswd: {{realm: r, path: '{}'}}}}",
+        file.display()
+    );
+    let mut registry = Registry::roadstead(
+        Options::default()
+            .yaml(&auth)
+            .env("REGISTRY_HTTP_SECRET", "s"),
+    );
+    let ann = Visitor::log_in(registry.client(), "ann", "secret");
+    let date = || registry.client().get("/").expect_header("date").to_owned();
+    let began = date();
+    wait_until("the session is from an earlier second", DEADLINE, || {
+        date() != began
+    });
+    registry.restart();
+    assert!(ann.copy_at(registry.client()).is_logged_in());
+    command()
+        .args(["htpasswd", "-D"])
+        .arg(&file)
+        .arg("ann")
+        .ok();
+    let note = std::fs::read_to_string(&file).expect("the file");
+    std::fs::write(&file, note + &line).expect("a file");
+    registry.restart();
+    assert!(
+        !ann.copy_at(registry.client()).is_logged_in(),
+        "the old session works"
+    );
+    assert!(Visitor::log_in(registry.client(), "ann", "secret").is_logged_in());
 }

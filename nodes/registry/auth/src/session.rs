@@ -4,7 +4,7 @@
 //! password or the removal of the user. The server crate records the sessions that were ended before they expire.
 
 use std::net::IpAddr;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use sha2::{Digest as _, Sha256};
 use zeroize::Zeroizing;
@@ -115,6 +115,16 @@ impl Sessions<'_> {
             .verify(issuer, session.as_bytes(), client, issuer.now())
             .await;
         let principal = verified.ok().flatten()?;
+        // The user may have come back with the same password hash.
+        if let Principal::User(user) = &principal {
+            let accounts = self.htpasswd.verifier.accounts().current().await;
+            let expires = Duration::from_secs(SessionStamp::of(session)?.expires);
+            // The session knows only the second in which it began.
+            let began_by = UNIX_EPOCH + (expires + Duration::from_secs(1)).saturating_sub(LIFETIME);
+            if accounts.removed_at(&user.name) >= Some(began_by) {
+                return None;
+            }
+        }
         self.htpasswd.granted(Some(principal))
     }
 }

@@ -44,7 +44,7 @@ pub(super) async fn open(
     revokes: bool,
 ) -> Result<TokenLog> {
     if is_cluster(config) {
-        of_cluster(config, files.ok()).await
+        of_cluster(config, files.ok(), revokes).await
     } else {
         of_registry(config, files, revokes).await
     }
@@ -65,14 +65,26 @@ impl TokenLog {
     }
 }
 
-async fn of_cluster(config: &Config, files: Option<TokenFiles>) -> Result<TokenLog> {
+async fn of_cluster(config: &Config, files: Option<TokenFiles>, revokes: bool) -> Result<TokenLog> {
     let options = RemoteOptions {
         members: metadata::members(config)?,
         identity: metadata::identity(config.cluster.as_ref())?,
         budget: BUDGET,
     };
     let remote = RemoteMetadata::build(options, boot_clock())?;
-    let view = remote.cluster_view().await?;
+    let view = match remote.cluster_view().await {
+        // The nodes go on accepting tokens, so a leaked one must be revocable.
+        Err(error) if revokes && files.is_some() => {
+            super::warn(&format!(
+                "{error}; only the tokens in the storage are known"
+            ))?;
+            return Ok(TokenLog {
+                detached: Some(error.to_string()),
+                ..TokenLog::new(at(LogLocation::Memory).await?, files, false)
+            });
+        }
+        view => view?,
+    };
     if view.authentication.is_some_and(|kind| kind != "htpasswd") {
         bail!(NEEDS_USERS);
     }

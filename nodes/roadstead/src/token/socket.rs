@@ -63,7 +63,10 @@ pub(crate) async fn serve(
         if answers.len() < AT_ONCE {
             let metadata = Arc::clone(&metadata);
             answers.spawn(async move {
-                if let Err(error) = answer(stream, &*metadata).await {
+                // The command first connects without a question, to find out whether a registry runs.
+                if let Err(error) = answer(stream, &*metadata).await
+                    && error.kind() != io::ErrorKind::UnexpectedEof
+                {
                     tracing::warn!(%error, "could not answer roadstead token");
                 }
             });

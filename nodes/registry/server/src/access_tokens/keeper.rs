@@ -99,7 +99,11 @@ impl AccessTokenCache {
         }
         let stored = match loaded {
             Ok(()) if self.0.is_writable => self.store(&list, &changes).await,
-            other => other,
+            Ok(()) => {
+                warn_of_unsaved(&list, &changes.ended);
+                Ok(())
+            }
+            Err(error) => Err(error),
         };
         let failure = stored.err().map(|error| error.to_string());
         self.propose_all(receipt::answers(&logged, failure.as_deref()))
@@ -157,6 +161,17 @@ impl AccessTokenCache {
     }
 }
 
+/// Names the revocations that a registry in read-only mode forgets when it stops.
+fn warn_of_unsaved(list: &TokenList, ended: &[AccessTokenId]) {
+    if !ended.is_empty() {
+        tracing::warn!(
+            tokens = names(list, &ended.iter().copied().collect()),
+            "the owner of these access tokens was removed, but a registry in read-only mode cannot store their revocation, \
+             so they may work again after its restart; run `roadstead token revoke` for each"
+        );
+    }
+}
+
 /// Names the tokens of a restored copy of the storage.
 pub(super) fn warn_of_copy(list: &TokenList, now: Timestamp) {
     let ids = list.to_review(now);
@@ -174,7 +189,7 @@ pub(super) fn warn_of_copy(list: &TokenList, now: Timestamp) {
 pub(super) fn report_takeover(list: &TokenList, now: Timestamp) {
     let ids: BTreeSet<_> = list.valid(now).map(|(id, _)| id).collect();
     if !ids.is_empty() {
-        tracing::info!(
+        tracing::warn!(
             count = ids.len(),
             tokens = names(list, &ids),
             "the storage has no access tokens yet: taking over those of the metadata service or sessions.redb; \
