@@ -92,7 +92,7 @@ fn assert_keeps_tags(client: &Client, config: &Path) {
     let corrected = edited(config, "dryrun: true, ", "");
     assert_refused(
         roadstead(&["retention", "run", "--config"], &corrected),
-        words,
+        "restart the registry (in a cluster: every node) with this file",
     );
     roadstead(&["retention", "restore", "--config"], config).ok();
     assert_eq!(repository.tags(), ["v1", "v2"]);

@@ -194,10 +194,8 @@ async fn serve_from(
         place: member.and_then(ClusterMembership::take_lease_reader),
     };
     debug::serve(config.http.debug.as_ref(), subject, drain.clone()).await?;
-    let collections = GcTasks::start(config, &registry, metrics, notifier, socket, &drain);
-    let collections = collections
-        .await?
-        .after_crash(&registry, store.own.as_deref());
+    let collections = GcTasks::start(config, &registry, metrics, notifier, socket, &drain).await?;
+    let collections = collections.after_crash(&registry, store.own.as_deref());
     let delivered = CancellationToken::new();
     let deliveries = tokio::spawn(deliveries.run(delivered.clone()));
     let service = http::router(Arc::clone(&registry), http_options);

@@ -4,6 +4,7 @@ mod output;
 mod repair;
 
 use std::collections::HashSet;
+use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -77,8 +78,16 @@ pub(crate) fn run(options: &VerifyArguments) -> ExitCode {
 
 /// Also returns the findings that have been repaired.
 fn verify(options: &VerifyArguments) -> Result<(VerifyReport, Vec<Finding>)> {
-    let config =
-        configuration::load(options.config.clone().or_else(|| options.file.clone()))?.config;
+    let file = options.config.clone().or_else(|| options.file.clone());
+    let (loaded, file) = configuration::load_with_path(file)?;
+    let config = loaded.config;
+    if file.is_none() {
+        let place = crate::serve::place(&config.storage);
+        writeln!(
+            std::io::stderr(),
+            "warning: no configuration file was given: checking {place}, as a registry with the default settings"
+        )?;
+    }
     let instance = uuid::Uuid::new_v4().to_string();
     let logging = log::start(&config.log, &[], &instance)?;
     let runtime = tokio::runtime::Runtime::new()?;

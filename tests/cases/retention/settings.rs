@@ -36,6 +36,7 @@ fn a_run_refuses_a_file_with_any_other_setting() {
             "retention.ignorepulls",
         ),
         (("retention:", immutable), "(immutable)"),
+        (("retention:", "gc: {window: 48h}\nretention:"), "gc.window"),
         ((ONLY_V3, ""), "retention.rules"),
     ] {
         let ran = with_edit(&registry.config(), edit, &["run"]);

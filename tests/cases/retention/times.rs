@@ -271,3 +271,27 @@ fn a_restored_tag_goes_again_by_its_old_time() {
     });
     assert_eq!(repository.tags(), ["v2"]);
 }
+
+#[test]
+fn a_copy_in_the_order_of_pushes_is_noticed_before_any_run() {
+    let rules = newest(1, "interval: 0");
+    let mut registry = Registry::roadstead(Options::default().yaml(&rules));
+    push_each(&registry.client(), &["v1", "v2"], 1);
+    registry.stop();
+    // The newest tag is copied first.
+    let script = "find . -type f -exec touch {} + && touch docker/registry/v2/repositories/team/app/_manifests/tags/v1/current/link";
+    Run::new("sh")
+        .args(["-c", script])
+        .dir(registry.root())
+        .ok();
+    registry.restart();
+    let preview = retention(&registry.config(), &["preview"]);
+    assert!(
+        preview.contains("copied without their file times"),
+        "{preview}"
+    );
+    assert!(
+        preview.ends_with("0 of 2 tags would be removed"),
+        "{preview}"
+    );
+}

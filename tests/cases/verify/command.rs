@@ -5,7 +5,7 @@ use std::process::Command;
 
 use roadstead_tests::process::Process;
 use roadstead_tests::registry::{command, program};
-use roadstead_tests::{Content, Family, Image, Options, Registry, scratch};
+use roadstead_tests::{Content, Family, Image, Options, Registry, Run, scratch};
 
 use super::{Harm, SOON, findings, key, layer_link, manifest_link, push_again, tag_link, verify};
 
@@ -246,4 +246,28 @@ fn a_disk_that_is_not_mounted_is_no_damage() {
         std::fs::rename(&away, &disk).expect("a move");
     }
     verify(&away.join("config.yml"), &[], 2);
+}
+
+#[test]
+fn a_repaired_tag_pushes_no_release_out_of_the_newest() {
+    let rules =
+        "retention: {interval: 0, rules: [{repositories: [app], tags: ['v*'], keep: {newest: 2}}]}";
+    let registry = Registry::roadstead(Options::default().yaml(rules));
+    let (root, repository) = (registry.root(), registry.repository("app"));
+    let images = [1, 2, 3].map(|seed| Image::new(seed).build());
+    for (image, tag) in images.iter().zip(["v1", "v2", "v3"]) {
+        repository.push(tag, image);
+    }
+    Harm::Flipped.to(&tag_link(root, "app"));
+    for (image, (tag, age)) in images.iter().zip([("v1", 9), ("v2", 6), ("v3", 3)]) {
+        let tag = super::in_repository(root, "app", &format!("_manifests/tags/{tag}/current/link"));
+        let files = [manifest_link(root, "app", &image.root().digest), tag];
+        let touch = Run::new("touch").arg(format!("--date={age} days ago"));
+        touch.args(files).ok();
+    }
+    verify(&registry.config(), &["--repair"], 0);
+    repository.manifest("v1").expect_status(200);
+    let run = command().args(["retention", "run", "--config"]);
+    run.arg(registry.config()).ok();
+    assert_eq!(repository.tags(), ["v2", "v3"]);
 }

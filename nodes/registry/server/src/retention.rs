@@ -44,6 +44,7 @@ pub use node_settings::retention_differences;
 pub(crate) use noted_tags::unreadable;
 pub use planner::{RepositoryDecisions, RepositoryWalk, RetentionPlanner};
 pub(crate) use pulls::PullRecorder;
+pub(crate) use restored::keeping_push_time;
 pub(crate) use schedule::RetentionSchedule;
 
 /// Requests to the store at a time.

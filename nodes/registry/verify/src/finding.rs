@@ -97,7 +97,7 @@ impl Finding {
             }
             (None, DamageKind::BrokenTag) => "push the image again, or delete the tag",
             (None, _) => {
-                "push the image again, restore the file from a backup, or delete the image"
+                "push the image again, restore the file from a backup, or delete the image by its digest"
             }
         }
     }

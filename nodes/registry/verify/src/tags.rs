@@ -3,7 +3,7 @@
 use roadstead_oci::{Algorithm, Digest, Name, Tag};
 use roadstead_storage::{Driver, StoreError, layout};
 
-/// Digests of different content differ in more hex digits than this: nobody can find content for the other 48.
+/// Digests of different content differ in more hex digits than this: finding content for the other 48 is infeasible.
 const CHANGED_DIGITS: usize = 16;
 
 /// The digest that a damaged link of a tag held, if that can be proved. `current` is the digest that it holds now, and

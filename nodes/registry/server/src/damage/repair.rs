@@ -3,9 +3,9 @@
 use std::fmt;
 use std::sync::Arc;
 
-use roadstead_oci::{Digest, Name, Reference};
+use roadstead_oci::{Digest, Name, Reference, Tag};
 use roadstead_storage::layout;
-use roadstead_verify::{ContentState, Repair};
+use roadstead_verify::{ContentState, Repair, intended_target};
 
 use crate::Registry;
 use crate::backend::Backend;
@@ -14,6 +14,7 @@ use crate::collect::admission::manifest_objects;
 use crate::error::RegistryError;
 use crate::link::link_to;
 use crate::mirror::{Mirrors, RepositoryRoute};
+use crate::retention::keeping_push_time;
 use crate::tags::Tags;
 
 /// Carries out repairs.
@@ -61,7 +62,7 @@ impl Repairer {
                 self.link_manifest(repository, digest).await
             }
             Repair::RewriteTag { repository, tag } => match tag.parse() {
-                Ok(tag) => self.tags.repair_link(repository, &tag, None).await,
+                Ok(tag) => Box::pin(self.rewrite_tag(repository, &tag)).await,
                 Err(_malformed) => Ok(false),
             },
             Repair::FetchBlob { repository, digest }
@@ -83,6 +84,21 @@ impl Repairer {
 
     async fn is_sound(&self, digest: &Digest) -> Result<bool, RegistryError> {
         Ok(self.backend.damage.examine(digest).await? == ContentState::Sound)
+    }
+
+    /// With the time of its new file, an old tag would push a release out of the newest.
+    async fn rewrite_tag(&self, name: &Name, tag: &Tag) -> Result<bool, RegistryError> {
+        let store = &*self.backend.store;
+        let current = self
+            .backend
+            .read_link(&layout::tag_current(name, tag))
+            .await?;
+        let Some(digest) = intended_target(store, (name, tag), current.as_ref(), None).await?
+        else {
+            return Ok(false);
+        };
+        let rewrite = Box::pin(self.tags.repair_link(name, tag, None));
+        keeping_push_time(store, (name, tag, digest), rewrite).await
     }
 
     async fn link_manifest(&self, name: &Name, digest: &Digest) -> Result<bool, RegistryError> {

@@ -40,6 +40,7 @@ impl RetentionFingerprint {
             ("retention.undo", millis(own.map(|it| it.undo))),
             ("retention.inuse", millis(own.map(|it| it.in_use))),
             ("retention.ignorepulls", json!(ignored)),
+            ("gc.window", millis(own.map(|_| config.gc.window))),
             ("immutable", json!(immutable)),
             ("mirrors", json!(mirrors)),
             ("proxy", json!(config.proxy.is_some())),

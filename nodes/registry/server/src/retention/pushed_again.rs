@@ -22,7 +22,7 @@ const NOTED_WITHIN: Duration = Duration::from_secs(5);
 impl Retention {
     /// Notices whether the store was copied without its file times. To be called before requests are served.
     pub async fn note_copy(&self) {
-        let noting = StoreCopy::note(&*self.backend.store, false);
+        let noting = StoreCopy::note(&*self.backend.store, self.settings().is_some());
         let error = match timeout(NOTED_WITHIN, noting).await {
             Ok(Ok(())) => return,
             Ok(Err(error)) => error.to_string(),

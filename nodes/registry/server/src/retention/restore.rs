@@ -109,7 +109,7 @@ impl Retention {
         let failed = removed.len() - restored;
         if restored + failed == 0 {
             return Err(RegistryError::Unsupported(
-                "no removed tag matches; `roadstead retention restore` lists those that can be restored",
+                "no removed tag matches, or it exists again; `roadstead retention restore` lists those that can be restored",
             ));
         }
         print(format!("{restored} tags restored, {failed} failed"));

@@ -1,4 +1,4 @@
-//! Records of restored tags. The file of such a tag is new, but the tag keeps the time of its push.
+//! Records of restored and repaired tags. The file of such a tag is new, but the tag keeps the time of its push.
 //!
 //! ```text
 //! /roadstead/retention/restored/<SHA-256 of the repository's name>/<id>      the tags of one restoration, in JSON
@@ -8,11 +8,11 @@
 
 use std::time::{Duration, SystemTime};
 
-use roadstead_garbage::RemovedTag;
+use roadstead_garbage::{RemovedTag, store_time};
 use roadstead_metadata::{Timestamp, Unavailable};
-use roadstead_oci::{Algorithm, Digest, Name};
+use roadstead_oci::{Algorithm, Digest, Name, Tag};
 use roadstead_retention::{PushTime, TaggedImage};
-use roadstead_storage::{Driver, StoreError, StorePath};
+use roadstead_storage::{Driver, StoreError, StorePath, layout};
 use serde::{Deserialize, Serialize};
 
 use super::files::{self, parsed};
@@ -102,6 +102,32 @@ impl Restoration {
         }
         is_needed
     }
+}
+
+/// Records that `rewrite` gives the file of an existing tag a new time, although the tag is not pushed.
+pub(crate) async fn keeping_push_time<T>(
+    store: &dyn Driver,
+    (repository, tag, digest): (&Name, &Tag, Digest),
+    rewrite: impl Future<Output = Result<T, RegistryError>>,
+) -> Result<T, RegistryError> {
+    let link = layout::tag_current(repository, tag);
+    let began = Timestamp::from(store_time(store).await?);
+    let pushed = store.stat(&link).await?.modified;
+    let mut record = Restoration::new(&[], began, Duration::ZERO);
+    record.tags.push(RestoredTag {
+        tag: tag.to_string(),
+        digest,
+        pushed: pushed.map_or(began, Timestamp::from),
+        written: None,
+    });
+    let path = record.new_path(repository)?;
+    files::write_json(store, path.clone(), &record).await?;
+    let rewritten = rewrite.await?;
+    if let Some(written) = store.stat(&link).await?.modified {
+        record.set_written(0, written);
+        files::write_json(store, path, &record).await?;
+    }
+    Ok(rewritten)
 }
 
 /// Gives the restored ones of these sorted tags their times. Returns the records that are no longer needed.
