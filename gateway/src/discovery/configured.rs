@@ -160,7 +160,8 @@ mod tests {
                 port: 5001,
             },
             GatewayUpstream::Addresses {
-                host: "no-such-name.invalid".to_owned(),
+                // With an empty label, it fails without a question to a name server.
+                host: "no-such-name..invalid".to_owned(),
                 port: 1,
             },
         ];
