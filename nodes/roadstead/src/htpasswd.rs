@@ -44,10 +44,14 @@ impl HtpasswdError {
     }
 }
 
-pub(crate) fn run(arguments: impl IntoIterator<Item = OsString>) -> Result<ExitCode> {
+/// With `notes_removals`, `-D` leaves a comment that ends the user's access tokens. Scripts for Apache's tool expect none.
+pub(crate) fn run(
+    arguments: impl IntoIterator<Item = OsString>,
+    notes_removals: bool,
+) -> Result<ExitCode> {
     let mut err = io::stderr();
     let error = match HtpasswdArguments::parse(arguments) {
-        Ok(arguments) => match execute(&arguments) {
+        Ok(arguments) => match execute(&arguments, notes_removals) {
             Ok(()) => return Ok(ExitCode::SUCCESS),
             Err(error) => error,
         },
@@ -62,7 +66,7 @@ pub(crate) fn run(arguments: impl IntoIterator<Item = OsString>) -> Result<ExitC
     Ok(ExitCode::from(error.code))
 }
 
-fn execute(arguments: &HtpasswdArguments) -> Result<(), HtpasswdError> {
+fn execute(arguments: &HtpasswdArguments, notes_removals: bool) -> Result<(), HtpasswdError> {
     let user = arguments.user.as_str();
     match &arguments.mode {
         Mode::Print => {
@@ -88,7 +92,9 @@ fn execute(arguments: &HtpasswdArguments) -> Result<(), HtpasswdError> {
                 // Exit code 0, as in Apache's tool: the user does not exist, as requested.
                 return print(&format!("User {user} not found"));
             }
-            file.note_removal(user, roadstead_auth::system_clock()());
+            if notes_removals {
+                file.note_removal(user, roadstead_auth::system_clock()());
+            }
             file.save(path).map_err(|error| file_error(&error))?;
             print(&format!("Deleting password for user {user}"))
         }

@@ -242,7 +242,7 @@ fn main() -> ExitCode {
     let outcome = match configuration::program_name() {
         ProgramName::Roadstead => run(Arguments::parse()),
         ProgramName::Registry => cncf_registry::run(),
-        ProgramName::Htpasswd => htpasswd::run(std::env::args_os().skip(1)),
+        ProgramName::Htpasswd => htpasswd::run(std::env::args_os().skip(1), false),
     };
     outcome.unwrap_or_else(|error| {
         log::fatal(&error);
@@ -284,6 +284,6 @@ fn run(arguments: Arguments) -> Result<ExitCode> {
         RoadsteadCommand::Usage(options) => usage::run(options),
         RoadsteadCommand::Verify(options) => Ok(verify::run(&options)),
         RoadsteadCommand::Retention { options, action } => retention::run(options, action),
-        RoadsteadCommand::Htpasswd { arguments } => htpasswd::run(arguments),
+        RoadsteadCommand::Htpasswd { arguments } => htpasswd::run(arguments, true),
     }
 }

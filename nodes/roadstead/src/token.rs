@@ -100,8 +100,9 @@ impl FromStr for Lifetime {
         }
         let period = parse_period(text).ok();
         let period = period.filter(|period| (SHORTEST..=LONGEST).contains(period));
-        let lifetime =
-            period.ok_or("write a period of a minute or more, such as 12h, 90d or 2w, or never")?;
+        let lifetime = period.ok_or(
+            "write a period of a minute or more with its unit (m, h, d, w), such as 90d, or never",
+        )?;
         Ok(Self(Some(lifetime)))
     }
 }

@@ -127,7 +127,7 @@ fn invalid_requests_for_tokens_name_the_remedy() {
         ),
         (
             &["create", "ci", "--expires", "soon"],
-            "such as 12h, 90d or 2w, or never",
+            "such as 90d, or never",
         ),
         (
             &["create", "ci", "--owner", "eve", "--expires", "1d"],
