@@ -314,5 +314,4 @@ impl Image {
 const EPOCH: &str = "2020-01-01T00:00:00Z";
 
 #[cfg(test)]
-#[path = "image/tests.rs"]
 mod tests;

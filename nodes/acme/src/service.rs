@@ -292,5 +292,4 @@ impl fmt::Debug for Acme {
 }
 
 #[cfg(test)]
-#[path = "service_tests.rs"]
 mod tests;

@@ -71,5 +71,4 @@ pub enum DocumentStoreError {
 }
 
 #[cfg(test)]
-#[path = "store/golden_tests.rs"]
-mod golden;
+mod tests;

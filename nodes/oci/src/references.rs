@@ -161,5 +161,4 @@ impl Visitor<'_> for AnyText {
 }
 
 #[cfg(test)]
-#[path = "references_tests.rs"]
 mod tests;

@@ -270,5 +270,4 @@ fn spawn_connection(
 }
 
 #[cfg(test)]
-#[path = "accept_tests.rs"]
 mod tests;

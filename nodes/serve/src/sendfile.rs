@@ -294,5 +294,4 @@ impl AsyncWrite for SendfileStream {
 }
 
 #[cfg(test)]
-#[path = "sendfile_tests.rs"]
 mod tests;

@@ -117,7 +117,7 @@ const ROWS: &[(&str, Shown)] = &[
     (
         "A121",
         There(
-            "nodes/registry/auth/src/token_tests.rs",
+            "nodes/registry/auth/src/token/tests.rs",
             "every_algorithm_is_verified",
         ),
     ),
@@ -156,7 +156,7 @@ const ROWS: &[(&str, Shown)] = &[
     (
         "A407",
         There(
-            "nodes/registry/server/src/maintenance_tests.rs",
+            "nodes/registry/server/src/maintenance/tests.rs",
             "a_first_chunk_that_takes_hours_is_taken",
         ),
     ),

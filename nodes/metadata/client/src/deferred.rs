@@ -101,5 +101,4 @@ impl DeferredProposals {
 }
 
 #[cfg(test)]
-#[path = "deferred_tests.rs"]
 mod tests;

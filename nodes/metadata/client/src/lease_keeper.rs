@@ -306,5 +306,4 @@ impl RenewalLog {
 }
 
 #[cfg(test)]
-#[path = "lease_keeper_tests.rs"]
 mod tests;

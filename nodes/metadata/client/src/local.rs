@@ -301,5 +301,4 @@ impl fmt::Debug for LocalMetadata {
 }
 
 #[cfg(test)]
-#[path = "local_tests.rs"]
 mod tests;

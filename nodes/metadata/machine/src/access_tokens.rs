@@ -236,5 +236,4 @@ impl StoredAccessToken {
 }
 
 #[cfg(test)]
-#[path = "access_tokens_tests.rs"]
 mod tests;

@@ -219,5 +219,4 @@ impl fmt::Debug for CertificateRecords {
 }
 
 #[cfg(test)]
-#[path = "certificates_tests.rs"]
 mod tests;

@@ -318,5 +318,4 @@ impl fmt::Debug for ClusterState {
 }
 
 #[cfg(test)]
-#[path = "cluster_tests.rs"]
 mod tests;

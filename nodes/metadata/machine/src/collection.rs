@@ -318,5 +318,4 @@ impl CollectionState {
 }
 
 #[cfg(test)]
-#[path = "collection_tests.rs"]
 mod tests;

@@ -295,9 +295,4 @@ impl Invalidations {
 }
 
 #[cfg(test)]
-#[path = "invalidation_tests.rs"]
 mod tests;
-
-#[cfg(test)]
-#[path = "invalidation_property_tests.rs"]
-mod property_tests;

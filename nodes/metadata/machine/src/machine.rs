@@ -233,9 +233,4 @@ impl fmt::Debug for Machine {
 }
 
 #[cfg(test)]
-#[path = "machine_tests.rs"]
 mod tests;
-
-#[cfg(test)]
-#[path = "machine_property_tests.rs"]
-mod property_tests;

@@ -156,9 +156,4 @@ fn split(bytes: &[u8], known: u8) -> Result<(u8, &[u8]), FormatError> {
 }
 
 #[cfg(test)]
-#[path = "snapshot_tests.rs"]
 mod tests;
-
-#[cfg(test)]
-#[path = "variants_tests.rs"]
-mod variants;

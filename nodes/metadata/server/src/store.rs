@@ -290,5 +290,4 @@ struct Snapshot {
 }
 
 #[cfg(test)]
-#[path = "store_tests.rs"]
 mod tests;

@@ -133,5 +133,4 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, EncodingErr
 }
 
 #[cfg(test)]
-#[path = "types_tests.rs"]
 mod tests;

@@ -288,5 +288,4 @@ impl AuthRequest<'_> {
 }
 
 #[cfg(test)]
-#[path = "authenticator_tests.rs"]
 mod tests;

@@ -193,5 +193,4 @@ impl CredentialVerifier {
 }
 
 #[cfg(test)]
-#[path = "access_token_login_tests.rs"]
 mod tests;

@@ -259,5 +259,4 @@ impl fmt::Debug for TokenIssuer {
 }
 
 #[cfg(test)]
-#[path = "identity_tests.rs"]
 mod tests;

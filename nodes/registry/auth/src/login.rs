@@ -323,5 +323,4 @@ pub(crate) fn denied(refused: LoginRefusal, wrong: impl FnOnce() -> Denied) -> D
 }
 
 #[cfg(test)]
-#[path = "login_tests.rs"]
 mod tests;

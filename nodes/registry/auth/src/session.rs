@@ -130,5 +130,4 @@ impl Sessions<'_> {
 }
 
 #[cfg(test)]
-#[path = "session_tests.rs"]
 mod tests;

@@ -1,8 +1,6 @@
 //! Bearer tokens of an external token server (the CNCF registry's token specification, RFC 7519).
 
 mod algorithm;
-#[cfg(test)]
-mod attack_tests;
 mod certificates;
 mod claims;
 #[cfg(test)]
@@ -280,5 +278,4 @@ fn algorithms(names: &[String]) -> Result<Vec<SignatureAlgorithm>, TokenMistake>
 }
 
 #[cfg(test)]
-#[path = "token_tests.rs"]
 mod tests;

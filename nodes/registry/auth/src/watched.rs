@@ -193,5 +193,4 @@ fn read(path: &Path) -> Result<(Contents, FileStamp), WatchedFileError> {
 }
 
 #[cfg(test)]
-#[path = "watched_tests.rs"]
 mod tests;

@@ -233,7 +233,7 @@ mod tests {
     use roadstead_storage::{FileStore as _, MemoryDriver};
 
     use super::*;
-    use crate::mark_tests::{digest_of, name};
+    use crate::tests::mark::{digest_of, name};
 
     #[tokio::test]
     async fn records_have_a_frozen_format() {

@@ -64,16 +64,4 @@ fn digest_path(digest: &Digest) -> String {
 }
 
 #[cfg(test)]
-mod damage_tests;
-#[cfg(test)]
-mod mark_tests;
-#[cfg(test)]
-mod mirrored_tests;
-#[cfg(test)]
-mod pull_times_tests;
-#[cfg(test)]
-mod refusal_tests;
-#[cfg(test)]
-mod removed_tags_tests;
-#[cfg(test)]
-mod scale_tests;
+mod tests;

@@ -258,5 +258,4 @@ fn version_key(name: &str) -> Vec<u8> {
 }
 
 #[cfg(test)]
-#[path = "doubt_tests.rs"]
 mod tests;

@@ -259,5 +259,4 @@ fn decide(rules: &[RankedRule<'_>], image: &TaggedImage, time: DecisionTime) -> 
 }
 
 #[cfg(test)]
-#[path = "rules_tests.rs"]
 mod tests;

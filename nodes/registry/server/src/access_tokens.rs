@@ -349,5 +349,4 @@ impl fmt::Debug for AccessTokenCache {
 }
 
 #[cfg(test)]
-#[path = "access_tokens_tests.rs"]
 mod tests;

@@ -327,5 +327,4 @@ fn repository_part(entry: DirectoryEntry) -> Option<String> {
 }
 
 #[cfg(test)]
-#[path = "catalog_tests.rs"]
 mod tests;

@@ -23,8 +23,4 @@ pub(crate) use store_requests::request_cancellation;
 pub use store_requests::{StoreRequest, StoreRequestError, cancel_collection};
 
 #[cfg(test)]
-mod offline_tests;
-#[cfg(test)]
-mod online_tests;
-#[cfg(test)]
-mod request_tests;
+mod tests;

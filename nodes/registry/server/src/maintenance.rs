@@ -195,5 +195,4 @@ impl Maintenance {
 }
 
 #[cfg(test)]
-#[path = "maintenance_tests.rs"]
 mod tests;

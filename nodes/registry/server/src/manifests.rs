@@ -205,5 +205,4 @@ impl Manifests {
 }
 
 #[cfg(test)]
-#[path = "cached_tests.rs"]
 mod tests;

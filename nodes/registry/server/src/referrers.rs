@@ -387,5 +387,4 @@ fn is_settled(changed: SystemTime) -> bool {
 }
 
 #[cfg(test)]
-#[path = "referrers_tests.rs"]
 mod tests;

@@ -103,5 +103,3 @@ impl fmt::Debug for Retention {
 
 #[cfg(test)]
 mod tests;
-#[cfg(test)]
-mod use_tests;

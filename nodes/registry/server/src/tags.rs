@@ -233,5 +233,4 @@ impl Tags {
 }
 
 #[cfg(test)]
-#[path = "tags_tests.rs"]
 mod tests;

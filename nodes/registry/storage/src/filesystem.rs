@@ -159,17 +159,4 @@ impl FileStore for FilesystemDriver {
 }
 
 #[cfg(test)]
-#[path = "filesystem_tests.rs"]
 mod tests;
-
-#[cfg(test)]
-#[path = "filesystem_durability_tests.rs"]
-mod durability_tests;
-
-#[cfg(test)]
-#[path = "filesystem_fence_tests.rs"]
-mod fence_tests;
-
-#[cfg(test)]
-#[path = "filesystem_volume_tests.rs"]
-mod volume_tests;

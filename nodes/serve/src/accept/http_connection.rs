@@ -272,5 +272,4 @@ async fn all_finished(permit: &ConnectionPermit, unwritten: &PendingWrites, leas
 }
 
 #[cfg(test)]
-#[path = "http_connection_tests.rs"]
 mod tests;

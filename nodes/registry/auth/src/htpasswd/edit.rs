@@ -243,5 +243,4 @@ fn is_user(user: &str) -> bool {
 }
 
 #[cfg(test)]
-#[path = "edit_tests.rs"]
 mod tests;

@@ -188,5 +188,4 @@ fn too_often(retry_after: Duration) -> LoginRefusal {
 }
 
 #[cfg(test)]
-#[path = "users_tests.rs"]
 mod tests;

@@ -238,5 +238,4 @@ fn libtrust_id(public_key_info: &[u8]) -> String {
 }
 
 #[cfg(test)]
-#[path = "certificates_tests.rs"]
 mod tests;

@@ -321,5 +321,4 @@ impl fmt::Debug for ExternalIdentity {
 }
 
 #[cfg(test)]
-#[path = "identity_rules_tests.rs"]
 pub(super) mod tests;

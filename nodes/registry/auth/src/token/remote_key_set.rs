@@ -243,5 +243,4 @@ impl fmt::Debug for RemoteKeySet {
 }
 
 #[cfg(test)]
-#[path = "remote_key_set_tests.rs"]
 mod tests;

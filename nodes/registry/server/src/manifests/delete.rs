@@ -291,5 +291,4 @@ impl Manifests {
 }
 
 #[cfg(test)]
-#[path = "delete_tests.rs"]
 mod tests;

@@ -491,5 +491,4 @@ fn check_urls(layer: &Descriptor, rules: &ValidationSettings) -> Result<(), Regi
 }
 
 #[cfg(test)]
-#[path = "push_tests.rs"]
 mod tests;

@@ -1,5 +1,7 @@
 //! Runs and restorations over a store in memory.
 
+mod uses;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};

@@ -157,5 +157,4 @@ impl Tags {
 }
 
 #[cfg(test)]
-#[path = "immutable_tests.rs"]
 mod tests;

@@ -182,5 +182,4 @@ impl Uploads {
 }
 
 #[cfg(test)]
-#[path = "small_tests.rs"]
 mod tests;

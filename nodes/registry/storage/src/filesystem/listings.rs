@@ -333,5 +333,4 @@ impl FilePresence {
 }
 
 #[cfg(test)]
-#[path = "listings_tests.rs"]
 mod tests;

@@ -237,5 +237,4 @@ fn odd(object: &dyn ObjectVersion, message: &str) -> BrokenRead {
 }
 
 #[cfg(test)]
-#[path = "download_tests.rs"]
 mod tests;

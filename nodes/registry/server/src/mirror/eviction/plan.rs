@@ -197,5 +197,4 @@ fn candidates(images: &[ImageGraph<'_>]) -> Vec<EvictionCandidate> {
 }
 
 #[cfg(test)]
-#[path = "plan_tests.rs"]
 mod tests;

@@ -1,0 +1,66 @@
+//! Every later release must read the stored state. Add a file for each version of the format; never edit one.
+
+use roadstead_metadata::RecordId;
+
+use super::super::encryption::Seal;
+use super::super::*;
+use crate::document::{ChallengeResponse, IssuedCertificate, PendingOrder};
+
+/// `tests/golden/file-1.txt`: `cachefile` with one line.
+const FILE: &str = include_str!("../../../tests/golden/file-1.txt");
+
+/// `tests/golden/sealed-1.txt`: the same state, encrypted for the metadata service.
+const SEALED: &str = include_str!("../../../tests/golden/sealed-1.txt");
+
+fn document() -> AcmeDocument {
+    AcmeDocument {
+        directory: "https://ca.example/directory".to_owned(),
+        account: Some(serde_json::json!({"id": "https://ca.example/account/1"})),
+        order: Some(PendingOrder {
+            url: "https://ca.example/order/2".to_owned(),
+            hosts: vec!["registry.example".to_owned()],
+            key: "a key in PEM".to_owned(),
+        }),
+        challenges: vec![ChallengeResponse {
+            host: "registry.example".to_owned(),
+            token: "token".to_owned(),
+            authorization: "token.thumbprint".to_owned(),
+        }],
+        certificate: Some(IssuedCertificate {
+            chain: "a chain in PEM".to_owned(),
+            key: "its key in PEM".to_owned(),
+            not_before: 1_790_000_000,
+            not_after: 1_797_776_000,
+            renew_at: 1_795_000_000,
+        }),
+        tries: 3,
+        not_before: 1_794_000_000,
+        under_way: true,
+        failure: Some("the authority was away".to_owned()),
+    }
+}
+
+#[tokio::test]
+async fn the_format_of_cachefile_is_unchanged() {
+    let home = tempfile::tempdir().unwrap();
+    let kept = home.path().join("kept");
+    std::fs::write(&kept, FILE).unwrap();
+    let seen = DocumentFile::open(&kept).unwrap().refresh().await.unwrap();
+    assert!(seen.document == Some(document()) && seen.version == 1);
+    let fresh = home.path().join("fresh");
+    std::fs::write(&fresh, "").unwrap();
+    let store = DocumentFile::open(&fresh).unwrap();
+    let lease = store.refresh().await.unwrap().lease.unwrap();
+    store.write(lease, &document()).await.unwrap();
+    assert_eq!(std::fs::read_to_string(&fresh).unwrap(), FILE);
+}
+
+#[test]
+fn the_encrypted_state_can_be_decrypted() {
+    let seal = Seal::new(b"a secret of the cluster").unwrap();
+    let digit = |at| u8::from_str_radix(SEALED.get(at..at + 2).unwrap(), 16).unwrap();
+    let sealed: Vec<u8> = (0..SEALED.trim_end().len()).step_by(2).map(digit).collect();
+    let opened = seal.open(&RecordId([7; 16]).0, &sealed).unwrap();
+    let read: AcmeDocument = serde_json::from_slice(&opened).unwrap();
+    assert!(read == document());
+}

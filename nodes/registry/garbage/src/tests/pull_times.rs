@@ -1,0 +1,84 @@
+//! The files with pull times.
+
+use std::fmt::Write as _;
+
+use roadstead_machine::Timestamp;
+use roadstead_oci::{Algorithm, Digest};
+use roadstead_storage::{FileStore as _, MemoryDriver, Put};
+
+use crate::removed_tags::files_in;
+use crate::tests::mark::{HOUR, name};
+use crate::{ManifestKey, ManifestUse, PullTimes};
+
+const NOW: Timestamp = Timestamp(1_800_000_000_000);
+const DIRECTORY: &str = "/roadstead/retention/pulls";
+
+fn pulled(key: u64, hours: u32) -> (ManifestKey, ManifestUse) {
+    let used = ManifestUse {
+        pulled: Some(NOW.plus(hours * HOUR)),
+        ..ManifestUse::default()
+    };
+    (ManifestKey(key), used)
+}
+
+#[tokio::test]
+async fn the_format_is_frozen_and_a_cut_file_is_refused() {
+    let (store, mut times) = (MemoryDriver::new(), PullTimes::default());
+    times.save(&store, NOW).await.unwrap();
+    let key = ManifestKey::of(&name("a"), &Digest::of(Algorithm::Sha256, b"image"));
+    let used = ManifestUse {
+        pulled: Some(Timestamp(5)),
+        pinned_until: Some(Timestamp(6)),
+        marked_until: Some(Timestamp(7)),
+    };
+    times.add([(key, used)]);
+    times.save(&store, Timestamp(NOW.0 + 1)).await.unwrap();
+    assert_eq!(PullTimes::load(&store).await.unwrap(), times);
+    let path = files_in(&store, DIRECTORY).await.unwrap().remove(0);
+    let (stored, mut hex) = (store.get(&path, 1000).await.unwrap(), String::new());
+    for byte in &stored {
+        write!(hex, "{byte:02x}").unwrap();
+    }
+    assert_eq!(
+        hex,
+        include_str!("../../tests/golden/pull-times-1.hex").trim_end()
+    );
+
+    let content = stored.slice(..stored.len() - 8);
+    store.put(vec![Put { path, content }]).await.unwrap();
+    let refused = PullTimes::load(&store).await.unwrap_err().to_string();
+    assert!(refused.contains("not a file with pull times"), "{refused}");
+}
+
+#[tokio::test]
+async fn a_paused_node_loses_no_pull_of_another() {
+    let store = MemoryDriver::new();
+    PullTimes::default().save(&store, NOW).await.unwrap();
+    let mut paused = PullTimes::load(&store).await.unwrap();
+    let mut other = paused.clone();
+    other.add([pulled(1, 9), pulled(2, 2)]);
+    other.save(&store, NOW).await.unwrap();
+    paused.add([pulled(1, 1), pulled(3, 3)]);
+    paused.save(&store, NOW).await.unwrap();
+    let mut all = PullTimes::load(&store).await.unwrap();
+    for (key, used) in [pulled(1, 9), pulled(2, 2), pulled(3, 3)] {
+        assert_eq!(all.find(key), used);
+    }
+    all.save(&store, NOW).await.unwrap();
+    assert_eq!(files_in(&store, DIRECTORY).await.unwrap().len(), 1);
+}
+
+#[tokio::test]
+async fn the_record_begins_again_after_forgotten_pulls_and_after_a_gap() {
+    let (store, mut times) = (MemoryDriver::new(), PullTimes::default());
+    let (tomorrow, next_month) = (NOW.plus(24 * HOUR), NOW.plus(720 * HOUR));
+    assert_eq!(times.recorded_since(tomorrow), tomorrow);
+    times.save(&store, NOW).await.unwrap();
+    assert_eq!(times.recorded_since(tomorrow), NOW);
+    times.add([pulled(1, 3), pulled(2, 1), pulled(3, 2)]);
+    times.forget_beyond(1);
+    assert_eq!(times.find(ManifestKey(1)), pulled(1, 3).1);
+    assert_eq!(times.recorded_since(tomorrow), NOW.plus(2 * HOUR));
+    times.save(&store, next_month).await.unwrap();
+    assert_eq!(times.recorded_since(next_month.plus(HOUR)), next_month);
+}
