@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use axum::body::Body;
 use http::{HeaderName, HeaderValue, Response, header};
 use http_body::Body as _;
-use roadstead_serve::body::count_bytes;
+use roadstead_http_server::body::count_bytes;
 use roadstead_telemetry::access::{AccessEntry, AccessLog};
 use roadstead_telemetry::metrics::GatewayMetrics;
 use tokio::sync::OwnedSemaphorePermit;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use http::{Request, Response, StatusCode};
-use roadstead_serve::{RECEIPT, ReceiptRequest};
+use roadstead_http_server::{RECEIPT, ReceiptRequest};
 
 use crate::Gateway;
 use crate::call::GatewayCall;

@@ -9,8 +9,8 @@ use axum::body::Body;
 use futures::TryStreamExt as _;
 use http::header::{CONTENT_LENGTH, EXPECT, HOST, TRANSFER_ENCODING};
 use http::{HeaderMap, HeaderValue, Method, Request, Version};
-use roadstead_serve::body::{Body as Incoming, BodyError};
-use roadstead_serve::{ClientOrigin, ConnectionInfo};
+use roadstead_http_server::body::{Body as Incoming, BodyError};
+use roadstead_http_server::{ClientOrigin, ConnectionInfo};
 use uuid::{Builder, Uuid};
 
 use crate::headers;

@@ -85,7 +85,7 @@ impl UpstreamConnector {
         let mut stream = TcpStream::connect((to.host.as_str(), to.port)).await?;
         // Requests are written completely: Nagle's algorithm would only delay them.
         stream.set_nodelay(true)?;
-        roadstead_serve::enable_tcp_keepalive(&stream);
+        roadstead_http_server::enable_tcp_keepalive(&stream);
         if let Some(version) = self.proxy {
             let header = proxy_header(version, client, stream.local_addr()?, stream.peer_addr()?)?;
             stream.write_all(&header).await?;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::body::{Body, Bytes};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header};
 use http_body_util::{BodyExt as _, Limited};
-use roadstead_serve::body::{Body as Incoming, BodyError};
+use roadstead_http_server::body::{Body as Incoming, BodyError};
 
 use crate::Gateway;
 use crate::access_record::AccessRecord;
@@ -25,7 +25,7 @@ const SMALL: u64 = 64 * 1024;
 const MAX_BUFFERED_LIST: usize = 4 << 20;
 
 pub(crate) async fn answer(gateway: Arc<Gateway>, request: Request<Body>) -> Response<Body> {
-    let names_its_host = roadstead_serve::names_its_host(&request);
+    let names_its_host = roadstead_http_server::names_its_host(&request);
     let (call, body) = GatewayCall::parse(&gateway.options, request);
     let call = Arc::new(call);
     let mut access_record = AccessRecord::open(&gateway.telemetry, &call);

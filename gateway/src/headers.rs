@@ -5,7 +5,7 @@ use http::header::{
     TE, TRAILER, TRANSFER_ENCODING, UPGRADE,
 };
 use http::{HeaderMap, HeaderName, HeaderValue};
-use roadstead_serve::{ClientOrigin, GATEWAY_REPORT, RECEIPT};
+use roadstead_http_server::{ClientOrigin, GATEWAY_REPORT, RECEIPT};
 
 pub(crate) const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");

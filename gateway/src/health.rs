@@ -7,7 +7,7 @@ use axum::body::Body;
 use http::{HeaderMap, Request, Response, StatusCode, header};
 use hyper::client::conn::TrySendError;
 use roadstead_config::{ExpectedStatus, GatewayHealth};
-use roadstead_serve::GATEWAY_REPORT;
+use roadstead_http_server::GATEWAY_REPORT;
 
 use crate::options::GatewayOptions;
 use crate::pool::NodePool;

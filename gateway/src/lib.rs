@@ -1,6 +1,6 @@
 //! The gateway: forwards requests to registry nodes, and retries on another node when one fails.
 //!
-//! [`roadstead_serve`] accepts a request, [`route`] classifies it, and [`pool`] selects a node. [`replay`],
+//! [`roadstead_http_server`] accepts a request, [`route`] classifies it, and [`pool`] selects a node. [`replay`],
 //! [`download`] and [`upload`] forward it, each with its own way to recover from the loss of a node. [`NodeDiscovery`]
 //! lists the nodes, and [`health`] checks them.
 

@@ -1,7 +1,7 @@
 //! The options of a gateway.
 
 use roadstead_config::{Config, GatewaySettings};
-use roadstead_serve::{Readiness, ReceiptKey};
+use roadstead_http_server::{Readiness, ReceiptKey};
 
 /// The configuration, and the handles that the process shares with its server.
 #[derive(Debug, Clone)]

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
 use http::HeaderValue;
-use roadstead_serve::GatewayReport;
+use roadstead_http_server::GatewayReport;
 use roadstead_telemetry::metrics::GatewayMetrics;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::watch;

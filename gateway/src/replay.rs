@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::body::{Body, Bytes};
 use http::{Method, Request, Response, StatusCode};
-use roadstead_serve::body::Body as Incoming;
+use roadstead_http_server::body::Body as Incoming;
 
 use crate::Gateway;
 use crate::attempts::{Attempts, is_retryable};

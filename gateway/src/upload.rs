@@ -17,8 +17,8 @@ use std::sync::Arc;
 use axum::body::Body;
 use http::header::{CONTENT_LENGTH, CONTENT_RANGE, LOCATION, RANGE};
 use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode};
+use roadstead_http_server::body::Body as Incoming;
 use roadstead_oci::{Algorithm, ContentRange, Digest};
-use roadstead_serve::body::Body as Incoming;
 
 use crate::Gateway;
 use crate::attempts::{Attempts, is_retryable};

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
-use roadstead_files::{Contents, FileError, Pair, PairError};
+use roadstead_pem::{Contents, FileError, Pair, PairError};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use sha2::{Digest as _, Sha256};
@@ -140,8 +140,7 @@ impl ClientTlsFiles {
     }
 
     fn read(&self) -> Result<ClientConfig, UpstreamTlsError> {
-        let roots =
-            roadstead_files::authorities(&self.ca).map_err(UpstreamTlsError::Authorities)?;
+        let roots = roadstead_pem::authorities(&self.ca).map_err(UpstreamTlsError::Authorities)?;
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()

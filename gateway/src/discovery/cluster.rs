@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_config::ExpectedStatus;
-use roadstead_metadata::{Metadata, Node};
+use roadstead_metadata_client::{Metadata, Node};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -84,7 +84,7 @@ fn info(node: &Node) -> Option<NodeInfo> {
 #[cfg(test)]
 mod tests {
     use roadstead_config::ExpectedStatus;
-    use roadstead_metadata::Timestamp;
+    use roadstead_metadata_client::Timestamp;
 
     use super::*;
 

@@ -1,7 +1,7 @@
 //! Selection of nodes.
 
 use roadstead_config::{Config, GatewaySettings};
-use roadstead_serve::Readiness;
+use roadstead_http_server::Readiness;
 
 use super::*;
 

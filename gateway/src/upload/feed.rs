@@ -4,7 +4,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
-use roadstead_serve::body::BodyError;
+use roadstead_http_server::body::BodyError;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 

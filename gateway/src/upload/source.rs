@@ -1,7 +1,7 @@
 //! The client's body, with a look-ahead of one chunk.
 
 use axum::body::Bytes;
-use roadstead_serve::body::{Body as Incoming, BodyError};
+use roadstead_http_server::body::{Body as Incoming, BodyError};
 
 use super::buffer::UploadBuffer;
 use super::feed::{FeedEnd, FeedOptions};

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use http::Request;
 use http_body_util::Full;
 use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient};
-use roadstead_outgoing::{Client, ClientOptions, TlsTrust};
+use roadstead_http_client::{Client, ClientOptions, TlsTrust};
 
 /// For one response. An authority that signs slowly answers "processing", and is asked again.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);

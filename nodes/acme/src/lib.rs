@@ -28,9 +28,9 @@ use std::time::SystemTime;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use instant_acme::ExternalAccountKey;
-use roadstead_files::FileError;
-use roadstead_metadata::Metadata;
-use roadstead_outgoing::NoSystemCertificates;
+use roadstead_http_client::NoSystemCertificates;
+use roadstead_metadata_client::Metadata;
+use roadstead_pem::FileError;
 
 pub use challenge_responses::ChallengeResponses;
 pub use service::Acme;

@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
 use futures::FutureExt as _;
+use roadstead_http_client::TlsTrust;
 use roadstead_listen::ServerTls;
-use roadstead_outgoing::TlsTrust;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;

@@ -12,7 +12,7 @@ use std::time::Duration;
 use anyhow::{Result, anyhow, bail};
 use clap::{Args, Subcommand};
 use roadstead_config::Config;
-use roadstead_metadata::{
+use roadstead_metadata_client::{
     AdminError, BUDGET, ClusterCommand, ClusterOutcome, Command as Proposal, Metadata as _, Nodes,
     Outcome, RemoteMetadata, RemoteOptions, boot_clock,
 };

@@ -12,8 +12,8 @@ use anyhow::{Context as _, Result, anyhow, bail};
 use roadstead_config::{Config, DriverKind};
 use roadstead_garbage::{CollectError, CollectOptions, CollectSummary, MirrorScope, collect};
 use roadstead_registry::{DONE, FAILED, StoreRequest, cancel_collection, mirror_scope};
-use roadstead_storage::claim::Claim;
-use roadstead_storage::{Driver, layout};
+use roadstead_storage_driver::claim::Claim;
+use roadstead_storage_driver::{Driver, layout};
 use tokio::runtime::Runtime;
 
 use crate::serve::collect_socket;

@@ -11,9 +11,9 @@ use roadstead_gateway::{
     ClusterNodes, ConfiguredNodes, Gateway, GatewayOptions, GatewayTelemetry, NodeDiscovery,
     UpstreamConnector, debug_router,
 };
+use roadstead_http_server::{self as http_server, DrainOutcome, Readiness, Workers};
 use roadstead_listen::Listener;
-use roadstead_metadata::{BUDGET, Metadata, RemoteMetadata, RemoteOptions, boot_clock};
-use roadstead_serve::{self as http_server, DrainOutcome, Readiness, Workers};
+use roadstead_metadata_client::{BUDGET, Metadata, RemoteMetadata, RemoteOptions, boot_clock};
 use roadstead_telemetry::access::AccessLog;
 use roadstead_telemetry::log::LogHandle;
 use roadstead_telemetry::metrics::GatewayMetrics;

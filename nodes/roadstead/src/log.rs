@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Error, Result};
 use roadstead_config::{LogSettings, MailHook, ProxyVariables, proxy_variables, trace_collector};
-use roadstead_outgoing::{Proxies, Variables};
+use roadstead_http_client::{Proxies, Variables};
 use roadstead_telemetry::log::{LogHandle, LogOptions, ProcessIdentity, start as start_log};
 use roadstead_telemetry::mail::LogMailer;
 use roadstead_telemetry::traces::Traces;
@@ -78,11 +78,11 @@ pub(crate) fn start(log: &LogSettings, hooks: &[MailHook], instance: &str) -> Re
 pub(crate) fn use_proxies_of_the_environment() {
     let ProxyVariables { http, https, no } = proxy_variables();
     let variables = Variables { http, https, no };
-    roadstead_outgoing::use_proxies(Proxies::new(variables));
+    roadstead_http_client::use_proxies(Proxies::new(variables));
 }
 
 fn name_proxies() {
-    for (variable, proxy) in roadstead_outgoing::proxies().named() {
+    for (variable, proxy) in roadstead_http_client::proxies().named() {
         let scheme = variable.trim_end_matches("_PROXY").to_lowercase();
         if let Some(proxy) = proxy {
             tracing::info!(

@@ -8,8 +8,8 @@ use anyhow::{Context as _, Result};
 use roadstead_config::{
     ClusterCredentials, ClusterSettings, Config, HostPort, LoadedConfig, MetadataMember, Warning,
 };
-use roadstead_metadata::transport::{ClusterIdentity, IdentityFiles};
-use roadstead_metadata::{read_state, system_clock};
+use roadstead_metadata_client::transport::{ClusterIdentity, IdentityFiles};
+use roadstead_metadata_client::{read_state, system_clock};
 use roadstead_metadata_server::{MemberOptions, Server};
 use roadstead_telemetry::log::LogHandle;
 use tokio::net::TcpListener;

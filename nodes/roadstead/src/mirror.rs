@@ -17,7 +17,7 @@ use roadstead_registry::{
     ImageName, MirrorCommand, MirrorReply, MirrorStoreRequest, UnmanagedRepository, WantedPlatform,
     mirror_scope, read_unmanaged,
 };
-use roadstead_storage::{Driver, FilesystemDriver};
+use roadstead_storage_driver::{Driver, FilesystemDriver};
 
 use crate::configuration;
 use crate::garbage_collect::{check_is_store, served};

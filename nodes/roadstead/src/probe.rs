@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Error, Result};
 use http::{HeaderMap, Method};
-use roadstead_outgoing::{Client, ClientOptions, Proxies, RequestError, ServerUrl, TlsTrust};
+use roadstead_http_client::{Client, ClientOptions, Proxies, RequestError, ServerUrl, TlsTrust};
 use tokio::runtime::Builder;
 use tokio::time::timeout;
 

@@ -18,8 +18,8 @@ use roadstead_registry::{
     ImageReference, Registry, RepositoryDecisions, RetentionCommand, RetentionFingerprint,
     RetentionPlanner, StoreRequest, TagSelection,
 };
-use roadstead_retention::Decision;
-use roadstead_storage::Driver;
+use roadstead_storage_driver::Driver;
+use roadstead_tag_rules::Decision;
 use serde_json::json;
 
 use crate::garbage_collect::{UNASKED, check_is_store, served};

@@ -9,13 +9,13 @@ use roadstead_cache::Cache;
 use roadstead_config::{
     Config, DriverKind, LoadedConfig, UploadPurging, Warning, systemd_variables,
 };
+use roadstead_http_server::{self as http_server, DrainOutcome};
 use roadstead_listen::{ServerTls, SystemdSockets};
-use roadstead_metadata::{LocalMetadata, Metadata};
+use roadstead_metadata_client::{LocalMetadata, Metadata};
 use roadstead_registry::health::Health;
 use roadstead_registry::{Registry, first_purge, http};
-use roadstead_serve::{self as http_server, DrainOutcome};
-use roadstead_storage::Driver;
-use roadstead_storage::claim::Claim;
+use roadstead_storage_driver::Driver;
+use roadstead_storage_driver::claim::Claim;
 use roadstead_telemetry::log::LogHandle;
 use roadstead_telemetry::metrics::Metrics;
 use roadstead_telemetry::startup;

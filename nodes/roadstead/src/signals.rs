@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use roadstead_serve::Readiness;
+use roadstead_http_server::Readiness;
 use roadstead_telemetry::log::LogHandle;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;

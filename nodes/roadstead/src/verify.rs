@@ -13,7 +13,7 @@ use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use roadstead_config::{Config, DriverKind};
 use roadstead_registry::mirror_scope;
-use roadstead_storage::Driver;
+use roadstead_storage_driver::Driver;
 use roadstead_verify::{
     ContentCheck, Finding, KNOWN_WITHIN, StoreVerifier, VerifyError, VerifyReport,
 };

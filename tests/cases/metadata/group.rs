@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use roadstead_metadata::transport::ClusterIdentity;
-use roadstead_metadata::{
+use roadstead_metadata_client::transport::ClusterIdentity;
+use roadstead_metadata_client::{
     BUDGET, Command as Proposal, Metadata as _, Outcome, RemoteMetadata, RemoteOptions, Segment,
     SessionId, SessionOrigin, Timestamp, boot_clock,
 };

@@ -1,7 +1,7 @@
 //! Members that lose their disk, join and leave; and the state of a single-node registry that becomes the state of a
 //! cluster.
 
-use roadstead_metadata::{
+use roadstead_metadata_client::{
     Command, LocalMetadata, LogLocation, Metadata as _, Outcome, system_clock,
 };
 use roadstead_tests::wait_for;

@@ -1,6 +1,6 @@
 //! A paused leader: the others continue, and when it resumes it returns nothing stale.
 
-use roadstead_metadata::{Metadata as _, SessionStatus};
+use roadstead_metadata_client::{Metadata as _, SessionStatus};
 use rustix::process::Signal;
 
 use super::group::{Group, SESSION, Stream, remote_of};

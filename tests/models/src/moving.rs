@@ -2,7 +2,7 @@
 //!
 //! Each step of a request is one system call, and any other steps may happen between two of them: that models pauses of
 //! any length. Nothing depends on leases. A client that waits too long repeats its request on another node, and the
-//! first request continues. `nodes/registry/storage/src/filesystem/tree/replacing.rs` takes the same steps.
+//! first request continues. `nodes/storage/driver/src/filesystem/tree/replacing.rs` takes the same steps.
 
 use stateright::{Model, Property};
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use aws_lc_rs::digest::{Context, SHA256};
-use roadstead_metadata::{
+use roadstead_metadata_client::{
     CertificateCommand, CertificateOutcome, CertificateStatus, Command, Metadata, NodeId, Outcome,
     RecordId, Timestamp, Unavailable,
 };
@@ -208,7 +208,7 @@ fn cut(text: &str, bytes: usize) -> String {
 
 #[cfg(test)]
 mod tests {
-    use roadstead_metadata::{LocalMetadata, LogLocation, system_clock};
+    use roadstead_metadata_client::{LocalMetadata, LogLocation, system_clock};
 
     use super::*;
 

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use openraft::error::{InitializeError, RaftError};
-use roadstead_metadata::LEADER;
+use roadstead_metadata_client::LEADER;
 use roadstead_proto::metadata::v1 as wire;
 use roadstead_proto::metadata::v1::cluster_client::ClusterClient;
 use tonic::Status;

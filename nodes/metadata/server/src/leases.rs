@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use roadstead_machine::{ClusterCommand, Command, Node, NodeId, Nodes, Timestamp};
-use roadstead_metadata::{BootClock, LEASE, LEASE_MARGIN};
+use roadstead_metadata_client::{BootClock, LEASE, LEASE_MARGIN};
 
 use crate::propose::Proposer;
 use crate::read_barrier::ReadBarrier;

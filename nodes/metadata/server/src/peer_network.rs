@@ -15,7 +15,7 @@ use openraft::raft::{
 };
 use openraft::storage::Snapshot;
 use openraft::{AnyError, OptionalSend};
-use roadstead_metadata::transport::{Connect, MemberConnection};
+use roadstead_metadata_client::transport::{Connect, MemberConnection};
 use roadstead_proto::PEER_MESSAGE_BYTES;
 use roadstead_proto::metadata::v1 as wire;
 use roadstead_proto::metadata::v1::peer_client::PeerClient;

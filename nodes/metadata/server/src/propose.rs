@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use openraft::error::{ClientWriteError, RaftError};
 use roadstead_machine::{Command, LogEntry, Outcome, Timestamp};
-use roadstead_metadata::LogClock;
+use roadstead_metadata_client::LogClock;
 use roadstead_telemetry::metrics::MemberMetrics;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use roadstead_machine::Machine;
-use roadstead_metadata::transport::Connect;
-use roadstead_metadata::{BootClock, CLUSTER, LogClock};
+use roadstead_metadata_client::transport::Connect;
+use roadstead_metadata_client::{BootClock, CLUSTER, LogClock};
 use roadstead_proto::metadata::v1::cluster_server::ClusterServer;
 use roadstead_proto::metadata::v1::metadata_server::MetadataServer;
 use roadstead_proto::metadata::v1::peer_server::PeerServer;

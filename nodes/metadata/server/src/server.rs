@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use roadstead_metadata::transport::{ClusterIdentity, incoming};
-use roadstead_metadata::{LogClock, boot_clock};
+use roadstead_metadata_client::transport::{ClusterIdentity, incoming};
+use roadstead_metadata_client::{LogClock, boot_clock};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
@@ -31,7 +31,7 @@ pub struct MemberOptions {
     pub peers: BTreeMap<u64, String>,
     pub identity: ClusterIdentity,
     pub clock: LogClock,
-    /// Initial state, if the group has none yet (see `roadstead_metadata::read_state`).
+    /// Initial state, if the group has none yet (see `roadstead_metadata_client::read_state`).
     pub import: Option<Vec<u8>>,
 }
 

@@ -8,7 +8,7 @@ pub(crate) use cluster::ClusterService;
 pub(crate) use metadata::MetadataService;
 pub(crate) use peer::PeerService;
 
-use roadstead_metadata::LEADER;
+use roadstead_metadata_client::LEADER;
 use tonic::Status;
 
 use crate::propose::LeaderError;

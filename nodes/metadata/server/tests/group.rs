@@ -5,8 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_metadata::transport::{ClusterIdentity, Connect as _};
-use roadstead_metadata::{
+use roadstead_metadata_client::transport::{ClusterIdentity, Connect as _};
+use roadstead_metadata_client::{
     BUDGET, Command, Metadata as _, Outcome, RemoteMetadata, RemoteOptions, Segment, SessionId,
     SessionOrigin, Timestamp, boot_clock, system_clock,
 };

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use roadstead_files::{Contents, FileFault};
+use roadstead_pem::{Contents, FileFault};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::Mutex;
 
@@ -26,7 +26,7 @@ pub(crate) const MAX_FILE: u64 = 16 << 20;
 pub enum WatchedFileError {
     /// It cannot be read.
     #[error(transparent)]
-    Read(#[from] roadstead_files::FileError),
+    Read(#[from] roadstead_pem::FileError),
     /// Its content is invalid.
     #[error("{}: {reason}", path.display())]
     Invalid {
@@ -180,7 +180,7 @@ fn parsed<T>(path: &Path, parse: Parse<T>, content: &[u8]) -> Result<T, WatchedF
 }
 
 pub(crate) fn io_error(path: &Path, source: io::Error) -> WatchedFileError {
-    WatchedFileError::Read(roadstead_files::FileError {
+    WatchedFileError::Read(roadstead_pem::FileError {
         path: path.to_owned(),
         fault: FileFault::Unreadable(source),
     })

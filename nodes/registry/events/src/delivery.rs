@@ -7,7 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use http::StatusCode;
-use roadstead_outgoing::RequestError;
+use roadstead_http_client::RequestError;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
-use roadstead_outgoing::{Client, ClientOptions, RequestError, ServerUrl, TlsTrust, drain};
+use roadstead_http_client::{Client, ClientOptions, RequestError, ServerUrl, TlsTrust, drain};
 
 use crate::delivery::DeliveryTarget;
 use crate::envelope_type::{ContentType, EnvelopeType};

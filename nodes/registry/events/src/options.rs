@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use http::HeaderMap;
 use roadstead_config::{Endpoint, NotificationSettings};
-use roadstead_outgoing::{NoSystemCertificates, ServerUrl};
+use roadstead_http_client::{NoSystemCertificates, ServerUrl};
 
 use crate::envelope_type::EnvelopeType;
 use crate::event::EventKind;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::HeaderMap;
 use roadstead_config::Endpoint;
-use roadstead_outgoing::{ServerUrl, TlsTrust};
+use roadstead_http_client::{ServerUrl, TlsTrust};
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;

@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime};
 
 use roadstead_garbage::{MarkPolicy, Marker, MirrorScope};
 use roadstead_oci::{Algorithm, Digest, Name, Tag};
-use roadstead_storage::{FilesystemDriver, StorePath, layout};
+use roadstead_storage_driver::{FilesystemDriver, StorePath, layout};
 use tokio::time::Instant;
 
 type Outcome<T> = Result<T, Box<dyn std::error::Error>>;

@@ -2,7 +2,7 @@
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_oci::Algorithm;
-use roadstead_storage::{Driver, ScanContent, ScannedEntry, StorePath, layout};
+use roadstead_storage_driver::{Driver, ScanContent, ScannedEntry, StorePath, layout};
 
 use crate::refusal::CollectError;
 use crate::walk::{self, below};

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use roadstead_machine::Timestamp;
 use roadstead_oci::{Algorithm, Digest, Name, Tag};
-use roadstead_storage::{Driver, Put, ScanContent, StoreError, StorePath, layout};
+use roadstead_storage_driver::{Driver, Put, ScanContent, StoreError, StorePath, layout};
 
 const DIRECTORY: &str = "/roadstead/mirror/fetched";
 const FILE: &str = "record";
@@ -230,7 +230,7 @@ fn path(repository: &Name, rest: &str) -> Result<StorePath, StoreError> {
 
 #[cfg(test)]
 mod tests {
-    use roadstead_storage::{FileStore as _, MemoryDriver};
+    use roadstead_storage_driver::{FileStore as _, MemoryDriver};
 
     use super::*;
     use crate::tests::mark::{digest_of, name};

@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 use futures::{StreamExt as _, stream};
 use roadstead_machine::Timestamp;
 use roadstead_oci::{Digest, Name, Tag};
-use roadstead_storage::{Driver, StoreError};
+use roadstead_storage_driver::{Driver, StoreError};
 
 use crate::LAYERS;
 use crate::digest_ids::DigestId;

@@ -4,7 +4,7 @@
 use std::collections::HashSet;
 
 use roadstead_oci::Digest;
-use roadstead_storage::{Driver, StorePath, layout};
+use roadstead_storage_driver::{Driver, StorePath, layout};
 
 use crate::TAGS;
 use crate::digest_ids::DigestId;

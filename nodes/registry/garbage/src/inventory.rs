@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_oci::{Digest, Name};
-use roadstead_storage::{Driver, ScanContent, ScannedEntry, StorePath, layout};
+use roadstead_storage_driver::{Driver, ScanContent, ScannedEntry, StorePath, layout};
 
 use crate::digest_ids::{DigestId, DigestIds, DigestSet};
 use crate::implied::ImpliedManifests;

@@ -31,7 +31,7 @@ mod stored;
 mod walk;
 
 use roadstead_oci::Digest;
-use roadstead_storage::{StorePath, layout};
+use roadstead_storage_driver::{StorePath, layout};
 
 pub use digest_ids::{DigestId, DigestIds};
 pub use fetched::FetchRecord;

@@ -9,7 +9,7 @@ use std::time::SystemTime;
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use roadstead_oci::{Algorithm, Digest};
-use roadstead_storage::{
+use roadstead_storage_driver::{
     Driver, ScanContent, ScannedEntry, ScannedFile, StoreError, StorePath, layout,
 };
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use roadstead_oci::{Digest, References};
-use roadstead_storage::{Driver, StoreError, layout};
+use roadstead_storage_driver::{Driver, StoreError, layout};
 
 use crate::digest_ids::DigestId;
 use crate::refusal::{CollectError, CollectRefusal};

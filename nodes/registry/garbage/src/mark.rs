@@ -8,7 +8,7 @@ use std::fmt;
 use std::time::{Duration, SystemTime};
 
 use roadstead_machine::GcObject;
-use roadstead_storage::{Driver, Put};
+use roadstead_storage_driver::{Driver, Put};
 
 use crate::inventory::Inventory;
 use crate::mirrored::MirrorScope;

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use roadstead_machine::Timestamp;
 use roadstead_oci::{Digest, Name};
-use roadstead_storage::Driver;
+use roadstead_storage_driver::Driver;
 
 use crate::blobs;
 use crate::digest_ids::{DigestId, DigestSet};

@@ -5,7 +5,7 @@
 use std::time::{Duration, SystemTime};
 
 use futures::FutureExt as _;
-use roadstead_storage::{Driver, StorePath, layout};
+use roadstead_storage_driver::{Driver, StorePath, layout};
 
 use crate::inventory::Inventory;
 use crate::mirrored::MirrorScope;

@@ -9,7 +9,7 @@ use std::time::SystemTime;
 
 use roadstead_machine::GcObject;
 use roadstead_oci::Digest;
-use roadstead_storage::Driver;
+use roadstead_storage_driver::Driver;
 
 use crate::digest_ids::DigestSet;
 use crate::inventory::{Inventory, RepositoryListing, Scope};

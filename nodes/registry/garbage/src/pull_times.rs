@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use roadstead_machine::Timestamp;
 use roadstead_oci::{Digest, Name};
-use roadstead_storage::{Driver, Put, StoreError, StorePath};
+use roadstead_storage_driver::{Driver, Put, StoreError, StorePath};
 use sha2::{Digest as _, Sha256};
 
 use crate::refusal::{CollectError, CollectRefusal};

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use roadstead_oci::Digest;
-use roadstead_storage::{StoreError, StorePath};
+use roadstead_storage_driver::{StoreError, StorePath};
 
 /// A collection ended without removing anything more.
 #[derive(Debug, thiserror::Error)]

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures::{StreamExt as _, stream};
 use roadstead_machine::GcObject;
 use roadstead_oci::{Algorithm, Digest};
-use roadstead_storage::{Driver, RemovalOutcome, StillAllowed, StorePath, layout};
+use roadstead_storage_driver::{Driver, RemovalOutcome, StillAllowed, StorePath, layout};
 
 use crate::refusal::CollectError;
 use crate::walk::{self, below};
@@ -209,7 +209,7 @@ async fn orphaned(
 #[cfg(test)]
 mod tests {
     use roadstead_oci::Name;
-    use roadstead_storage::{FileStore as _, MemoryDriver, Put};
+    use roadstead_storage_driver::{FileStore as _, MemoryDriver, Put};
 
     use super::*;
 

@@ -14,7 +14,7 @@ use std::time::SystemTime;
 
 use roadstead_machine::Timestamp;
 use roadstead_oci::{Digest, Name, Tag};
-use roadstead_storage::{Driver, FileVersion, Put, StoreError, StorePath};
+use roadstead_storage_driver::{Driver, FileVersion, Put, StoreError, StorePath};
 
 use crate::inventory::Inventory;
 use crate::pull_times::{ManifestKey, PullTimes};

@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::time::{Duration, SystemTime};
 
 use roadstead_oci::Name;
-use roadstead_storage::StorePath;
+use roadstead_storage_driver::StorePath;
 
 use crate::digest_ids::DigestId;
 use crate::implied::ImpliedManifests;

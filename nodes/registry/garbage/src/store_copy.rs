@@ -10,7 +10,7 @@
 use std::time::Duration;
 
 use roadstead_machine::Timestamp;
-use roadstead_storage::{Driver, Put, StoreError, StorePath};
+use roadstead_storage_driver::{Driver, Put, StoreError, StorePath};
 
 use crate::removed_tags::{new_file_in, store_time};
 use crate::retention::Repository;

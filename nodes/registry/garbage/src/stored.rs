@@ -1,7 +1,7 @@
 //! What a store holds, read as strictly as for a collection, for readers that remove nothing.
 
 use roadstead_oci::{Algorithm, Digest};
-use roadstead_storage::{Driver, ScanContent, StorePath, layout};
+use roadstead_storage_driver::{Driver, ScanContent, StorePath, layout};
 
 use crate::links::{self, KnownLinks, LinkListing, LinkTarget};
 use crate::refusal::CollectError;

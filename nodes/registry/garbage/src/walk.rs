@@ -6,7 +6,7 @@
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_oci::Digest;
-use roadstead_storage::{DirectoryEntry, Driver, StoreError, StorePath, layout};
+use roadstead_storage_driver::{DirectoryEntry, Driver, StoreError, StorePath, layout};
 
 use crate::refusal::{CollectError, CollectRefusal};
 

@@ -26,8 +26,10 @@ use roadstead_auth::{
     AccessToken, AccessTokenStore, AccountSource, TokensUnavailable, UserAccounts,
 };
 use roadstead_config::AccessAction;
-use roadstead_metadata::{AccessTokenId, AccessTokenRecord, AccessTokens, Metadata, Unavailable};
-use roadstead_storage::{Driver, StoreError};
+use roadstead_metadata_client::{
+    AccessTokenId, AccessTokenRecord, AccessTokens, Metadata, Unavailable,
+};
+use roadstead_storage_driver::{Driver, StoreError};
 use roadstead_telemetry::Clock;
 use tokio::sync::{Mutex, Notify, oneshot};
 use tokio::time::{Instant, sleep, timeout};

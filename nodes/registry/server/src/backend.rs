@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use roadstead_cache::{Cache, CacheKey, CachedDescriptor, Ticket};
 use roadstead_config::Config;
-use roadstead_metadata::{Lease, Metadata};
+use roadstead_metadata_client::{Lease, Metadata};
 use roadstead_oci::{Digest, Name};
-use roadstead_retention::ImmutableTags;
-use roadstead_storage::{Driver, StorePath, layout};
+use roadstead_storage_driver::{Driver, StorePath, layout};
+use roadstead_tag_rules::ImmutableTags;
 use roadstead_telemetry::metrics::RetentionMetrics;
 use roadstead_verify::DamageRecords;
 use tokio_util::task::TaskTracker;

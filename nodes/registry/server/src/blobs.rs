@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use roadstead_cache::{CacheKey, CachedDescriptor, Ticket};
 use roadstead_oci::{Digest, Name};
-use roadstead_storage::{Driver, FileContent, OpenFile, StoreError, StorePath, UrlMethod, layout};
+use roadstead_storage_driver::{
+    Driver, FileContent, OpenFile, StoreError, StorePath, UrlMethod, layout,
+};
 
 use crate::backend::Backend;
 use crate::collect::admission::{

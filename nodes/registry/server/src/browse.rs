@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use roadstead_oci::Name;
-use roadstead_page::{Amount, RepositoryRow};
-use roadstead_storage::{StoreError, StorePath, layout};
+use roadstead_storage_driver::{StoreError, StorePath, layout};
+use roadstead_ui::{Amount, RepositoryRow};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use roadstead_cache::{Cache, CacheKey, CacheRemoval};
-use roadstead_metadata::{
+use roadstead_metadata_client::{
     Command, GcObject, InvalidationCommand, InvalidationId, InvalidationOutcome,
     InvalidationUpdate, Lease, Metadata, Outcome, Unavailable,
 };

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use futures::future::{BoxFuture, FutureExt as _};
 use roadstead_auth::VisibleRepositories;
 use roadstead_oci::Name;
-use roadstead_storage::{DirectoryEntry, Driver, StoreError, StorePath, layout};
+use roadstead_storage_driver::{DirectoryEntry, Driver, StoreError, StorePath, layout};
 
 use crate::backend::Backend;
 use crate::error::RegistryError;

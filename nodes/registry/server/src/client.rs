@@ -55,9 +55,9 @@ mod tests {
     use std::sync::Arc;
 
     use roadstead_config::Config;
-    use roadstead_metadata::{LocalMetadata, LogLocation, system_clock};
+    use roadstead_metadata_client::{LocalMetadata, LogLocation, system_clock};
     use roadstead_oci::{Algorithm, Digest, Reference};
-    use roadstead_storage::MemoryDriver;
+    use roadstead_storage_driver::MemoryDriver;
     use tokio::net::{TcpListener, TcpStream};
 
     use super::*;

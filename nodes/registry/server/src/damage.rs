@@ -10,7 +10,9 @@ use std::sync::Arc;
 use roadstead_cache::Cache;
 use roadstead_config::Config;
 use roadstead_oci::Digest;
-use roadstead_storage::{Driver, PublishAttempt, PublishOutcome, StagedUpload, StoreError, layout};
+use roadstead_storage_driver::{
+    Driver, PublishAttempt, PublishOutcome, StagedUpload, StoreError, layout,
+};
 use roadstead_telemetry::metrics::VerifyMetrics;
 use roadstead_verify::{ContentState, DamageRecords, REFRESH_INTERVAL};
 use tokio_util::sync::CancellationToken;

@@ -1,8 +1,8 @@
 //! Errors of requests, named by what the client can do about them. `http/error.rs` chooses the status.
 
-use roadstead_metadata::Unavailable;
+use roadstead_metadata_client::Unavailable;
 use roadstead_oci::{Digest, ManifestError, Name, Tag};
-use roadstead_retention::Age;
+use roadstead_tag_rules::Age;
 use roadstead_upstream::PullError;
 
 use crate::body::BodyError;
@@ -93,7 +93,7 @@ pub enum RegistryError {
     #[error(transparent)]
     Body(#[from] BodyError),
     #[error(transparent)]
-    Store(#[from] roadstead_storage::StoreError),
+    Store(#[from] roadstead_storage_driver::StoreError),
     #[error(transparent)]
     Metadata(#[from] Unavailable),
 }

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt as _, join_all};
-use roadstead_storage::{Driver, StoreError, StorePath};
+use roadstead_storage_driver::{Driver, StoreError, StorePath};
 use tokio_util::sync::CancellationToken;
 
 /// Returns the reason of a failure.

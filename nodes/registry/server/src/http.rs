@@ -36,8 +36,8 @@ use http::{HeaderValue, Method, Response};
 
 use roadstead_auth::Authenticator;
 use roadstead_config::ProbeMode;
+use roadstead_http_server::{Readiness, ReceiptKey};
 use roadstead_oci::{Digest, ErrorCode, Name};
-use roadstead_serve::{Readiness, ReceiptKey};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -108,7 +108,7 @@ pub fn router(registry: Arc<Registry>, options: HttpOptions) -> ApiService {
 
 /// Parses a request, responds to it and logs it.
 async fn answer(api: Arc<Api>, request: Request) -> Response<Body> {
-    let has_host = roadstead_serve::names_its_host(&request);
+    let has_host = roadstead_http_server::names_its_host(&request);
     let (mut request, body) = ApiRequest::parse(&api, request);
     let path = match &request.clean_path {
         Some(path) => PathMatch::CleanRedirect(path.clone()),

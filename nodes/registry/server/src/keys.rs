@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
-use roadstead_metadata::{BootClock, SessionOrigin, SigningSecrets, Timestamp, boot_clock};
+use roadstead_metadata_client::{BootClock, SessionOrigin, SigningSecrets, Timestamp, boot_clock};
 use roadstead_oci::Name;
 
 use crate::token::{SessionTokens, UploadState};
@@ -121,7 +121,7 @@ impl fmt::Debug for SigningKeys {
 mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
 
-    use roadstead_metadata::SigningSecret;
+    use roadstead_metadata_client::SigningSecret;
 
     use super::*;
 

@@ -42,14 +42,14 @@ use std::sync::atomic::Ordering;
 use roadstead_auth::AccountSource;
 use roadstead_cache::{Cache, TrustedWhile};
 use roadstead_config::Config;
-use roadstead_metadata::{
+use roadstead_metadata_client::{
     Command, EpochHook, Lease, Metadata, Outcome, SINGLE_NODE_EPOCH, Unavailable,
 };
-pub use roadstead_page::format_size;
-use roadstead_retention::ImmutableTags;
-use roadstead_storage::Driver;
+use roadstead_storage_driver::Driver;
+use roadstead_tag_rules::ImmutableTags;
 use roadstead_telemetry::metrics::{Metrics, RetentionMetrics};
 use roadstead_telemetry::system_clock;
+pub use roadstead_ui::format_size;
 pub use roadstead_upstream::InvalidUpstream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -97,8 +97,8 @@ pub use retention::{
     ImageReference, InvalidRetentionCommand, RepositoryDecisions, RepositoryWalk, Retention,
     RetentionCommand, RetentionFingerprint, RetentionPlanner, TagSelection, retention_differences,
 };
-pub(crate) use roadstead_serve::body;
-pub use roadstead_serve::body::{Body, BodyError};
+pub(crate) use roadstead_http_server::body;
+pub use roadstead_http_server::body::{Body, BodyError};
 pub use usage::{
     QuotaRefusal, SpaceUsage, UntaggedBytes, UntaggedImage, UntaggedReport, UntaggedState,
     UsageCounter, UsageReport,
@@ -139,7 +139,7 @@ impl Registry {
             let begun = store.begin_epoch(SINGLE_NODE_EPOCH).await;
             begun.map_err(Unavailable::because)?;
         }
-        let mut eviction = Eviction::new(&config, roadstead_metadata::system_clock());
+        let mut eviction = Eviction::new(&config, roadstead_metadata_client::system_clock());
         eviction.short_names = mirror::find_short_names(&*store, &config).await;
         let cache = Cache::of_manifests(roadstead_cache::CacheOptions::default().manifest_bytes);
         let backend = Backend {

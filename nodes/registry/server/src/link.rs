@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use roadstead_metadata::Unavailable;
+use roadstead_metadata_client::Unavailable;
 use roadstead_oci::{Digest, Name, Tag};
-use roadstead_storage::{
+use roadstead_storage_driver::{
     Driver, Existing, FencedPut, FencingToken, Put, StoreError, StorePath, layout,
 };
 

@@ -3,9 +3,9 @@
 use std::time::{Duration, SystemTime};
 
 use roadstead_config::UploadPurging;
-use roadstead_metadata::{Command, Outcome, Timestamp};
+use roadstead_metadata_client::{Command, Outcome, Timestamp};
 use roadstead_oci::Name;
-use roadstead_storage::layout;
+use roadstead_storage_driver::layout;
 use roadstead_telemetry::metrics::Metrics;
 use tokio_util::sync::CancellationToken;
 

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use roadstead_cache::{CacheKey, CachedDescriptor, Ticket};
 use roadstead_oci::{Digest, Manifest, Name, Reference};
-use roadstead_storage::{OpenFile, layout};
+use roadstead_storage_driver::{OpenFile, layout};
 
 use crate::backend::Backend;
 use crate::collect::admission::{ADMISSION_ATTEMPTS, attempts_exhausted, data, manifest_objects};

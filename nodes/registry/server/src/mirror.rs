@@ -33,9 +33,9 @@ use std::sync::Arc;
 use roadstead_auth::NamePatterns;
 use roadstead_config::{Config, MirrorSettings};
 use roadstead_oci::{Digest, Name};
-use roadstead_page::MirrorStatus;
 use roadstead_telemetry::Clock;
 use roadstead_telemetry::metrics::{Metrics, UpstreamMetrics, UpstreamResult};
+use roadstead_ui::MirrorStatus;
 use roadstead_upstream::{InvalidUpstream, PullError, UpstreamRegistry};
 use tokio::sync::Semaphore;
 

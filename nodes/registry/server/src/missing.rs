@@ -1,7 +1,7 @@
 //! Why content is missing. Unless it is damaged, clients only learn that it is, as from the CNCF registry; the log has the
 //! reason.
 
-use roadstead_metadata::Outcome;
+use roadstead_metadata_client::Outcome;
 
 /// Why a manifest, a blob or an upload is not there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

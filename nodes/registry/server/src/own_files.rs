@@ -1,7 +1,7 @@
 //! Small files in Roadstead's own directory of the storage.
 
 use bytes::Bytes;
-use roadstead_storage::{Driver, Put, StoreError, StorePath};
+use roadstead_storage_driver::{Driver, Put, StoreError, StorePath};
 
 /// The path of a name in a directory.
 pub(crate) fn path(directory: &str, name: &str) -> Result<StorePath, StoreError> {

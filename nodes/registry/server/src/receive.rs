@@ -2,7 +2,7 @@
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use roadstead_oci::Hasher;
-use roadstead_storage::{Driver, StagedUpload, StoreError, UploadWriter};
+use roadstead_storage_driver::{Driver, StagedUpload, StoreError, UploadWriter};
 
 use crate::body::{Body, BodyError};
 use crate::error::RegistryError;
@@ -228,7 +228,7 @@ mod tests {
 
     use futures::StreamExt as _;
     use roadstead_oci::{Algorithm, Digest};
-    use roadstead_storage::{MemoryDriver, UploadStore as _};
+    use roadstead_storage_driver::{MemoryDriver, UploadStore as _};
 
     use super::*;
 

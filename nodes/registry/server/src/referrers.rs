@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use roadstead_oci::{Algorithm, Descriptor, Digest, Manifest, Name, Shape, Tag};
-use roadstead_storage::{StoreError, StorePath, layout};
+use roadstead_storage_driver::{StoreError, StorePath, layout};
 use tokio::time::Instant;
 
 use crate::backend::Backend;

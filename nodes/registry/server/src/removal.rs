@@ -1,8 +1,8 @@
 //! Removing links so that no node of the cluster serves them afterwards.
 
 use roadstead_cache::CacheKey;
-use roadstead_metadata::GcObject;
-use roadstead_storage::{StoreError, StorePath, layout};
+use roadstead_metadata_client::GcObject;
+use roadstead_storage_driver::{StoreError, StorePath, layout};
 
 use crate::backend::Backend;
 use crate::cache_invalidation::AnnouncedRemoval;

@@ -4,7 +4,7 @@
 //! read the tags ──▶ decide ──▶ list the tags that go ──▶ remove them     (... ──▶ the garbage collection removes the images)
 //!                                      └──▶ restore, for some time
 //! ```
-//! `roadstead_retention` decides; `retention/DESIGN.md` explains why no image is lost.
+//! `roadstead_tag_rules` decides; `retention/DESIGN.md` explains why no image is lost.
 
 mod command;
 mod doubts;

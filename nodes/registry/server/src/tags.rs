@@ -9,7 +9,9 @@ mod undeletable;
 
 use bytes::Bytes;
 use roadstead_oci::{Digest, Name, Tag};
-use roadstead_storage::{DirectoryEntry, Expected, FileVersion, StoreError, StorePath, layout};
+use roadstead_storage_driver::{
+    DirectoryEntry, Expected, FileVersion, StoreError, StorePath, layout,
+};
 
 use crate::backend::Backend;
 use crate::collect::admission::revision;

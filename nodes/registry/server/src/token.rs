@@ -9,7 +9,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE;
 use hmac::{Hmac, KeyInit as _, Mac as _};
-use roadstead_metadata::{SessionId, SessionOrigin, Timestamp};
+use roadstead_metadata_client::{SessionId, SessionOrigin, Timestamp};
 use roadstead_oci::{Algorithm, Name};
 use serde::{Deserialize, Serialize};
 use sha2::Sha256;

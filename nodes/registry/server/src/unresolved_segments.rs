@@ -4,7 +4,7 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use roadstead_metadata::{Command, Outcome, Segment};
+use roadstead_metadata_client::{Command, Outcome, Segment};
 use tokio_util::sync::CancellationToken;
 
 use crate::Registry;
@@ -103,13 +103,13 @@ mod tests {
 
     use async_trait::async_trait;
     use roadstead_config::Config;
-    use roadstead_metadata::{
+    use roadstead_metadata_client::{
         AccessTokens, ClusterView, CollectionStamp, CollectionState, InvalidationUpdate,
         LocalMetadata, LogLocation, MemberAnswer, Metadata, NodeId, Renewal, SessionId,
         SessionStatus, SigningSecrets, Timestamp, Unavailable, system_clock,
     };
     use roadstead_oci::{Algorithm, Name};
-    use roadstead_storage::{MemoryDriver, UploadStore as _};
+    use roadstead_storage_driver::{MemoryDriver, UploadStore as _};
 
     use super::*;
     use crate::body::Body;

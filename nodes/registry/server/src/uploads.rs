@@ -10,11 +10,11 @@ mod small;
 
 use std::time::Duration;
 
-use roadstead_metadata::{
+use roadstead_metadata_client::{
     Command, EMPTY_SESSION_LIFETIME, Outcome, Segment, SessionId, SessionOrigin, Unavailable,
 };
 use roadstead_oci::{Algorithm, ContentRange, Digest, Hasher, Name};
-use roadstead_storage::{PublishAttempt, StagedUpload};
+use roadstead_storage_driver::{PublishAttempt, StagedUpload};
 
 use crate::backend::Backend;
 use crate::body::Body;

@@ -8,8 +8,8 @@ use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
 use http::HeaderValue;
 use lru::LruCache;
+use roadstead_http_client::Client;
 use roadstead_oci::Name;
-use roadstead_outgoing::Client;
 use tokio::time::Instant;
 
 use crate::challenge::{AuthChallenge, BearerChallenge};

@@ -10,8 +10,8 @@ use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
 use http::header::{CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, RANGE};
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
+use roadstead_http_client::Incoming;
 use roadstead_oci::{Digest, Name};
-use roadstead_outgoing::Incoming;
 
 use crate::exchange::PullRequest;
 use crate::{PullError, PullIdentity, UpstreamRegistry, within};

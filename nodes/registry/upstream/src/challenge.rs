@@ -3,7 +3,7 @@
 use http::HeaderMap;
 use http::header::WWW_AUTHENTICATE;
 use http_auth::{ChallengeParser, ChallengeRef};
-use roadstead_outgoing::ServerUrl;
+use roadstead_http_client::ServerUrl;
 
 use crate::PullError;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use roadstead_outgoing::RequestError;
+use roadstead_http_client::RequestError;
 
 /// Why the settings name no usable registry.
 #[derive(Debug, thiserror::Error)]

@@ -9,10 +9,10 @@ use http::header::{ACCEPT, ACCEPT_ENCODING, AUTHORIZATION};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri};
 use http_body_util::Empty;
 use roadstead_config::MirrorSettings;
-use roadstead_oci::Name;
-use roadstead_outgoing::{
+use roadstead_http_client::{
     Client, ClientOptions, Incoming, RequestError, ServerUrl, TlsTrust, drain, redirect_target,
 };
+use roadstead_oci::Name;
 
 use crate::access::{Access, Audience, Authorizer};
 use crate::allowance::Allowances;

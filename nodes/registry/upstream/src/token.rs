@@ -9,7 +9,7 @@ use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, Method, Request, Uri};
 use http_body_util::{BodyExt as _, Full, Limited};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use roadstead_outgoing::{Client, ServerUrl};
+use roadstead_http_client::{Client, ServerUrl};
 use serde::Deserialize;
 use serde_json::Value;
 

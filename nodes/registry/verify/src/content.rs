@@ -4,7 +4,7 @@ use std::io;
 
 use futures::TryStreamExt as _;
 use roadstead_oci::{Digest, Hasher};
-use roadstead_storage::{
+use roadstead_storage_driver::{
     Driver, OpenFile, PublishAttempt, RateBudget, StoreError, drop_cached_pages, layout,
 };
 use serde::{Deserialize, Serialize};

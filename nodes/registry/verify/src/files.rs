@@ -12,7 +12,7 @@
 use std::time::{Duration, SystemTime};
 
 use roadstead_oci::Digest;
-use roadstead_storage::{Driver, Put, StoreError, StorePath};
+use roadstead_storage_driver::{Driver, Put, StoreError, StorePath};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

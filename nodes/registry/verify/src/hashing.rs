@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::{StreamExt as _, stream};
 use roadstead_garbage::{BlobDirectory, store_time};
 use roadstead_oci::Digest;
-use roadstead_storage::StoreError;
+use roadstead_storage_driver::StoreError;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use roadstead_oci::{Digest, Manifest};
-use roadstead_storage::{Driver, RateBudget, StoreError, layout};
+use roadstead_storage_driver::{Driver, RateBudget, StoreError, layout};
 
 use crate::content::{self, HashedFile};
 use crate::files;

@@ -3,7 +3,7 @@
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_garbage::{BlobDirectory, CollectError};
 use roadstead_oci::Digest;
-use roadstead_storage::Driver;
+use roadstead_storage_driver::Driver;
 
 /// Directories listed at a time.
 const CONCURRENT_LISTINGS: usize = 8;

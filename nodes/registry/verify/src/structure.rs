@@ -6,7 +6,7 @@ use bytes::Bytes;
 use roadstead_config::RequiredPlatforms;
 use roadstead_garbage::{StoredLink, StoredRepository};
 use roadstead_oci::{Child, Digest, Manifest, Name, References, Tag};
-use roadstead_storage::{StoreError, StorePath, layout};
+use roadstead_storage_driver::{StoreError, StorePath, layout};
 
 use crate::finding::{DamageKind, Finding, Repair};
 use crate::records::ContentState;

@@ -1,7 +1,7 @@
 //! The manifest that a tag with a damaged link stood for.
 
 use roadstead_oci::{Algorithm, Digest, Name, Tag};
-use roadstead_storage::{Driver, StoreError, layout};
+use roadstead_storage_driver::{Driver, StoreError, layout};
 
 /// Digests of different content differ in more hex digits than this: finding content for the other 48 is infeasible.
 const CHANGED_DIGITS: usize = 16;

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use roadstead_config::Config;
 use roadstead_garbage::MirrorScope;
 use roadstead_oci::{Algorithm, Digest, Name};
-use roadstead_storage::{
+use roadstead_storage_driver::{
     Driver, DriverCall, Intercepted, Interceptor, MemoryDriver, Operation, Put, StoreError,
     StorePath, layout,
 };

@@ -8,7 +8,7 @@ use futures::{StreamExt as _, stream};
 use roadstead_config::{Config, DriverKind, ValidationSettings};
 use roadstead_garbage::{CollectError, MirrorScope, StoredRepository};
 use roadstead_oci::Digest;
-use roadstead_storage::{
+use roadstead_storage_driver::{
     Driver, RateBudget, RateLimit, RateLimitedDriver, StoreError, StorePath, layout,
 };
 use tokio_util::sync::CancellationToken;

@@ -1,6 +1,6 @@
 //! The output of `roadstead cluster status`, as text and as JSON.
 
-use roadstead_metadata::{AdminError, Certificate, StatusResponse};
+use roadstead_metadata_client::{AdminError, Certificate, StatusResponse};
 use serde_json::{Value, json};
 
 use super::view::{ClusterReport, GroupState, state};

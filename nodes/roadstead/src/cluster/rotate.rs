@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::process::ExitCode;
 
 use anyhow::{Context as _, Result, bail};
-use roadstead_metadata::{
+use roadstead_metadata_client::{
     ClusterCommand, ClusterOutcome, Command, Metadata as _, Outcome, RemoteMetadata,
 };
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use roadstead_metadata::{
+use roadstead_metadata_client::{
     AdminError, Certificate, Member, Node, NodeId, Nodes, StatusResponse, decode_nodes,
 };
 use roadstead_registry::MirrorSpaceStatus;

@@ -42,7 +42,7 @@ fn read_bounded(file: impl Read) -> Result<String> {
         bytes.len() <= MAX_BYTES,
         "the text is longer than {MAX_BYTES} bytes"
     );
-    roadstead_files::text(&bytes).map_err(|fault| anyhow!("the file {fault}"))
+    roadstead_pem::text(&bytes).map_err(|fault| anyhow!("the file {fault}"))
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::Result;
 use roadstead_config::{CertificateSource, Config};
 use roadstead_listen::ServerTls;
-use roadstead_metadata::Metadata;
+use roadstead_metadata_client::Metadata;
 use roadstead_telemetry::metrics::Metrics;
 use tokio_util::sync::CancellationToken;
 

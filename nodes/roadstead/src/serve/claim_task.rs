@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use roadstead_storage::claim::Claim;
+use roadstead_storage_driver::claim::Claim;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 

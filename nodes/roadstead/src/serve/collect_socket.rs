@@ -52,7 +52,7 @@ pub(crate) fn retention_question(command: &RetentionCommand) -> String {
 }
 
 pub(crate) fn path(root: &Path) -> PathBuf {
-    roadstead_storage::home(root).join(FILE)
+    roadstead_storage_driver::home(root).join(FILE)
 }
 
 /// The request for these options.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use roadstead_config::Config;
-use roadstead_metadata::LocalMetadata;
+use roadstead_metadata_client::LocalMetadata;
 use roadstead_registry::http::Notifier;
 use roadstead_registry::{CollectObservers, Registry};
 use roadstead_telemetry::metrics::{CollectionMetrics, Metrics};

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
 use roadstead_config::Config;
-use roadstead_metadata::{Metadata, ProposalSample};
+use roadstead_metadata_client::{Metadata, ProposalSample};
 use roadstead_registry::http::RequestTelemetry;
-use roadstead_storage::{Driver, DriverMeter, MeteredDriver};
+use roadstead_storage_driver::{Driver, DriverMeter, MeteredDriver};
 use roadstead_telemetry::access::AccessLog;
 use roadstead_telemetry::metrics::Metrics;
 
@@ -67,7 +67,7 @@ impl Telemetry {
             metrics.observe_proposal(decision.command, decision.outcome, decision.took);
             metrics.count_decided_sessions(decision.command, decision.sessions);
         };
-        Arc::new(roadstead_metadata::MeteredMetadata::new(
+        Arc::new(roadstead_metadata_client::MeteredMetadata::new(
             metadata,
             Arc::new(meter),
         ))

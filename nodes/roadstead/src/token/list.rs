@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use roadstead_metadata::{AccessTokenId, AccessTokenRecord, Timestamp};
+use roadstead_metadata_client::{AccessTokenId, AccessTokenRecord, Timestamp};
 use roadstead_registry::TokenList;
 use serde_json::{Value, json};
 use time::OffsetDateTime;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result, bail};
 use roadstead_auth::HtpasswdFile;
 use roadstead_config::{AuthSettings, Config, OIDC_PREFIX};
-use roadstead_metadata::{
+use roadstead_metadata_client::{
     BUDGET, LocalMetadata, LogLocation, Metadata, RemoteMetadata, RemoteOptions, boot_clock,
     system_clock,
 };

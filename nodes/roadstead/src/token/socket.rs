@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use roadstead_metadata::{
+use roadstead_metadata_client::{
     AccessTokenCommand, AccessTokenOutcome, AccessTokens, Command, Metadata, Outcome, Unavailable,
     decode_access_tokens, decode_command, decode_outcome, encode_access_tokens, encode_command,
     encode_outcome,

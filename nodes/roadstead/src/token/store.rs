@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use roadstead_config::{Config, DriverKind};
-use roadstead_storage::Driver;
+use roadstead_storage_driver::Driver;
 
 use super::log::is_cluster;
 use crate::wiring::storage;
@@ -28,7 +28,7 @@ pub(super) async fn open(config: &Config, writes: bool) -> Result<Arc<dyn Driver
     }
     match &config.storage.driver {
         DriverKind::Filesystem { root, .. } if writes => {
-            check_user(&roadstead_storage::home(root))?;
+            check_user(&roadstead_storage_driver::home(root))?;
             storage::open_unclaimed(config).await?.context(NONE)
         }
         _ => Ok(store),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result, anyhow, bail};
 use roadstead_config::{Config, DriverKind};
 use roadstead_registry::{DONE, FAILED, Registry, StoreRequest};
-use roadstead_storage::Driver;
+use roadstead_storage_driver::Driver;
 use roadstead_telemetry::metrics::Metrics;
 use roadstead_verify::Repair;
 

@@ -13,9 +13,9 @@ use roadstead_config::{
     CertificateSource, Challenge, ClusterCredentials, ClusterSettings, HostPort,
     LetsEncryptSettings, TlsSettings,
 };
+use roadstead_http_server::{self as http_server, Router};
 use roadstead_listen::ServerTls;
-use roadstead_metadata::Metadata;
-use roadstead_serve::{self as http_server, Router};
+use roadstead_metadata_client::Metadata;
 use roadstead_telemetry::metrics::{GatewayMetrics, Metrics};
 use roadstead_telemetry::system_clock;
 use tokio::task::JoinHandle;

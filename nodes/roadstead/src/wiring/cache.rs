@@ -8,8 +8,8 @@ use roadstead_cache::{
     LookupResult, RedisOptions, RedisTimeLimits, TlsPem, TrustedWhile,
 };
 use roadstead_config::{CacheKind, Config, RedisSettings, RedisTls};
-use roadstead_files::{Contents, Pair, to_pem};
-use roadstead_storage::claim::ClaimLease;
+use roadstead_pem::{Contents, Pair, to_pem};
+use roadstead_storage_driver::claim::ClaimLease;
 use roadstead_telemetry::metrics::{CacheBackend, CacheEvent, Metrics};
 use roadstead_telemetry::startup;
 use rustls::RootCertStore;

@@ -7,14 +7,14 @@ use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;
 use roadstead_config::{AuthSettings, Config, DriverKind};
 use roadstead_listen::Listener;
-use roadstead_metadata::{
+use roadstead_metadata_client::{
     BUDGET, ClusterCommand, ClusterId, ClusterOutcome, Command, ConfigFingerprint, JoinError,
     Lease, LeaseHooks, LeaseKeeper, Metadata, NodeDescription, Outcome, RemoteMetadata,
     RemoteOptions, SecretsHook, boot_clock,
 };
 use roadstead_registry::Registry;
-use roadstead_storage::claim::{Claim, Claimant, ClaimedDriver, Liveness};
-use roadstead_storage::{Driver, Put, StoreError, StorePath};
+use roadstead_storage_driver::claim::{Claim, Claimant, ClaimedDriver, Liveness};
+use roadstead_storage_driver::{Driver, Put, StoreError, StorePath};
 use roadstead_telemetry::metrics::LeaseStatus;
 use uuid::Uuid;
 

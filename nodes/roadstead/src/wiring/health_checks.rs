@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use roadstead_config::{CheckSchedule, HealthSettings, HttpCheck};
-use roadstead_outgoing::{Client, ClientOptions, ServerUrl, TlsTrust};
+use roadstead_http_client::{Client, ClientOptions, ServerUrl, TlsTrust};
 use roadstead_registry::health::{HealthCheck, HealthProbe, file, storage, tcp};
-use roadstead_storage::Driver;
+use roadstead_storage_driver::Driver;
 
 /// The configured health checks.
 pub(crate) fn of(health: &HealthSettings, store: Arc<dyn Driver>) -> Vec<HealthCheck> {

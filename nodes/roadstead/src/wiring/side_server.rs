@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use roadstead_config::HostPort;
+use roadstead_http_server::{self as http_server, Readiness, Router};
 use roadstead_listen::{Listener, ServerTls};
-use roadstead_serve::{self as http_server, Readiness, Router};
 use tokio_util::sync::CancellationToken;
 
 use super::listeners;

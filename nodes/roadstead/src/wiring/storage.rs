@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result, bail};
 use roadstead_config::{Config, DriverKind, ProgramName};
-use roadstead_metadata::{LocalMetadata, LogLocation, Metadata, system_clock};
-use roadstead_storage::claim::{Claim, ClaimError, Claimant, ClaimedDriver, Liveness};
-use roadstead_storage::{Driver, FilesystemDriver, MemoryDriver};
+use roadstead_metadata_client::{LocalMetadata, LogLocation, Metadata, system_clock};
+use roadstead_storage_driver::claim::{Claim, ClaimError, Claimant, ClaimedDriver, Liveness};
+use roadstead_storage_driver::{Driver, FilesystemDriver, MemoryDriver};
 
 use super::cluster::JoiningNode;
 use super::notifications;
@@ -82,7 +82,7 @@ impl OpenStorage {
 pub(crate) fn log_directory(config: &Config) -> Option<PathBuf> {
     match &config.storage.driver {
         DriverKind::InMemory | DriverKind::Unnamed => None,
-        DriverKind::Filesystem { root, .. } => Some(roadstead_storage::home(root)),
+        DriverKind::Filesystem { root, .. } => Some(roadstead_storage_driver::home(root)),
         DriverKind::S3(_) | DriverKind::Azure(_) | DriverKind::Gcs(_) => {
             let named = config.metadata_dir.clone();
             Some(named.unwrap_or_else(default_directory))
@@ -150,7 +150,7 @@ fn with_sessions_in_memory(driver: Arc<dyn Driver>) -> Result<OpenStorage> {
 async fn in_directory(root: &Path, instance: &str) -> Result<OpenStorage> {
     let driver: Arc<dyn Driver> = Arc::new(FilesystemDriver::open(root)?);
     let lock = RootLock::alone(root)?;
-    let home = roadstead_storage::home(root);
+    let home = roadstead_storage_driver::home(root);
     let metadata = match LocalMetadata::open(LogLocation::File(home.join(SESSIONS)), system_clock())
     {
         Ok(metadata) => metadata,

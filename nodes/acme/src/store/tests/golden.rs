@@ -1,6 +1,6 @@
 //! Every later release must read the stored state. Add a file for each version of the format; never edit one.
 
-use roadstead_metadata::RecordId;
+use roadstead_metadata_client::RecordId;
 
 use super::super::encryption::Seal;
 use super::super::*;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use aws_lc_rs::hkdf::{HKDF_SHA256, KeyType, Salt};
 use aws_lc_rs::signature::Ed25519KeyPair;
 use rcgen::{CertificateParams, KeyPair, PublicKeyData as _};
-use roadstead_files::{FileError, Pair, PairError, authorities};
+use roadstead_pem::{FileError, Pair, PairError, authorities};
 use rustls::crypto::{CryptoProvider, aws_lc_rs as provider};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;

@@ -1,6 +1,6 @@
 //! Status of a member, and changes of the group.
 
-use roadstead_metadata::LogClock;
+use roadstead_metadata_client::LogClock;
 use roadstead_proto::metadata::v1 as wire;
 use roadstead_proto::metadata::v1::cluster_server::Cluster;
 use tokio::time::Instant;

@@ -11,7 +11,7 @@ use roadstead_machine::{
     encode_access_tokens, encode_collection, encode_invalidated, encode_nodes, encode_outcome,
     encode_session_status,
 };
-use roadstead_metadata::{LogClock, MAX_DEFERRED, SigningSecrets};
+use roadstead_metadata_client::{LogClock, MAX_DEFERRED, SigningSecrets};
 use roadstead_proto::metadata::v1 as wire;
 use roadstead_proto::metadata::v1::metadata_server::Metadata;
 use tokio::time::{Instant, sleep};

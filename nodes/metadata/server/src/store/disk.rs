@@ -5,7 +5,7 @@ use std::path::Path;
 
 use redb::{Database, ReadableDatabase as _, TableDefinition};
 use roadstead_machine::Machine;
-use roadstead_metadata::open_private;
+use roadstead_metadata_client::open_private;
 
 use super::{LogCache, MemberStoreError, Snapshot, StoredState};
 use crate::types::{EncodingError, Incarnation, LogId, RaftEntry, Vote, decode, encode};

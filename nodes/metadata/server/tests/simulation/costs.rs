@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::future::{join, join_all, poll_fn};
 use roadstead_machine::{Command, SessionId};
-use roadstead_metadata::{Metadata as _, RemoteMetadata};
+use roadstead_metadata_client::{Metadata as _, RemoteMetadata};
 use tokio::time::{Instant, sleep};
 
 use super::member::{BEGINNING, elapsed};

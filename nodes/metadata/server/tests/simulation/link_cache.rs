@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use roadstead_machine::{
     Command, GcObject, InvalidationCommand, InvalidationOutcome, InvalidationUpdate, Outcome,
 };
-use roadstead_metadata::{EpochHook, Lease, Metadata as _, RemoteMetadata, Unavailable};
+use roadstead_metadata_client::{EpochHook, Lease, Metadata as _, RemoteMetadata, Unavailable};
 use roadstead_oci::{Algorithm, Digest};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};

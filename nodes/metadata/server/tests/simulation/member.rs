@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use roadstead_machine::Timestamp;
-use roadstead_metadata::{BootClock, LogClock};
+use roadstead_metadata_client::{BootClock, LogClock};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 

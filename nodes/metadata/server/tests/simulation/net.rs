@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::{Request, Response};
 use http_body_util::{BodyExt as _, Full};
-use roadstead_metadata::transport::{Connect, InvalidAddress, MemberConnection, Transport};
+use roadstead_metadata_client::transport::{Connect, InvalidAddress, MemberConnection, Transport};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;

@@ -10,7 +10,7 @@ use futures::future::join_all;
 use roadstead_machine::{
     ClusterCommand, ClusterId, ClusterOutcome, Command, ConfigFingerprint, NodeId, Outcome,
 };
-use roadstead_metadata::{
+use roadstead_metadata_client::{
     LEASE, Lease, LeaseHooks, LeaseKeeper, Metadata, NodeDescription, RemoteMetadata, SecretsHook,
     SigningSecrets,
 };
@@ -197,7 +197,7 @@ struct NodeTask {
 }
 
 impl NodeTask {
-    async fn run(self, elapsed: roadstead_metadata::BootClock) {
+    async fn run(self, elapsed: roadstead_metadata_client::BootClock) {
         self.begin().await;
         let heard: Arc<Mutex<Vec<u8>>> = Arc::default();
         let keeper = loop {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_metadata::{AdminError, RemoteMetadata};
+use roadstead_metadata_client::{AdminError, RemoteMetadata};
 use tokio::task::JoinHandle;
 
 use super::member::elapsed;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use roadstead_machine::{Command, Segment, SessionId};
-use roadstead_metadata::{Metadata as _, RemoteMetadata};
+use roadstead_metadata_client::{Metadata as _, RemoteMetadata};
 use roadstead_oci::{Algorithm, Hasher};
 use tokio::time::{Instant, sleep};
 

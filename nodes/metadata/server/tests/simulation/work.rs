@@ -6,7 +6,7 @@ use roadstead_machine::{
     CertificateCommand, ClusterCommand, Command, InvalidationCommand, Outcome, Segment, SessionId,
     SessionOrigin, SessionStatus, Timestamp,
 };
-use roadstead_metadata::{Metadata as _, RemoteMetadata};
+use roadstead_metadata_client::{Metadata as _, RemoteMetadata};
 use roadstead_oci::{Algorithm, Digest, Hasher};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;

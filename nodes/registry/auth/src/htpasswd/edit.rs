@@ -8,7 +8,7 @@ use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use roadstead_files::{Contents, FileError};
+use roadstead_pem::{Contents, FileError};
 use sha2::{Digest as _, Sha256};
 
 use super::accounts::{parse_removal_note, removal_note, short_digest};

@@ -58,7 +58,7 @@ impl fmt::Display for FileMistakes {
 
 impl UserFile {
     pub(crate) fn parse(content: &[u8]) -> Result<Self, FileMistakes> {
-        let text = roadstead_files::text(content).map_err(|fault| FileMistakes {
+        let text = roadstead_pem::text(content).map_err(|fault| FileMistakes {
             mistakes: vec![LineMistake {
                 line: 1,
                 reason: format!("the file {fault}"),

@@ -8,7 +8,7 @@ use jsonwebtoken::jwk::{
     AlgorithmParameters, CommonParameters, EllipticCurve, EllipticCurveKeyParameters, Jwk,
     OctetKeyPairParameters, RSAKeyParameters,
 };
-use roadstead_files::FileFault;
+use roadstead_pem::FileFault;
 use rustls_pki_types::{CertificateDer, TrustAnchor, UnixTime};
 use sha2::{Digest as _, Sha256};
 use webpki::{EndEntityCert, ExtendedKeyUsageValidator, KeyPurposeIdIter};
@@ -57,7 +57,7 @@ impl Bundle {
     pub(crate) fn parse(content: &[u8]) -> Result<Self, BundleMistake> {
         let mut certificates = Vec::new();
         let mut keys = KeySet::default();
-        for (number, der) in (1..).zip(roadstead_files::certificates(content)?) {
+        for (number, der) in (1..).zip(roadstead_pem::certificates(content)?) {
             let (trusted, names) = Trusted::parse(&der, number)?;
             for name in names {
                 keys.insert(name, trusted.key.clone());

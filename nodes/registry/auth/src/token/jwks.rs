@@ -1,7 +1,7 @@
 //! Parses a JSON Web Key Set (RFC 7517 section 5).
 
 use jsonwebtoken::jwk::Jwk;
-use roadstead_files::FileFault;
+use roadstead_pem::FileFault;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -34,7 +34,7 @@ struct JwksDocument {
 
 /// Unsupported keys are ignored, as the RFC requires, and logged.
 pub(crate) fn parse(content: &[u8]) -> Result<KeySet, JwksMistake> {
-    let text = roadstead_files::text(content)?;
+    let text = roadstead_pem::text(content)?;
     if text.trim().is_empty() {
         return Err(JwksMistake::Empty);
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
 use http::{HeaderMap, Method};
-use roadstead_outgoing::{Client, ClientOptions, RequestError, ServerUrl, TlsTrust};
+use roadstead_http_client::{Client, ClientOptions, RequestError, ServerUrl, TlsTrust};
 use serde::Deserialize;
 use tokio::time::Instant;
 

@@ -1,7 +1,7 @@
 //! Blobs and the content of manifests: the store keeps those that any repository needs.
 
 use roadstead_oci::{Algorithm, Digest};
-use roadstead_storage::{ScannedEntry, layout};
+use roadstead_storage_driver::{ScannedEntry, layout};
 
 use super::{Candidate, Planner, RemovalKind};
 use crate::refusal::{CollectError, CollectRefusal};

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use futures::{StreamExt as _, stream};
 use roadstead_oci::Digest;
-use roadstead_storage::{Put, StoreError, layout};
+use roadstead_storage_driver::{Put, StoreError, layout};
 
 use super::{Candidate, Planner, RemovalKind};
 use crate::digest_ids::DigestId;

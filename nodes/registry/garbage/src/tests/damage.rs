@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use roadstead_oci::Digest;
-use roadstead_storage::layout;
+use roadstead_storage_driver::layout;
 
 use crate::tests::mark::{TestStore, name, refers};
 use crate::*;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use roadstead_machine::GcObject;
 use roadstead_oci::{Algorithm, Digest, Name};
-use roadstead_storage::{Driver, FilesystemDriver, MemoryDriver, Put, StorePath, layout};
+use roadstead_storage_driver::{Driver, FilesystemDriver, MemoryDriver, Put, StorePath, layout};
 
 use crate::*;
 

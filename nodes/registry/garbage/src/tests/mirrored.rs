@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 use roadstead_machine::GcObject;
-use roadstead_storage::layout;
+use roadstead_storage_driver::layout;
 
 use crate::tests::mark::{HOUR, TestStore, data, digest_of, layer, name};
 use crate::*;

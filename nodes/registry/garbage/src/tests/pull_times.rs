@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use roadstead_machine::Timestamp;
 use roadstead_oci::{Algorithm, Digest};
-use roadstead_storage::{FileStore as _, MemoryDriver, Put};
+use roadstead_storage_driver::{FileStore as _, MemoryDriver, Put};
 
 use crate::removed_tags::files_in;
 use crate::tests::mark::{HOUR, name};

@@ -7,7 +7,7 @@ use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 
 use roadstead_oci::{Algorithm, Digest};
-use roadstead_storage::{FilesystemDriver, layout};
+use roadstead_storage_driver::{FilesystemDriver, layout};
 
 use crate::*;
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use roadstead_machine::{GcObject, Timestamp};
 use roadstead_oci::Digest;
-use roadstead_storage::{FileStore as _, MemoryDriver, layout};
+use roadstead_storage_driver::{FileStore as _, MemoryDriver, layout};
 
 use crate::tests::mark::{HOUR, TestStore, digest_of, name, refers, revision};
 use crate::*;

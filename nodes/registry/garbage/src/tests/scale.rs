@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use roadstead_storage::{
+use roadstead_storage_driver::{
     BulkReads, DirectoryEntry, Expected, FencedPut, FencedWrites, FencingToken, FileStore,
     FileVersion, OpenFile, PublishAttempt, PublishOutcome, Put, RemovalOutcome, ScanContent,
     ScannedEntry, ScannedFile, StagedUpload, Stat, StillAllowed, StoreError, StorePath,

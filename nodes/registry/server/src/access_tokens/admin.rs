@@ -7,11 +7,11 @@ use std::time::{Duration, SystemTime};
 use async_trait::async_trait;
 use roadstead_auth::{AccessTokenSecret, access_token_id, is_name_pattern};
 use roadstead_config::AccessAction;
-use roadstead_metadata::{
+use roadstead_metadata_client::{
     AccessTokenCommand, AccessTokenId, AccessTokenOutcome, AccessTokenRecord, AccessTokens,
     Command, Metadata, Outcome, Revocation, StoredAccessToken, Unavailable,
 };
-use roadstead_storage::StoreError;
+use roadstead_storage_driver::StoreError;
 use tokio::time::timeout;
 
 use super::files::TokenFiles;

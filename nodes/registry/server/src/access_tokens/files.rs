@@ -16,8 +16,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use roadstead_metadata::{AccessTokenId, AccessTokenRecord, Revocation, Timestamp};
-use roadstead_storage::{Driver, Put, StoreError};
+use roadstead_metadata_client::{AccessTokenId, AccessTokenRecord, Revocation, Timestamp};
+use roadstead_storage_driver::{Driver, Put, StoreError};
 use roadstead_telemetry::Clock;
 use tokio::sync::Mutex;
 

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_auth::{AccountSource, UserAccounts};
-use roadstead_metadata::{
+use roadstead_metadata_client::{
     AccessTokenCommand, AccessTokenId, AccessTokens, Revocation, Timestamp, Unavailable,
 };
-use roadstead_storage::StoreError;
+use roadstead_storage_driver::StoreError;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 

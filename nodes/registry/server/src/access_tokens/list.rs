@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use roadstead_auth::UserAccounts;
-use roadstead_metadata::{AccessTokenId, AccessTokenRecord, AccessTokens, Revocation, Timestamp};
+use roadstead_metadata_client::{
+    AccessTokenId, AccessTokenRecord, AccessTokens, Revocation, Timestamp,
+};
 
 use super::files::{StoredTokens, TokenEntry};
 use super::{owners, receipt};

@@ -7,8 +7,8 @@
 use std::os::unix::fs::MetadataExt as _;
 use std::time::SystemTime;
 
-use roadstead_metadata::Timestamp;
-use roadstead_storage::{Driver, StoreError};
+use roadstead_metadata_client::Timestamp;
+use roadstead_storage_driver::{Driver, StoreError};
 use uuid::Uuid;
 
 use crate::own_files;

@@ -13,7 +13,7 @@ use std::time::{Duration, SystemTime};
 
 use roadstead_auth::UserAccounts;
 use roadstead_config::OIDC_PREFIX;
-use roadstead_metadata::{AccessTokenId, AccessTokenRecord};
+use roadstead_metadata_client::{AccessTokenId, AccessTokenRecord};
 use tokio::time::Instant;
 
 use super::files::TokenEntry;

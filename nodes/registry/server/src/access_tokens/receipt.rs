@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use roadstead_metadata::{
+use roadstead_metadata_client::{
     AccessTokenCommand, AccessTokenId, AccessTokenOutcome, AccessTokenRecord, AccessTokens,
     StoredAccessToken, Timestamp,
 };

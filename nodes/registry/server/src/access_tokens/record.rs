@@ -3,7 +3,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use roadstead_auth::access_token_verifier;
-use roadstead_metadata::{AccessTokenId, AccessTokenRecord, StoredAccessToken, Timestamp};
+use roadstead_metadata_client::{AccessTokenId, AccessTokenRecord, StoredAccessToken, Timestamp};
 use serde::{Deserialize, Serialize};
 
 #[derive(PartialEq, Serialize, Deserialize)]
@@ -74,7 +74,7 @@ pub(super) fn decode(content: &[u8]) -> Option<AccessTokenRecord> {
 
 #[cfg(test)]
 mod tests {
-    use roadstead_metadata::Revocation;
+    use roadstead_metadata_client::Revocation;
 
     use super::*;
 

@@ -2,13 +2,13 @@
 
 use std::time::SystemTime;
 
-use roadstead_metadata::{LocalMetadata, LogLocation};
-use roadstead_storage::MemoryDriver;
+use roadstead_metadata_client::{LocalMetadata, LogLocation};
+use roadstead_storage_driver::MemoryDriver;
 
 use super::*;
 
 fn metadata() -> Arc<dyn Metadata> {
-    let clock = roadstead_metadata::system_clock();
+    let clock = roadstead_metadata_client::system_clock();
     Arc::new(LocalMetadata::open(LogLocation::Memory, clock).unwrap())
 }
 

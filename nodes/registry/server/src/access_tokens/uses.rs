@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::UNIX_EPOCH;
 
-use roadstead_metadata::{AccessTokenCommand, AccessTokenId, Command, Metadata};
+use roadstead_metadata_client::{AccessTokenCommand, AccessTokenId, Command, Metadata};
 use roadstead_telemetry::Clock;
 
 /// Tokens in one report at most.

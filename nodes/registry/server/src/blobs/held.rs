@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use futures::StreamExt as _;
-use roadstead_storage::{ByteStream, FileContent, OpenFile};
+use roadstead_storage_driver::{ByteStream, FileContent, OpenFile};
 
 use crate::collect::in_flight::InFlightGuard;
 

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use lru::LruCache;
 use roadstead_garbage::ManifestKey;
 use roadstead_oci::{Digest, Name};
-use roadstead_page::{ArtifactKind, PageManifest};
+use roadstead_ui::{ArtifactKind, PageManifest};
 
 use super::Browser;
 use crate::error::RegistryError;

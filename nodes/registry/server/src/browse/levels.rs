@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use roadstead_oci::Name;
-use roadstead_page::{Amount, Folder};
+use roadstead_ui::{Amount, Folder};
 
 use super::{Browser, ROWS};
 use crate::catalog::RepositoryFilter;

@@ -4,8 +4,8 @@ use std::time::{Duration, SystemTime};
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_oci::{Digest, Manifest, Name, Reference};
-use roadstead_page::{ImageConfig, PageManifest, Referrer};
-use roadstead_storage::{StoreError, layout};
+use roadstead_storage_driver::{StoreError, layout};
+use roadstead_ui::{ImageConfig, PageManifest, Referrer};
 use tokio::time::timeout;
 
 use super::Browser;

@@ -2,9 +2,9 @@
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_oci::{Digest, Name, Tag};
-use roadstead_page::{TagOrder, TagRow};
-use roadstead_retention::subject_of;
-use roadstead_storage::{StorePath, layout};
+use roadstead_storage_driver::{StorePath, layout};
+use roadstead_tag_rules::subject_of;
+use roadstead_ui::{TagOrder, TagRow};
 
 use super::{Browser, ROWS};
 use crate::error::RegistryError;

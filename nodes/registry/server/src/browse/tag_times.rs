@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use roadstead_oci::{Name, Tag};
-use roadstead_storage::{Driver, ScanContent, StoreError, layout};
+use roadstead_storage_driver::{Driver, ScanContent, StoreError, layout};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use roadstead_metadata::{
+use roadstead_metadata_client::{
     GcObject, InvalidationCommand, InvalidationId, InvalidationOutcome, Lease, Unavailable,
 };
 use tokio::time::sleep;

@@ -2,9 +2,9 @@
 
 pub(crate) mod test_cluster;
 
-use roadstead_metadata::{ClusterCommand, ConfigFingerprint, NodeId};
+use roadstead_metadata_client::{ClusterCommand, ConfigFingerprint, NodeId};
 use roadstead_oci::{Reference, Tag};
-use roadstead_storage::{StoreError, layout};
+use roadstead_storage_driver::{StoreError, layout};
 
 use super::*;
 use crate::collect::admission::{blob_objects, layer, manifest_objects};

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_cache::Ticket;
-use roadstead_metadata::{CollectOutcome, GcObject, Unavailable};
+use roadstead_metadata_client::{CollectOutcome, GcObject, Unavailable};
 use roadstead_oci::{Child, Digest, Manifest, Name};
 use tokio::time::Instant;
 

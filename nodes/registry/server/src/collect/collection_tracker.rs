@@ -15,11 +15,11 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use roadstead_cache::Cache;
-use roadstead_metadata::{
+use roadstead_metadata_client::{
     CollectCommand, CollectOutcome, CollectionRun, CollectionStamp, CollectionState, Command,
     EpochHook, GcObject, Lease, MAX_GC_OBJECTS, Metadata, Outcome, SINGLE_NODE_EPOCH, Unavailable,
 };
-use roadstead_storage::Driver;
+use roadstead_storage_driver::Driver;
 use roadstead_telemetry::metrics::CollectionMetrics;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;

@@ -5,8 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_config::GcSettings;
-use roadstead_metadata::{CollectCommand, CollectOutcome, Lease, Metadata, SINGLE_NODE_EPOCH};
-use roadstead_storage::Driver;
+use roadstead_metadata_client::{
+    CollectCommand, CollectOutcome, Lease, Metadata, SINGLE_NODE_EPOCH,
+};
+use roadstead_storage_driver::Driver;
 use roadstead_telemetry::metrics::CollectionMetrics;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};

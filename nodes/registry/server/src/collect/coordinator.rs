@@ -13,11 +13,13 @@ use roadstead_garbage::{
     CollectError, CollectRefusal, DamagedEntry, MarkPolicy, MarkResult, Marker, TagIndexEntries,
     UnneededObject,
 };
-use roadstead_metadata::{
+use roadstead_metadata_client::{
     CollectCommand, CollectOutcome, CollectionRun, CollectionStamp, CollectionState, GcObject,
     MAX_GC_OBJECTS, Unavailable,
 };
-use roadstead_storage::{Driver, FencingToken, RateLimit, RateLimitedDriver, StoreError, layout};
+use roadstead_storage_driver::{
+    Driver, FencingToken, RateLimit, RateLimitedDriver, StoreError, layout,
+};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_garbage::CachedContent;
-use roadstead_metadata::Timestamp;
+use roadstead_metadata_client::Timestamp;
 
 use super::coordinator::{Coordinator, StopReason};
 use crate::mirror::eviction::pins::PinnedImages;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use roadstead_metadata::GcObject;
+use roadstead_metadata_client::GcObject;
 use roadstead_oci::Name;
 use tokio::sync::Notify;
 

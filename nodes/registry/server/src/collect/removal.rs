@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use roadstead_garbage::{CollectError, TagIndexEntries, remove_objects};
-use roadstead_metadata::{
+use roadstead_metadata_client::{
     CollectCommand, CollectOutcome, CollectionRun, CollectionStamp, CollectionState, GcObject,
     MAX_GC_OBJECTS,
 };
-use roadstead_storage::StoreError;
+use roadstead_storage_driver::StoreError;
 use tokio::time::sleep;
 
 use super::collector::Collector;

@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use roadstead_garbage::{DamagedEntry, MarkResult, UnneededObject};
-use roadstead_metadata::GcObject;
+use roadstead_metadata_client::GcObject;
 use roadstead_telemetry::metrics::{CollectionMetrics, Phase};
 use tokio::sync::mpsc::UnboundedSender;
 

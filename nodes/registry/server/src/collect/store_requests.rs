@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use roadstead_storage::{Driver, Put, StoreError, StorePath};
+use roadstead_storage_driver::{Driver, Put, StoreError, StorePath};
 use roadstead_verify::Repair;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};

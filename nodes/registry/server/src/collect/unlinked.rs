@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 use roadstead_garbage::{MarkPolicy, TagIndexEntries, UnneededObject};
-use roadstead_metadata::{
+use roadstead_metadata_client::{
     CollectCommand, CollectOutcome, CollectionState, GcObject, MAX_GC_OBJECTS,
 };
 use roadstead_oci::Digest;

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use roadstead_oci::{Digest, Name, Reference, Tag};
-use roadstead_storage::layout;
+use roadstead_storage_driver::layout;
 use roadstead_verify::{ContentState, Repair, intended_target};
 
 use crate::Registry;

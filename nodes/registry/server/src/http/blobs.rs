@@ -2,9 +2,9 @@
 
 use axum::body::Body;
 use http::{Method, Response, StatusCode, header};
+use roadstead_http_server::FileBody;
 use roadstead_oci::{ByteRange, ErrorCode, Name};
-use roadstead_serve::FileBody;
-use roadstead_storage::{OpenFile, UrlMethod};
+use roadstead_storage_driver::{OpenFile, UrlMethod};
 
 use super::error::ErrorResponse;
 use super::multipart_ranges::MultipartRanges;

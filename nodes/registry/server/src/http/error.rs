@@ -3,7 +3,7 @@
 use axum::body::Body;
 use http::{HeaderName, Response, StatusCode, header};
 use roadstead_oci::{ErrorCode, ErrorDocument, ErrorEntry};
-use roadstead_storage::StoreError;
+use roadstead_storage_driver::StoreError;
 use roadstead_upstream::PullError;
 use serde_json::{Value, json};
 

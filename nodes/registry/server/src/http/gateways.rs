@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use roadstead_page::GatewayStatus;
-use roadstead_serve::{GATEWAY_REPORT, GatewayReport};
+use roadstead_http_server::{GATEWAY_REPORT, GatewayReport};
+use roadstead_ui::GatewayStatus;
 use tokio::time::Instant;
 
 use super::Api;

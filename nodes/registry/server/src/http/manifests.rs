@@ -4,7 +4,7 @@ use axum::body::Body;
 use http::{HeaderName, Method, StatusCode, header};
 use roadstead_config::DriverKind;
 use roadstead_oci::{ErrorCode, Name, Reference, ReferenceError, Tag};
-use roadstead_storage::OpenFile;
+use roadstead_storage_driver::OpenFile;
 
 use super::accept::{Substitute, substitute_for};
 use super::error::ErrorResponse;

@@ -13,7 +13,7 @@ use bytes::{Buf as _, Bytes};
 use futures::{Stream, TryStreamExt as _, stream};
 use http::{Response, StatusCode, header};
 use roadstead_oci::Digest;
-use roadstead_storage::{ByteStream, Driver, OpenFile, StorePath};
+use roadstead_storage_driver::{ByteStream, Driver, OpenFile, StorePath};
 
 use super::responses::set;
 
@@ -201,7 +201,7 @@ impl Reading {
 
 #[cfg(test)]
 mod tests {
-    use roadstead_storage::{MemoryDriver, Put};
+    use roadstead_storage_driver::{MemoryDriver, Put};
 
     use super::*;
 

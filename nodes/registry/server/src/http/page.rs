@@ -1,4 +1,4 @@
-//! `/ui/`: the page for browsers. Its views and templates are in the crate `roadstead-page`, their data comes from the
+//! `/ui/`: the page for browsers. Its views and templates are in the crate `roadstead-ui`, their data comes from the
 //! [`Browser`](crate::browse::Browser).
 //!
 //! Visitors see what they may pull. Without access they are sent to the login, if the registry has one.
@@ -18,7 +18,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use futures::FutureExt as _;
 use http::{HeaderName, Method, Response, StatusCode, header};
-use roadstead_page::{Asset, CONTENT_SECURITY_POLICY, Frame, MessageView, PagePath, render};
+use roadstead_ui::{Asset, CONTENT_SECURITY_POLICY, Frame, MessageView, PagePath, render};
 
 use super::Api;
 use super::error::{ErrorResponse, LoggedError};

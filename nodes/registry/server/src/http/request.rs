@@ -14,8 +14,8 @@ use http::{HeaderMap, HeaderName, Method, Uri, Version, header};
 use percent_encoding::percent_decode_str;
 
 use roadstead_auth::{Granted, RequiredAccess, VisibleRepositories};
+use roadstead_http_server::{ClientOrigin, ConnectionInfo, ReceiptRequest};
 use roadstead_oci::Name;
-use roadstead_serve::{ClientOrigin, ConnectionInfo, ReceiptRequest};
 use uuid::{Builder, Uuid};
 
 use super::Api;

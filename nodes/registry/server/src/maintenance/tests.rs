@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use roadstead_config::Config;
-use roadstead_metadata::{
+use roadstead_metadata_client::{
     ConfigFingerprint, LeaseHooks, LeaseKeeper, LocalMetadata, LogClock, LogLocation,
     NodeDescription, NodeId, boot_clock, system_clock,
 };
 use roadstead_oci::Algorithm;
-use roadstead_storage::{FileStore as _, MemoryDriver, Put, UploadStore as _};
+use roadstead_storage_driver::{FileStore as _, MemoryDriver, Put, UploadStore as _};
 
 use super::*;
 use crate::Registry;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures::StreamExt as _;
 use roadstead_oci::{Digest, Hasher};
-use roadstead_storage::{ByteStream, FileContent, StoreError};
+use roadstead_storage_driver::{ByteStream, FileContent, StoreError};
 use roadstead_verify::DamageRecords;
 
 use crate::backend::Backend;

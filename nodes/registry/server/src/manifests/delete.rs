@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_cache::CacheKey;
 use roadstead_oci::{Digest, Name, Tag};
-use roadstead_storage::{Expected, StoreError, StorePath, layout};
+use roadstead_storage_driver::{Expected, StoreError, StorePath, layout};
 use tokio::sync::{RwLock, RwLockReadGuard};
 
 use super::Manifests;

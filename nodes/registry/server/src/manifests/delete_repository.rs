@@ -2,7 +2,7 @@
 
 use futures::{StreamExt as _, stream};
 use roadstead_oci::{Algorithm, Digest, Name, Tag};
-use roadstead_storage::{ScanContent, StoreError, layout};
+use roadstead_storage_driver::{ScanContent, StoreError, layout};
 
 use super::Manifests;
 use crate::error::RegistryError;

@@ -6,8 +6,8 @@ use std::time::SystemTime;
 
 use futures::future::try_join_all;
 use roadstead_oci::{Algorithm, Digest, Name, References};
-use roadstead_retention::subject_of;
-use roadstead_storage::{Driver, ScanContent, StoreError, layout};
+use roadstead_storage_driver::{Driver, ScanContent, StoreError, layout};
+use roadstead_tag_rules::subject_of;
 
 use super::reader::ManifestReader;
 use crate::error::RegistryError;

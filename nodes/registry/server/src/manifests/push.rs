@@ -7,11 +7,11 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 use roadstead_cache::{CacheKey, CachedDescriptor};
 use roadstead_config::{ManifestUrls, RequiredPlatforms, ValidationSettings};
-use roadstead_metadata::GcObject;
+use roadstead_metadata_client::GcObject;
 use roadstead_oci::{
     Algorithm, Child, Descriptor, Digest, Manifest, MediaType, Name, Reference, Tag,
 };
-use roadstead_storage::{Put, layout};
+use roadstead_storage_driver::{Put, layout};
 use roadstead_verify::KNOWN_WITHIN;
 
 use super::Manifests;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::TryStreamExt as _;
 use roadstead_cache::{Cache, TypedManifest};
 use roadstead_oci::{Digest, Manifest};
-use roadstead_storage::{Driver, OpenFile, StoreError, StorePath, layout};
+use roadstead_storage_driver::{Driver, OpenFile, StoreError, StorePath, layout};
 
 use crate::error::RegistryError;
 use crate::memory_budget::{MemoryBudget, MemoryPermit, SMALL, Slot};

@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 use roadstead_cache::{Cache, CacheObserver, CacheOptions, Descriptors};
 use roadstead_config::Config;
-use roadstead_metadata::{LocalMetadata, LogLocation, system_clock};
+use roadstead_metadata_client::{LocalMetadata, LogLocation, system_clock};
 use roadstead_oci::{Algorithm, Digest, Name, Reference};
-use roadstead_storage::{Driver, MemoryDriver, MeteredDriver, OpenFile, Put, layout};
+use roadstead_storage_driver::{Driver, MemoryDriver, MeteredDriver, OpenFile, Put, layout};
 
 use crate::Registry;
 use crate::error::RegistryError;

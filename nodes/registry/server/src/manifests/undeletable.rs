@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use futures::future::try_join_all;
 use roadstead_oci::{Digest, Name, References, Tag};
-use roadstead_storage::layout;
+use roadstead_storage_driver::layout;
 
 use super::Manifests;
 use crate::error::RegistryError;

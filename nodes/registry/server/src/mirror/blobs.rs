@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use roadstead_oci::{Digest, Hasher};
-use roadstead_storage::{StoreError, layout};
+use roadstead_storage_driver::{StoreError, layout};
 use roadstead_telemetry::metrics::ProxiedContent;
 use roadstead_upstream::{PullError, PullIdentity};
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use roadstead_oci::{Algorithm, Digest, Name};
-use roadstead_storage::{Expected, Put, StoreError, StorePath};
+use roadstead_storage_driver::{Expected, Put, StoreError, StorePath};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 

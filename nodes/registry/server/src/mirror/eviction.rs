@@ -29,7 +29,7 @@ use roadstead_config::{Config, DriverKind};
 use roadstead_garbage::{
     CachedContent, CachedLink, CachedRepository, DigestId, Marker, MirrorScope,
 };
-use roadstead_metadata::{LogClock, Timestamp};
+use roadstead_metadata_client::{LogClock, Timestamp};
 use roadstead_oci::{Digest, Name};
 
 use super::traffic::TrafficAccount;

@@ -1,9 +1,9 @@
 //! Keeps the records of what mirrors have fetched in step with the links. `eviction/DESIGN.md` has the reasons.
 
 use roadstead_garbage::FetchRecord;
-use roadstead_metadata::Timestamp;
+use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Tag};
-use roadstead_storage::{Existing, FencedPut, StoreError, layout};
+use roadstead_storage_driver::{Existing, FencedPut, StoreError, layout};
 
 use crate::backend::Backend;
 use crate::collect::admission::Admission;

@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use roadstead_metadata::Timestamp;
-use roadstead_storage::{Driver, PathError, Put, StoreError, StorePath};
+use roadstead_metadata_client::Timestamp;
+use roadstead_storage_driver::{Driver, PathError, Put, StoreError, StorePath};
 
 /// Age at which the file of another node is removed. A node that lives has written a newer one by then, unless it has
 /// nothing to tell.

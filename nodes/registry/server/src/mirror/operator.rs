@@ -10,7 +10,7 @@ mod store_requests;
 
 use roadstead_garbage::CollectError;
 use roadstead_oci::Digest;
-use roadstead_storage::StoreError;
+use roadstead_storage_driver::StoreError;
 use roadstead_upstream::PullError;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;

@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use roadstead_config::{AnonymousPulls, MirrorCredentials};
 use roadstead_oci::{Digest, Name, Reference};
-use roadstead_storage::{Put, StoreError, StorePath};
+use roadstead_storage_driver::{Put, StoreError, StorePath};
 use roadstead_upstream::{PullError, PullIdentity};
 use tokio::time::timeout;
 

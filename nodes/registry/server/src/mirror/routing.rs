@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use roadstead_config::{Config, MirrorSettings};
 use roadstead_oci::Name;
-use roadstead_storage::{Driver, StoreError, layout};
+use roadstead_storage_driver::{Driver, StoreError, layout};
 
 use super::{Mirror, MirroredRepository, Mirrors};
 

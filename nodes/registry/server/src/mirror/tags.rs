@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use roadstead_garbage::{CollectError, FetchRecord, Marker, MirrorScope};
 use roadstead_oci::{Digest, Manifest, Name, Reference, Tag};
-use roadstead_storage::layout;
+use roadstead_storage_driver::layout;
 use roadstead_upstream::{PullError, PullIdentity};
 use tokio::time::timeout;
 

@@ -13,9 +13,9 @@ use std::time::{Duration, SystemTime};
 
 use futures::TryStreamExt as _;
 use roadstead_config::{Config, MirrorSettings};
-use roadstead_metadata::{LocalMetadata, LogLocation, Metadata, system_clock};
+use roadstead_metadata_client::{LocalMetadata, LogLocation, Metadata, system_clock};
 use roadstead_oci::{Digest, Reference};
-use roadstead_storage::{ByteStream, Driver, MemoryDriver, StoreError};
+use roadstead_storage_driver::{ByteStream, Driver, MemoryDriver, StoreError};
 use roadstead_telemetry::metrics::Metrics;
 
 use super::*;

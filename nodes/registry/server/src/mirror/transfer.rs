@@ -16,7 +16,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use roadstead_metadata::Segment;
+use roadstead_metadata_client::Segment;
 use roadstead_oci::{Digest, Hasher, Name};
 use roadstead_upstream::PullError;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::stream;
 use futures::{StreamExt as _, TryStreamExt as _};
 use roadstead_oci::{Digest, Hasher};
-use roadstead_storage::{ByteStream, FileContent, StoreError};
+use roadstead_storage_driver::{ByteStream, FileContent, StoreError};
 use roadstead_upstream::PullError;
 
 use super::MirroredRepository;

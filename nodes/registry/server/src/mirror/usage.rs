@@ -13,9 +13,9 @@ use std::fmt;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use roadstead_metadata::{LogClock, Timestamp};
+use roadstead_metadata_client::{LogClock, Timestamp};
 use roadstead_oci::{Digest, Name};
-use roadstead_storage::{Driver, StoreError, StorePath};
+use roadstead_storage_driver::{Driver, StoreError, StorePath};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 

@@ -3,9 +3,9 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use roadstead_config::Config;
-use roadstead_metadata::{LocalMetadata, LogLocation, system_clock};
+use roadstead_metadata_client::{LocalMetadata, LogLocation, system_clock};
 use roadstead_oci::Reference;
-use roadstead_storage::{FileStore as _, MemoryDriver, MeteredDriver, Put};
+use roadstead_storage_driver::{FileStore as _, MemoryDriver, MeteredDriver, Put};
 
 use super::*;
 use crate::Registry;

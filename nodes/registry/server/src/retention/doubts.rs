@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, HashSet};
 use std::time::{Duration, SystemTime};
 
 use roadstead_garbage::StoreCopy;
-use roadstead_metadata::Timestamp;
+use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name};
-use roadstead_retention::{DoubtCause, TaggedImage, TimeDoubt, find_doubts};
-use roadstead_storage::{Driver, ScanContent, StoreError, layout};
+use roadstead_storage_driver::{Driver, ScanContent, StoreError, layout};
+use roadstead_tag_rules::{DoubtCause, TaggedImage, TimeDoubt, find_doubts};
 use serde::{Deserialize, Serialize};
 
 use super::files::{self, parsed};
@@ -139,8 +139,8 @@ async fn link_times(
 #[cfg(test)]
 mod tests {
     use roadstead_oci::Algorithm;
-    use roadstead_retention::PushTime;
-    use roadstead_storage::MemoryDriver;
+    use roadstead_storage_driver::MemoryDriver;
+    use roadstead_tag_rules::PushTime;
 
     use super::*;
     use crate::retention::tests::name;

@@ -1,7 +1,7 @@
 //! Small files below `/roadstead/retention`, which another node may remove at any time.
 
 use bytes::Bytes;
-use roadstead_storage::{Driver, Put, StoreError, StorePath};
+use roadstead_storage_driver::{Driver, Put, StoreError, StorePath};
 use serde::Serialize;
 
 pub(super) fn parsed(path: &str) -> Result<StorePath, StoreError> {

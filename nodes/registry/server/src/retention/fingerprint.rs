@@ -6,7 +6,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use roadstead_config::Config;
-use roadstead_metadata::Timestamp;
+use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Algorithm, Digest, Name};
 use serde_json::json;
 

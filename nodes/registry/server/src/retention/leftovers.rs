@@ -6,11 +6,11 @@ use std::time::{Duration, SystemTime};
 
 use roadstead_config::Config;
 use roadstead_oci::{Digest, Name, Tag};
-use roadstead_retention::{
+use roadstead_storage_driver::{Driver, StorePath, layout};
+use roadstead_tag_rules::{
     Decision, ImmutableTags, KeepReason, LeftoverRules, RemoveReason, TaggedImage,
     cosign_subject_of,
 };
-use roadstead_storage::{Driver, StorePath, layout};
 use tokio::sync::OnceCell;
 
 use super::presence::{ImagePresence, Presence};

@@ -5,8 +5,8 @@
 //! ```
 //! A node without a file is not compared: it is read-only, or of an earlier release.
 
-use roadstead_metadata::{Node, Nodes};
-use roadstead_storage::{Driver, Put, StoreError, StorePath};
+use roadstead_metadata_client::{Node, Nodes};
+use roadstead_storage_driver::{Driver, Put, StoreError, StorePath};
 
 use super::Retention;
 use super::files::{self, parsed};

@@ -3,8 +3,8 @@
 //! A list stays until the garbage collection has removed the images in it, since it reads there what it may remove.
 
 use roadstead_garbage::{CollectError, RemovedTag, removed_tags, store_time};
-use roadstead_metadata::{Timestamp, Unavailable};
-use roadstead_storage::{StorePath, layout};
+use roadstead_metadata_client::{Timestamp, Unavailable};
+use roadstead_storage_driver::{StorePath, layout};
 
 use super::Retention;
 use crate::error::RegistryError;

@@ -8,13 +8,13 @@ use std::time::{Duration, SystemTime};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_config::{Config, RetentionRule};
 use roadstead_garbage::{ManifestKey, ManifestUse, MirrorScope, PullTimes, StoreCopy, store_time};
-use roadstead_metadata::Timestamp;
+use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name};
-use roadstead_retention::{
+use roadstead_storage_driver::{Driver, ScanContent, ScannedEntry, StorePath, layout};
+use roadstead_tag_rules::{
     Decision, DecisionTime, KeepReason, RemoveReason, RetentionRules, TaggedImage,
     UnmatchedPatterns,
 };
-use roadstead_storage::{Driver, ScanContent, ScannedEntry, StorePath, layout};
 use tokio::time::Instant;
 
 use super::AT_ONCE;

@@ -3,7 +3,7 @@
 use std::time::SystemTime;
 
 use roadstead_oci::{Digest, Name};
-use roadstead_storage::{Driver, StoreError, layout};
+use roadstead_storage_driver::{Driver, StoreError, layout};
 
 use crate::catalog::RepositoryNames;
 use crate::error::RegistryError;

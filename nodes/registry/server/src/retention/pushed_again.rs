@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_garbage::{RemovedTag, StoreCopy, removed_tags};
-use roadstead_metadata::Timestamp;
+use roadstead_metadata_client::Timestamp;
 use roadstead_oci::Digest;
-use roadstead_storage::{StoreError, layout};
+use roadstead_storage_driver::{StoreError, layout};
 use tokio::time::timeout;
 
 use super::noted_tags::unreadable;

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use roadstead_garbage::{RemovedTag, note_removed_tags, store_time};
-use roadstead_metadata::Timestamp;
+use roadstead_metadata_client::Timestamp;
 use roadstead_oci::Name;
 
 use super::Retention;

@@ -6,10 +6,10 @@ use std::time::{Duration, SystemTime};
 use futures::future::{join_all, try_join_all};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_garbage::{RemovedTag, note_removed_tags, store_time};
-use roadstead_metadata::Timestamp;
+use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name};
-use roadstead_retention::{Decision, TaggedImage};
-use roadstead_storage::{Expected, StoreError, layout};
+use roadstead_storage_driver::{Expected, StoreError, layout};
+use roadstead_tag_rules::{Decision, TaggedImage};
 
 use super::planner::{GoingTag, RepositoryDecisions};
 use super::run::RetentionOutput;

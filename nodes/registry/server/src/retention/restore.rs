@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use roadstead_garbage::{RemovedTag, removed_tags, store_time};
-use roadstead_metadata::Timestamp;
+use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Name, Tag};
-use roadstead_retention::Age;
-use roadstead_storage::{StorePath, layout};
+use roadstead_storage_driver::{StorePath, layout};
+use roadstead_tag_rules::Age;
 
 use super::Retention;
 use super::command::{RetentionCommand, TagSelection};

@@ -9,10 +9,10 @@
 use std::time::{Duration, SystemTime};
 
 use roadstead_garbage::{RemovedTag, store_time};
-use roadstead_metadata::{Timestamp, Unavailable};
+use roadstead_metadata_client::{Timestamp, Unavailable};
 use roadstead_oci::{Algorithm, Digest, Name, Tag};
-use roadstead_retention::{PushTime, TaggedImage};
-use roadstead_storage::{Driver, StoreError, StorePath, layout};
+use roadstead_storage_driver::{Driver, StoreError, StorePath, layout};
+use roadstead_tag_rules::{PushTime, TaggedImage};
 use serde::{Deserialize, Serialize};
 
 use super::files::{self, parsed};

@@ -1,8 +1,8 @@
 //! One run over all repositories that the rules name.
 
 use roadstead_garbage::{StoreCopy, store_time};
-use roadstead_metadata::Timestamp;
-use roadstead_retention::Age;
+use roadstead_metadata_client::Timestamp;
+use roadstead_tag_rules::Age;
 
 use super::Retention;
 use super::doubts::DoubtRecord;

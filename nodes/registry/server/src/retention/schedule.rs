@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use roadstead_garbage::store_time;
-use roadstead_metadata::Timestamp;
+use roadstead_metadata_client::Timestamp;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;

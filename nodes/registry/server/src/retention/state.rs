@@ -5,9 +5,9 @@
 use std::time::Duration;
 
 use roadstead_config::{ImmutableRule, RetentionRule, RetentionSettings};
-use roadstead_metadata::Timestamp;
+use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Algorithm, Digest};
-use roadstead_storage::{Driver, Put, StoreError, StorePath};
+use roadstead_storage_driver::{Driver, Put, StoreError, StorePath};
 use serde::{Deserialize, Serialize};
 
 const FILE: &str = "/roadstead/retention/state";
@@ -90,7 +90,7 @@ pub(super) fn identity(settings: &RetentionSettings, immutable: &[ImmutableRule]
 
 #[cfg(test)]
 mod tests {
-    use roadstead_storage::{FileStore as _, MemoryDriver};
+    use roadstead_storage_driver::{FileStore as _, MemoryDriver};
 
     use super::*;
 

@@ -10,9 +10,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use roadstead_config::{Config, KeepSettings, RetentionRule, RetentionSettings};
 use roadstead_garbage::{MarkPolicy, Marker, MirrorScope, removed_tags, store_time};
-use roadstead_metadata::{LocalMetadata, LogLocation, system_clock};
+use roadstead_metadata_client::{LocalMetadata, LogLocation, system_clock};
 use roadstead_oci::{Digest, Name, Reference, Tag};
-use roadstead_storage::{
+use roadstead_storage_driver::{
     Driver, DriverCall, FileStore as _, Intercepted, Interceptor, MemoryDriver, StoreError, layout,
 };
 

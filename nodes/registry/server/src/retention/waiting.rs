@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use roadstead_retention::{Decision, DoubtCause, KeepReason, TaggedImage, TimeDoubt};
+use roadstead_tag_rules::{Decision, DoubtCause, KeepReason, TaggedImage, TimeDoubt};
 
 use super::planner::RepositoryDecisions;
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use roadstead_oci::{Algorithm, Digest, Name};
-use roadstead_storage::{Put, StoreError, StorePath};
+use roadstead_storage_driver::{Put, StoreError, StorePath};
 use tokio::time::{Instant, sleep};
 
 use crate::backend::Backend;

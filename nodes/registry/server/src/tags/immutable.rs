@@ -8,7 +8,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 
 use roadstead_oci::{Digest, Name, Tag};
-use roadstead_storage::{Existing, Expected, FencedPut, layout};
+use roadstead_storage_driver::{Existing, Expected, FencedPut, layout};
 use tokio::sync::{Mutex, MutexGuard, OnceCell};
 
 use super::Tags;

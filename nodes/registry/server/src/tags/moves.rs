@@ -8,9 +8,9 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use roadstead_metadata::Unavailable;
+use roadstead_metadata_client::Unavailable;
 use roadstead_oci::{Digest, Name, Tag};
-use roadstead_storage::{Existing, FencedPut, FileVersion, StoreError, StorePath, layout};
+use roadstead_storage_driver::{Existing, FencedPut, FileVersion, StoreError, StorePath, layout};
 use tokio::task::JoinHandle;
 
 use super::Tags;

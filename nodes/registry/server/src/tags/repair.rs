@@ -1,7 +1,7 @@
 //! Rewriting the damaged link of a tag.
 
 use roadstead_oci::{Digest, Name, Tag};
-use roadstead_storage::{Existing, FencedPut, layout};
+use roadstead_storage_driver::{Existing, FencedPut, layout};
 use roadstead_verify::intended_target;
 
 use super::Tags;

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use roadstead_garbage::{CollectError, RemovedTag, RemovedTagList, store_time};
-use roadstead_metadata::Timestamp;
+use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Tag};
-use roadstead_retention::Age;
-use roadstead_storage::{StorePath, layout};
+use roadstead_storage_driver::{StorePath, layout};
+use roadstead_tag_rules::Age;
 use tokio::sync::Mutex;
 
 use super::Tags;

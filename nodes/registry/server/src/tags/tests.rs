@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use roadstead_config::Config;
-use roadstead_metadata::{LocalMetadata, LogLocation, system_clock};
+use roadstead_metadata_client::{LocalMetadata, LogLocation, system_clock};
 use roadstead_oci::{Algorithm, Digest, Reference};
-use roadstead_storage::{FilesystemDriver, MeteredDriver};
+use roadstead_storage_driver::{FilesystemDriver, MeteredDriver};
 use tempfile::TempDir;
 use tokio::time::Instant;
 

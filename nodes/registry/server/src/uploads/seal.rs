@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use roadstead_cache::{CacheKey, CachedDescriptor};
-use roadstead_metadata::{Command, Outcome, Segment, SessionId, SessionOrigin};
+use roadstead_metadata_client::{Command, Outcome, Segment, SessionId, SessionOrigin};
 use roadstead_oci::{Digest, Hasher, Name};
-use roadstead_storage::{PublishAttempt, StagedUpload, StoreError};
+use roadstead_storage_driver::{PublishAttempt, StagedUpload, StoreError};
 
 use super::session::{UploadPhase, discard};
 use super::small::is_unstaged;

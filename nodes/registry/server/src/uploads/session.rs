@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
-use roadstead_metadata::{Command, Outcome, Segment, SessionOrigin, SessionStatus as Record};
+use roadstead_metadata_client::{
+    Command, Outcome, Segment, SessionOrigin, SessionStatus as Record,
+};
 use roadstead_oci::{Algorithm, Digest, Hasher, Name};
-use roadstead_storage::Driver;
+use roadstead_storage_driver::Driver;
 
 use super::Uploads;
 use super::small::UNSTAGED;
@@ -116,7 +118,7 @@ impl Uploads {
             }
             Some(Record::Receiving { offset, state, .. }) => {
                 let hasher = Hasher::restore(&state)
-                    .map_err(|_damaged| roadstead_storage::StoreError::Damaged)?;
+                    .map_err(|_damaged| roadstead_storage_driver::StoreError::Damaged)?;
                 Ok(UploadPhase::Receiving {
                     offset,
                     hasher: Box::new(hasher),

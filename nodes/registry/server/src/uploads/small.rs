@@ -10,9 +10,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::try_join;
 use futures::{FutureExt as _, TryFutureExt as _};
-use roadstead_metadata::{Command, Outcome, Segment, SessionOrigin};
+use roadstead_metadata_client::{Command, Outcome, Segment, SessionOrigin};
 use roadstead_oci::{Digest, Hasher};
-use roadstead_storage::{Put, StagedUpload, layout};
+use roadstead_storage_driver::{Put, StagedUpload, layout};
 use tokio_util::sync::CancellationToken;
 
 use super::session::UploadSession;

@@ -7,7 +7,7 @@ use futures::future::try_join_all;
 use roadstead_config::{Config, QuotaSettings};
 use roadstead_garbage::MirrorScope;
 use roadstead_oci::{Digest, Manifest, Name, References};
-use roadstead_storage::{Driver, StoreError, layout};
+use roadstead_storage_driver::{Driver, StoreError, layout};
 
 use super::{ContentId, ContentSizes, SpaceUsage, UsageReport};
 use crate::catalog::{RepositoryFilter, RepositoryNames};

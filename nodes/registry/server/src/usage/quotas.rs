@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use roadstead_config::{Config, QuotaSettings};
 use roadstead_oci::{Digest, Manifest, Name};
-use roadstead_page::{QuotaRow, format_size};
-use roadstead_storage::Driver;
+use roadstead_storage_driver::Driver;
+use roadstead_ui::{QuotaRow, format_size};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::counter::{UsageScope, children, stored_sizes};

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use roadstead_metadata::Unavailable;
+use roadstead_metadata_client::Unavailable;
 use tokio::time::{Instant, timeout};
 
 use super::{UsageCounter, UsageReport};

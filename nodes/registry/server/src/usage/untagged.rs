@@ -7,10 +7,10 @@ use std::time::{Duration, SystemTime};
 use roadstead_garbage::{
     ManifestKey, ManifestUse, PullTimes, RemovedTag, removed_tags, store_time,
 };
-use roadstead_metadata::Timestamp;
+use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name};
-use roadstead_retention::Age;
-use roadstead_storage::Driver;
+use roadstead_storage_driver::Driver;
+use roadstead_tag_rules::Age;
 
 use crate::error::RegistryError;
 use crate::manifests::graph::RepositoryGraph;

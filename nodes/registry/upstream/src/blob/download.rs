@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
 use http_body_util::BodyExt as _;
-use roadstead_outgoing::Incoming;
+use roadstead_http_client::Incoming;
 
 use crate::PullError;
 use crate::bandwidth::Bandwidth;

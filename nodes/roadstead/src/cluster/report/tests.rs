@@ -1,6 +1,6 @@
 //! The output is compared character by character. It fits into 80 columns with names of usual length.
 
-use roadstead_metadata::{Member, Node, NodeId, Nodes, Timestamp};
+use roadstead_metadata_client::{Member, Node, NodeId, Nodes, Timestamp};
 
 use super::*;
 
@@ -84,7 +84,7 @@ versions differ:
 #[test]
 fn without_a_quorum_the_report_shows_the_state_of_one_member() {
     let mut left = status(3, None);
-    left.nodes = roadstead_metadata::encode_nodes(&nodes()).unwrap();
+    left.nodes = roadstead_metadata_client::encode_nodes(&nodes()).unwrap();
     let reported = vec![
         ("meta-1:7000".to_owned(), Err(gone())),
         ("meta-2:7000".to_owned(), Err(gone())),

@@ -14,7 +14,7 @@ use std::fs::read_to_string;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use anyhow::Result;
-use roadstead_metadata::NodeId;
+use roadstead_metadata_client::NodeId;
 use rustix::io::Errno;
 use rustix::process::{Pid, getpid, test_kill_process};
 

@@ -14,9 +14,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;
-use roadstead_metadata::{Metadata, NodeId, Nodes};
-use roadstead_storage::claim::OwnerProbe;
-use roadstead_storage::{Driver, Put, StoreError, StorePath};
+use roadstead_metadata_client::{Metadata, NodeId, Nodes};
+use roadstead_storage_driver::claim::OwnerProbe;
+use roadstead_storage_driver::{Driver, Put, StoreError, StorePath};
 use tokio::time::{Instant, sleep};
 
 use super::{ASK_AGAIN_AFTER, node_id};

@@ -11,8 +11,8 @@ use std::time::Duration;
 use anyhow::{Result, anyhow};
 use bytes::Bytes;
 use roadstead_auth::HtpasswdFile;
-use roadstead_metadata::Metadata;
-use roadstead_storage::{Driver, Put, StoreError, StorePath};
+use roadstead_metadata_client::Metadata;
+use roadstead_storage_driver::{Driver, Put, StoreError, StorePath};
 
 /// Beside the id of the storage.
 const PLACE: &str = "/roadstead/users";

@@ -10,8 +10,8 @@ use roadstead_config::{
     DriverKind, aws_ca_bundle, azure_variables, google_variables, without_password,
 };
 use roadstead_s3::S3Driver;
-use roadstead_storage::Driver;
-use roadstead_storage::claim::ClaimError;
+use roadstead_storage_driver::Driver;
+use roadstead_storage_driver::claim::ClaimError;
 
 /// The processes that write to a store at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

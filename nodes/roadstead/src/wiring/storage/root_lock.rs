@@ -38,7 +38,7 @@ impl RootLock {
         lock: impl Fn(&File) -> Result<(), TryLockError>,
         taken: &str,
     ) -> Result<Self> {
-        let path = roadstead_storage::home(root).join(FILE);
+        let path = roadstead_storage_driver::home(root).join(FILE);
         let place = || format!("storage.filesystem.rootdirectory: {}", path.display());
         if let Some(directory) = path.parent() {
             std::fs::create_dir_all(directory).with_context(place)?;

@@ -7,12 +7,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use roadstead_cache::{Cache, CacheObserver, CacheOptions, Descriptors};
 use roadstead_config::Config;
-use roadstead_metadata::{
+use roadstead_metadata_client::{
     ClusterCommand, Command, ConfigFingerprint, GcObject, LeaseHooks, LeaseKeeper, LocalMetadata,
     LogLocation, Metadata as _, NodeDescription, NodeId, system_clock,
 };
 use roadstead_oci::{Algorithm, Digest, Name, Reference, Tag};
-use roadstead_storage::{Driver, MemoryDriver, MeteredDriver};
+use roadstead_storage_driver::{Driver, MemoryDriver, MeteredDriver};
 use roadstead_telemetry::metrics::Metrics;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;

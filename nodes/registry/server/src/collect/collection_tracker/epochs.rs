@@ -1,7 +1,7 @@
 //! Epochs in the store: a node writes links and tags under the epoch of its lease. Once the store has ended an epoch,
 //! no late write of it appears.
 
-use roadstead_metadata::{SINGLE_NODE_EPOCH, Unavailable};
+use roadstead_metadata_client::{SINGLE_NODE_EPOCH, Unavailable};
 
 use super::CollectionTracker;
 use crate::error::RegistryError;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use roadstead_metadata::SINGLE_NODE_EPOCH;
-use roadstead_storage::{Driver, Expected, StoreError, StorePath};
+use roadstead_metadata_client::SINGLE_NODE_EPOCH;
+use roadstead_storage_driver::{Driver, Expected, StoreError, StorePath};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout_at};

@@ -6,9 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use roadstead_config::Config;
 use roadstead_garbage::{CollectOptions, CollectSummary, MirrorScope, collect};
-use roadstead_metadata::{LocalMetadata, LogLocation, system_clock};
+use roadstead_metadata_client::{LocalMetadata, LogLocation, system_clock};
 use roadstead_oci::{Algorithm, Digest, Name, Reference};
-use roadstead_storage::{FileStore as _, MemoryDriver, Put, layout};
+use roadstead_storage_driver::{FileStore as _, MemoryDriver, Put, layout};
 
 use crate::Registry;
 use crate::body::Body;

@@ -6,12 +6,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use roadstead_cache::{Cache, CacheObserver, CacheOptions, Descriptors};
 use roadstead_config::{Config, GcSettings};
-use roadstead_metadata::{
+use roadstead_metadata_client::{
     CollectCommand, CollectOutcome, CollectionState, Command, GcObject, LocalMetadata, LogLocation,
     Metadata as _, Outcome, SINGLE_NODE_EPOCH, system_clock,
 };
 use roadstead_oci::{Algorithm, Digest, Name, Reference};
-use roadstead_storage::{MemoryDriver, Put, layout};
+use roadstead_storage_driver::{MemoryDriver, Put, layout};
 use roadstead_telemetry::metrics::Metrics;
 use tokio_util::sync::CancellationToken;
 

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use roadstead_config::{Config, GcSettings};
-use roadstead_metadata::{
+use roadstead_metadata_client::{
     LocalMetadata, LogLocation, Metadata as _, SINGLE_NODE_EPOCH, system_clock,
 };
 use roadstead_oci::{Algorithm, Digest, Name};
-use roadstead_storage::{Driver, FilesystemDriver, MemoryDriver, Put, layout};
+use roadstead_storage_driver::{Driver, FilesystemDriver, MemoryDriver, Put, layout};
 use roadstead_telemetry::metrics::{CollectionMetrics, Metrics};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;

@@ -9,8 +9,8 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use http::{Response, StatusCode, header};
-use roadstead_metadata::{CollectionRun, CollectionState, Timestamp, Unavailable};
-use roadstead_serve::ConnectionInfo;
+use roadstead_http_server::ConnectionInfo;
+use roadstead_metadata_client::{CollectionRun, CollectionState, Timestamp, Unavailable};
 use serde_json::{Value, json};
 
 use super::super::query::Query;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use roadstead_auth::RequiredAccess;
 use roadstead_oci::{Name, Reference};
-use roadstead_page::{
+use roadstead_ui::{
     Frame, ImageView, NamespaceSum, RepositoriesView, RepositoryGroup, RepositoryView, render,
 };
 

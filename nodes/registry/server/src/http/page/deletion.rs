@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use http::{Response, StatusCode};
 use roadstead_oci::{Digest, Name, Tag};
-use roadstead_page::{
+use roadstead_ui::{
     Amount, DeletionAnswer, DeletionQuestion, Frame, SelectedTag, TagOrder, UndeletedTag, render,
 };
 use tokio::time::timeout;

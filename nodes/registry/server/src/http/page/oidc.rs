@@ -3,7 +3,7 @@
 use axum::body::Body;
 use http::{Response, StatusCode, header};
 use roadstead_auth::{OidcCallback, OidcError, OidcLogin};
-use roadstead_page::{Frame, PagePath};
+use roadstead_ui::{Frame, PagePath};
 
 use super::super::Api;
 use super::super::request::ApiRequest;

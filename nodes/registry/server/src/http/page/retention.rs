@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::StatusCode;
-use roadstead_page::{DecisionRow, Frame, RestorableRow, RetentionQuestion, RetentionView, render};
+use roadstead_ui::{DecisionRow, Frame, RestorableRow, RetentionQuestion, RetentionView, render};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::Instrument as _;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::body::Body;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header};
 use roadstead_auth::{Denied, Granted, IssuedToken, RequiredAccess, SessionStamp};
-use roadstead_page::{Frame, LoginView, PagePath, render};
+use roadstead_ui::{Frame, LoginView, PagePath, render};
 
 use super::super::Api;
 use super::super::authorize;

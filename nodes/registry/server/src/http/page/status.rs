@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use roadstead_metadata::{
+use roadstead_metadata_client::{
     ClusterView, CollectionRun, CollectionState, MemberAnswer, StatusResponse, Timestamp,
     Unavailable,
 };
-use roadstead_page::{CollectionStatus, Frame, MemberStatus, NodeStatus, StatusView, render};
+use roadstead_ui::{CollectionStatus, Frame, MemberStatus, NodeStatus, StatusView, render};
 use tokio::time::timeout;
 
 use super::super::Api;

@@ -7,8 +7,8 @@ use std::time::{Duration, SystemTime};
 use http::{Method, StatusCode};
 use roadstead_auth::Granted;
 use roadstead_config::OIDC_PREFIX;
-use roadstead_metadata::{AccessTokenId, AccessTokenRecord};
-use roadstead_page::{
+use roadstead_metadata_client::{AccessTokenId, AccessTokenRecord};
+use roadstead_ui::{
     Frame, PagePath, TokenForm, TokenRow, TokenSecretView, TokenStatus, TokensView, render,
 };
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use roadstead_page::{Frame, UsageRow, UsageView, render};
+use roadstead_ui::{Frame, UsageRow, UsageView, render};
 
 use super::super::Api;
 use crate::browse::ROWS;

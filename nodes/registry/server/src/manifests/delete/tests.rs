@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use roadstead_config::Config;
-use roadstead_metadata::{LocalMetadata, LogLocation, system_clock};
+use roadstead_metadata_client::{LocalMetadata, LogLocation, system_clock};
 use roadstead_oci::{Algorithm, Reference};
-use roadstead_storage::{
+use roadstead_storage_driver::{
     CallStats, Driver, DriverCall, Intercepted, Interceptor, MemoryDriver, Operation,
 };
 use tokio::sync::Notify;

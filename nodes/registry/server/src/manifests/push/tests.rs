@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use roadstead_config::Config;
-use roadstead_metadata::{
+use roadstead_metadata_client::{
     BootClock, ConfigFingerprint, LEASE, LeaseHooks, LeaseKeeper, LocalMetadata, LogLocation,
     Metadata, NodeDescription, NodeId, system_clock,
 };
-use roadstead_storage::{Driver, MemoryDriver, MeteredDriver};
+use roadstead_storage_driver::{Driver, MemoryDriver, MeteredDriver};
 
 use super::*;
 use crate::Registry;

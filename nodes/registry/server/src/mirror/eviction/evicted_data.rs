@@ -9,7 +9,7 @@
 use std::fmt::Write as _;
 
 use roadstead_oci::Digest;
-use roadstead_storage::{Driver, PathError, Put, StoreError, StorePath};
+use roadstead_storage_driver::{Driver, PathError, Put, StoreError, StorePath};
 
 const DIRECTORY: &str = "/roadstead/mirror/evicted";
 const HEADER: &str = "roadstead evicted 1\n";
@@ -87,7 +87,7 @@ fn damaged(_invalid: PathError) -> StoreError {
 #[cfg(test)]
 mod tests {
     use roadstead_oci::Algorithm;
-    use roadstead_storage::MemoryDriver;
+    use roadstead_storage_driver::MemoryDriver;
 
     use super::*;
 

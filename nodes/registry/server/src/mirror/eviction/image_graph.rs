@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 
 use roadstead_garbage::DigestId;
-use roadstead_metadata::Timestamp;
+use roadstead_metadata_client::Timestamp;
 
 use super::plan::{EvictedLinks, UsedRepository};
 

@@ -11,7 +11,7 @@ use std::collections::HashMap;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_garbage::{DigestId, Marker};
 use roadstead_oci::{Algorithm, Digest, Name, Reference};
-use roadstead_storage::{Driver, PathError, Put, StoreError, StorePath, layout};
+use roadstead_storage_driver::{Driver, PathError, Put, StoreError, StorePath, layout};
 
 use crate::mirror::operator::ImageName;
 
@@ -163,7 +163,7 @@ fn damaged(_invalid: PathError) -> StoreError {
 
 #[cfg(test)]
 mod tests {
-    use roadstead_storage::{FileStore as _, MemoryDriver};
+    use roadstead_storage_driver::{FileStore as _, MemoryDriver};
 
     use super::*;
 

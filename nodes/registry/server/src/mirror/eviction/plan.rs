@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use roadstead_garbage::{CachedRepository, DigestId};
-use roadstead_metadata::Timestamp;
+use roadstead_metadata_client::Timestamp;
 use roadstead_oci::Name;
 
 use super::image_graph::{ImageGraph, UsedSpace};

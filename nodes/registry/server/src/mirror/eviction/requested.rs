@@ -3,9 +3,9 @@
 use std::collections::{HashMap, HashSet};
 
 use roadstead_garbage::{CachedRepository, DigestId, Marker, MirrorScope};
-use roadstead_metadata::Timestamp;
+use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Reference, Tag};
-use roadstead_storage::Driver;
+use roadstead_storage_driver::Driver;
 use serde::{Deserialize, Serialize};
 
 use super::image_graph::{ImageGraph, UsedSpace};

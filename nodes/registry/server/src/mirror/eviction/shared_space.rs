@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use roadstead_config::Config;
-use roadstead_metadata::system_clock;
+use roadstead_metadata_client::system_clock;
 use roadstead_oci::Name;
-use roadstead_storage::{Driver, StoreError, StorePath};
+use roadstead_storage_driver::{Driver, StoreError, StorePath};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -126,8 +126,8 @@ pub async fn read_mirror_space(
 mod tests {
     use std::sync::Arc;
 
-    use roadstead_metadata::Timestamp;
-    use roadstead_storage::MemoryDriver;
+    use roadstead_metadata_client::Timestamp;
+    use roadstead_storage_driver::MemoryDriver;
 
     use super::*;
     use crate::mirror::eviction::CachedAmount;

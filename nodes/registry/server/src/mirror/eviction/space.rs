@@ -2,7 +2,7 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use roadstead_metadata::Timestamp;
+use roadstead_metadata_client::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::plan::CachedAmount;

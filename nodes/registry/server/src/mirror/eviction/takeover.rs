@@ -8,7 +8,7 @@ use std::collections::{HashMap, HashSet};
 use std::time::{Duration, SystemTime};
 
 use roadstead_garbage::{CachedLink, CachedManifest, DigestId, Marker, MirrorHoldings};
-use roadstead_storage::{Driver, StoreError, StorePath, layout};
+use roadstead_storage_driver::{Driver, StoreError, StorePath, layout};
 
 use crate::mirror::usage::{EarlierCaches, UseKey, use_key};
 

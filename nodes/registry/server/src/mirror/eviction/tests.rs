@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use roadstead_config::{AnonymousPulls, GcSettings, MirrorCredentials, MirrorSettings};
-use roadstead_metadata::{GcObject, LocalMetadata, LogLocation, system_clock};
+use roadstead_metadata_client::{GcObject, LocalMetadata, LogLocation, system_clock};
 use roadstead_oci::{Algorithm, Reference};
-use roadstead_storage::{Driver, FilesystemDriver, MemoryDriver, layout};
+use roadstead_storage_driver::{Driver, FilesystemDriver, MemoryDriver, layout};
 use roadstead_telemetry::metrics::Metrics;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use roadstead_storage::{Driver, Expected, PathError, Put, StoreError, StorePath};
+use roadstead_storage_driver::{Driver, Expected, PathError, Put, StoreError, StorePath};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};

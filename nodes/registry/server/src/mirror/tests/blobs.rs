@@ -1,6 +1,6 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use roadstead_storage::{DriverCall, Intercepted, Interceptor, Operation};
+use roadstead_storage_driver::{DriverCall, Intercepted, Interceptor, Operation};
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! Several nodes over one store, with one mirrored registry, or with one for each.
 
-use roadstead_metadata::{
+use roadstead_metadata_client::{
     ClusterCommand, Command, ConfigFingerprint, LeaseHooks, LeaseKeeper, NodeDescription, NodeId,
     boot_clock,
 };

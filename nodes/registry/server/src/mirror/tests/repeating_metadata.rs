@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use roadstead_metadata::{
+use roadstead_metadata_client::{
     AccessTokens, ClusterView, CollectionStamp, CollectionState, Command, InvalidationUpdate,
     LocalMetadata, MemberAnswer, Metadata, NodeId, Outcome, Renewal, Segment, SessionId,
     SessionStatus, SigningSecrets, Timestamp, Unavailable,

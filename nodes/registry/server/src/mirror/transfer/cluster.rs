@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use roadstead_metadata::SessionStatus;
+use roadstead_metadata_client::SessionStatus;
 use roadstead_upstream::PullError;
 use tokio::time::{Instant, sleep};
 

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use roadstead_metadata::Segment;
+use roadstead_metadata_client::Segment;
 use roadstead_oci::{Digest, Hasher};
 use roadstead_telemetry::metrics::ProxiedContent;
 use roadstead_upstream::PullError;

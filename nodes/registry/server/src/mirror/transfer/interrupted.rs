@@ -1,6 +1,6 @@
 //! Downloads that a crash of the only process has interrupted.
 
-use roadstead_metadata::{Command, SessionId, SessionOrigin, SessionStatus, Timestamp};
+use roadstead_metadata_client::{Command, SessionId, SessionOrigin, SessionStatus, Timestamp};
 
 use crate::Registry;
 use crate::error::RegistryError;

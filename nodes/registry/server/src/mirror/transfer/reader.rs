@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
-use roadstead_storage::{ByteStream, FileContent, OpenFile, StoreError, layout};
+use roadstead_storage_driver::{ByteStream, FileContent, OpenFile, StoreError, layout};
 use roadstead_upstream::PullError;
 use tokio::time::timeout;
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use roadstead_metadata::Timestamp;
-use roadstead_storage::{Driver, StoreError, StorePath};
+use roadstead_metadata_client::Timestamp;
+use roadstead_storage_driver::{Driver, StoreError, StorePath};
 
 use super::last_uses::{LastUses, UseKey};
 use super::node_files::{self, NodeFiles};

@@ -9,7 +9,7 @@
 
 use std::collections::HashMap;
 
-use roadstead_metadata::Timestamp;
+use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name};
 use sha2::{Digest as _, Sha256};
 

@@ -7,9 +7,9 @@
 use std::collections::HashMap;
 use std::time::{Duration, SystemTime};
 
-use roadstead_metadata::Timestamp;
+use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name};
-use roadstead_storage::{Driver, StoreError, StorePath};
+use roadstead_storage_driver::{Driver, StoreError, StorePath};
 use serde::Deserialize;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;

@@ -2,7 +2,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use roadstead_oci::Algorithm;
-use roadstead_storage::{FileStore as _, MemoryDriver, Put};
+use roadstead_storage_driver::{FileStore as _, MemoryDriver, Put};
 
 use super::*;
 

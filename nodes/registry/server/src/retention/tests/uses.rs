@@ -8,9 +8,9 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use roadstead_config::Config;
 use roadstead_garbage::{CollectOptions, MirrorScope, collect};
-use roadstead_metadata::{LocalMetadata, LogLocation, system_clock};
+use roadstead_metadata_client::{LocalMetadata, LogLocation, system_clock};
 use roadstead_oci::{Algorithm, Digest, Reference};
-use roadstead_storage::{MemoryDriver, layout};
+use roadstead_storage_driver::{MemoryDriver, layout};
 use serde_json::{Value, json};
 
 use super::{carried_out, name, settings, tagged};

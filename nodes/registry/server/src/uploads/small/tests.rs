@@ -1,9 +1,9 @@
 use std::sync::Arc;
 
 use roadstead_config::Config;
-use roadstead_metadata::{EMPTY_SESSION_LIFETIME, LocalMetadata, LogLocation, system_clock};
+use roadstead_metadata_client::{EMPTY_SESSION_LIFETIME, LocalMetadata, LogLocation, system_clock};
 use roadstead_oci::Algorithm;
-use roadstead_storage::{
+use roadstead_storage_driver::{
     Driver, DriverCall, Intercepted, Interceptor, MemoryDriver, Operation, StoreError,
 };
 use tokio::sync::Mutex;

@@ -1,0 +1,188 @@
+//! The certificate authorities that may sign a server's certificate.
+
+use std::path::Path;
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use http::Uri;
+use http::uri::Scheme;
+use roadstead_pem::FileError;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{CryptoProvider, aws_lc_rs};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use tokio::time::Instant;
+
+/// The machine's certificates are read again after this time, so that an update of them needs no restart.
+const REREAD_AFTER: Duration = Duration::from_mins(1);
+
+/// The machine's certificates. All clients share them: parsed, they take a few hundred kilobytes.
+static SYSTEM: Mutex<Option<SystemCertificates>> = Mutex::new(None);
+
+struct SystemCertificates {
+    config: Arc<ClientConfig>,
+    roots: Arc<RootCertStore>,
+    read_at: Instant,
+}
+
+/// The certificate authorities that a client accepts.
+#[derive(Clone, Debug)]
+pub struct TlsTrust(Authorities);
+
+#[derive(Clone, Debug)]
+enum Authorities {
+    System,
+    Fixed(Arc<ClientConfig>),
+}
+
+/// The machine has no CA certificates.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error("no CA certificates found on this machine (install ca-certificates, or set SSL_CERT_FILE)")]
+pub struct NoSystemCertificates;
+
+impl TlsTrust {
+    /// The CA certificates of this machine, or those of `SSL_CERT_FILE` and `SSL_CERT_DIR`. They are read when a connection
+    /// needs them.
+    pub fn system() -> Self {
+        Self(Authorities::System)
+    }
+
+    /// Only the CA certificates of this file, PEM or DER. Blocks.
+    pub fn bundle(path: &Path) -> Result<Self, FileError> {
+        roadstead_pem::authorities(path).map(Self::roots)
+    }
+
+    /// The CA certificates of this file, PEM or DER, and those that this machine has now. Blocks.
+    pub fn system_and(path: &Path) -> Result<Self, FileError> {
+        let mut roots = roadstead_pem::authorities(path)?;
+        add_system_certificates(&mut roots);
+        Ok(Self::roots(roots))
+    }
+
+    /// Only these CA certificates.
+    pub fn roots(roots: impl Into<Arc<RootCertStore>>) -> Self {
+        Self(Authorities::Fixed(Arc::new(config(roots.into()))))
+    }
+
+    /// Any certificate, also an expired one or one for another name. The server must still have its key.
+    pub fn unverified() -> Self {
+        let mut config = config(Arc::new(RootCertStore::empty()));
+        let verifier = Arc::new(UnverifiedCertificates(Arc::clone(config.crypto_provider())));
+        config.dangerous().set_certificate_verifier(verifier);
+        Self(Authorities::Fixed(Arc::new(config)))
+    }
+
+    /// Reads the machine's certificates now if they are needed, so that their absence is found at the start. Blocks.
+    pub fn load(&self) -> Result<(), NoSystemCertificates> {
+        match self.0 {
+            Authorities::System => read_system_certificates().map(drop),
+            Authorities::Fixed(_) => Ok(()),
+        }
+    }
+
+    /// The TLS configuration for a connection to this URL.
+    pub(crate) async fn config_for(
+        &self,
+        url: &Uri,
+    ) -> Result<Arc<ClientConfig>, NoSystemCertificates> {
+        /// The connector asks for a configuration for plain HTTP, too.
+        static UNUSED: LazyLock<Arc<ClientConfig>> =
+            LazyLock::new(|| Arc::new(config(Arc::new(RootCertStore::empty()))));
+        if url.scheme() != Some(&Scheme::HTTPS) {
+            return Ok(Arc::clone(&UNUSED));
+        }
+        if let Authorities::Fixed(config) = &self.0 {
+            return Ok(Arc::clone(config));
+        }
+        if let Some(known) = &*system()
+            && known.read_at.elapsed() < REREAD_AFTER
+        {
+            return Ok(Arc::clone(&known.config));
+        }
+        let reading = tokio::task::spawn_blocking(read_system_certificates);
+        reading.await.unwrap_or(Err(NoSystemCertificates))
+    }
+}
+
+fn system() -> MutexGuard<'static, Option<SystemCertificates>> {
+    SYSTEM.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn add_system_certificates(roots: &mut RootCertStore) {
+    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+}
+
+/// Reads the machine's certificates. The configuration stays the same while they do: it remembers TLS sessions.
+fn read_system_certificates() -> Result<Arc<ClientConfig>, NoSystemCertificates> {
+    let mut roots = RootCertStore::empty();
+    add_system_certificates(&mut roots);
+    let read_at = Instant::now();
+    let mut system = system();
+    match &mut *system {
+        // They may be missing for a moment while a package replaces them.
+        Some(known) if roots.is_empty() || known.roots.roots == roots.roots => {
+            known.read_at = read_at;
+            Ok(Arc::clone(&known.config))
+        }
+        _ if roots.is_empty() => Err(NoSystemCertificates),
+        _ => {
+            let roots = Arc::new(roots);
+            let config = Arc::new(config(Arc::clone(&roots)));
+            *system = Some(SystemCertificates {
+                config: Arc::clone(&config),
+                roots,
+                read_at,
+            });
+            Ok(config)
+        }
+    }
+}
+
+fn config(roots: Arc<RootCertStore>) -> ClientConfig {
+    ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
+        .with_safe_default_protocol_versions()
+        .expect("the provider has cipher suites for TLS 1.2 and 1.3")
+        .with_root_certificates(roots)
+        .with_no_client_auth()
+}
+
+/// Accepts every certificate, and verifies the signatures of the handshake.
+#[derive(Debug)]
+struct UnverifiedCertificates(Arc<CryptoProvider>);
+
+impl ServerCertVerifier for UnverifiedCertificates {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        let algorithms = &self.0.signature_verification_algorithms;
+        rustls::crypto::verify_tls12_signature(message, certificate, signature, algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        let algorithms = &self.0.signature_verification_algorithms;
+        rustls::crypto::verify_tls13_signature(message, certificate, signature, algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.signature_verification_algorithms.supported_schemes()
+    }
+}

@@ -1,0 +1,275 @@
+//! Certificates and keys in all supported formats, and errors for others.
+
+#![expect(
+    clippy::unwrap_used,
+    clippy::panic,
+    reason = "a failing helper fails its test"
+)]
+
+use std::path::Path;
+use std::process::Command;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+use roadstead_pem::{Contents, Pair, certificates};
+use rustls::pki_types::PrivateKeyDer;
+
+/// A server certificate and its CA certificate, as PEM and DER.
+struct Sample {
+    leaf: String,
+    issuer: String,
+    key: String,
+    leaf_der: Vec<u8>,
+    issuer_der: Vec<u8>,
+    key_der: Vec<u8>,
+}
+
+impl Sample {
+    fn new() -> Self {
+        let mut params = CertificateParams::new(Vec::new()).unwrap();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.distinguished_name.push(DnType::CommonName, "root");
+        let key = KeyPair::generate().unwrap();
+        let issuer = CertifiedIssuer::self_signed(params, key).unwrap();
+        let key = KeyPair::generate().unwrap();
+        let params = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
+        let leaf = params.signed_by(&key, &issuer).unwrap();
+        Self {
+            leaf: leaf.pem(),
+            issuer: issuer.pem(),
+            key: key.serialize_pem(),
+            leaf_der: leaf.der().to_vec(),
+            issuer_der: issuer.der().to_vec(),
+            key_der: key.serialize_der(),
+        }
+    }
+
+    fn chain(&self) -> String {
+        format!("{}{}", self.leaf, self.issuer)
+    }
+
+    /// Asserts that chain and key are parsed in the right order.
+    fn is_read_from(&self, form: &str, chain: &[u8], key: &[u8]) {
+        let pair = pair(chain, key).unwrap_or_else(|error| panic!("{form}: {error}"));
+        let chain: Vec<&[u8]> = pair.chain.iter().map(AsRef::as_ref).collect();
+        assert_eq!(chain, [&self.leaf_der, &self.issuer_der], "{form}");
+        assert_eq!(pair.key.secret_der(), self.key_der, "{form}");
+    }
+}
+
+fn pair(chain: &[u8], key: &[u8]) -> Result<Pair, String> {
+    let (chain, key) = (chain.to_vec(), key.to_vec());
+    let pair = Pair::of(
+        &Contents::of("tls.crt", chain),
+        &Contents::of("tls.key", key),
+    );
+    pair.map_err(|error| format!("{error}"))
+}
+
+/// One text in several encodings and escapings.
+fn saved(text: &str) -> Vec<(&'static str, Vec<u8>)> {
+    let utf16 =
+        |text: &str, bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect();
+    let marked = format!("\u{feff}{text}");
+    let indented = format!("    {}  \n", text.trim_end().replace('\n', "  \n    "));
+    vec![
+        ("as it is", text.into()),
+        ("byte-order mark", marked.clone().into()),
+        ("UTF-16", utf16(&marked, u16::to_le_bytes)),
+        ("UTF-16, big endian", utf16(&marked, u16::to_be_bytes)),
+        ("UTF-16 without a mark", utf16(text, u16::to_le_bytes)),
+        ("CRLF", text.replace('\n', "\r\n").into()),
+        ("CR", text.replace('\n', "\r").into()),
+        ("lines joined by \\n", text.replace('\n', "\\n").into()),
+        (
+            "lines joined by \\r\\n",
+            text.replace('\n', "\\r\\n").into(),
+        ),
+        (
+            "a JSON string",
+            format!("\"{}\"\n", text.replace('\n', "\\n")).into(),
+        ),
+        ("lines joined by spaces", text.replace('\n', " ").into()),
+        ("lines joined", text.replace('\n', "").into()),
+        ("indented", indented.into()),
+        ("empty lines", text.replace('\n', "\n\n").into()),
+        (
+            "text around it",
+            format!("# Zoë: -----BEGIN HERE\nsubject=x\n\n{text}\nend\n").into(),
+        ),
+        ("base64 of it", STANDARD.encode(text).into()),
+    ]
+}
+
+#[test]
+fn a_pair_is_parsed_in_all_encodings() {
+    let sample = Sample::new();
+    for (form, chain) in saved(&sample.chain()) {
+        sample.is_read_from(form, &chain, sample.key.as_bytes());
+    }
+    for (form, key) in saved(&sample.key) {
+        sample.is_read_from(form, sample.chain().as_bytes(), &key);
+    }
+    let both = format!("{}{}", sample.key, sample.chain());
+    for (form, both) in saved(&both) {
+        sample.is_read_from(form, &both, &both);
+    }
+    let turned = format!("{}{}", sample.issuer, sample.leaf);
+    sample.is_read_from("the issuer first", turned.as_bytes(), &sample.key_der);
+}
+
+fn openssl(directory: &Path, arguments: &str) {
+    let ran = Command::new("openssl")
+        .args(arguments.split(' '))
+        .current_dir(directory)
+        .output()
+        .unwrap();
+    assert!(ran.status.success(), "openssl {arguments}: {ran:?}");
+}
+
+#[test]
+fn files_from_openssl_are_parsed() {
+    let sample = Sample::new();
+    let directory = tempfile::tempdir().unwrap();
+    let dir = directory.path();
+    std::fs::write(dir.join("chain"), sample.chain()).unwrap();
+    std::fs::write(dir.join("leaf"), &sample.leaf).unwrap();
+    std::fs::write(dir.join("key"), &sample.key).unwrap();
+    let read = |name: &str| std::fs::read(dir.join(name)).unwrap();
+    for form in ["PEM", "DER"] {
+        openssl(
+            dir,
+            &format!("crl2pkcs7 -nocrl -certfile chain -outform {form} -out p7"),
+        );
+        sample.is_read_from("PKCS#7", &read("p7"), sample.key.as_bytes());
+    }
+    openssl(
+        dir,
+        "x509 -in leaf -trustout -addtrust serverAuth -out trusted",
+    );
+    let trusted = [read("trusted"), sample.issuer.clone().into()].concat();
+    sample.is_read_from("TRUSTED CERTIFICATE", &trusted, sample.key.as_bytes());
+    openssl(dir, "ec -in key -out sec1");
+    openssl(dir, "ecparam -name prime256v1 -out parameters");
+    let sec1 = [read("parameters"), read("sec1")].concat();
+    let pair = pair(sample.chain().as_bytes(), &sec1).unwrap();
+    assert!(matches!(pair.key, PrivateKeyDer::Sec1(_)));
+    let der = certificates(&sample.leaf_der).unwrap();
+    assert_eq!(der[0].as_ref(), sample.leaf_der);
+}
+
+#[test]
+fn unusable_files_are_reported_with_a_remedy() {
+    let sample = Sample::new();
+    let directory = tempfile::tempdir().unwrap();
+    let dir = directory.path();
+    std::fs::write(dir.join("leaf"), &sample.leaf).unwrap();
+    std::fs::write(dir.join("key"), &sample.key).unwrap();
+    let read = |name: &str| std::fs::read(dir.join(name)).unwrap();
+    let refused = |chain: &[u8], key: &[u8], parts: &[&str]| {
+        let told = pair(chain, key).unwrap_err();
+        assert!(parts.iter().all(|part| told.contains(part)), "{told}");
+    };
+    let (chain, key) = (sample.chain().into_bytes(), sample.key.clone().into_bytes());
+    refused(
+        &key,
+        &chain,
+        &["certificate: tls.crt holds no certificate", "swapped"],
+    );
+    refused(
+        &chain,
+        &chain,
+        &["key: tls.key holds no private key", "swapped"],
+    );
+    refused(b"", &key, &["it is empty"]);
+    refused(b"ssh-rsa AAAA", &key, &["not PEM"]);
+    let dashes = sample.leaf.replace("-----BEGIN", "\u{2014}BEGIN");
+    refused(dashes.as_bytes(), &key, &["five hyphens"]);
+    let other = Sample::new().key;
+    refused(
+        &chain,
+        other.as_bytes(),
+        &["key: tls.key does not belong", "tls.crt"],
+    );
+    openssl(dir, "pkey -in key -aes128 -passout pass:secret -out pkcs8");
+    openssl(
+        dir,
+        "pkcs8 -topk8 -in key -passout pass:secret -outform DER -out pkcs8.der",
+    );
+    openssl(dir, "ec -in key -aes128 -passout pass:secret -out sec1");
+    for encrypted in ["pkcs8", "pkcs8.der", "sec1"] {
+        refused(&chain, &read(encrypted), &["is encrypted", "openssl pkey"]);
+    }
+    openssl(
+        dir,
+        "pkcs12 -export -in leaf -inkey key -passout pass:secret -out archive",
+    );
+    refused(&read("archive"), &key, &["PKCS#12", "openssl pkcs12"]);
+    refused(&chain, &read("archive"), &["PKCS#12", "openssl pkcs12"]);
+    openssl(dir, "req -new -key key -subj /CN=a -out request");
+    refused(&read("request"), &key, &["a certificate signing request"]);
+    openssl(dir, "pkey -in key -pubout -out public");
+    refused(&chain, &read("public"), &["a public key"]);
+}
+
+/// No error contains a part of the file: no text, no hexadecimal digits, no list of numbers.
+#[test]
+fn errors_never_contain_key_material() {
+    let sample = Sample::new();
+    let both = format!("{}{}", sample.chain(), sample.key);
+    let lines: Vec<&str> = sample
+        .key
+        .lines()
+        .filter(|line| !line.starts_with('-'))
+        .collect();
+    for (_, form) in saved(&both) {
+        for at in (0..form.len()).step_by(37) {
+            let (before, after) = form.split_at(at);
+            let damaged = [
+                before.to_vec(),
+                after.to_vec(),
+                [before, b"\"", after].concat(),
+                [before, &[0xff], after].concat(),
+            ];
+            for bytes in damaged {
+                let Err(error) =
+                    Pair::of(&Contents::of("a", bytes.clone()), &Contents::of("b", bytes))
+                else {
+                    continue;
+                };
+                let told = format!("{error} {error:?}");
+                assert!(told.len() < 600, "{told}");
+                for line in &lines {
+                    for piece in line.as_bytes().chunks_exact(8) {
+                        assert!(!told.contains(str::from_utf8(piece).unwrap()), "{told}");
+                        assert!(
+                            !told.contains(format!("{piece:?}").trim_matches(['[', ']'])),
+                            "{told}"
+                        );
+                    }
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn directories_pipes_and_large_files_are_refused() {
+    let directory = tempfile::tempdir().unwrap();
+    let told = |path: &Path| Contents::read(path).unwrap_err().to_string();
+    let said = told(directory.path());
+    assert!(
+        said.contains("is a directory") && said.contains("bind mount"),
+        "{said}"
+    );
+    assert!(told(Path::new("/dev/zero")).contains("not a regular file"));
+    let missing = told(&directory.path().join("none"));
+    assert_eq!(missing.matches("No such file").count(), 1, "{missing}");
+    let large = directory.path().join("large");
+    std::fs::File::create(&large)
+        .unwrap()
+        .set_len((4 << 20) + 1)
+        .unwrap();
+    assert!(told(&large).ends_with("is larger than 4 MiB"));
+}

@@ -1,0 +1,159 @@
+//! Connects to a container: the login, and the names of its images.
+
+use std::sync::Arc;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use object_store::StaticCredentialProvider;
+use object_store::azure::{
+    AzureAccessKey, AzureCredential, AzureCredentialProvider, MicrosoftAzureBuilder,
+};
+use roadstead_config::{AzureCredentials, AzureSettings, AzureVariables};
+use roadstead_http_client::TlsTrust;
+use roadstead_storage_driver::StorePath;
+use roadstead_storage_driver::objects::ObjectKeys;
+use tokio::sync::Mutex;
+
+use super::AzureService;
+use super::sas::SasSigner;
+use crate::client::{CredentialsClient, StoreClient, StoreClientOptions, credentials_retries};
+use crate::connect::{CloudConnectError, has_objects};
+use crate::signing::SigningRight;
+
+pub(crate) fn connect(
+    settings: &AzureSettings,
+    variables: &AzureVariables,
+) -> Result<AzureService, CloudConnectError> {
+    let trust = if settings.skip_verify {
+        TlsTrust::unverified()
+    } else {
+        let trust = TlsTrust::system();
+        if settings.service_url.starts_with("https") {
+            trust.load().map_err(|source| CloudConnectError::Trust {
+                section: "storage.azure",
+                source,
+            })?;
+        }
+        trust
+    };
+    let options = StoreClientOptions {
+        user_agent: None,
+        retries: settings.retries,
+        delay: settings.retry_delay,
+        at_once: usize::MAX,
+    };
+    let client = StoreClient::new(trust, options);
+    let (credentials, signer) = match &settings.credentials {
+        AzureCredentials::SharedKey(key) => {
+            let key = key.expose().trim();
+            let bytes = BASE64_STANDARD.decode(key).ok();
+            let bytes = bytes.filter(|bytes| !bytes.is_empty());
+            let bytes = bytes.ok_or(CloudConnectError::AccountKey)?;
+            let key =
+                AzureAccessKey::try_new(key).map_err(|_no_base64| CloudConnectError::AccountKey)?;
+            let key = StaticCredentialProvider::new(AzureCredential::AccessKey(key));
+            let key: AzureCredentialProvider = Arc::new(key);
+            (key, SasSigner::Account(bytes))
+        }
+        login => {
+            let tokens = tokens(settings, login, variables, client.for_credentials());
+            let tokens = tokens.map_err(|source| CloudConnectError::Credentials {
+                section: "storage.azure",
+                source,
+            })?;
+            (tokens, SasSigner::Delegated(Mutex::default()))
+        }
+    };
+    Ok(AzureService {
+        client,
+        account: settings.account.clone(),
+        container: settings.container.clone(),
+        url: settings.service_url.clone(),
+        credentials,
+        signer,
+        signing: SigningRight::new("the role Storage Blob Delegator on the storage account"),
+    })
+}
+
+/// Tokens of Microsoft Entra ID. The order of the default ones is that of Azure's libraries.
+fn tokens(
+    settings: &AzureSettings,
+    login: &AzureCredentials,
+    variables: &AzureVariables,
+    client: CredentialsClient,
+) -> object_store::Result<AzureCredentialProvider> {
+    let mut builder = MicrosoftAzureBuilder::new()
+        .with_account(&settings.account)
+        .with_container_name(&settings.container)
+        .with_http_connector(client)
+        .with_retry(credentials_retries());
+    if let Some(authority) = &variables.authority {
+        builder = builder.with_authority_host(authority.trim_end_matches('/'));
+    }
+    let AzureVariables {
+        client_id,
+        tenant_id,
+        client_secret,
+        token_file,
+        ..
+    } = variables;
+    builder = match (login, client_id, tenant_id) {
+        (
+            AzureCredentials::ClientSecret {
+                client_id,
+                tenant_id,
+                secret,
+            },
+            ..,
+        ) => builder
+            .with_client_secret_authorization(client_id, secret.expose().trim(), tenant_id)
+            .with_credential_type("client_secret"),
+        (_, Some(client_id), Some(tenant_id)) if client_secret.is_some() => {
+            let secret = client_secret.as_ref().map_or("", |secret| secret.expose());
+            builder
+                .with_client_secret_authorization(client_id, secret, tenant_id)
+                .with_credential_type("client_secret")
+        }
+        (_, Some(client_id), Some(tenant_id)) if token_file.is_some() => builder
+            .with_client_id(client_id)
+            .with_tenant_id(tenant_id)
+            .with_federated_token_file(token_file.as_deref().unwrap_or_default())
+            .with_credential_type("workload_identity"),
+        (_, client_id, _) => {
+            if let Some(client_id) = client_id {
+                builder = builder.with_client_id(client_id);
+            }
+            if let Some(endpoint) = &variables.identity_endpoint {
+                builder = builder.with_msi_endpoint(endpoint);
+            }
+            builder.with_credential_type("managed_identity")
+        }
+    };
+    Ok(Arc::clone(builder.build()?.credentials()))
+}
+
+/// The names of objects. Release 2 of the reference began them with a slash, and release 3 does not find them. A container
+/// keeps its names.
+pub(crate) async fn keys(
+    service: &AzureService,
+    root: &str,
+) -> Result<ObjectKeys, CloudConnectError> {
+    if super::is_altered(root) {
+        return Err(CloudConnectError::AzureRoot);
+    }
+    let keys = ObjectKeys::new(root);
+    let docker = format!("{}docker/", keys.directory(&StorePath::root()));
+    let has_images = has_objects(service, &docker).await?;
+    if (has_images && !root.is_empty()) || !has_objects(service, "/docker/").await? {
+        return Ok(keys);
+    }
+    let what = match (has_images, root) {
+        (false, "") => return Ok(ObjectKeys::with_leading_slash()),
+        (true, _) => "there are newer ones under docker: serving only those",
+        (false, _) => "that release ignored rootdirectory: remove the setting to serve them",
+    };
+    tracing::warn!(
+        "the container has images of release 2 of the CNCF registry under /docker, and {what}"
+    );
+    Ok(keys)
+}

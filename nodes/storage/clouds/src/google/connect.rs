@@ -1,0 +1,128 @@
+//! Connects to a bucket: the login, and the address.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::HeaderValue;
+use object_store::StaticCredentialProvider;
+use object_store::gcp::{GcpSigningCredential, GoogleCloudStorageBuilder};
+use roadstead_config::{GcsCredentials, GcsSettings, GoogleVariables, Secret};
+use roadstead_http_client::TlsTrust;
+
+use super::federation::FederatedLogin;
+use super::login::{FileLogin, LoginFile, account_key};
+use super::{GoogleService, LoginRights};
+use crate::client::{StoreClient, StoreClientOptions, credentials_retries};
+use crate::connect::CloudConnectError;
+use crate::signing::SigningRight;
+
+const URL: &str = "https://storage.googleapis.com";
+/// Retries of a request, and the delay before the first: about five seconds in all.
+const RETRIES: u32 = 5;
+const DELAY: Duration = Duration::from_millis(250);
+
+pub(crate) fn connect(
+    settings: &GcsSettings,
+    variables: &GoogleVariables,
+) -> Result<GoogleService, CloudConnectError> {
+    let emulator = variables.emulator.as_deref().map(|address| {
+        let (scheme, host) = address.split_once("://").unwrap_or(("http", address));
+        let host = host.split('/').next().unwrap_or_default();
+        format!("{scheme}://{host}")
+    });
+    let is_emulator = emulator.is_some();
+    let url = emulator.unwrap_or_else(|| URL.to_owned());
+    let trust = TlsTrust::system();
+    if url.starts_with("https") {
+        trust.load().map_err(|source| CloudConnectError::Trust {
+            section: "storage.gcs",
+            source,
+        })?;
+    }
+    let agent = settings.user_agent.as_deref().map(HeaderValue::from_str);
+    let agent = agent.transpose();
+    let options = StoreClientOptions {
+        user_agent: agent.map_err(|_invalid| CloudConnectError::UserAgent)?,
+        retries: RETRIES,
+        delay: DELAY,
+        at_once: settings.at_once,
+    };
+    let client = StoreClient::new(trust, options);
+    let login = |source| CloudConnectError::Credentials {
+        section: "storage.gcs",
+        source,
+    };
+    let account = GoogleCloudStorageBuilder::new()
+        .with_bucket_name(&settings.bucket)
+        .with_base_url(&url)
+        .with_http_connector(client.for_credentials())
+        .with_retry(credentials_retries());
+    let found = find_login(&settings.credentials, variables)?;
+    let (account, rights) = match found {
+        // An emulator wants no token.
+        None | Some(FileLogin::User(_)) if is_emulator => (account, LoginRights::Anonymous),
+        None => (account, LoginRights::All),
+        Some(found) => log_in(account, found, &client),
+    };
+    Ok(GoogleService {
+        client,
+        url,
+        bucket: settings.bucket.clone(),
+        account: account.build().map_err(login)?,
+        rights,
+        signing: SigningRight::new(
+            "its service account the role Service Account Token Creator on itself",
+        ),
+        part_size: usize::try_from(settings.chunk).unwrap_or(usize::MAX),
+    })
+}
+
+fn log_in(
+    account: GoogleCloudStorageBuilder,
+    login: FileLogin,
+    client: &StoreClient,
+) -> (GoogleCloudStorageBuilder, LoginRights) {
+    match login {
+        FileLogin::Key(key) => (account.with_service_account_key(key), LoginRights::All),
+        FileLogin::User(file) => (account.with_application_credentials(file), LoginRights::All),
+        FileLogin::External(external) => {
+            let (rights, email) = match external.email() {
+                Some(email) => (LoginRights::All, email.to_owned()),
+                None => (LoginRights::Unsigned, String::new()),
+            };
+            let signing = GcpSigningCredential {
+                email,
+                private_key: None,
+            };
+            let login = FederatedLogin::new(external, client.for_credentials());
+            let account = account
+                .with_credentials(Arc::new(login))
+                .with_signing_credentials(Arc::new(StaticCredentialProvider::new(signing)));
+            (account, rights)
+        }
+    }
+}
+
+/// The login that the configuration or the environment names. Without one, the library looks where Google's own do.
+fn find_login(
+    credentials: &GcsCredentials,
+    variables: &GoogleVariables,
+) -> Result<Option<FileLogin>, CloudConnectError> {
+    let (setting, path) = match (credentials, &variables.credentials) {
+        (GcsCredentials::KeyFile(path), _) => ("storage.gcs.keyfile", path.as_path()),
+        (GcsCredentials::Key(key), _) => {
+            let key = account_key(|name| key.get(name).map(Secret::expose));
+            let key = key.map_err(|fault| CloudConnectError::Login {
+                place: "storage.gcs.credentials:".to_owned(),
+                fault,
+            })?;
+            return Ok(Some(FileLogin::Key(key)));
+        }
+        (GcsCredentials::Default, Some(path)) => {
+            ("GOOGLE_APPLICATION_CREDENTIALS", Path::new(path))
+        }
+        (GcsCredentials::Default, None) => return Ok(None),
+    };
+    LoginFile::read(setting, path)?.login().map(Some)
+}

@@ -1,0 +1,186 @@
+//! Creates the clients of the store from its settings.
+
+use std::path::Path;
+use std::time::Duration;
+
+use aws_config::{BehaviorVersion, Region};
+use aws_sdk_s3::Client;
+use aws_sdk_s3::config::retry::{ReconnectMode, RetryConfig};
+use aws_sdk_s3::config::timeout::TimeoutConfig;
+use aws_sdk_s3::config::{
+    Builder, RequestChecksumCalculation, ResponseChecksumValidation, StalledStreamProtectionConfig,
+};
+use http::HeaderValue;
+use roadstead_config::S3Settings;
+use roadstead_http_client::{NoSystemCertificates, TlsTrust};
+use roadstead_pem::FileError;
+
+use crate::credentials::Trimmed;
+use crate::http::Http;
+
+/// Attempts for one request. With [`BACKOFF`], the delay before the last attempt is about four seconds.
+const ATTEMPTS: u32 = 6;
+/// The delay before the second attempt; doubles with each attempt, with jitter.
+const BACKOFF: Duration = Duration::from_millis(250);
+/// Timeouts for small requests that the store answers from an index: for each attempt, and for all attempts together.
+/// Proxies time out after a minute, and the registry must report that the store is unavailable before that.
+const QUICK: Duration = Duration::from_secs(10);
+const QUICK_TOTAL: Duration = Duration::from_secs(20);
+/// The largest size in bytes of a small request: it is sent in time even at [`BULK_RATE`].
+const SMALL: u64 = 1 << 20;
+/// The timeout for requests that make the store move data: a copy, or the completion of a multipart upload.
+const PATIENT: Duration = Duration::from_mins(10);
+/// The timeout for sending a part: this time, plus the time that the part takes at [`BULK_RATE`] (bytes per second).
+const BULK: Duration = Duration::from_mins(1);
+const BULK_RATE: u64 = 256 << 10;
+
+/// The default `User-Agent`, without `storage.s3.useragent`.
+const USER_AGENT: &str = concat!("roadstead/", env!("CARGO_PKG_VERSION"));
+
+/// Errors that prevent the start of the driver.
+#[derive(Debug, thiserror::Error)]
+pub enum S3ConnectError {
+    /// The store's certificate cannot be verified.
+    #[error("storage.s3: {0}; or write skipverify: true")]
+    Trust(#[from] NoSystemCertificates),
+    /// The file of certificate authorities cannot be used.
+    #[error("storage.s3: AWS_CA_BUNDLE: {0}")]
+    Authorities(#[from] FileError),
+    /// The configured `User-Agent` is not valid in an HTTP header.
+    #[error("storage.s3.useragent: is not a header's value")]
+    UserAgent,
+}
+
+/// Clients of the same store, with different timeouts.
+#[derive(Clone, Debug)]
+pub(crate) struct Clients {
+    pub(crate) quick: Client,
+    pub(crate) bulk: Client,
+    pub(crate) patient: Client,
+    /// Signs URLs for clients; sends nothing.
+    pub(crate) signer: Client,
+    pub(crate) http: Http,
+}
+
+impl Clients {
+    /// The client for a request that sends this many bytes.
+    pub(crate) fn carrying(&self, bytes: usize) -> &Client {
+        if bytes as u64 <= SMALL {
+            &self.quick
+        } else {
+            &self.bulk
+        }
+    }
+
+    /// The client for a request that makes the store move this many bytes.
+    pub(crate) fn moving(&self, bytes: u64) -> &Client {
+        if bytes <= SMALL {
+            &self.quick
+        } else {
+            &self.patient
+        }
+    }
+
+    pub(crate) async fn new(
+        settings: &S3Settings,
+        ca_bundle: Option<&Path>,
+    ) -> Result<Self, S3ConnectError> {
+        let secure = !settings
+            .endpoint
+            .as_deref()
+            .is_some_and(|url| url.starts_with("http://"));
+        let agent = HeaderValue::from_str(settings.user_agent.as_deref().unwrap_or(USER_AGENT));
+        let agent = agent.map_err(|_invalid| S3ConnectError::UserAgent)?;
+        let http = Http::new(trust(secure, settings, ca_bundle)?, agent);
+        let config = config(settings, &http).await;
+        let client = |attempt, total| {
+            let mut timeouts = TimeoutConfig::builder().operation_attempt_timeout(attempt);
+            timeouts.set_operation_timeout(total);
+            Client::from_conf(config.clone().timeout_config(timeouts.build()).build())
+        };
+        let mut signer = config.clone();
+        if let Some(endpoint) = &settings.redirect_endpoint {
+            signer = signer.endpoint_url(endpoint);
+        }
+        Ok(Self {
+            quick: client(QUICK, Some(QUICK_TOTAL)),
+            bulk: client(
+                BULK + Duration::from_secs(settings.parts.chunk / BULK_RATE),
+                None,
+            ),
+            patient: client(PATIENT, None),
+            signer: Client::from_conf(signer.build()),
+            http,
+        })
+    }
+}
+
+async fn config(settings: &S3Settings, http: &Http) -> Builder {
+    let region = settings.region.clone();
+    let region = Region::new(region.unwrap_or_else(|| "us-east-1".to_owned()));
+    let mut config = if let Some(keys) = &settings.credentials {
+        let given = aws_credential_types::Credentials::new(
+            keys.access_key.expose(),
+            keys.secret_key.expose(),
+            keys.session_token
+                .as_ref()
+                .map(|token| token.expose().to_owned()),
+            None,
+            "configuration",
+        );
+        let config = Builder::new().behavior_version(BehaviorVersion::latest());
+        config.region(region).credentials_provider(Trimmed(given))
+    } else {
+        let found = aws_config::defaults(BehaviorVersion::latest())
+            .region(region)
+            .http_client(http.for_credentials().shared());
+        let found = found.load().await;
+        let config = Builder::from(&found);
+        match found.credentials_provider() {
+            Some(provider) => config.credentials_provider(Trimmed(provider)),
+            None => config,
+        }
+    };
+    if let Some(endpoint) = &settings.endpoint {
+        config = config.endpoint_url(endpoint);
+    }
+    let retries = RetryConfig::standard()
+        .with_max_attempts(ATTEMPTS)
+        .with_initial_backoff(BACKOFF)
+        // The connection pool itself closes broken connections.
+        .with_reconnect_mode(ReconnectMode::ReuseAllConnections);
+    config
+        .http_client(http.shared())
+        .retry_config(retries)
+        .force_path_style(settings.force_path_style)
+        .use_dual_stack(settings.variants.dual_stack)
+        .accelerate(settings.variants.accelerate)
+        .use_fips(settings.variants.fips)
+        // Stores other than Amazon S3 refuse checksums that they do not support.
+        .request_checksum_calculation(RequestChecksumCalculation::WhenRequired)
+        .response_checksum_validation(ResponseChecksumValidation::WhenRequired)
+        // `read.rs` detects stalled downloads, and resumes them.
+        .stalled_stream_protection(
+            StalledStreamProtectionConfig::enabled()
+                .download_enabled(false)
+                .build(),
+        )
+}
+
+fn trust(
+    secure: bool,
+    settings: &S3Settings,
+    ca_bundle: Option<&Path>,
+) -> Result<TlsTrust, S3ConnectError> {
+    if settings.skip_verify {
+        return Ok(TlsTrust::unverified());
+    }
+    if let Some(file) = ca_bundle {
+        return Ok(TlsTrust::bundle(file)?);
+    }
+    let trust = TlsTrust::system();
+    if secure {
+        trust.load()?;
+    }
+    Ok(trust)
+}
