@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::SystemTime;
 
 use axum::body::Body;
 use futures::TryStreamExt as _;
 use http::header::{CONTENT_LENGTH, EXPECT, HOST, TRANSFER_ENCODING};
 use http::{HeaderMap, HeaderValue, Method, Request, Version};
+use parking_lot::Mutex;
 use roadstead_http_server::body::{Body as Incoming, BodyError};
 use roadstead_http_server::{ClientOrigin, ConnectionInfo};
 use uuid::{Builder, Uuid};
@@ -56,13 +56,13 @@ pub(crate) struct UpstreamCallStats {
 impl UpstreamCallStats {
     pub(crate) fn record_try(&self, node: &str) {
         self.tries.fetch_add(1, Ordering::Relaxed);
-        let mut upstream = self.upstream.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut upstream = self.upstream.lock();
         node.clone_into(&mut upstream);
     }
 
     /// The last node.
     pub(crate) fn upstream(&self) -> String {
-        let upstream = self.upstream.lock().unwrap_or_else(PoisonError::into_inner);
+        let upstream = self.upstream.lock();
         upstream.clone()
     }
 

@@ -1,9 +1,10 @@
 //! The nodes, and the selection of one for a request.
 
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::HeaderValue;
+use parking_lot::{Mutex, RwLock};
 use roadstead_http_server::GatewayReport;
 use roadstead_telemetry::metrics::GatewayMetrics;
 use sha2::{Digest as _, Sha256};
@@ -121,11 +122,11 @@ impl NodePool {
                 node.removed.cancel();
             }
         }
-        *self.nodes.write().unwrap_or_else(PoisonError::into_inner) = after.into();
+        *self.nodes.write() = after.into();
     }
 
     pub(crate) fn all(&self) -> Arc<[Arc<UpstreamNode>]> {
-        Arc::clone(&self.nodes.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.nodes.read())
     }
 
     /// The state of this gateway for the nodes, if it shares a secret with them.
@@ -180,10 +181,7 @@ impl NodePool {
     }
 
     fn was_healthy_recently(&self) -> bool {
-        let last = self
-            .last_healthy
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let last = self.last_healthy.lock();
         last.is_some_and(|last| last.elapsed() < RECENTLY)
     }
 
@@ -200,10 +198,7 @@ impl NodePool {
         if healthy.is_empty() {
             return Err(NoNodeReason::NoneHealthy);
         }
-        *self
-            .last_healthy
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        *self.last_healthy.lock() = Some(Instant::now());
         let is_untried =
             |node: &&Arc<UpstreamNode>| !tried.iter().any(|before| Arc::ptr_eq(before, node));
         let untried: Vec<_> = healthy.iter().copied().filter(is_untried).collect();

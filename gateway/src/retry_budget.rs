@@ -1,7 +1,6 @@
 //! Limits the rate of retries, which must not add to an overload.
 
-use std::sync::{Mutex, PoisonError};
-
+use parking_lot::Mutex;
 use roadstead_config::GatewayRetries;
 use tokio::time::Instant;
 
@@ -38,7 +37,7 @@ impl RetryBudget {
     }
 
     fn with<T>(&self, act: impl FnOnce(&mut RetryTokens, u64) -> T) -> T {
-        let mut tokens = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tokens = self.state.lock();
         act(
             &mut tokens,
             u64::from(self.settings.reserve) * SAVED_UP * 100,

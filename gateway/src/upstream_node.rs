@@ -12,10 +12,11 @@
 
 mod idle_connections;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use roadstead_config::ExpectedStatus;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -247,7 +248,7 @@ impl Drop for SelectedNode {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 #[cfg(test)]

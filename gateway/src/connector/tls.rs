@@ -4,9 +4,10 @@ use std::convert::Infallible;
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::RwLock;
 use roadstead_pem::{Contents, FileError, Pair, PairError};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
@@ -102,7 +103,7 @@ impl ClientTls {
 
 impl ClientTlsState {
     fn current(&self) -> Arc<ClientConfig> {
-        let current = self.current.read().unwrap_or_else(PoisonError::into_inner);
+        let current = self.current.read();
         Arc::clone(&current)
     }
 
@@ -112,7 +113,7 @@ impl ClientTlsState {
         if digest != before {
             match self.files.read() {
                 Ok(config) => {
-                    let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
+                    let mut current = self.current.write();
                     *current = Arc::new(config);
                     tracing::info!("gateway.upstreamtls: reloaded the certificate files");
                 }

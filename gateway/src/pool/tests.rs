@@ -33,7 +33,7 @@ fn pool(names: &[&str]) -> Arc<NodePool> {
         node.mark_up();
         node
     });
-    *pool.nodes.write().unwrap() = nodes.collect();
+    *pool.nodes.write() = nodes.collect();
     pool
 }
 

@@ -1,9 +1,9 @@
 //! Idle connections to a node, kept for the next requests.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::ThreadId;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::connector::UpstreamConnection;
@@ -29,7 +29,7 @@ struct IdleConnection {
 impl IdleConnections {
     /// The most recently used connection of this thread.
     pub(super) fn take(&self) -> Option<UpstreamConnection> {
-        let mut idle = self.lock();
+        let mut idle = self.0.lock();
         let now = Instant::now();
         idle.retain(|kept| kept.since + KEEP_ALIVE > now && !kept.connection.is_closed());
         let thread = std::thread::current().id();
@@ -41,7 +41,7 @@ impl IdleConnections {
 
     /// Keeps a connection after its response is complete.
     pub(super) fn keep(&self, connection: UpstreamConnection) {
-        let mut idle = self.lock();
+        let mut idle = self.0.lock();
         if idle.len() < CAPACITY {
             idle.push(IdleConnection {
                 connection,
@@ -52,10 +52,6 @@ impl IdleConnections {
     }
 
     pub(super) fn clear(&self) {
-        self.lock().clear();
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<IdleConnection>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().clear();
     }
 }

@@ -2,9 +2,10 @@
 
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use aws_lc_rs::digest::{SHA256, digest};
+use parking_lot::RwLock;
 use rcgen::{CertificateParams, CustomExtension, KeyPair};
 use roadstead_listen::ChallengeCertificate;
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
@@ -18,7 +19,7 @@ pub struct ChallengeResponses(Arc<RwLock<HashMap<String, String>>>);
 impl ChallengeResponses {
     /// The content of `/.well-known/acme-challenge/TOKEN`.
     pub fn get(&self, token: &str) -> Option<String> {
-        let answers = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let answers = self.0.read();
         answers.get(token).cloned()
     }
 
@@ -32,7 +33,7 @@ impl ChallengeResponses {
             } = answer.clone();
             (token, authorization)
         });
-        let mut responses = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut responses = self.0.write();
         *responses = answers.collect();
     }
 }

@@ -2,11 +2,12 @@
 
 use std::fmt;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
 use futures::FutureExt as _;
+use parking_lot::Mutex;
 use roadstead_http_client::TlsTrust;
 use roadstead_listen::ServerTls;
 use tokio::task::JoinSet;
@@ -155,11 +156,7 @@ impl AcmeService {
     }
 
     pub(crate) fn document(&self) -> AcmeDocument {
-        self.known().clone()
-    }
-
-    fn known(&self) -> MutexGuard<'_, AcmeDocument> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock().clone()
     }
 
     /// The adopted state, without parts for another configuration.
@@ -223,7 +220,7 @@ impl AcmeService {
     /// Responds to the challenges and serves the certificate of the state, and only then reports it as adopted.
     async fn adopt(&self, document: AcmeDocument, version: u64) {
         let (has_new_challenges, has_new_certificate) = {
-            let known = self.known();
+            let known = self.known.lock();
             (
                 known.challenges != document.challenges,
                 known.certificate != document.certificate,
@@ -235,7 +232,7 @@ impl AcmeService {
         if has_new_certificate && let Some(certificate) = &document.certificate {
             self.serve(certificate).await;
         }
-        *self.known() = document;
+        *self.known.lock() = document;
         self.store.adopted(version);
     }
 

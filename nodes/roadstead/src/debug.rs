@@ -1,9 +1,10 @@
 //! The debug servers of registries and members of the metadata service: health, metrics, read-only mode.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use anyhow::Result;
+use parking_lot::Mutex;
 use roadstead_cache::Cache;
 use roadstead_config::{DebugServer, HostPort};
 use roadstead_events::{EndpointStats, Events};
@@ -106,7 +107,7 @@ fn exposition(
 ) -> http::MetricsText {
     let reported: Mutex<HashMap<String, EndpointStats>> = Mutex::default();
     Arc::new(move || {
-        let mut reported = reported.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reported = reported.lock();
         for now in events.stats() {
             let before = reported.get(&now.name);
             count(&metrics, before, &now);

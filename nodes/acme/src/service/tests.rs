@@ -25,7 +25,7 @@ struct Counted {
 impl DocumentStore for Counted {
     async fn refresh(&self) -> Result<StoredDocument, DocumentStoreError> {
         self.requests.fetch_add(1, Ordering::Relaxed);
-        let (version, document) = self.stored.lock().unwrap().clone();
+        let (version, document) = self.stored.lock().clone();
         let is_new = self.adopted.load(Ordering::Relaxed) != version;
         Ok(StoredDocument {
             version,
@@ -41,7 +41,7 @@ impl DocumentStore for Counted {
 
     async fn write(&self, _term: u64, document: &AcmeDocument) -> Result<u64, DocumentStoreError> {
         self.requests.fetch_add(1, Ordering::Relaxed);
-        let mut stored = self.stored.lock().unwrap();
+        let mut stored = self.stored.lock();
         *stored = (stored.0 + 1, document.clone());
         Ok(stored.0)
     }

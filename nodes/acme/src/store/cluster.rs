@@ -1,11 +1,12 @@
 //! State in the metadata service: a record shared by all processes with the same authority and names.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use aws_lc_rs::digest::{Context, SHA256};
+use parking_lot::Mutex;
 use roadstead_metadata_client::{
     CertificateCommand, CertificateOutcome, CertificateStatus, Command, Metadata, NodeId, Outcome,
     RecordId, Timestamp, Unavailable,
@@ -61,8 +62,7 @@ impl ClusterStore {
 
     /// Whether all live processes have the same encryption key. `strangers` have another one now.
     fn keys_agree(&self, strangers: u32) -> bool {
-        let since = self.keys_agree_since.lock();
-        let mut since = since.unwrap_or_else(PoisonError::into_inner);
+        let mut since = self.keys_agree_since.lock();
         if strangers > 0 {
             *since = Instant::now();
         }

@@ -8,10 +8,11 @@ use std::fs::{DirBuilder, File, OpenOptions, Permissions, TryLockError};
 use std::io::{self, Read as _, Seek as _, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 
@@ -101,8 +102,7 @@ impl DocumentFile {
         work: impl FnOnce(&mut LockedFile) -> Result<T, DocumentStoreError> + Send + 'static,
     ) -> Result<T, DocumentStoreError> {
         let file = Arc::clone(&self.file);
-        let worked =
-            spawn_blocking(move || work(&mut file.lock().unwrap_or_else(PoisonError::into_inner)));
+        let worked = spawn_blocking(move || work(&mut file.lock()));
         worked.await.unwrap_or_else(|ended| {
             let reason = ended.to_string();
             Err(DocumentStoreError::Unavailable { reason })

@@ -2,9 +2,9 @@
 //! These are nearly all commands of small pushes.
 
 use std::pin::pin;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use roadstead_machine::{Command, Outcome, SessionId};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
@@ -46,7 +46,7 @@ impl DeferredProposals {
                 None
             }
             () = &mut due => {
-                self.lock().retain(|(other, _)| other != command);
+                self.0.lock().retain(|(other, _)| other != command);
                 outcome.await.ok()
             }
         }
@@ -62,7 +62,7 @@ impl DeferredProposals {
 
     fn add(&self, command: &Command) -> oneshot::Receiver<ProposalResult> {
         let (proposer, outcome) = oneshot::channel();
-        let mut deferred = self.lock();
+        let mut deferred = self.0.lock();
         if deferred.len() < MAX_DEFERRED {
             deferred.push((command.clone(), proposer));
         }
@@ -71,7 +71,7 @@ impl DeferredProposals {
 
     /// The commands to log before a proposal. A proposer that gets no answer proposes its command itself.
     pub(crate) fn take(&self) -> Vec<QueuedProposal> {
-        let mut deferred = std::mem::take(&mut *self.lock());
+        let mut deferred = std::mem::take(&mut *self.0.lock());
         deferred.retain(|(_, proposer)| !proposer.is_closed());
         deferred
     }
@@ -86,17 +86,13 @@ impl DeferredProposals {
         F: Future<Output = ProposalResult>,
     {
         let finish = Command::Finish { session };
-        let found = self.lock().extract_if(.., |(it, _)| *it == finish).next();
+        let found = self.0.lock().extract_if(.., |(it, _)| *it == finish).next();
         let Some((finish, proposer)) = found else {
             return Ok(());
         };
         let outcome = propose(finish).await?;
         let _proposer_gone = proposer.send(Ok(outcome));
         Ok(())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<QueuedProposal>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

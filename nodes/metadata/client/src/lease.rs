@@ -1,8 +1,10 @@
 //! A node's lease: how long it may write without asking the metadata service again.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use crate::boot_clock::{BootClock, boot_clock};
 
@@ -53,7 +55,7 @@ impl Lease {
     /// The epoch, while the lease is held. If it is the same at the start and the end of a request, the lease was not
     /// interrupted.
     pub fn epoch(&self) -> Option<u64> {
-        let HeldLeaseState { epoch, until, .. } = *self.lock();
+        let HeldLeaseState { epoch, until, .. } = *self.state.lock();
         until
             .is_none_or(|until| (self.elapsed)() < until)
             .then_some(epoch)
@@ -61,13 +63,13 @@ impl Lease {
 
     /// The last epoch, and the time since its last renewal; `None` before the first.
     pub fn last_renewal(&self) -> Option<(u64, Duration)> {
-        let HeldLeaseState { epoch, renewed, .. } = *self.lock();
+        let HeldLeaseState { epoch, renewed, .. } = *self.state.lock();
         Some((epoch, (self.elapsed)().saturating_sub(renewed?)))
     }
 
     /// Whether the lease never expires: no other node serves the store.
     pub fn is_unlimited(&self) -> bool {
-        self.lock().until.is_none()
+        self.state.lock().until.is_none()
     }
 
     pub fn is_held(&self) -> bool {
@@ -76,7 +78,7 @@ impl Lease {
 
     /// Gives up an epoch that the storage does not know any more, so that the node joins again.
     pub fn renounce(&self, epoch: u64) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.epoch == epoch && state.until.is_some() {
             state.until = Some(Duration::ZERO);
             state.is_renounced = true;
@@ -84,17 +86,17 @@ impl Lease {
     }
 
     pub(crate) fn is_renounced(&self) -> bool {
-        self.lock().is_renounced
+        self.state.lock().is_renounced
     }
 
     /// Whether an operator drains this node.
     pub fn is_draining(&self) -> bool {
-        self.lock().is_draining
+        self.state.lock().is_draining
     }
 
     /// `asked` is when the renewal was sent.
     pub(crate) fn renew(&self, epoch: u64, asked: Duration, lasts: Duration) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.epoch = epoch;
         state.until = Some(asked.saturating_add(lasts));
         state.renewed = Some(asked);
@@ -102,21 +104,17 @@ impl Lease {
     }
 
     pub(crate) fn set_draining(&self, is_draining: bool) {
-        self.lock().is_draining = is_draining;
+        self.state.lock().is_draining = is_draining;
     }
 
     pub(crate) fn end(&self) {
-        self.lock().until = Some(Duration::ZERO);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HeldLeaseState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().until = Some(Duration::ZERO);
     }
 }
 
 impl fmt::Debug for Lease {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Lease").field(&*self.lock()).finish()
+        f.debug_tuple("Lease").field(&*self.state.lock()).finish()
     }
 }
 

@@ -5,10 +5,11 @@ mod writer;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
+use parking_lot::{Mutex, RwLock};
 use roadstead_machine::{
     AccessTokens, CollectionStamp, CollectionState, Command, InvalidationUpdate, Machine, NodeId,
     Outcome, Segment, Session, SessionId, SessionStatus, Timestamp,
@@ -125,7 +126,7 @@ impl LocalMetadata {
     }
 
     fn read<T>(&self, look: impl FnOnce(&Machine) -> T) -> T {
-        look(&self.machine.read().unwrap_or_else(PoisonError::into_inner))
+        look(&self.machine.read())
     }
 
     /// The upload sessions that have not ended.
@@ -147,11 +148,7 @@ impl LocalMetadata {
     /// Stops the writing thread and closes the log; blocks until all queued proposals are written.
     pub fn close(self) {
         drop(self.proposals);
-        let writer = self
-            .writer
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let writer = self.writer.lock().take();
         if writer.is_some_and(|writer| writer.join().is_err()) {
             tracing::error!("the thread that writes the metadata log has failed");
         }
@@ -203,7 +200,7 @@ impl Metadata for LocalMetadata {
         // There may be millions of places to compare.
         let look = move || {
             let mut unheld: BTreeSet<&str> = places.iter().map(String::as_str).collect();
-            let machine = machine.read().unwrap_or_else(PoisonError::into_inner);
+            let machine = machine.read();
             for held in machine.places() {
                 unheld.remove(held);
             }

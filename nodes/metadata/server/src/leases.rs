@@ -8,9 +8,10 @@
 //! leases at once when the quorum returns, and gateways would have no node.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use roadstead_machine::{ClusterCommand, Command, Node, NodeId, Nodes, Timestamp};
 use roadstead_metadata_client::{BootClock, LEASE, LEASE_MARGIN};
 
@@ -75,7 +76,7 @@ impl Leases {
         asked: Duration,
         nodes: &Nodes,
     ) -> Option<bool> {
-        let mut table = self.lock();
+        let mut table = self.table.lock();
         let known = nodes.get(&node).filter(|known| known.epoch == epoch);
         match known {
             Some(known) if !table.ending.contains(&(node, epoch)) => {
@@ -91,7 +92,7 @@ impl Leases {
 
     /// The time since each node last renewed its current lease at this member.
     pub(crate) fn last_renewals(&self, nodes: &Nodes) -> Vec<(NodeId, Duration)> {
-        let (now, table) = (self.now(), self.lock());
+        let (now, table) = (self.now(), self.table.lock());
         let ago = |(node, known): (&NodeId, &Node)| {
             let asked = table.asked.get(&(*node, known.epoch))?;
             Some((*node, now.saturating_sub(*asked)))
@@ -102,7 +103,7 @@ impl Leases {
     /// The expired leases, for a leader that was just confirmed in `term`. They are not renewed any more.
     fn take_expired(&self, term: u64, nodes: &Nodes) -> Vec<LeaseKey> {
         let now = self.now();
-        let mut table = self.lock();
+        let mut table = self.table.lock();
         if table.leads.is_none_or(|(led, _)| led != term) {
             *table = LeaseTable {
                 leads: Some((term, now)),
@@ -136,7 +137,7 @@ impl Leases {
     }
 
     fn clear(&self) {
-        *self.lock() = LeaseTable::default();
+        *self.table.lock() = LeaseTable::default();
     }
 
     /// Ends expired leases while this member leads.
@@ -174,10 +175,6 @@ impl Leases {
                 }
             }
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, LeaseTable> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

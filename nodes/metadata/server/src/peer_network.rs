@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::future::Future;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream;
@@ -15,6 +15,7 @@ use openraft::raft::{
 };
 use openraft::storage::Snapshot;
 use openraft::{AnyError, OptionalSend};
+use parking_lot::Mutex;
 use roadstead_metadata_client::transport::{Connect, MemberConnection};
 use roadstead_proto::PEER_MESSAGE_BYTES;
 use roadstead_proto::metadata::v1 as wire;
@@ -84,7 +85,7 @@ impl PeerNetwork {
 
     /// Counts a call until it is answered, and warns once when too many are open.
     fn note_call(&self, id: u64, addr: &str) {
-        let mut missed = self.missed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut missed = self.missed.lock();
         let calls_to_member = missed.entry(id).or_default();
         calls_to_member.calls = calls_to_member.calls.saturating_add(1);
         if calls_to_member.calls == AWAY_AFTER {
@@ -94,7 +95,7 @@ impl PeerNetwork {
     }
 
     fn note_answer(&self, id: u64, addr: &str, failed: Option<&Status>) {
-        let mut missed = self.missed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut missed = self.missed.lock();
         if let Some(status) = failed {
             let calls_to_member = missed.entry(id).or_default();
             status.message().clone_into(&mut calls_to_member.error);
@@ -113,10 +114,7 @@ impl PeerNetwork {
         } else {
             lane
         };
-        let mut connections = self
-            .connections
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut connections = self.connections.lock();
         let key = (addr.to_owned(), lane);
         if let Some(connection) = connections.get(&key) {
             return Ok(connection.clone());

@@ -11,10 +11,11 @@ mod writer;
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use roadstead_machine::{FormatError, Machine};
 use roadstead_telemetry::metrics::MemberMetrics;
 use tokio::sync::{Notify, watch};
@@ -193,7 +194,7 @@ impl MemberStore {
     /// The voter with the lowest id besides this member, after the entries applied so far. `None` while the state is
     /// locked: replication must not wait for a slow read.
     pub(crate) fn first_follower(&self) -> Option<u64> {
-        let state = self.0.state.try_read().ok()?;
+        let state = self.0.state.try_read()?;
         let voters = state.membership.voter_ids();
         voters.filter(|id| *id != self.0.id).min()
     }
@@ -233,19 +234,19 @@ impl MemberStore {
 
 impl MemberStoreState {
     fn log(&self) -> RwLockReadGuard<'_, LogCache> {
-        self.log.read().unwrap_or_else(PoisonError::into_inner)
+        self.log.read()
     }
 
     fn log_mut(&self) -> RwLockWriteGuard<'_, LogCache> {
-        self.log.write().unwrap_or_else(PoisonError::into_inner)
+        self.log.write()
     }
 
     fn state(&self) -> RwLockReadGuard<'_, StoredState> {
-        self.state.read().unwrap_or_else(PoisonError::into_inner)
+        self.state.read()
     }
 
     fn state_mut(&self) -> RwLockWriteGuard<'_, StoredState> {
-        self.state.write().unwrap_or_else(PoisonError::into_inner)
+        self.state.write()
     }
 
     /// Records a new snapshot and its size.

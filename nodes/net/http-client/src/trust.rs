@@ -1,11 +1,12 @@
 //! The certificate authorities that may sign a server's certificate.
 
 use std::path::Path;
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use http::Uri;
 use http::uri::Scheme;
+use parking_lot::{Mutex, MutexGuard};
 use roadstead_pem::FileError;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
@@ -105,7 +106,7 @@ impl TlsTrust {
 }
 
 fn system() -> MutexGuard<'static, Option<SystemCertificates>> {
-    SYSTEM.lock().unwrap_or_else(PoisonError::into_inner)
+    SYSTEM.lock()
 }
 
 fn add_system_certificates(roots: &mut RootCertStore) {

@@ -1,8 +1,9 @@
 //! Readiness, and how long a draining server accepts connections.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -52,10 +53,7 @@ impl Readiness {
 
     /// The same for `/readyz`: records that a balancer checked.
     pub fn is_draining(&self) -> bool {
-        let mut checked_at = self
-            .checked_at
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut checked_at = self.checked_at.lock();
         *checked_at = Some(Instant::now());
         drop(checked_at);
         self.drain.is_cancelled()
@@ -63,10 +61,7 @@ impl Readiness {
 
     /// How long connections are accepted after the drain has begun.
     pub(crate) fn lame_duck(&self) -> Duration {
-        let checked_at = *self
-            .checked_at
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let checked_at = *self.checked_at.lock();
         let is_checked = checked_at.is_some_and(|checked_at| checked_at.elapsed() < CHECK_WINDOW);
         let default = if is_checked {
             LAME_DUCK

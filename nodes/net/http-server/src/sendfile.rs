@@ -11,11 +11,12 @@ use std::fs::File;
 use std::io::{self, IoSlice};
 use std::os::fd::AsFd;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 
 use bytes::Buf;
+use parking_lot::Mutex;
 use roadstead_listen::Stream;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
@@ -59,7 +60,7 @@ impl FileParts {
             next: AtomicU64::new(start),
             left: AtomicUsize::new(length),
         });
-        let mut parts = self.0.parts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut parts = self.0.parts.lock();
         parts.push(Arc::clone(&token));
         self.0.count.store(parts.len(), Ordering::Release);
         drop(parts);
@@ -71,7 +72,7 @@ impl FileParts {
 
     /// The part whose marker this slice is.
     fn find(&self, slice: &[u8]) -> Option<Arc<PartToken>> {
-        let parts = self.0.parts.lock().unwrap_or_else(PoisonError::into_inner);
+        let parts = self.0.parts.lock();
         let is_named = |token: &&Arc<PartToken>| std::ptr::eq(token.byte.as_ptr(), slice.as_ptr());
         parts.iter().find(is_named).cloned()
     }
@@ -91,7 +92,7 @@ impl FileParts {
 impl Drop for FilePart {
     fn drop(&mut self) {
         let shared = &self.files.0;
-        let mut parts = shared.parts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut parts = shared.parts.lock();
         parts.retain(|token| !Arc::ptr_eq(token, &self.token));
         shared.count.store(parts.len(), Ordering::Release);
     }

@@ -16,9 +16,10 @@ mod supplied;
 
 use std::fmt;
 use std::path::Path;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::SystemTime;
 
+use parking_lot::RwLock;
 use roadstead_config::{CertificateFiles, CertificateSource, TlsSettings};
 use tokio::sync::Mutex;
 
@@ -104,16 +105,11 @@ impl ServerTls {
     }
 
     fn served(&self) -> Arc<ServingConfig> {
-        let served = self.0.served.read();
-        Arc::clone(&served.unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.0.served.read())
     }
 
     fn serve(&self, serving_config: ServingConfig) {
-        let mut served = self
-            .0
-            .served
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut served = self.0.served.write();
         *served = Arc::new(serving_config);
     }
 }

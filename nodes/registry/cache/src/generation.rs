@@ -1,6 +1,6 @@
 //! The generation: a number in each entry in Redis. An entry proves that content exists only with the current number.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use parking_lot::Mutex;
 
 use crate::observer::{CacheObservation, CacheObserver};
 
@@ -40,23 +40,23 @@ impl RedisGeneration {
     }
 
     pub(crate) fn current(&self) -> Option<u64> {
-        self.lock().current
+        self.state.lock().current
     }
 
     /// The number of voided generations.
     pub(crate) fn voided(&self) -> u64 {
-        self.lock().voided
+        self.state.lock().voided
     }
 
     /// Replaces the current generation. After a voided one, only `set` ends the gap.
     pub(crate) fn replace(&self, generation: u64) {
-        let current = &mut self.lock().current;
+        let current = &mut self.state.lock().current;
         *current = current.and(Some(generation));
     }
 
     /// Sets a generation that was new when `voided` was read. Ignored if another was voided since.
     pub(crate) fn set(&self, generation: u64, voided: u64) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.voided == voided {
             state.current = Some(generation);
         }
@@ -64,15 +64,11 @@ impl RedisGeneration {
 
     /// Voids all present entries: one of them may describe deleted content.
     pub(crate) fn void(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.current = self.source.next();
         state.voided += 1;
         drop(state);
         self.observer.notify(CacheObservation::GenerationVoided);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, GenerationState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,9 +1,9 @@
 //! Metrics of the endpoints: those of the CNCF registry, for `/debug/vars` and Prometheus, and lost events.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use http::StatusCode;
+use parking_lot::Mutex;
 use roadstead_config::Endpoint;
 use serde::Serialize;
 
@@ -87,13 +87,13 @@ impl EndpointCounters {
     }
 
     pub(crate) fn update<T>(&self, change: impl FnOnce(&mut DeliveryCounts) -> T) -> T {
-        change(&mut self.lock())
+        change(&mut self.metrics.lock())
     }
 
     /// Counts a response. Returns whether the endpoint accepted the event.
     pub(crate) fn answered(&self, status: StatusCode) -> bool {
         let taken = status.is_success() || status.is_redirection();
-        let mut metrics = self.lock();
+        let mut metrics = self.metrics.lock();
         *metrics.statuses.entry(label(status)).or_default() += 1;
         if taken {
             metrics.successes += 1;
@@ -125,12 +125,8 @@ impl EndpointCounters {
                     .map(|action| action.as_str().to_owned())
                     .collect(),
             },
-            metrics: self.lock().clone(),
+            metrics: self.metrics.lock().clone(),
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, DeliveryCounts> {
-        self.metrics.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -17,11 +17,12 @@ mod uses;
 
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::{Arc, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use parking_lot::{MutexGuard, RwLock, RwLockReadGuard};
 use roadstead_auth::{
     AccessToken, AccessTokenStore, AccountSource, TokensUnavailable, UserAccounts,
 };
@@ -68,7 +69,7 @@ struct TokenCacheState {
     is_writable: bool,
     known: RwLock<KnownTokens>,
     /// Locked after `known`, if both are.
-    owners: std::sync::Mutex<OwnerWatch>,
+    owners: parking_lot::Mutex<OwnerWatch>,
     /// The log or the users have changed.
     changed: Notify,
     /// Locked during a refresh, which all waiting requests share. Contains the beginning and outcome of the last one.
@@ -100,7 +101,7 @@ impl AccessTokenCache {
             files: TokenFiles::new(store, Arc::clone(&clock)),
             is_writable,
             known: RwLock::default(),
-            owners: std::sync::Mutex::default(),
+            owners: parking_lot::Mutex::default(),
             changed: Notify::new(),
             refreshing: Mutex::default(),
             uses: TokenUses::new(clock),
@@ -184,7 +185,7 @@ impl AccessTokenCache {
         let version = self.known().logged.as_ref().map(|logged| logged.version());
         let asked = Instant::now();
         let changed = self.0.metadata.access_tokens(version, wait).await?;
-        let mut known = self.0.known.write().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.known.write();
         let current = known.logged.as_ref().map(|logged| logged.version());
         // Another read may have brought a later version meanwhile. Otherwise an earlier one is a restored log.
         if let Some(changed) = changed
@@ -201,7 +202,7 @@ impl AccessTokenCache {
     async fn load(&self) -> Result<(), StoreError> {
         let stored = self.0.files.load().await?;
         if !Arc::ptr_eq(&stored, &self.known().list.stored) {
-            self.merge(&mut self.0.known.write().unwrap_or_else(PoisonError::into_inner));
+            self.merge(&mut self.0.known.write());
         }
         Ok(())
     }
@@ -256,11 +257,11 @@ impl AccessTokenCache {
     }
 
     fn owners(&self) -> MutexGuard<'_, OwnerWatch> {
-        self.0.owners.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.owners.lock()
     }
 
     fn known(&self) -> RwLockReadGuard<'_, KnownTokens> {
-        self.0.known.read().unwrap_or_else(PoisonError::into_inner)
+        self.0.known.read()
     }
 }
 

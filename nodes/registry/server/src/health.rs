@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt as _, join_all};
+use parking_lot::Mutex;
 use roadstead_storage_driver::{Driver, StoreError, StorePath};
 use tokio_util::sync::CancellationToken;
 
@@ -39,17 +40,11 @@ pub struct Health(Arc<Mutex<BTreeMap<String, String>>>);
 impl Health {
     /// The failing checks with their reasons.
     pub fn failures(&self) -> BTreeMap<String, String> {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.0.lock().clone()
     }
 
     pub fn is_healthy(&self) -> bool {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .is_empty()
+        self.0.lock().is_empty()
     }
 
     /// Fails the manual check until [`up`](Self::up).
@@ -62,7 +57,7 @@ impl Health {
     }
 
     fn set(&self, name: &str, failure: Option<String>) {
-        let mut failures = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failures = self.0.lock();
         match failure {
             Some(failure) => failures.insert(name.to_owned(), failure),
             None => failures.remove(name),

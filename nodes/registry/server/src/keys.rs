@@ -1,9 +1,10 @@
 //! The secrets that all nodes share: the newest signs, and all valid ones verify.
 
 use std::fmt;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::RwLock;
 use roadstead_metadata_client::{BootClock, SessionOrigin, SigningSecrets, Timestamp, boot_clock};
 use roadstead_oci::Name;
 
@@ -63,7 +64,7 @@ impl SigningKeys {
         });
         if let Some(oldest) = heard.next() {
             let newer = heard.collect();
-            *self.ring.write().unwrap_or_else(PoisonError::into_inner) = Ring { oldest, newer };
+            *self.ring.write() = Ring { oldest, newer };
         }
     }
 
@@ -96,7 +97,7 @@ impl SigningKeys {
     /// The newest key that every node knows. Before that, the oldest: all nodes had it first.
     fn signing(&self) -> SessionTokens {
         let now = (self.elapsed)();
-        let ring = self.ring.read().unwrap_or_else(PoisonError::into_inner);
+        let ring = self.ring.read();
         let mut newest_first = ring.newer.iter().rev();
         let settled = newest_first.find(|key| key.signs_from <= now);
         settled.unwrap_or(&ring.oldest).tokens.clone()
@@ -104,7 +105,7 @@ impl SigningKeys {
 
     fn accepted<T>(&self, ask: impl Fn(&SessionTokens) -> Option<T>) -> Vec<T> {
         let now = (self.elapsed)();
-        let ring = self.ring.read().unwrap_or_else(PoisonError::into_inner);
+        let ring = self.ring.read();
         let all = std::iter::once(&ring.oldest).chain(&ring.newer);
         let good = all.filter(|key| key.good_until.is_none_or(|until| now < until));
         good.filter_map(|key| ask(&key.tokens)).collect()

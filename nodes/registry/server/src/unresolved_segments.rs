@@ -1,9 +1,9 @@
 //! Stored segments of uploads whose commit has an unknown outcome: the metadata service failed in between. Once it
 //! responds again, this process asks whether an upload holds them, and discards the others.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use roadstead_metadata_client::{Command, Outcome, Segment};
 use tokio_util::sync::CancellationToken;
 
@@ -22,14 +22,14 @@ pub(crate) struct UnresolvedSegments(Mutex<Vec<String>>);
 
 impl UnresolvedSegments {
     fn add(&self, place: String) {
-        let mut places = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut places = self.0.lock();
         if places.len() < CAPACITY {
             places.push(place);
         }
     }
 
     fn take(&self) -> Vec<String> {
-        std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.0.lock())
     }
 }
 

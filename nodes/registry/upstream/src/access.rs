@@ -1,13 +1,14 @@
 //! The authorization of requests: tokens and passwords by server and repository, shared by all requests.
 
 use std::num::NonZeroUsize;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
 use http::HeaderValue;
 use lru::LruCache;
+use parking_lot::{Mutex, MutexGuard};
 use roadstead_http_client::Client;
 use roadstead_oci::Name;
 use tokio::time::Instant;
@@ -171,7 +172,7 @@ impl Authorizer {
     }
 
     fn lock(&self) -> MutexGuard<'_, LruCache<Audience, Grant>> {
-        self.grants.lock().unwrap_or_else(PoisonError::into_inner)
+        self.grants.lock()
     }
 }
 
@@ -260,7 +261,7 @@ impl AccessSource {
     }
 
     async fn log_in(&self, service: &BearerChallenge, scope: &str) -> Result<Access, PullError> {
-        if let Some((at, error)) = &*self.refusal()
+        if let Some((at, error)) = &*self.refusal.lock()
             && at.elapsed() < REFUSAL_PAUSE
         {
             return Err(error.clone());
@@ -269,7 +270,7 @@ impl AccessSource {
         if let Err(error @ PullError::LoginRefused(reason)) = &access {
             let registry = self.realms.registry();
             tracing::warn!(%registry, %reason, "login at the mirrored registry does not work; pulling only public images");
-            *self.refusal() = Some((Instant::now(), error.clone()));
+            *self.refusal.lock() = Some((Instant::now(), error.clone()));
         }
         access
     }
@@ -303,9 +304,5 @@ impl AccessSource {
     async fn credentials(&self, server: &str) -> Result<Option<Credentials>, PullError> {
         let credentials = self.login.credentials(server).await;
         credentials.map_err(PullError::LoginRefused)
-    }
-
-    fn refusal(&self) -> MutexGuard<'_, Option<(Instant, PullError)>> {
-        self.refusal.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,9 +1,9 @@
 //! `ratelimit-limit` and `ratelimit-remaining`: Docker Hub's limit on pulls.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use http::HeaderMap;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::PullIdentity;
@@ -37,19 +37,13 @@ impl Allowances {
     }
 
     pub(crate) fn get(&self, identity: PullIdentity) -> Option<PullAllowance> {
-        *self
-            .of(identity)
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        *self.of(identity).lock()
     }
 
     /// Remembers the headers of a response. Responses without them, such as those for blobs, change nothing.
     pub(crate) fn note(&self, identity: PullIdentity, headers: &HeaderMap) {
         if let Some(allowance) = PullAllowance::of(headers) {
-            let mut known = self
-                .of(identity)
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
+            let mut known = self.of(identity).lock();
             *known = Some(allowance);
         }
     }

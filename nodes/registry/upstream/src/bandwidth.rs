@@ -1,8 +1,8 @@
 //! The limit on bytes per second that all downloads from a registry share.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
 /// A rate that all downloads share.
@@ -25,7 +25,7 @@ impl Bandwidth {
     pub(crate) async fn pass(&self, bytes: usize) {
         let paid_at = {
             let now = Instant::now();
-            let mut paid_at = self.paid_at.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut paid_at = self.paid_at.lock();
             let begin = paid_at.map_or(now, |paid_at| paid_at.max(now));
             let nanoseconds =
                 bytes as u128 * 1_000_000_000 / u128::from(self.bytes_per_second.max(1));

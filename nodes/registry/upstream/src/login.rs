@@ -3,9 +3,9 @@
 mod helper;
 
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use roadstead_config::{MirrorCredentials, Secret};
 use tokio::time::Instant;
 
@@ -108,7 +108,7 @@ impl CredentialHelper {
             return Ok(known.credentials);
         }
         let credentials = helper::run(&self.command, server).await?;
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last.lock();
         *last = Some(HelperResponse {
             credentials: credentials.clone(),
             received_at: Instant::now(),
@@ -117,7 +117,7 @@ impl CredentialHelper {
     }
 
     fn known(&self) -> Option<HelperResponse> {
-        let last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = self.last.lock();
         let is_valid = |response: &&HelperResponse| {
             self.lifetime
                 .is_none_or(|lifetime| response.received_at.elapsed() < lifetime)
@@ -127,13 +127,13 @@ impl CredentialHelper {
 
     fn expires_at(&self) -> Option<Instant> {
         let lifetime = self.lifetime?;
-        let last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = self.last.lock();
         let received_at = last.as_ref().map(|response| response.received_at);
         Some(received_at.unwrap_or_else(Instant::now) + lifetime)
     }
 
     fn forget_if_old(&self) {
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last.lock();
         let is_old = |response: &mut HelperResponse| response.received_at.elapsed() >= RENEW_AFTER;
         last.take_if(is_old);
     }

@@ -1,10 +1,11 @@
 //! A verification of a whole store: the recorded damage, all content if that is wanted, and then each repository.
 
 use std::collections::{BTreeSet, HashSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
+use parking_lot::Mutex;
 use roadstead_config::{Config, DriverKind, ValidationSettings};
 use roadstead_garbage::{CollectError, MirrorScope, StoredRepository};
 use roadstead_oci::Digest;
@@ -162,7 +163,7 @@ impl StoreVerifier {
         let FoundSoFar {
             mut damaged,
             unchecked,
-        } = std::mem::take(&mut *self.found());
+        } = std::mem::take(&mut *self.found.lock());
         for digest in report.findings.iter().filter_map(|it| it.digest.as_ref()) {
             damaged.remove(digest);
         }
@@ -178,10 +179,6 @@ impl StoreVerifier {
         report.unchecked = unchecked.into_iter().collect();
         report.is_announced = self.announce(&report.findings).await;
         Ok(report)
-    }
-
-    fn found(&self) -> MutexGuard<'_, FoundSoFar> {
-        self.found.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Hashes the recorded content: an operator may have restored it.
@@ -296,13 +293,13 @@ impl StoreVerifier {
 
     /// Hashes content, unless it has been found damaged already.
     pub(crate) async fn examine(&self, digest: &Digest) -> Result<ContentState, StoreError> {
-        if self.found().damaged.contains(digest) {
+        if self.found.lock().damaged.contains(digest) {
             return Ok(ContentState::Damaged);
         }
         let (state, _size) =
             Box::pin(self.records.examine_within(digest, Some(&self.budget))).await?;
         if state == ContentState::Damaged {
-            self.found().damaged.insert(digest.clone());
+            self.found.lock().damaged.insert(digest.clone());
         }
         Ok(state)
     }
@@ -314,7 +311,7 @@ impl StoreVerifier {
         listed: Option<u64>,
         stated: Option<u64>,
     ) -> Result<ContentState, StoreError> {
-        if self.found().damaged.contains(digest) {
+        if self.found.lock().damaged.contains(digest) {
             return Ok(ContentState::Damaged);
         }
         let stored = match listed {
@@ -329,13 +326,13 @@ impl StoreVerifier {
         if !self.records.has_wrong_size(digest, stored, stated).await? {
             return Ok(ContentState::Sound);
         }
-        self.found().damaged.insert(digest.clone());
+        self.found.lock().damaged.insert(digest.clone());
         Ok(ContentState::Damaged)
     }
 
     /// Notes something that could not be checked. Fails if that happens all the time.
     pub(crate) fn unchecked(&self, what: String) -> Result<(), VerifyError> {
-        let mut found = self.found();
+        let mut found = self.found.lock();
         if found.unchecked.len() >= MASS_DAMAGE {
             return Err(VerifyError::Failing(what));
         }

@@ -2,9 +2,9 @@
 
 use std::io::{self, IsTerminal as _, Write as _};
 use std::num::NonZeroU64;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use roadstead_verify::{Finding, HashProgress, VerifyReport};
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -33,7 +33,7 @@ impl HashProgressPrinter {
     }
 
     pub(super) fn print(&self, progress: &HashProgress) {
-        let mut due = self.due.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut due = self.due.lock();
         let done = || {
             format!(
                 "{} blobs, {}, about {}%",

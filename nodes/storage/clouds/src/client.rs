@@ -5,7 +5,6 @@ mod answer;
 use std::fmt;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
@@ -17,6 +16,7 @@ use object_store::client::{
     HttpResponseBody, HttpService,
 };
 use object_store::{ClientOptions as CredentialsOptions, RetryConfig};
+use parking_lot::Mutex;
 use roadstead_http_client::{Client, ClientOptions, RequestError, TlsTrust};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -187,10 +187,7 @@ impl StoreClient {
     fn learn_time(&self, headers: &HeaderMap) {
         let date = headers.get(DATE).and_then(|date| date.to_str().ok());
         if let Some(time) = date.and_then(|date| httpdate::parse_http_date(date).ok()) {
-            let mut known = self
-                .server_time
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
+            let mut known = self.server_time.lock();
             *known = Some((time, Instant::now()));
         }
     }
@@ -198,10 +195,7 @@ impl StoreClient {
     /// The store's time, or a moment earlier: the time in its last answer, plus the time since. `None` without a recent
     /// answer. After this machine was suspended, the result is earlier still.
     pub(crate) fn time(&self) -> Option<SystemTime> {
-        let known = *self
-            .server_time
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let known = *self.server_time.lock();
         let recent = known.filter(|(_, at)| at.elapsed() < SERVER_TIME_VALID);
         recent.map(|(time, at)| time + at.elapsed())
     }

@@ -1,8 +1,8 @@
 //! Logins that may read and write, but not sign URLs.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::failure::Failure;
@@ -28,7 +28,7 @@ impl SigningRight {
 
     /// An error for some time after a refusal.
     pub(crate) fn check(&self, what: &str) -> Result<(), Failure> {
-        let refused = *self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+        let refused = *self.refused.lock();
         match refused {
             Some(refused) if refused.elapsed() < ASK_AGAIN => Err(self.missing(what)),
             _ => Ok(()),
@@ -37,7 +37,7 @@ impl SigningRight {
 
     /// Remembers a refusal. The first one is logged.
     pub(crate) fn refused(&self, what: &str, error: &str) -> Failure {
-        let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut refused = self.refused.lock();
         if refused.replace(Instant::now()).is_none() {
             tracing::warn!(
                 error,

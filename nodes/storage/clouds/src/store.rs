@@ -2,11 +2,12 @@
 
 use std::fmt;
 use std::num::NonZeroUsize;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
 
 use lru::LruCache;
+use parking_lot::{Mutex, MutexGuard};
 use roadstead_storage_driver::objects::{ObjectKeys, ObjectLocks};
 use roadstead_storage_driver::{StagedUpload, StoreError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -108,7 +109,7 @@ impl Store {
     }
 
     fn places(&self) -> MutexGuard<'_, LruCache<String, ObjectFacts>> {
-        self.places.lock().unwrap_or_else(PoisonError::into_inner)
+        self.places.lock()
     }
 }
 

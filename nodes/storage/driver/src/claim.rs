@@ -18,9 +18,10 @@ mod probe;
 mod question;
 mod record;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -115,20 +116,12 @@ impl ClaimLease {
 
     /// Whether a recent beat succeeded.
     pub fn is_held(&self) -> bool {
-        let renewed = *self
-            .0
-            .renewed
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let renewed = *self.0.renewed.lock();
         renewed.is_some_and(|renewed| renewed.elapsed() < HELD_FOR)
     }
 
     fn set(&self, renewed: Option<Instant>) {
-        *self
-            .0
-            .renewed
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = renewed;
+        *self.0.renewed.lock() = renewed;
     }
 
     /// Brings the next beat forward, since a write was refused.

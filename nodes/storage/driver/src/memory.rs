@@ -6,12 +6,13 @@ mod upload_store;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::{Bound, Range};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use futures::StreamExt as _;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::driver::{
     BulkReads, ByteStream, DirectoryEntry, FileContent, FileStore, FileVersion, OpenFile, Put, Stat,
@@ -123,7 +124,7 @@ impl MemoryDriver {
     }
 
     fn lock(&self) -> MutexGuard<'_, MemoryFiles> {
-        self.store.lock().unwrap_or_else(PoisonError::into_inner)
+        self.store.lock()
     }
 
     fn file(&self, path: &StorePath) -> Result<File, StoreError> {

@@ -1,9 +1,10 @@
 //! A limit on the rate of requests to a driver.
 
 use std::num::NonZeroU64;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
 use crate::intercepted::Intercepted;
@@ -136,7 +137,7 @@ impl RateBudget {
         let Some(per_second) = self.per_second else {
             return now;
         };
-        let mut paid = self.paid.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut paid = self.paid.lock();
         let begins = (*paid).max(now);
         let nanos = u128::from(count) * 1_000_000_000 / u128::from(per_second.get());
         let cost = Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));

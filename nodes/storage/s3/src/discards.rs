@@ -1,8 +1,9 @@
 //! Removing staged places: one request for those of several uploads.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use roadstead_storage_driver::StoreError;
 use tokio::sync::watch;
 
@@ -90,6 +91,6 @@ async fn remove_all(store: Arc<Bucket>, tell: watch::Sender<Option<bool>>) {
 
 impl Discards {
     fn lock(&self) -> MutexGuard<'_, Option<DiscardBatch>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

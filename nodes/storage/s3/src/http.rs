@@ -1,8 +1,8 @@
 //! The HTTP client of the AWS SDK.
 
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use aws_sdk_s3::config::{HttpClient, RuntimeComponents, SharedHttpClient};
@@ -19,6 +19,7 @@ use bytes::Bytes;
 use http::HeaderValue;
 use http::header::{DATE, USER_AGENT};
 use http_body_util::{BodyExt as _, Limited};
+use parking_lot::Mutex;
 use roadstead_http_client::{Client, ClientOptions, RequestError, TlsTrust};
 use tokio::time::Instant;
 
@@ -78,10 +79,7 @@ impl Http {
     /// The store's time, or a moment earlier: the time in its last response, plus the time since. `None` without a
     /// recent response. After this machine was suspended, the result is earlier still.
     pub(crate) fn time(&self) -> Option<SystemTime> {
-        let server_time = *self
-            .server_time
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let server_time = *self.server_time.lock();
         let recent = server_time.filter(|(_, at)| at.elapsed() < SERVER_TIME_VALID);
         recent.map(|(time, at)| time + at.elapsed())
     }
@@ -117,10 +115,7 @@ impl Http {
             .and_then(|date| date.to_str().ok());
         let date = date.and_then(|date| DateTime::from_str(date, Format::HttpDate).ok());
         if let Some(time) = date.and_then(|date| SystemTime::try_from(date).ok()) {
-            let mut server_time = self
-                .server_time
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
+            let mut server_time = self.server_time.lock();
             *server_time = Some((time, Instant::now()));
         }
         Ok(response.map(SdkBody::from_body_1_x))

@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::num::NonZeroUsize;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
 
 use aws_sdk_s3::Client;
 use aws_sdk_s3::types::{ObjectCannedAcl, ServerSideEncryption, StorageClass};
 use bytes::Bytes;
 use lru::LruCache;
+use parking_lot::{Mutex, MutexGuard};
 use roadstead_config::{S3Encryption, S3Parts, S3Settings};
 use roadstead_storage_driver::objects::{ObjectKeys, ObjectLocks};
 use roadstead_storage_driver::{StagedUpload, StoreError};
@@ -222,11 +223,11 @@ impl Bucket {
     }
 
     pub(crate) fn left(&self) -> MutexGuard<'_, BTreeMap<String, String>> {
-        self.left.lock().unwrap_or_else(PoisonError::into_inner)
+        self.left.lock()
     }
 
     pub(crate) fn places(&self) -> MutexGuard<'_, LruCache<String, S3Head>> {
-        self.places.lock().unwrap_or_else(PoisonError::into_inner)
+        self.places.lock()
     }
 }
 

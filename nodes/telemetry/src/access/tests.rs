@@ -1,11 +1,12 @@
 //! Lines, malicious values in them, and an output that blocks.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::UNIX_EPOCH;
 
 use http::Version;
+use parking_lot::Mutex;
 use proptest::prelude::*;
 
 use super::*;
@@ -149,7 +150,7 @@ impl Write for Gate {
         self.open
             .recv()
             .map_err(|closed| io::Error::new(io::ErrorKind::BrokenPipe, closed))?;
-        let mut taken = self.taken.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut taken = self.taken.lock();
         taken.push_str(std::str::from_utf8(bytes).unwrap());
         Ok(bytes.len())
     }
@@ -196,7 +197,7 @@ fn a_slow_output_drops_lines_and_does_not_block() {
         opens.send(()).unwrap();
         opens.send(()).unwrap();
         assert!(log.finish(PATIENCE));
-        assert_eq!(*taken.lock().unwrap(), access().to_line().repeat(4));
+        assert_eq!(*taken.lock(), access().to_line().repeat(4));
     }
 }
 
@@ -211,5 +212,5 @@ fn a_blocked_output_does_not_block_the_shutdown() {
     assert_eq!(log.dropped(), 1, "finished");
     drop(opens);
     assert!(log.finish(PATIENCE), "the writer ends with its output");
-    assert_eq!(*taken.lock().unwrap(), "");
+    assert_eq!(*taken.lock(), "");
 }

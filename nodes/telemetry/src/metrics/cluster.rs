@@ -1,9 +1,10 @@
 //! Decisions of a registry in the metadata service, and its lease.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
@@ -91,7 +92,7 @@ impl ClusterMetrics {
     }
 
     pub(crate) fn set_lease_status(&self, lease: LeaseStatus) {
-        *self.lease.lock().unwrap_or_else(PoisonError::into_inner) = Some(lease);
+        *self.lease.lock() = Some(lease);
     }
 }
 
@@ -101,7 +102,7 @@ struct LeaseCollector(SharedLeaseStatus);
 
 impl Collector for LeaseCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
-        let lease = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let lease = *self.0.lock();
         let Some(lease) = lease else {
             return Ok(());
         };

@@ -1,7 +1,8 @@
 //! The thread that owns the journal. It writes waiting proposals in batches, each with one sync.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
+use parking_lot::RwLock;
 use roadstead_machine::{CollectionStamp, LogEntry, Machine, Outcome};
 use tokio::sync::{mpsc, watch};
 
@@ -73,7 +74,7 @@ impl JournalWriter {
             return;
         }
         let outcomes: Vec<Outcome> = {
-            let mut machine = self.machine.write().unwrap_or_else(PoisonError::into_inner);
+            let mut machine = self.machine.write();
             entries
                 .into_iter()
                 .map(|entry| machine.apply(entry))
@@ -87,7 +88,7 @@ impl JournalWriter {
     }
 
     fn publish_versions(&self) {
-        let machine = self.machine.read().unwrap_or_else(PoisonError::into_inner);
+        let machine = self.machine.read();
         let now = StateVersions::of(&machine);
         self.versions
             .send_if_modified(|published| std::mem::replace(published, now) != now);
@@ -96,7 +97,7 @@ impl JournalWriter {
     fn append(&mut self, entries: &[LogEntry]) -> Result<(), JournalError> {
         if self.journal.is_none() {
             let (journal, machine) = Journal::open(&self.home)?;
-            *self.machine.write().unwrap_or_else(PoisonError::into_inner) = machine;
+            *self.machine.write() = machine;
             self.journal = Some(journal);
         }
         match &mut self.journal {
@@ -109,7 +110,7 @@ impl JournalWriter {
         let Some(journal) = &mut self.journal else {
             return;
         };
-        let machine = self.machine.read().unwrap_or_else(PoisonError::into_inner);
+        let machine = self.machine.read();
         if let Err(error) = journal.compact(&machine) {
             tracing::warn!(%error, "cannot compact the log of upload sessions");
             drop(machine);

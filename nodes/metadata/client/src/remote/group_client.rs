@@ -1,9 +1,10 @@
 //! Finds the leader of the group, and retries calls until it answers.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use roadstead_machine::ClusterId;
 use roadstead_proto::MESSAGE_BYTES;
 use roadstead_proto::metadata::v1 as wire;
@@ -99,7 +100,7 @@ impl GroupClient {
     }
 
     pub(super) fn stats(&self) -> RemoteStats {
-        self.state().stats
+        self.state.lock().stats
     }
 
     /// From now on only members of this cluster answer.
@@ -199,7 +200,7 @@ impl GroupClient {
             let tried = timeout(patience.min(left), ask(connection)).await;
             let status = match tried {
                 Ok(Ok(answer)) => {
-                    self.state().answered(addr);
+                    self.state.lock().answered(addr);
                     return Ok(answer);
                 }
                 Ok(Err(status)) => status,
@@ -216,7 +217,7 @@ impl GroupClient {
             if matches!(action, RetryAction::Suspect(SUSPECT_FOR)) {
                 patience = (patience * 3 / 2).min(LONGEST_TRY.max(first));
             }
-            self.state().stats.retries += 1;
+            self.state.lock().stats.retries += 1;
             if self.note_failure(&addr, action) && followed < FOLLOWED_AT_ONCE {
                 followed += 1;
             } else {
@@ -229,7 +230,7 @@ impl GroupClient {
 
     /// The member to ask: the leader if known, otherwise one after the other.
     fn target(&self) -> String {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if let Some(leader) = &state.leader {
             return leader.clone();
         }
@@ -253,7 +254,7 @@ impl GroupClient {
         if members.is_empty() {
             return;
         }
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.members != members {
             let kept = |addr: &String| members.contains(addr) || self.configured.contains(addr);
             state.connections.retain(|addr, _| kept(addr));
@@ -263,7 +264,7 @@ impl GroupClient {
 
     /// Records a failure. Returns whether to retry at once.
     fn note_failure(&self, asked: &str, action: RetryAction) -> bool {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let now = Instant::now();
         state.suspects.retain(|_, until| now < *until);
         match action {
@@ -287,7 +288,7 @@ impl GroupClient {
     }
 
     fn connection(&self, addr: &str) -> Result<MemberConnection, InvalidAddress> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if let Some(connection) = state.connections.get(addr) {
             return Ok(connection.clone());
         }
@@ -296,10 +297,6 @@ impl GroupClient {
             .connections
             .insert(addr.to_owned(), connection.clone());
         Ok(connection)
-    }
-
-    fn state(&self) -> MutexGuard<'_, GroupClientState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

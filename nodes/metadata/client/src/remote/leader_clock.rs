@@ -1,9 +1,9 @@
 //! The leader's time, extrapolated with the local monotonic clock.
 
 use std::fmt;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use roadstead_machine::Timestamp;
 
 use crate::boot_clock::BootClock;
@@ -24,7 +24,7 @@ impl LeaderClock {
 
     /// `None` before the first report: this node's own clock may be wrong.
     pub(super) fn now(&self) -> Option<Timestamp> {
-        let last = *self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = *self.last.lock();
         let (present, at) = last?;
         Some(present.plus((self.elapsed)().saturating_sub(at)))
     }
@@ -32,7 +32,7 @@ impl LeaderClock {
     /// Takes over the time in a leader's answer.
     pub(super) fn set(&self, present: u64) {
         let at = (self.elapsed)();
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last.lock();
         *last = Some((Timestamp(present), at));
     }
 }

@@ -3,9 +3,10 @@
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
@@ -18,12 +19,12 @@ pub(super) struct TlsRefusal(Arc<Mutex<Option<ConnectFailure>>>);
 
 impl TlsRefusal {
     pub(super) fn take(&self) -> Option<ConnectFailure> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.0.lock().take()
     }
 
     fn record(&self, error: &io::Error, auth: PeerAuth) {
         let failure = ConnectFailure::of_alert(error, auth);
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = failure;
+        *self.0.lock() = failure;
     }
 }
 

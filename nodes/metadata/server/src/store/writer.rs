@@ -1,10 +1,11 @@
 //! The thread that writes the raft log. Waiting writes share one transaction.
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 
 use openraft::storage::LogFlushed;
+use parking_lot::{Mutex, MutexGuard};
 use redb::WriteTransaction;
 use roadstead_telemetry::metrics::MemberMetrics;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -98,7 +99,7 @@ impl LogWriter {
     }
 
     fn thread(&self) -> MutexGuard<'_, Option<JoinHandle<()>>> {
-        self.thread.lock().unwrap_or_else(PoisonError::into_inner)
+        self.thread.lock()
     }
 
     pub(super) fn failure(&self) -> watch::Receiver<Option<String>> {
@@ -107,7 +108,7 @@ impl LogWriter {
 
     /// Queues a write, after all earlier ones.
     pub(super) fn submit(&self, task: LogWrite, waiting: Option<Completion>) {
-        let requests = self.requests.lock().unwrap_or_else(PoisonError::into_inner);
+        let requests = self.requests.lock();
         let sent = match &*requests {
             Some(requests) => requests.send((task, waiting)).map_err(|unsent| unsent.0.1),
             None => Err(waiting),
@@ -128,12 +129,7 @@ impl LogWriter {
 impl Drop for LogWriter {
     /// Closes the file with the last handle, so that it can be opened again.
     fn drop(&mut self) {
-        drop(
-            self.requests
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .take(),
-        );
+        drop(self.requests.lock().take());
         let thread = self.thread().take();
         if thread.is_some_and(|thread| thread.join().is_err()) {
             tracing::error!("the thread that writes the raft log has failed");

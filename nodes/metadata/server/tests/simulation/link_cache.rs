@@ -1,10 +1,11 @@
 //! Nodes that cache and remove links of a shared store, with the protocol of the registry server.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use parking_lot::{Mutex, MutexGuard};
 use roadstead_machine::{
     Command, GcObject, InvalidationCommand, InvalidationOutcome, InvalidationUpdate, Outcome,
 };
@@ -51,7 +52,7 @@ struct Stored {
 
 impl Store {
     fn lock(&self) -> MutexGuard<'_, Stored> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn has(&self, link: u64) -> bool {
@@ -122,13 +123,9 @@ impl LinkCache {
         }))
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.0.known.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// A node with a lease must not have a link in its cache whose removal was answered.
     pub(super) fn check(&self, name: &str) {
-        let (known, stored) = (self.known(), self.0.store.lock());
+        let (known, stored) = (self.0.known.lock(), self.0.store.lock());
         let is_silent = self.0.told.borrow().has_unannounced_node;
         if let Some(link) = known.believed.intersection(&stored.gone).next()
             && !is_silent
@@ -151,7 +148,7 @@ impl LinkCache {
 
     async fn follow(&self, lease: &Lease) {
         loop {
-            let (told, generation) = (self.0.told.borrow().clone(), self.known().generation);
+            let (told, generation) = (self.0.told.borrow().clone(), self.0.known.lock().generation);
             if let Some(epoch) = lease.epoch().filter(|epoch| told.awaits(*epoch)) {
                 let version = told.version;
                 let acknowledge = InvalidationCommand::Acknowledge { epoch, version };
@@ -168,7 +165,7 @@ impl LinkCache {
     }
 
     fn learn(&self, generation: u64, told: InvalidationUpdate) {
-        let mut known = self.known();
+        let mut known = self.0.known.lock();
         if known.generation != generation || told.version <= self.0.told.borrow().version {
             return;
         }
@@ -188,10 +185,10 @@ impl LinkCache {
         loop {
             sleep(chance::millis(5..200)).await;
             let link = chance::within(0..LINKS);
-            self.known().asking = Some((link, self.0.store.has(link)));
+            self.0.known.lock().asking = Some((link, self.0.store.has(link)));
             sleep(chance::millis(1..100)).await;
             let is_silent = self.0.told.borrow().has_unannounced_node;
-            let mut known = self.known();
+            let mut known = self.0.known.lock();
             if let Some((link, true)) = known.asking.take()
                 && lease.is_held()
                 && !is_silent
@@ -250,7 +247,7 @@ impl LinkCache {
 impl EpochHook for LinkCache {
     async fn begin(&self, epoch: u64) -> Result<(), Unavailable> {
         {
-            let mut known = self.known();
+            let mut known = self.0.known.lock();
             known.generation += 1;
             known.forget_all();
         }
@@ -264,7 +261,7 @@ impl EpochHook for LinkCache {
         }
         let told = self.0.remote.invalidations(None, Duration::ZERO).await?;
         let told = told.unwrap_or_default();
-        let mut known = self.known();
+        let mut known = self.0.known.lock();
         known.generation += 1;
         known.forget_all();
         known.pending = told.pending.values().flatten().map(link).collect();

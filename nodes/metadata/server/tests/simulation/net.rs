@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::{Request, Response};
 use http_body_util::{BodyExt as _, Full};
+use parking_lot::{Mutex, MutexGuard};
 use roadstead_metadata_client::transport::{Connect, InvalidAddress, MemberConnection, Transport};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -134,7 +135,7 @@ impl Net {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Delays a message. Returns whether it arrives.
@@ -219,7 +220,7 @@ impl Free {
             return;
         };
         let carried = {
-            let mut free = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut free = self.0.lock();
             let begins = free.map_or_else(Instant::now, |free| free.max(Instant::now()));
             *free.insert(begins + Duration::from_millis(bytes as u64 / rate))
         };

@@ -2,11 +2,12 @@
 
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures::future::join_all;
+use parking_lot::Mutex;
 use roadstead_machine::{
     ClusterCommand, ClusterId, ClusterOutcome, Command, ConfigFingerprint, NodeId, Outcome,
 };
@@ -142,7 +143,7 @@ impl Node {
         let Some(running) = &self.running else {
             return;
         };
-        let held = running.held.lock().unwrap_or_else(PoisonError::into_inner);
+        let held = running.held.lock();
         let Some(HeldLease {
             id,
             lease,
@@ -167,7 +168,7 @@ impl Node {
                     ));
                 }
             }
-            let heard = heard.lock().unwrap_or_else(PoisonError::into_inner);
+            let heard = heard.lock();
             if truth.now() > truth.secret.1 + HEARD_WITHIN && *heard != truth.secret.0 {
                 let name = &self.name;
                 truth.violated(format_args!(
@@ -181,7 +182,7 @@ impl Node {
         let Some(running) = &self.running else {
             return false;
         };
-        let held = running.held.lock().unwrap_or_else(PoisonError::into_inner);
+        let held = running.held.lock();
         held.as_ref().is_some_and(|held| held.lease.is_held())
     }
 }
@@ -204,7 +205,7 @@ impl NodeTask {
             let known = Arc::clone(&heard);
             let hook: SecretsHook = Arc::new(move |secrets: &SigningSecrets| {
                 let newest = secrets.all.last().map(|one| one.bytes.clone());
-                *known.lock().unwrap_or_else(PoisonError::into_inner) = newest.unwrap_or_default();
+                *known.lock() = newest.unwrap_or_default();
             });
             let metadata: Arc<dyn Metadata> = Arc::<RemoteMetadata>::clone(&self.remote);
             let joined = LeaseKeeper::join(
@@ -225,7 +226,7 @@ impl NodeTask {
             sleep(Duration::from_millis(200)).await;
         };
         truth::event(format_args!("{} has joined", self.name));
-        *self.held.lock().unwrap_or_else(PoisonError::into_inner) = Some(HeldLease {
+        *self.held.lock() = Some(HeldLease {
             id: self.id,
             lease: keeper.lease(),
             heard,
@@ -285,7 +286,7 @@ struct Pause(Arc<Mutex<Option<Instant>>>);
 
 impl Pause {
     fn begin(&self, period: Duration) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now() + period);
+        *self.0.lock() = Some(Instant::now() + period);
     }
 
     fn over<F: Future<Output = ()>>(self, future: F) -> Paused<F> {
@@ -307,7 +308,7 @@ impl<F: Future<Output = ()>> Future for Paused<F> {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
-        let paused = *self.pause.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let paused = *self.pause.0.lock();
         if let Some(until) = paused.filter(|until| Instant::now() < *until) {
             let mut wakes = Box::pin(tokio::time::sleep_until(until));
             if wakes.as_mut().poll(context).is_pending() {

@@ -1,7 +1,8 @@
 //! The writers of a node, and checks of the answers that they get.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use roadstead_machine::{
     CertificateCommand, ClusterCommand, Command, InvalidationCommand, Outcome, Segment, SessionId,
     SessionOrigin, SessionStatus, Timestamp,
@@ -36,7 +37,7 @@ impl Sessions {
     }
 
     fn lock(&self) -> MutexGuard<'_, Shared> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Number of answered proposals.

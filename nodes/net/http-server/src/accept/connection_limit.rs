@@ -2,9 +2,10 @@
 //! been idle longest is closed: clients that only hold connections cannot block others.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -69,7 +70,7 @@ impl ConnectionLimiter {
             }
         };
         let (active_requests, evicted) = (ActiveRequests::new(), CancellationToken::new());
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open.lock();
         let id = open.next_id;
         open.next_id += 1;
         let connection = OpenConnection {
@@ -87,7 +88,7 @@ impl ConnectionLimiter {
     }
 
     fn evict_idle(&self) {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open.lock();
         let from = open.scan_from;
         let scanned = open
             .connections
@@ -115,7 +116,7 @@ impl ConnectionLimiter {
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open.lock();
         open.connections.remove(&self.id);
     }
 }

@@ -3,8 +3,9 @@
 
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rustls::ServerConfig;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -38,7 +39,7 @@ impl SuppliedCertificate {
     /// Sets certificate chain and key, in PEM. New connections use them after
     /// [`ServerTls::reload_now`](super::ServerTls::reload_now).
     pub fn set_certificate(&self, chain: &[u8], key: &[u8]) {
-        self.state().pair = Some((chain.to_vec(), key.to_vec()));
+        self.0.lock().pair = Some((chain.to_vec(), key.to_vec()));
     }
 
     /// Replaces all challenge certificates.
@@ -52,12 +53,12 @@ impl SuppliedCertificate {
             Ok((host, Arc::new(config(challenge, &provider)?)))
         });
         let configs = configs.collect::<Result<_, rustls::Error>>()?;
-        self.state().challenges = configs;
+        self.0.lock().challenges = configs;
         Ok(())
     }
 
     pub(super) fn pair(&self) -> Option<(Vec<u8>, Vec<u8>)> {
-        self.state().pair.clone()
+        self.0.lock().pair.clone()
     }
 
     /// The configuration for a certificate authority that validates a known host. Such a client offers only this ALPN
@@ -68,11 +69,7 @@ impl SuppliedCertificate {
             return None;
         }
         let host = hello.server_name()?.to_ascii_lowercase();
-        self.state().challenges.get(&host).map(Arc::clone)
-    }
-
-    fn state(&self) -> MutexGuard<'_, SuppliedState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().challenges.get(&host).map(Arc::clone)
     }
 }
 
@@ -99,7 +96,7 @@ fn config(
 
 impl fmt::Debug for SuppliedCertificate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let state = self.state();
+        let state = self.0.lock();
         f.debug_struct("SuppliedCertificate")
             .field("has_certificate", &state.pair.is_some())
             .field("validations", &state.challenges.len())

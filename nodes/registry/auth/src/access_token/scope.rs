@@ -1,9 +1,10 @@
 //! The scope of an access token: one rule, compiled when the token is used.
 
 use std::num::NonZeroUsize;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use lru::LruCache;
+use parking_lot::Mutex;
 use roadstead_config::{AccessAction, AccessRule, AccessSettings};
 
 use super::AccessToken;
@@ -23,7 +24,7 @@ impl TokenScopes {
 
     /// The token's permissions. `None` allows nothing: a later release may have stored a scope unknown to this one.
     pub(crate) fn of(&self, token: &AccessToken) -> Option<Arc<RuleBook>> {
-        let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = self.0.lock();
         let compiled = kept.get_or_insert(token.id, || {
             let rules = compile(&token.repositories, &token.actions);
             rules.ok().map(Arc::new)

@@ -3,9 +3,9 @@
 //! Each client has an allowance for all users and one for each user. Both refill with time. A robot that exhausts the one for
 //! its user does not lock out other people behind the same address.
 
+use parking_lot::Mutex;
 use std::net::IpAddr;
 use std::num::NonZeroUsize;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use lru::LruCache;
@@ -111,10 +111,8 @@ impl Limiter {
         Ok(())
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Tables> {
-        self.tables
-            .lock()
-            .unwrap_or_else(std::sync::PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, Tables> {
+        self.tables.lock()
     }
 }
 

@@ -9,13 +9,14 @@
 use std::collections::HashMap;
 use std::fmt;
 use std::num::NonZeroUsize;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use lru::LruCache;
+use parking_lot::{Mutex, MutexGuard};
 use sha2::Sha256;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
@@ -206,7 +207,7 @@ impl RememberedCredentials {
 }
 
 fn lock(memory: &Mutex<RememberedCredentials>) -> MutexGuard<'_, RememberedCredentials> {
-    memory.lock().unwrap_or_else(PoisonError::into_inner)
+    memory.lock()
 }
 
 impl FingerprintKey {

@@ -1,7 +1,8 @@
 //! The section `access` in effect, which can be replaced while requests are authorized.
 
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::Arc;
 
+use parking_lot::RwLock;
 use roadstead_config::AccessSettings;
 
 use super::{RuleBook, RuleMistake};
@@ -38,20 +39,16 @@ impl AccessRules {
     /// Applies other rules to all requests from now on. Invalid ones change nothing. The known keys of issuers stay.
     pub fn replace(&self, settings: &AccessSettings) -> Result<(), Vec<RuleMistake>> {
         let new = CurrentRules::build(settings, &self.identities())?;
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = new;
+        *self.0.write() = new;
         Ok(())
     }
 
     /// The rules for one request, which must not change in the middle of it.
     pub(crate) fn now(&self) -> Option<Arc<RuleBook>> {
-        self.read().rules.clone()
+        self.0.read().rules.clone()
     }
 
     pub(crate) fn identities(&self) -> Arc<IdentityRules> {
-        Arc::clone(&self.read().identities)
-    }
-
-    fn read(&self) -> RwLockReadGuard<'_, CurrentRules> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner)
+        Arc::clone(&self.0.read().identities)
     }
 }

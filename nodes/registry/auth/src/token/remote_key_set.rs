@@ -2,12 +2,13 @@
 //! rotate without a restart. While it cannot be fetched, the last valid one is used.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
 use http::{HeaderMap, Method};
+use parking_lot::{Mutex, MutexGuard};
 use roadstead_http_client::{Client, ClientOptions, RequestError, ServerUrl, TlsTrust};
 use serde::Deserialize;
 use tokio::time::Instant;
@@ -183,7 +184,7 @@ impl KeySetState {
 }
 
 fn lock(state: &Mutex<KeySetState>) -> MutexGuard<'_, KeySetState> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
+    state.lock()
 }
 
 async fn fetch_and_parse(

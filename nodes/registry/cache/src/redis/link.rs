@@ -7,9 +7,9 @@
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use redis::{Cmd, ErrorKind, RedisError, RedisResult, ServerErrorKind, Value};
 use tokio::sync::Notify;
 use tokio::time::timeout;
@@ -69,7 +69,7 @@ impl RedisLink {
     }
 
     pub(crate) fn is_up(&self) -> bool {
-        self.lock().is_some()
+        self.live.lock().is_some()
     }
 
     pub(super) fn proves_existence(&self) -> bool {
@@ -84,7 +84,7 @@ impl RedisLink {
     /// Sets a connection that has answered a `PING`.
     pub(super) fn connected(&self, connection: RedisConnection, number: u64) {
         self.timeouts.store(0, Ordering::Relaxed);
-        *self.lock() = Some(LiveConnection {
+        *self.live.lock() = Some(LiveConnection {
             connection,
             number,
             has_logged_refusal: false,
@@ -102,7 +102,7 @@ impl RedisLink {
             mut connection,
             number,
             ..
-        }) = self.lock().clone()
+        }) = self.live.lock().clone()
         else {
             return Err(RedisFault::Down);
         };
@@ -141,7 +141,7 @@ impl RedisLink {
 
     /// Drops the connection, unless a newer one has replaced it.
     fn disconnect(&self, number: u64, reason: &dyn fmt::Display) {
-        let mut live = self.lock();
+        let mut live = self.live.lock();
         if live.as_ref().is_none_or(|live| live.number != number) {
             return;
         }
@@ -153,15 +153,15 @@ impl RedisLink {
     }
 
     fn log_refusal(&self, number: u64, error: &RedisError) {
-        if let Some(live) = self.lock().as_mut().filter(|live| live.number == number)
+        if let Some(live) = self
+            .live
+            .lock()
+            .as_mut()
+            .filter(|live| live.number == number)
             && !std::mem::replace(&mut live.has_logged_refusal, true)
         {
             tracing::warn!(%error, "redis refused a command; reading the storage instead");
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<LiveConnection>> {
-        self.live.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -11,11 +11,12 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use parking_lot::RwLock;
 use roadstead_metadata_client::{AccessTokenId, AccessTokenRecord, Revocation, Timestamp};
 use roadstead_storage_driver::{Driver, Put, StoreError};
 use roadstead_telemetry::Clock;
@@ -106,11 +107,7 @@ impl TokenFiles {
 
     /// The result of the last load that succeeded.
     pub(super) fn last(&self) -> Option<Arc<StoredTokens>> {
-        self.0
-            .last
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.0.last.read().clone()
     }
 
     /// Lists the files, and reads the new ones.
@@ -134,7 +131,7 @@ impl TokenFiles {
             (stored.is_copy, stored.restored) = (true, Some(self.now()));
         }
         let stored = Arc::new(stored);
-        *self.0.last.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::clone(&stored));
+        *self.0.last.write() = Some(Arc::clone(&stored));
         Ok(stored)
     }
 

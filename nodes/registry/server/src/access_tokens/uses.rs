@@ -1,9 +1,9 @@
 //! The days on which access tokens are used. Each node reports a token once a day.
 
 use std::collections::HashSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::UNIX_EPOCH;
 
+use parking_lot::Mutex;
 use roadstead_metadata_client::{AccessTokenCommand, AccessTokenId, Command, Metadata};
 use roadstead_telemetry::Clock;
 
@@ -35,7 +35,7 @@ impl TokenUses {
     pub(super) fn record(&self, id: [u8; 16]) {
         let since = (self.clock)().duration_since(UNIX_EPOCH);
         let day = since.map_or(0, |since| since.as_secs() / DAY);
-        let mut today = self.lock();
+        let mut today = self.today.lock();
         if today.day != day {
             today.day = day;
             today.used.clear();
@@ -48,7 +48,7 @@ impl TokenUses {
     /// Reports new uses. After a failure they are reported the next time.
     pub(super) async fn report(&self, metadata: &dyn Metadata) {
         let ids: Vec<AccessTokenId> = {
-            let mut today = self.lock();
+            let mut today = self.today.lock();
             let count = today.unreported.len().min(AT_ONCE);
             today.unreported.drain(..count).collect()
         };
@@ -58,11 +58,7 @@ impl TokenUses {
         let command = AccessTokenCommand::Use { ids: ids.clone() };
         if let Err(error) = metadata.propose(Command::AccessTokens(command)).await {
             tracing::debug!(%error, "could not record the use of access tokens yet");
-            self.lock().unreported.extend(ids);
+            self.today.lock().unreported.extend(ids);
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, UsesOfDay> {
-        self.today.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

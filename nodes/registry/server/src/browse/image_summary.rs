@@ -2,9 +2,10 @@
 //! manifests once, and the cache for pulls is left alone.
 
 use std::num::NonZeroUsize;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use lru::LruCache;
+use parking_lot::Mutex;
 use roadstead_garbage::ManifestKey;
 use roadstead_oci::{Digest, Name};
 use roadstead_ui::{ArtifactKind, PageManifest};
@@ -49,7 +50,7 @@ impl Browser {
         let key = (name.clone(), digest.clone());
         let lock = || {
             let known = &self.summaries.0;
-            known.lock().unwrap_or_else(PoisonError::into_inner)
+            known.lock()
         };
         if let Some(known) = lock().get(&key) {
             return Ok(Arc::clone(known));

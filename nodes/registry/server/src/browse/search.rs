@@ -1,8 +1,8 @@
 //! Searching repositories by a part of their names.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use roadstead_oci::Name;
 use tokio::time::timeout;
 
@@ -39,7 +39,7 @@ struct SeenRepositories {
 impl RepositoryFilter for SearchFilter<'_> {
     fn has(&self, name: &Name) -> bool {
         let is_match = name.as_str().contains(&self.text) && self.shown.has(name);
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.seen.lock();
         name.as_str().clone_into(&mut seen.last);
         if is_match {
             seen.matching.push(name.clone());
@@ -76,8 +76,7 @@ impl Browser {
                 is_partial: false,
             });
         }
-        let seen = filter.seen.into_inner();
-        let SeenRepositories { matching, last } = seen.unwrap_or_else(PoisonError::into_inner);
+        let SeenRepositories { matching, last } = filter.seen.into_inner();
         Ok(SearchResult {
             repositories: matching,
             next: Some(if last.is_empty() {

@@ -4,9 +4,10 @@
 //! of a second in a directory, and minutes in a bucket. Long lists are therefore remembered for a while.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use parking_lot::Mutex;
 use roadstead_oci::{Name, Tag};
 use roadstead_storage_driver::{Driver, ScanContent, StoreError, layout};
 use tokio::sync::Semaphore;
@@ -93,11 +94,11 @@ impl TagTimes {
 
     /// Reads the list again at the next visit.
     pub(super) fn forget(&self, name: &Name) {
-        self.lock().retain(|(other, _)| other != name);
+        self.remembered.lock().retain(|(other, _)| other != name);
     }
 
     fn find(&self, name: &Name) -> Option<Arc<TagList>> {
-        let remembered = self.lock();
+        let remembered = self.remembered.lock();
         let found = remembered.iter().find(|(other, _)| other == name);
         found.map(|(_, list)| Arc::clone(list))
     }
@@ -139,18 +140,12 @@ impl TagTimes {
     }
 
     fn remember(&self, name: Name, list: Arc<TagList>) {
-        let mut remembered = self.lock();
+        let mut remembered = self.remembered.lock();
         remembered.retain(|(other, _)| *other != name);
         if remembered.len() >= REMEMBERED {
             drop(remembered.remove(0));
         }
         remembered.push((name, list));
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, Vec<(Name, Arc<TagList>)>> {
-        self.remembered
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 

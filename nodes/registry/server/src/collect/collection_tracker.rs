@@ -10,10 +10,11 @@ mod epochs;
 use std::collections::{BTreeSet, HashSet};
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use parking_lot::RwLock;
 use roadstead_cache::Cache;
 use roadstead_metadata_client::{
     CollectCommand, CollectOutcome, CollectionRun, CollectionStamp, CollectionState, Command,
@@ -120,7 +121,7 @@ impl CollectionTracker {
     }
 
     pub(crate) fn view(&self) -> Arc<CollectionView> {
-        let view = self.0.view.read().unwrap_or_else(PoisonError::into_inner);
+        let view = self.0.view.read();
         Arc::clone(&view)
     }
 
@@ -166,7 +167,7 @@ impl CollectionTracker {
 
     fn publish(&self, view: CollectionView) -> Arc<CollectionView> {
         let view = Arc::new(view);
-        let mut published = self.0.view.write().unwrap_or_else(PoisonError::into_inner);
+        let mut published = self.0.view.write();
         *published = Arc::clone(&view);
         self.0
             .version

@@ -1,8 +1,9 @@
 //! The requests in flight at this node, with the objects that they reference.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use roadstead_metadata_client::GcObject;
 use roadstead_oci::Name;
 use tokio::sync::Notify;
@@ -88,8 +89,7 @@ impl InFlightRequests {
     }
 
     fn lock(&self) -> MutexGuard<'_, RequestTable> {
-        let requests = self.0.requests.lock();
-        requests.unwrap_or_else(PoisonError::into_inner)
+        self.0.requests.lock()
     }
 }
 

@@ -1,8 +1,9 @@
 //! Requests of operators: a preview runs beside the present collection, a collection waits for its end, and a
 //! cancellation ends it at once.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use roadstead_config::GcSettings;
 use roadstead_verify::Repair;
 use tokio::sync::mpsc;
@@ -65,13 +66,9 @@ impl GcRequest {
 pub(super) struct CancelSwitch(Mutex<CancellationToken>);
 
 impl CancelSwitch {
-    fn lock(&self) -> MutexGuard<'_, CancellationToken> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The token for the next turn. A turn that continues a run also obeys a cancellation from before it.
     pub(super) fn begin(&self, continues_run: bool) -> CancellationToken {
-        let mut token = self.lock();
+        let mut token = self.0.lock();
         if !continues_run {
             *token = CancellationToken::new();
         }
@@ -79,11 +76,11 @@ impl CancelSwitch {
     }
 
     pub(super) fn end(&self) {
-        *self.lock() = CancellationToken::new();
+        *self.0.lock() = CancellationToken::new();
     }
 
     fn cancel(&self) {
-        self.lock().cancel();
+        self.0.lock().cancel();
     }
 }
 

@@ -1,9 +1,9 @@
 //! The gateways in front of this node, known by the reports in their health checks.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use roadstead_http_server::{GATEWAY_REPORT, GatewayReport};
 use roadstead_ui::GatewayStatus;
 use tokio::time::Instant;
@@ -60,7 +60,7 @@ impl Gateways {
     }
 
     fn recent(&self) -> MutexGuard<'_, GatewayReports> {
-        let mut reports = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reports = self.0.lock();
         reports.retain(|_, (heard, _)| heard.elapsed() < SHOWN_FOR);
         reports
     }

@@ -1,9 +1,10 @@
 //! Deleting manifests with their tags. Only links are removed: the garbage collection removes the bytes.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use parking_lot::{Mutex, MutexGuard};
 use roadstead_cache::CacheKey;
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_storage_driver::{Expected, StoreError, StorePath, layout};
@@ -102,7 +103,7 @@ impl Drop for DeletionGuard<'_> {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 /// Tags in one listing: a file system may read the whole directory for each.

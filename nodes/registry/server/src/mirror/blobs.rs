@@ -1,7 +1,8 @@
 //! Blobs: from the store, or while they arrive.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use roadstead_oci::{Digest, Hasher};
 use roadstead_storage_driver::{StoreError, layout};
 use roadstead_telemetry::metrics::ProxiedContent;

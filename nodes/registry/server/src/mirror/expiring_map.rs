@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 use std::fmt;
 use std::hash::Hash;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 /// Entries at most: some megabytes. Clients choose the names.
@@ -54,7 +54,7 @@ impl<K: Eq + Hash, V: Clone> ExpiringMap<K, V> {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<K, ExpiringValue<V>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

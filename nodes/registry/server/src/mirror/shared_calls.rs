@@ -3,8 +3,9 @@
 use std::collections::HashMap;
 use std::fmt;
 use std::hash::Hash;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::tasks::MirrorTasks;
@@ -44,7 +45,7 @@ where
     where
         F: Future<Output = V> + Send + 'static,
     {
-        let mut calls = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut calls = self.0.lock();
         if let Some(result) = calls.get(&key) {
             return result.clone();
         }
@@ -72,7 +73,7 @@ struct RegisteredCall<K: Eq + Hash, V> {
 
 impl<K: Eq + Hash, V> Drop for RegisteredCall<K, V> {
     fn drop(&mut self) {
-        let mut calls = self.calls.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut calls = self.calls.lock();
         calls.remove(&self.key);
     }
 }

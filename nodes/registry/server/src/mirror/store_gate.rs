@@ -1,8 +1,9 @@
 //! Whether this node can store what it fetches. If not, clients get it all the same.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::backend::Backend;
@@ -27,10 +28,7 @@ impl StoreGate {
     }
 
     pub(super) fn is_open(&self) -> bool {
-        let closed_until = *self
-            .closed_until
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let closed_until = *self.closed_until.lock();
         !self.backend.is_read_only()
             && self.backend.lease.is_held()
             && closed_until.is_none_or(|until| until <= Instant::now())
@@ -41,10 +39,7 @@ impl StoreGate {
         tracing::warn!(%error, "mirrored content could not be stored: clients get it directly");
         if matches!(error, RegistryError::Store(error) if error.is_write_refused()) {
             let until = Instant::now() + PAUSE;
-            *self
-                .closed_until
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner) = Some(until);
+            *self.closed_until.lock() = Some(until);
         }
     }
 }

@@ -1,7 +1,6 @@
 //! The traffic of each mirror, for metrics and for the status of a registry or a cluster.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
+use parking_lot::{Mutex, MutexGuard};
 use roadstead_telemetry::metrics::{ProxiedContent, UpstreamResult};
 use serde::{Deserialize, Serialize};
 
@@ -55,20 +54,16 @@ pub(super) struct TrafficAccount {
 
 impl TrafficAccount {
     pub(super) fn own(&self) -> MutexGuard<'_, MirrorTraffic> {
-        self.own.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn others(&self) -> MutexGuard<'_, MirrorTraffic> {
-        self.others.lock().unwrap_or_else(PoisonError::into_inner)
+        self.own.lock()
     }
 
     /// Replaces the reports of all other nodes.
     pub(super) fn learn(&self, reports: impl Iterator<Item = MirrorTraffic>) {
-        *self.others() = reports.fold(MirrorTraffic::default(), MirrorTraffic::with);
+        *self.others.lock() = reports.fold(MirrorTraffic::default(), MirrorTraffic::with);
     }
 
     pub(super) fn total(&self) -> MirrorTraffic {
-        let others = *self.others();
+        let others = *self.others.lock();
         others.with(*self.own())
     }
 }

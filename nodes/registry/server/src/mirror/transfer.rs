@@ -13,9 +13,10 @@ mod segments;
 
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use roadstead_metadata_client::Segment;
 use roadstead_oci::{Digest, Hasher, Name};
 use roadstead_upstream::PullError;
@@ -75,8 +76,7 @@ impl Transfers {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<Digest, Arc<Transfer>>> {
-        let transfers = self.by_digest.lock();
-        transfers.unwrap_or_else(PoisonError::into_inner)
+        self.by_digest.lock()
     }
 }
 
@@ -175,7 +175,7 @@ impl Transfer {
     /// Makes the segments of another node's session readable, or of one that this node continues. It has had the same
     /// segments before, and may have more now.
     fn set_segments(&self, all: Vec<Segment>) {
-        let known = self.lock_segments().len();
+        let known = self.segments.lock().len();
         for segment in all.into_iter().skip(known) {
             self.add_segment(segment);
         }
@@ -183,12 +183,12 @@ impl Transfer {
 
     /// Whether a client may have read bytes of an unverified session.
     fn has_segments(&self) -> bool {
-        !self.lock_segments().is_empty()
+        !self.segments.lock().is_empty()
     }
 
     /// Makes a stored segment readable.
     fn add_segment(&self, segment: Segment) {
-        let mut segments = self.lock_segments();
+        let mut segments = self.segments.lock();
         let last = segments.last();
         let from = last.map_or(0, |last| last.from + last.segment.length);
         let stored = from + segment.length;
@@ -199,19 +199,15 @@ impl Transfer {
 
     /// The segment that contains this byte.
     fn segment_at(&self, offset: u64) -> Option<StoredSegment> {
-        let segments = self.lock_segments();
+        let segments = self.segments.lock();
         let behind = segments.partition_point(|segment| segment.from <= offset);
         let segment = segments.get(behind.checked_sub(1)?)?;
         let is_within = offset < segment.from + segment.segment.length;
         is_within.then(|| segment.clone())
     }
 
-    fn lock_segments(&self) -> MutexGuard<'_, Vec<StoredSegment>> {
-        self.segments.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn lock_readers(&self) -> MutexGuard<'_, Readers> {
-        self.readers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.readers.lock()
     }
 
     fn has_readers(&self) -> bool {

@@ -2,11 +2,11 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
-use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
 use futures::stream;
 use futures::{StreamExt as _, TryStreamExt as _};
+use parking_lot::Mutex;
 use roadstead_oci::{Digest, Hasher};
 use roadstead_storage_driver::{ByteStream, FileContent, StoreError};
 use roadstead_upstream::PullError;
@@ -38,8 +38,7 @@ impl FileContent for UnstoredBlob {
     fn read(self: Box<Self>, range: Range<u64>) -> ByteStream {
         let is_whole = range == (self.from..self.size);
         let reading = async move {
-            let download = self.download.into_inner();
-            let download = match download.unwrap_or_else(PoisonError::into_inner) {
+            let download = match self.download.into_inner() {
                 Some(download) if range.start == self.from => download,
                 _ => UpstreamBlob::open(&self.repository, &self.digest, range.start)
                     .await

@@ -1,8 +1,8 @@
 //! Whether an upstream registry works, so that clients of cached images do not wait for one that fails.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use roadstead_upstream::PullError;
 use tokio::time::Instant;
 
@@ -37,11 +37,11 @@ pub(super) enum UpstreamState {
 impl UpstreamHealth {
     /// Whether the last request failed.
     pub(super) fn is_failing(&self) -> bool {
-        self.lock().is_some()
+        self.0.lock().is_some()
     }
 
     pub(super) fn state(&self) -> UpstreamState {
-        let mut outage = self.lock();
+        let mut outage = self.0.lock();
         let Some(outage) = outage.as_mut() else {
             return UpstreamState::Works;
         };
@@ -56,7 +56,7 @@ impl UpstreamHealth {
 
     /// Learns from a response. `registry` is its URL, for the log.
     pub(super) fn learn<T>(&self, registry: &str, response: &Result<T, PullError>) {
-        let mut outage = self.lock();
+        let mut outage = self.0.lock();
         match response {
             // It works, but lacks the content, or refuses it.
             Ok(_) | Err(PullError::NotFound | PullError::Denied(_)) => {
@@ -86,10 +86,6 @@ impl UpstreamHealth {
                 });
             }
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<Outage>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

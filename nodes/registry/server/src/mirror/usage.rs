@@ -10,9 +10,9 @@ mod scheduler_state;
 
 use std::collections::HashSet;
 use std::fmt;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use roadstead_metadata_client::{LogClock, Timestamp};
 use roadstead_oci::{Digest, Name};
 use roadstead_storage_driver::{Driver, StoreError, StorePath};
@@ -67,7 +67,7 @@ impl MirrorUsage {
 
     /// The last uses. Pulls wait while the guard exists.
     pub(crate) fn uses(&self) -> MutexGuard<'_, LastUses> {
-        self.uses.lock().unwrap_or_else(PoisonError::into_inner)
+        self.uses.lock()
     }
 
     pub(crate) fn now(&self) -> Timestamp {

@@ -5,9 +5,10 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use parking_lot::{Mutex, MutexGuard};
 use roadstead_garbage::DigestIds;
 use roadstead_oci::{Algorithm, Digest, Manifest, Name};
 use tokio::time::Instant;
@@ -105,9 +106,7 @@ impl SubjectIndex {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<Name, Arc<RepositorySubjects>>> {
-        self.repositories
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.repositories.lock()
     }
 }
 
@@ -119,7 +118,7 @@ impl fmt::Debug for SubjectIndex {
 
 impl RepositorySubjects {
     pub(super) fn lock(&self) -> MutexGuard<'_, KnownManifests> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 }
 

@@ -1,9 +1,10 @@
 //! Records pulls: in memory at once, in the store now and then.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use parking_lot::{Mutex, MutexGuard};
 use roadstead_auth::Granted;
 use roadstead_config::Config;
 use roadstead_garbage::{ManifestKey, ManifestUse, PullTimes, store_time};
@@ -52,7 +53,7 @@ struct RecentPull {
 }
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 impl PullRecorder {

@@ -1,8 +1,9 @@
 //! Admits pushes within the quotas.
 
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use roadstead_config::{Config, QuotaSettings};
 use roadstead_oci::{Digest, Manifest, Name};
 use roadstead_storage_driver::Driver;
@@ -173,7 +174,7 @@ impl Quota {
 
     /// Admits a push that adds nothing, or fits with the other pushes since the count into one share of the free space.
     fn admit(&self, push: &Arc<QuotaPush>, shares: u64) -> Result<(), RegistryError> {
-        let mut admitted = self.admitted();
+        let mut admitted = self.admitted.lock();
         let count = self.tracker.latest().ok_or(RegistryError::Busy(
             "the space of this quota is still being counted",
         ))?;
@@ -192,12 +193,8 @@ impl Quota {
         Ok(())
     }
 
-    fn admitted(&self) -> MutexGuard<'_, Vec<Arc<QuotaPush>>> {
-        self.admitted.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn used(&self) -> Option<u64> {
-        let mut admitted = self.admitted();
+        let mut admitted = self.admitted.lock();
         let count = self.tracker.latest()?;
         Some(count.report.total.bytes + uncounted(&mut admitted, &count).values().sum::<u64>())
     }

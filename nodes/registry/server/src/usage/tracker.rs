@@ -1,8 +1,9 @@
 //! The latest count of some repositories. Requests share a count, which goes on when they end.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use roadstead_metadata_client::Unavailable;
 use tokio::time::{Instant, timeout};
 
@@ -41,10 +42,7 @@ impl UsageTracker {
     }
 
     pub(super) fn latest(&self) -> Option<Arc<TimedCount>> {
-        self.latest
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.latest.lock().clone()
     }
 
     /// A count that begins after this call.
@@ -66,7 +64,7 @@ impl UsageTracker {
                 began,
                 took,
             });
-            *latest.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::clone(&count));
+            *latest.lock() = Some(Arc::clone(&count));
             Ok(count)
         });
         counting.await.map_err(Unavailable::because)?

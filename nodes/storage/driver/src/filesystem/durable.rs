@@ -6,9 +6,10 @@
 
 use std::collections::{HashSet, VecDeque};
 use std::os::fd::{AsFd, OwnedFd};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rustix::fs::{AtFlags, StatxFlags, statx};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
@@ -72,7 +73,7 @@ struct Young {
 
 impl KnownDurable {
     pub(super) fn contains(&self, identity: &InodeId) -> bool {
-        let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.0.lock();
         known
             .generations
             .iter()
@@ -81,7 +82,7 @@ impl KnownDurable {
 
     /// `handle` refers to the inode.
     pub(super) fn insert(&self, identity: InodeId, handle: OwnedFd) {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         known.insert(Young {
             identity,
             kept_since: Instant::now(),
@@ -100,7 +101,7 @@ async fn close_when_old(known: Weak<Mutex<DurableSet>>) {
     loop {
         sleep(SURELY_TICKED).await;
         let Some(known) = known.upgrade() else { return };
-        let mut known = known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = known.lock();
         known.retire(Instant::now());
         if known.young.is_empty() {
             known.is_tended = false;

@@ -15,9 +15,9 @@
 
 use std::collections::VecDeque;
 use std::os::fd::OwnedFd;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use rustix::fs::{fstat, fstatfs};
 use rustix::io::Errno;
 use rustix::time::{ClockId, clock_gettime};
@@ -250,7 +250,7 @@ impl Listings {
     }
 
     fn lock(&self) -> MutexGuard<'_, CachedListings> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn known(

@@ -4,8 +4,9 @@
 //! is dropped, and the retry waits for it instead of beginning again.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 /// Locked objects by key, each with a channel that closes when the lock is dropped.
@@ -56,7 +57,7 @@ impl ObjectLocks {
     }
 
     fn all(&self) -> MutexGuard<'_, HashMap<String, watch::Receiver<()>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -20,11 +20,11 @@ struct Server {
 
 impl Server {
     fn publish(&self, ids: &[&str]) {
-        *self.answer.lock().unwrap() = Some(set(ids));
+        *self.answer.lock() = Some(set(ids));
     }
 
     fn fail(&self) {
-        *self.answer.lock().unwrap() = None;
+        *self.answer.lock() = None;
     }
 
     fn requests(&self) -> usize {
@@ -35,7 +35,7 @@ impl Server {
         let server = self.clone();
         RemoteKeySet::with(Arc::new(move || {
             server.requests.fetch_add(1, Ordering::SeqCst);
-            let answer = server.answer.lock().unwrap().clone();
+            let answer = server.answer.lock().clone();
             future::ready(answer.ok_or(FetchError::Status(503))).boxed()
         }))
     }
@@ -116,7 +116,7 @@ async fn the_last_valid_set_is_used_while_none_can_be_fetched() {
     server.fail();
     tokio::time::advance(Duration::from_hours(24)).await;
     assert_eq!(knows(&remote, "one").await, Some(true));
-    *server.answer.lock().unwrap() = Some(b"<html>".to_vec());
+    *server.answer.lock() = Some(b"<html>".to_vec());
     tokio::time::advance(Duration::from_hours(24)).await;
     assert_eq!(knows(&remote, "one").await, Some(true));
     assert_eq!(server.requests(), 4);

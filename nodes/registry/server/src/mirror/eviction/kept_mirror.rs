@@ -1,8 +1,8 @@
 //! The cache of one mirror: its rules, its pins and its space.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use roadstead_auth::NamePatterns;
 use roadstead_config::MirrorSettings;
 use roadstead_garbage::{CachedRepository, Marker, MirrorScope};
@@ -83,10 +83,7 @@ impl KeptMirror {
 
     pub(super) fn space(&self) -> MirrorSpaceStatus {
         let CachedAmount { images, bytes } = self.space.amount();
-        let unmanaged = self
-            .unmanaged
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let unmanaged = self.unmanaged.lock();
         MirrorSpaceStatus {
             mirror: self.prefix.as_ref().map_or("", Name::as_str).to_owned(),
             upstream: self.upstream.clone(),

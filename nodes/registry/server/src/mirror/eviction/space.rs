@@ -1,7 +1,6 @@
 //! The space that a mirror takes: the last measurement, and what all nodes have stored since.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
+use parking_lot::Mutex;
 use roadstead_metadata_client::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -57,17 +56,13 @@ impl SpaceAccount {
         }
     }
 
-    fn known(&self) -> MutexGuard<'_, KnownSpace> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn limit(&self) -> Option<u64> {
         self.limit
     }
 
     /// The amount that all nodes have stored. New images count from the next measurement on.
     pub(super) fn amount(&self) -> CachedAmount {
-        let known = self.known();
+        let known = self.known.lock();
         CachedAmount {
             images: known.report.images,
             bytes: known.size(),
@@ -76,23 +71,24 @@ impl SpaceAccount {
 
     /// Whether anything was stored since the last measurement.
     pub(super) fn has_grown(&self) -> bool {
-        let known = self.known();
+        let known = self.known.lock();
         known.report.stored > 0 || known.elsewhere > 0
     }
 
     pub(super) fn is_exceeded(&self) -> bool {
-        self.limit.is_some_and(|limit| self.known().size() > limit)
+        self.limit
+            .is_some_and(|limit| self.known.lock().size() > limit)
     }
 
     /// The blob that exceeds the limit is still stored: otherwise a mirror that is nearly full would keep its old
     /// images for ever.
     pub(super) fn has_room(&self, bytes: u64) -> bool {
         self.limit
-            .is_none_or(|limit| bytes <= limit && self.known().size() <= limit)
+            .is_none_or(|limit| bytes <= limit && self.known.lock().size() <= limit)
     }
 
     pub(super) fn stored(&self, bytes: u64) {
-        let mut known = self.known();
+        let mut known = self.known.lock();
         let KnownSpace {
             report,
             since_begin,
@@ -105,12 +101,12 @@ impl SpaceAccount {
     }
 
     pub(super) fn begin_measurement(&self) {
-        self.known().since_begin = 0;
+        self.known.lock().since_begin = 0;
     }
 
     /// Content that was stored during the measurement may be counted twice, until the next one.
     pub(super) fn end_measurement(&self, size: CachedAmount, at: Timestamp) {
-        let mut known = self.known();
+        let mut known = self.known.lock();
         known.elsewhere = 0;
         known.report = SpaceReport {
             measured_at: at.0,
@@ -121,7 +117,7 @@ impl SpaceAccount {
     }
 
     pub(super) fn report(&self) -> SpaceReport {
-        let mut known = self.known();
+        let mut known = self.known.lock();
         known.since_report = 0;
         known.report
     }
@@ -129,7 +125,7 @@ impl SpaceAccount {
     /// Learns from the reports of all other nodes. Of a newer measurement, this node may have stored something before it
     /// learns of it: it counts what it has stored since its last report.
     pub(super) fn learn(&self, others: &[SpaceReport]) {
-        let mut known = self.known();
+        let mut known = self.known.lock();
         let newest = others.iter().max_by_key(|report| report.measured_at);
         if let Some(newest) = newest.filter(|it| it.measured_at > known.report.measured_at) {
             known.report = SpaceReport {

@@ -1,7 +1,6 @@
 //! Separates what mirrors have fetched from other content below them, which stays, and names the repositories of that.
 
 use std::collections::HashSet;
-use std::sync::PoisonError;
 
 use roadstead_config::Config;
 use roadstead_garbage::{
@@ -94,10 +93,7 @@ impl Eviction {
             let own = all.iter();
             let own = own.filter(|it| self.mirror_at(&it.repository) == Some(at));
             let own: Vec<_> = own.take(REPORTED).cloned().collect();
-            let mut known = mirror
-                .unmanaged
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
+            let mut known = mirror.unmanaged.lock();
             let logged: HashSet<&Name> = known.iter().map(|it| &it.repository).collect();
             let mut new = own.iter().filter(|it| !logged.contains(&it.repository));
             for UnmanagedRepository { repository, images } in new.by_ref().take(LOGGED) {

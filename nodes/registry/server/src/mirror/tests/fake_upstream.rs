@@ -1,11 +1,11 @@
 //! A registry in memory that tests mirror. It counts its requests, and fails as they ask.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
+use parking_lot::{Mutex, MutexGuard};
 use roadstead_oci::{Algorithm, Descriptor, Digest, Name, Reference, Tag};
 use roadstead_upstream::{
     BlobDownload, FetchedManifest, PullError, PullIdentity, ResolvedManifest, UpstreamTags,
@@ -46,15 +46,11 @@ impl FakeUpstream {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn add(&self, repository: &str, content: impl Into<Bytes>) -> Digest {
         let content = content.into();
         let digest = Digest::of(Algorithm::Sha256, &content);
         let key = (repository.to_owned(), digest.clone());
-        self.lock().content.insert(key, content);
+        self.state.lock().content.insert(key, content);
         digest
     }
 
@@ -62,30 +58,30 @@ impl FakeUpstream {
     pub(super) fn tag(&self, repository: &str, tag: &str, manifest: &str) -> Digest {
         let digest = self.add(repository, manifest.to_owned());
         let key = (repository.to_owned(), tag.to_owned());
-        self.lock().tags.insert(key, digest.clone());
+        self.state.lock().tags.insert(key, digest.clone());
         digest
     }
 
     pub(super) fn size(&self, repository: &str, digest: &Digest) -> usize {
         let key = (repository.to_owned(), digest.clone());
-        self.lock().content[&key].len()
+        self.state.lock().content[&key].len()
     }
 
     pub(super) fn make_private(&self, repository: &str) {
-        self.lock().private.push(repository.to_owned());
+        self.state.lock().private.push(repository.to_owned());
     }
 
     /// All requests fail from now on, or work again.
     pub(super) fn fail(&self, failure: Option<PullError>) {
-        self.lock().failure = failure;
+        self.state.lock().failure = failure;
     }
 
     pub(super) fn break_next_at(&self, byte: usize) {
-        self.lock().breaks_at = Some(byte);
+        self.state.lock().breaks_at = Some(byte);
     }
 
     pub(super) fn send_wrong_bytes(&self, is_wrong: bool) {
-        self.lock().is_wrong = is_wrong;
+        self.state.lock().is_wrong = is_wrong;
     }
 
     pub(super) fn hold_blobs_at(&self, byte: usize) {
@@ -94,7 +90,7 @@ impl FakeUpstream {
 
     /// The requests since the last call.
     pub(super) fn requests(&self) -> Vec<String> {
-        std::mem::take(&mut self.lock().requests)
+        std::mem::take(&mut self.state.lock().requests)
     }
 
     fn request(
@@ -103,7 +99,7 @@ impl FakeUpstream {
         identity: PullIdentity,
         repository: &Name,
     ) -> Result<MutexGuard<'_, State>, PullError> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let who = match identity {
             PullIdentity::Configured => "",
             PullIdentity::Anonymous => "anonymous ",

@@ -1,7 +1,8 @@
 //! The task that downloads a blob into an upload session.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use roadstead_metadata_client::Segment;
 use roadstead_oci::{Digest, Hasher};
 use roadstead_telemetry::metrics::ProxiedContent;
@@ -68,7 +69,6 @@ impl Download {
         // The next request begins another download, while the clients of this one read what is stored.
         drop(self.registered);
         let progress = self.progress.into_inner();
-        let progress = progress.unwrap_or_else(PoisonError::into_inner);
         if let Some(upload) = progress.upload {
             let left = LeftUpload {
                 repository: self.repository,
@@ -94,10 +94,6 @@ impl Download {
 
     pub(super) fn uploads(&self) -> &Uploads {
         &self.shared().local.uploads
-    }
-
-    fn lock(&self) -> MutexGuard<'_, DownloadProgress> {
-        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn learn(&self, ended: &TransferState) {
@@ -144,7 +140,7 @@ impl Download {
     /// Makes the segments of a session readable. Returns its offset.
     pub(super) fn advance(&self, progress: ResumePoint) -> u64 {
         let offset = progress.session.state.offset;
-        let mut known = self.lock();
+        let mut known = self.progress.lock();
         known.stored = offset;
         known.hasher = progress.hasher;
         drop(known);
@@ -153,7 +149,7 @@ impl Download {
     }
 
     pub(super) fn stored(&self) -> u64 {
-        self.lock().stored
+        self.progress.lock().stored
     }
 
     /// Downloads and stores the rest of the blob.
@@ -161,7 +157,7 @@ impl Download {
         let mut upload = begun.session.clone();
         let offset = self.advance(begun);
         if offset > 0 {
-            self.lock().upload = Some(upload.clone());
+            self.progress.lock().upload = Some(upload.clone());
         }
         let transfer = self.transfer();
         let blob = UpstreamBlob::open(&self.repository, &transfer.digest, offset).await;
@@ -176,7 +172,7 @@ impl Download {
                 return DownloadStep::Ended(self.passed_on());
             }
         }
-        self.lock().upload = Some(upload.clone());
+        self.progress.lock().upload = Some(upload.clone());
         let source = SegmentSource::new(blob, offset);
         let read_ahead = self.registered.read_ahead();
         while let Some(body) = source.next().await {
@@ -204,7 +200,7 @@ impl Download {
     }
 
     fn appended(&self, upload: &UploadSession, stored: Option<(Segment, Hasher)>) {
-        let mut progress = self.lock();
+        let mut progress = self.progress.lock();
         progress.upload = Some(upload.clone());
         if let Some((segment, hasher)) = stored {
             progress.stored = upload.state.offset;
@@ -223,7 +219,7 @@ impl Download {
         let digest = &self.transfer().digest;
         // Clients need not wait for the publication, which may copy the blob.
         let verified = |segments: &[Segment]| {
-            let mut progress = self.lock();
+            let mut progress = self.progress.lock();
             progress.stored = segments.iter().map(|segment| segment.length).sum();
             progress.is_verified = true;
             drop(progress);
@@ -234,7 +230,7 @@ impl Download {
             .complete_verified(upload, digest, chunk, verified);
         match (completed.await, source.failure().await) {
             (Ok(()), _) => {
-                self.lock().upload = None;
+                self.progress.lock().upload = None;
                 let size = self.transfer().size.get().copied().unwrap_or_default();
                 let metrics = &self.repository.mirror.metrics;
                 metrics.proxy_pulled(ProxiedContent::Blob, size);
@@ -243,7 +239,7 @@ impl Download {
             (Err(_), Some(error)) => DownloadStep::Ended(TransferState::Failed(error)),
             // The session has ended with that.
             (Err(RegistryError::DigestInvalid(why)), None) => {
-                self.lock().upload = None;
+                self.progress.lock().upload = None;
                 let wrong = PullError::Invalid(why);
                 self.repository.report(&wrong);
                 DownloadStep::Ended(TransferState::Failed(wrong))
@@ -257,7 +253,7 @@ impl Download {
             error,
             RegistryError::RangeInvalid { .. } | RegistryError::UploadUnknown(_)
         ) {
-            self.lock().upload = None;
+            self.progress.lock().upload = None;
             return DownloadStep::Overtaken;
         }
         DownloadStep::Ended(self.interrupted(error))
@@ -270,7 +266,7 @@ impl Download {
 
     /// Clients get the rest without this store.
     fn passed_on(&self) -> TransferState {
-        let progress = self.lock();
+        let progress = self.progress.lock();
         TransferState::Interrupted {
             stored: progress.stored,
             hasher: Box::new(progress.hasher.clone()),

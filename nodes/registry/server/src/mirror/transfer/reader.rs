@@ -1,11 +1,12 @@
 //! A client's view of a blob that arrives.
 
 use std::ops::Range;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
+use parking_lot::Mutex;
 use roadstead_storage_driver::{ByteStream, FileContent, OpenFile, StoreError, layout};
 use roadstead_upstream::PullError;
 use tokio::time::timeout;

@@ -6,8 +6,9 @@
 
 use std::collections::HashSet;
 use std::path::Path;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
+use parking_lot::RwLock;
 use rustix::fs::{AtFlags, renameat, statat};
 use rustix::io::Errno;
 use uuid::Uuid;
@@ -69,11 +70,11 @@ pub(super) struct Volumes(RwLock<Arc<[Arc<Volume>]>>);
 
 impl Volumes {
     pub(super) fn all(&self) -> Arc<[Arc<Volume>]> {
-        Arc::clone(&self.0.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.0.read())
     }
 
     fn learn(&self, volume: Arc<Volume>) {
-        let mut known = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.write();
         let mut all = known.to_vec();
         all.retain(|one| one.top != volume.top);
         all.push(volume);
