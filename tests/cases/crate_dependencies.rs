@@ -6,304 +6,87 @@ use std::path::Path;
 use roadstead_tests::Run;
 use serde_json::Value;
 
-/// Each crate with the crates of the workspace that it may depend on.
-const ALLOWED: &[(&str, &[&str])] = &[
-    ("roadstead-oci", &[]),
-    ("roadstead-config", &["roadstead-oci"]),
-    ("roadstead-pem", &[]),
-    ("roadstead-http-client", &["roadstead-pem"]),
-    ("roadstead-listen", &["roadstead-config", "roadstead-pem"]),
-    (
-        "roadstead-telemetry",
-        &["roadstead-config", "roadstead-pem", "roadstead-http-client"],
-    ),
-    (
-        "roadstead-http-server",
-        &["roadstead-listen", "roadstead-telemetry"],
-    ),
-    ("roadstead-machine", &["roadstead-oci"]),
-    ("roadstead-proto", &[]),
-    (
-        "roadstead-metadata-client",
-        &[
-            "roadstead-pem",
-            "roadstead-machine",
-            "roadstead-oci",
-            "roadstead-proto",
-        ],
-    ),
-    (
-        "roadstead-metadata-server",
-        &[
-            "roadstead-machine",
-            "roadstead-metadata-client",
-            "roadstead-proto",
-            "roadstead-telemetry",
-        ],
-    ),
-    (
-        "roadstead-acme",
-        &[
-            "roadstead-pem",
-            "roadstead-listen",
-            "roadstead-metadata-client",
-            "roadstead-http-client",
-        ],
-    ),
-    ("roadstead-storage-driver", &["roadstead-oci"]),
-    (
-        "roadstead-s3",
-        &[
-            "roadstead-config",
-            "roadstead-pem",
-            "roadstead-http-client",
-            "roadstead-storage-driver",
-        ],
-    ),
-    (
-        "roadstead-clouds",
-        &[
-            "roadstead-config",
-            "roadstead-pem",
-            "roadstead-http-client",
-            "roadstead-storage-driver",
-        ],
-    ),
-    ("roadstead-cache", &["roadstead-config", "roadstead-oci"]),
-    (
-        "roadstead-auth",
-        &[
-            "roadstead-config",
-            "roadstead-pem",
-            "roadstead-oci",
-            "roadstead-http-client",
-        ],
-    ),
-    (
-        "roadstead-events",
-        &["roadstead-config", "roadstead-oci", "roadstead-http-client"],
-    ),
-    (
-        "roadstead-garbage",
-        &[
-            "roadstead-machine",
-            "roadstead-oci",
-            "roadstead-storage-driver",
-        ],
-    ),
-    (
-        "roadstead-tag-rules",
-        &["roadstead-auth", "roadstead-config", "roadstead-oci"],
-    ),
-    (
-        "roadstead-upstream",
-        &["roadstead-config", "roadstead-oci", "roadstead-http-client"],
-    ),
-    ("roadstead-ui", &["roadstead-oci"]),
-    (
-        "roadstead-verify",
-        &[
-            "roadstead-config",
-            "roadstead-garbage",
-            "roadstead-oci",
-            "roadstead-storage-driver",
-        ],
-    ),
-    (
-        "roadstead-registry",
-        &[
-            "roadstead-auth",
-            "roadstead-cache",
-            "roadstead-config",
-            "roadstead-events",
-            "roadstead-garbage",
-            "roadstead-metadata-client",
-            "roadstead-oci",
-            "roadstead-ui",
-            "roadstead-tag-rules",
-            "roadstead-http-server",
-            "roadstead-storage-driver",
-            "roadstead-telemetry",
-            "roadstead-upstream",
-            "roadstead-verify",
-        ],
-    ),
-    (
-        "roadstead",
-        &[
-            "roadstead-acme",
-            "roadstead-auth",
-            "roadstead-cache",
-            "roadstead-clouds",
-            "roadstead-config",
-            "roadstead-events",
-            "roadstead-pem",
-            "roadstead-garbage",
-            "roadstead-gateway",
-            "roadstead-listen",
-            "roadstead-metadata-client",
-            "roadstead-metadata-server",
-            "roadstead-http-client",
-            "roadstead-registry",
-            "roadstead-tag-rules",
-            "roadstead-s3",
-            "roadstead-http-server",
-            "roadstead-storage-driver",
-            "roadstead-telemetry",
-            "roadstead-verify",
-        ],
-    ),
-    (
-        "roadstead-gateway",
-        &[
-            "roadstead-config",
-            "roadstead-pem",
-            "roadstead-metadata-client",
-            "roadstead-oci",
-            "roadstead-http-server",
-            "roadstead-telemetry",
-        ],
-    ),
-    ("roadstead-powercut", &[]),
-    ("roadstead-bench", &[]),
-    ("roadstead-models", &["roadstead-machine", "roadstead-oci"]),
-    (
-        "roadstead-tests",
-        &[
-            "roadstead-config",
-            "roadstead-metadata-client",
-            "roadstead-oci",
-            "roadstead-powercut",
-        ],
-    ),
-];
+/// Each crate with the crates of the workspace that it may depend on, beside `util`. Names lack `roadstead-`.
+const ALLOWED: &str = "
+    util:
+    oci:
+    config: oci
+    pem:
+    http-client: pem
+    listen: config pem
+    telemetry: config http-client pem
+    http-server: listen telemetry
+    machine: oci
+    proto:
+    metadata-client: machine oci pem proto
+    metadata-server: machine metadata-client proto telemetry
+    acme: http-client listen metadata-client pem
+    storage-driver: oci
+    s3: config http-client pem storage-driver
+    clouds: config http-client pem storage-driver
+    cache: config oci
+    auth: config http-client oci pem
+    events: config http-client oci
+    garbage: machine oci storage-driver
+    tag-rules: auth config oci
+    upstream: config http-client oci
+    ui: oci
+    verify: config garbage oci storage-driver
+    registry: auth cache config events garbage http-server metadata-client oci storage-driver tag-rules telemetry ui upstream verify
+    roadstead: acme auth cache clouds config events garbage gateway http-client http-server listen metadata-client metadata-server pem registry s3 storage-driver tag-rules telemetry verify
+    gateway: config http-server metadata-client oci pem telemetry
+    powercut:
+    bench:
+    models: machine oci
+    tests: config metadata-client oci powercut
+";
 
 /// Libraries that only these crates may depend on, apart from tests.
-const ONLY_IN: &[(&str, &[&str])] = &[
-    (
-        "axum",
-        &[
-            "roadstead-gateway",
-            "roadstead-registry",
-            "roadstead-http-server",
-        ],
-    ),
-    (
-        "hyper",
-        &[
-            "roadstead-gateway",
-            "roadstead-http-server",
-            "roadstead-http-client",
-        ],
-    ),
-    (
-        "hyper-util",
-        &[
-            "roadstead-gateway",
-            "roadstead-http-server",
-            "roadstead-metadata-client",
-            "roadstead-http-client",
-        ],
-    ),
-    ("hyper-rustls", &["roadstead-http-client"]),
-    ("instant-acme", &["roadstead-acme"]),
-    ("rcgen", &["roadstead-acme", "roadstead-metadata-client"]),
-    (
-        "aws-lc-rs",
-        &[
-            "roadstead-acme",
-            "roadstead-auth",
-            "roadstead-metadata-client",
-        ],
-    ),
-    ("aws-sdk-s3", &["roadstead-s3"]),
-    ("aws-config", &["roadstead-s3"]),
-    ("object_store", &["roadstead-clouds"]),
-    (
-        "redb",
-        &[
-            "roadstead-metadata-client",
-            "roadstead-metadata-server",
-            "roadstead-events",
-        ],
-    ),
-    ("openraft", &["roadstead-metadata-server"]),
-    ("prost", &["roadstead-proto"]),
-    (
-        "tonic",
-        &[
-            "roadstead-proto",
-            "roadstead-metadata-client",
-            "roadstead-metadata-server",
-        ],
-    ),
-    ("askama", &["roadstead-ui"]),
-    ("psl", &["roadstead-upstream"]),
-    ("http-auth", &["roadstead-upstream"]),
-    ("redis", &["roadstead-cache"]),
-    ("bcrypt", &["roadstead-auth"]),
-    ("jsonwebtoken", &["roadstead-auth"]),
-    ("ureq", &[]),
-    ("rustls-native-certs", &["roadstead-http-client"]),
-    (
-        "rustix",
-        &[
-            "roadstead-pem",
-            "roadstead-listen",
-            "roadstead-metadata-client",
-            "roadstead-http-server",
-            "roadstead-storage-driver",
-            "roadstead-telemetry",
-            "roadstead",
-        ],
-    ),
-    (
-        "rustls",
-        &[
-            "roadstead-acme",
-            "roadstead-auth",
-            "roadstead-pem",
-            "roadstead-gateway",
-            "roadstead-listen",
-            "roadstead-metadata-client",
-            "roadstead-http-client",
-            "roadstead",
-        ],
-    ),
-    (
-        "tokio-rustls",
-        &[
-            "roadstead-gateway",
-            "roadstead-listen",
-            "roadstead-metadata-client",
-        ],
-    ),
-    ("hickory-resolver", &["roadstead-gateway"]),
-    ("ppp", &["roadstead-gateway", "roadstead-http-server"]),
-    (
-        "x509-parser",
-        &[
-            "roadstead-acme",
-            "roadstead-auth",
-            "roadstead-pem",
-            "roadstead-listen",
-        ],
-    ),
-    ("listenfd", &["roadstead-listen"]),
-    ("lettre", &["roadstead-telemetry"]),
-    ("prometheus-client", &["roadstead-telemetry"]),
-    ("opentelemetry", &["roadstead-telemetry"]),
-    ("opentelemetry_sdk", &["roadstead-telemetry"]),
-    ("tracing-subscriber", &["roadstead-telemetry"]),
-    ("saphyr-parser", &["roadstead-config"]),
-    ("stateright", &["roadstead-models"]),
-    ("clap", &["roadstead"]),
-    ("anyhow", &["roadstead"]),
-];
+const ONLY_IN: &str = "
+    axum: gateway http-server registry
+    hyper: gateway http-client http-server
+    hyper-util: gateway http-client http-server metadata-client
+    hyper-rustls: http-client
+    instant-acme: acme
+    rcgen: acme metadata-client
+    aws-lc-rs: acme auth metadata-client
+    aws-sdk-s3: s3
+    aws-config: s3
+    object_store: clouds
+    redb: events metadata-client metadata-server
+    openraft: metadata-server
+    prost: proto
+    tonic: metadata-client metadata-server proto
+    askama: ui
+    psl: upstream
+    http-auth: upstream
+    redis: cache
+    bcrypt: auth
+    jsonwebtoken: auth
+    ureq:
+    rustls-native-certs: http-client
+    rustix: http-server listen metadata-client pem roadstead storage-driver telemetry
+    rustls: acme auth gateway http-client listen metadata-client pem roadstead
+    tokio-rustls: gateway listen metadata-client
+    hickory-resolver: gateway
+    ppp: gateway http-server
+    x509-parser: acme auth listen pem
+    listenfd: listen
+    lettre: telemetry
+    prometheus-client: telemetry
+    opentelemetry: telemetry
+    opentelemetry_sdk: telemetry
+    tracing-subscriber: telemetry
+    saphyr-parser: config
+    stateright: models
+    clap: roadstead
+    anyhow: roadstead
+";
 
 /// Pure crates: no runtime, no clock, no network.
-const PURE: &[&str] = &["roadstead-oci", "roadstead-machine", "roadstead-config"];
+const PURE: &[&str] = &["oci", "machine", "config"];
 const IMPURE: &[&str] = &[
+    "roadstead-util",
     "tokio",
     "futures",
     "async-trait",
@@ -314,6 +97,12 @@ const IMPURE: &[&str] = &[
     "rustls",
     "getrandom",
 ];
+
+fn table(text: &str) -> BTreeMap<&str, Vec<&str>> {
+    let rows = text.lines().filter_map(|row| row.split_once(':'));
+    rows.map(|(name, others)| (name.trim(), others.split_whitespace().collect()))
+        .collect()
+}
 
 fn root() -> &'static Path {
     Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
@@ -338,7 +127,7 @@ fn dependencies() -> BTreeMap<String, BTreeSet<String>> {
         .map(|package| {
             let declared = package["dependencies"].as_array().expect("a list").iter();
             (
-                name(package),
+                name(package).replace("roadstead-", ""),
                 declared
                     .filter(|declared| declared["kind"] != "dev")
                     .map(name)
@@ -350,14 +139,17 @@ fn dependencies() -> BTreeMap<String, BTreeSet<String>> {
 
 #[test]
 fn crates_depend_only_on_allowed_crates() {
-    let table: BTreeMap<&str, &[&str]> = ALLOWED.iter().copied().collect();
+    let table = table(ALLOWED);
     for (package, used) in dependencies() {
         let allowed = table
             .get(package.as_str())
             .unwrap_or_else(|| panic!("{package} is missing in the table ALLOWED"));
-        for other in used.iter().filter(|other| other.starts_with("roadstead")) {
+        for other in used
+            .iter()
+            .filter_map(|other| other.strip_prefix("roadstead-"))
+        {
             assert!(
-                allowed.contains(&other.as_str()),
+                other == "util" || allowed.contains(&other),
                 "{package} must not depend on {other}"
             );
         }
@@ -367,15 +159,12 @@ fn crates_depend_only_on_allowed_crates() {
 #[test]
 fn libraries_are_used_only_by_allowed_crates() {
     for (package, used) in dependencies() {
-        if matches!(
-            package.as_str(),
-            "roadstead-tests" | "roadstead-powercut" | "roadstead-bench"
-        ) {
+        if matches!(package.as_str(), "tests" | "powercut" | "bench") {
             continue;
         }
-        for (library, users) in ONLY_IN {
+        for (library, users) in table(ONLY_IN) {
             assert!(
-                users.contains(&package.as_str()) || !used.contains(*library),
+                users.contains(&package.as_str()) || !used.contains(library),
                 "{package} must not depend on {library}"
             );
         }
@@ -402,7 +191,8 @@ fn only_the_configuration_reads_the_environment() {
             "nodes",
             "--include=*.rs",
             "--exclude-dir=simulation",
-            "--exclude=*_tests.rs",
+            "--exclude=tests.rs",
+            "--exclude-dir=tests",
         ])
         .ok();
     for file in sources.text().lines() {

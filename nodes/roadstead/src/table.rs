@@ -1,6 +1,6 @@
 //! Tables, durations and sizes in the output of commands.
 
-pub(crate) use roadstead_registry::format_size as size;
+pub(crate) use roadstead_util::format_size as size;
 
 /// The space between two columns.
 const GAP: &str = "  ";

@@ -49,7 +49,6 @@ use roadstead_storage_driver::Driver;
 use roadstead_tag_rules::ImmutableTags;
 use roadstead_telemetry::metrics::{Metrics, RetentionMetrics};
 use roadstead_telemetry::system_clock;
-pub use roadstead_ui::format_size;
 pub use roadstead_upstream::InvalidUpstream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;

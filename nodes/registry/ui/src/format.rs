@@ -1,4 +1,4 @@
-//! Numbers, sizes, times and digests as people read them.
+//! Numbers, times and digests as people read them.
 //!
 //! Templates pass references, and other callers values: `Borrow` accepts both.
 
@@ -8,29 +8,6 @@ use std::time::{Duration, SystemTime};
 use roadstead_oci::Digest;
 use time::OffsetDateTime;
 use time::macros::format_description;
-
-/// `31.4 MB`, in powers of a thousand, as docker prints them.
-pub fn size(bytes: impl Borrow<u64>) -> String {
-    let bytes = *bytes.borrow();
-    const UNITS: [&str; 6] = ["kB", "MB", "GB", "TB", "PB", "EB"];
-    if bytes < 1000 {
-        return format!("{bytes} B");
-    }
-    let (bytes, mut unit) = (u128::from(bytes), 1);
-    for name in UNITS {
-        unit *= 1000;
-        let rounded = |bytes: u128| (bytes + unit / 2) / unit;
-        let (tenths, whole) = (rounded(bytes * 10), rounded(bytes));
-        if tenths < 1000 {
-            return format!("{}.{} {name}", tenths / 10, tenths % 10);
-        }
-        if whole < 1000 {
-            return format!("{whole} {name}");
-        }
-    }
-    // 2^64 bytes are 18 EB.
-    String::new()
-}
 
 /// `100,000`
 pub(crate) fn number(number: impl Borrow<usize>) -> String {
@@ -112,22 +89,6 @@ pub(crate) fn cut(mut text: String, bytes: usize) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn sizes_have_three_digits() {
-        for (bytes, text) in [
-            (0, "0 B"),
-            (999, "999 B"),
-            (1000, "1.0 kB"),
-            (31_449_000, "31.4 MB"),
-            (123_456_789, "123 MB"),
-            (999_960, "1.0 MB"),
-            (5_000_000_000, "5.0 GB"),
-            (u64::MAX, "18.4 EB"),
-        ] {
-            assert_eq!(size(bytes), text, "{bytes}");
-        }
-    }
 
     #[test]
     fn ages_are_rounded_down() {

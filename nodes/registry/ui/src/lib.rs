@@ -14,7 +14,6 @@ mod views;
 
 pub use asset::Asset;
 pub use config::{ImageConfig, ImageProperty};
-pub use format::size as format_size;
 pub use frame::Frame;
 pub use manifest::{ArtifactKind, ContentLink, ImageLink, PageManifest};
 pub use path::PagePath;

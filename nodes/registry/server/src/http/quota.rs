@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use roadstead_oci::{ErrorCode, Name};
-use roadstead_ui::format_size;
+use roadstead_util::format_size;
 use serde_json::json;
 use tokio::time::timeout;
 

@@ -7,7 +7,8 @@ use parking_lot::Mutex;
 use roadstead_config::{Config, QuotaSettings};
 use roadstead_oci::{Digest, Manifest, Name};
 use roadstead_storage_driver::Driver;
-use roadstead_ui::{QuotaRow, format_size};
+use roadstead_ui::QuotaRow;
+use roadstead_util::format_size;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::counter::{UsageScope, children, stored_sizes};
