@@ -1,5 +1,19 @@
 //! Small mechanisms that several crates need, one of each. Nothing here knows the registry.
 
+mod backoff;
+mod bytes;
+mod clock;
+mod error_chain;
+mod private_file;
+mod single_flight;
 mod size;
 
+pub use backoff::{Backoff, jitter};
+pub use bytes::{hex, random_bytes};
+pub use clock::{
+    Clock, TimeSource, from_unix_seconds, millis, since_epoch, system_clock, unix_seconds,
+};
+pub use error_chain::error_chain;
+pub use private_file::open_private;
+pub use single_flight::{Flight, SingleFlight};
 pub use size::format_size;
