@@ -1,6 +1,6 @@
 //! Telemetry of a process: logs, mails about log lines, access log, metrics and traces.
 //!
-//! This crate knows neither the configuration nor the server. Options are plain values, and observations are method
+//! Settings come from `roadstead-config`. This crate does not know the server: observations are method
 //! calls. Names and formats are those of the CNCF registry, so that existing dashboards, alerts and log pipelines work.
 
 pub mod access;

@@ -1,56 +1,52 @@
 //! `roadstead_certificate_*`: expiry and renewal of certificates.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+use roadstead_util::unix_seconds;
 
-use super::labels::{CertificateLabels, Escaped};
+use super::labels::{Labels, labels};
+use super::registration::{Register as _, gauge_value};
 
 #[derive(Debug)]
 pub(super) struct CertificateMetrics {
-    expiry: Family<CertificateLabels, Gauge>,
+    expiry: Family<Labels, Gauge>,
     issued: Counter,
     failed: Counter,
 }
 
 impl CertificateMetrics {
     pub(super) fn new(registry: &mut Registry) -> Self {
-        let this = Self {
-            expiry: Family::default(),
-            issued: Counter::default(),
-            failed: Counter::default(),
-        };
-        registry.register(
-            "roadstead_certificate_expiry_timestamp_seconds",
-            "When a certificate expires, in seconds since the unix epoch",
-            this.expiry.clone(),
-        );
-        registry.register(
-            "roadstead_certificate_issued",
-            "Certificates that this process obtained by ACME",
-            this.issued.clone(),
-        );
-        registry.register(
-            "roadstead_certificate_failures",
-            "Failed certificate orders of this process",
-            this.failed.clone(),
-        );
-        this
+        Self {
+            expiry: registry.add(
+                "roadstead_certificate_expiry_timestamp_seconds",
+                "When a certificate expires, in seconds since the unix epoch",
+            ),
+            issued: registry.add(
+                "roadstead_certificate_issued",
+                "Certificates that this process obtained by ACME",
+            ),
+            failed: registry.add(
+                "roadstead_certificate_failures",
+                "Failed certificate orders of this process",
+            ),
+        }
     }
 
     pub(super) fn expires(&self, name: &str, at: SystemTime) {
-        let labels = CertificateLabels {
-            certificate: Escaped::new(name),
-        };
-        let seconds = at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        let seconds = i64::try_from(seconds).unwrap_or(i64::MAX);
-        self.expiry.get_or_create(&labels).set(seconds);
+        let expiry = self.expiry.get_or_create(&labels(&[("certificate", name)]));
+        expiry.set(gauge_value(unix_seconds(at)));
     }
 
-    pub(super) fn ordered(&self, well: bool) {
-        if well { &self.issued } else { &self.failed }.inc();
+    pub(super) fn ordered(&self, succeeded: bool) {
+        if succeeded {
+            &self.issued
+        } else {
+            &self.failed
+        }
+        .inc();
     }
 }

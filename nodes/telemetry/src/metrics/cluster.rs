@@ -13,9 +13,10 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 
-use super::http::Histograms;
+use super::Metrics;
 use super::labels::{CommandLabels, ProposalLabels};
 use super::process::write;
+use super::registration::{Histograms, Register as _, gauge_value};
 
 /// Seconds: from a sync on a fast disk to the timeout of a proposal.
 const DURATIONS: [f64; 11] = [
@@ -53,46 +54,20 @@ pub(crate) struct ClusterMetrics {
 
 impl ClusterMetrics {
     pub(crate) fn new(registry: &mut Registry) -> Self {
-        let cluster = Self {
-            proposals: Histograms::new_with_constructor(durations),
-            sessions: Family::default(),
-            lease: SharedLeaseStatus::default(),
-        };
-        registry.register(
-            "roadstead_metadata_proposal_seconds",
-            "Seconds until the metadata service decided a proposal, retries included",
-            cluster.proposals.clone(),
-        );
-        registry.register(
-            "roadstead_upload_sessions_decided",
-            "Upload sessions that proposals of this process moved or ended",
-            cluster.sessions.clone(),
-        );
-        registry.register_collector(Box::new(LeaseCollector(Arc::clone(&cluster.lease))));
-        cluster
-    }
-
-    pub(crate) fn observe_proposal(
-        &self,
-        command: &'static str,
-        outcome: &'static str,
-        took: Duration,
-    ) {
-        self.proposals
-            .get_or_create(&ProposalLabels { command, outcome })
-            .observe(took.as_secs_f64());
-    }
-
-    pub(crate) fn count_decided_sessions(&self, command: &'static str, sessions: usize) {
-        if sessions > 0 {
-            self.sessions
-                .get_or_create(&CommandLabels { command })
-                .inc_by(sessions as u64);
+        let lease = SharedLeaseStatus::default();
+        registry.register_collector(Box::new(LeaseCollector(Arc::clone(&lease))));
+        Self {
+            proposals: registry.add_with(
+                "roadstead_metadata_proposal_seconds",
+                "Seconds until the metadata service decided a proposal, retries included",
+                Histograms::new_with_constructor(durations),
+            ),
+            sessions: registry.add(
+                "roadstead_upload_sessions_decided",
+                "Upload sessions that proposals of this process moved or ended",
+            ),
+            lease,
         }
-    }
-
-    pub(crate) fn set_lease_status(&self, lease: LeaseStatus) {
-        *self.lease.lock() = Some(lease);
     }
 }
 
@@ -107,7 +82,7 @@ impl Collector for LeaseCollector {
             return Ok(());
         };
         let out = &mut encoder;
-        let whole = |number: u64| ConstGauge::new(i64::try_from(number).unwrap_or(i64::MAX));
+        let whole = |number: u64| ConstGauge::new(gauge_value(number));
         let help = "1 while this node holds its lease and accepts pushes";
         write(
             out,
@@ -131,5 +106,28 @@ impl Collector for LeaseCollector {
         let help = "Observed changes of the metadata service's leader";
         let changes = ConstCounter::new(lease.leader_changes);
         write(out, "roadstead_metadata_leader_changes", help, &changes)
+    }
+}
+
+impl Metrics {
+    /// Records a proposal to the metadata service, with the names of its command and outcome.
+    pub fn observe_proposal(&self, command: &'static str, outcome: &'static str, took: Duration) {
+        let labels = ProposalLabels { command, outcome };
+        let proposals = self.0.cluster.proposals.get_or_create(&labels);
+        proposals.observe(took.as_secs_f64());
+    }
+
+    /// Counts upload sessions that a command moved or ended.
+    pub fn count_decided_sessions(&self, command: &'static str, sessions: usize) {
+        if sessions > 0 {
+            let labels = CommandLabels { command };
+            let decided = self.0.cluster.sessions.get_or_create(&labels);
+            decided.inc_by(sessions as u64);
+        }
+    }
+
+    /// The status of this node's lease. A single-node registry has none.
+    pub fn set_lease_status(&self, status: LeaseStatus) {
+        *self.0.cluster.lease.lock() = Some(status);
     }
 }

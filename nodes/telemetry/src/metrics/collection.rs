@@ -4,6 +4,8 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
+use super::registration::Register as _;
+
 /// The phase of this process's collector.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
@@ -31,57 +33,17 @@ pub struct CollectionMetrics {
 
 impl CollectionMetrics {
     pub(crate) fn new(registry: &mut Registry) -> Self {
-        let all = Self::default();
-        for (name, help, counter) in [
-            (
-                "roadstead_collection_runs",
-                "Garbage collections that this process finished",
-                &all.runs,
-            ),
-            (
-                "roadstead_collection_failures",
-                "Failed steps of the garbage collection, which are retried",
-                &all.failures,
-            ),
-            (
-                "roadstead_collection_cancelled",
-                "Cancelled collections",
-                &all.cancelled,
-            ),
-            (
-                "roadstead_collection_condemned",
-                "Links, manifests and blobs that this process condemned",
-                &all.condemned,
-            ),
-            (
-                "roadstead_collection_spared",
-                "Condemned objects that a request or reference saved",
-                &all.spared,
-            ),
-            (
-                "roadstead_collection_reaped",
-                "Links, manifests and blobs that this process removed",
-                &all.reaped,
-            ),
-            (
-                "roadstead_collection_freed_bytes",
-                "Bytes of the blobs and manifests that this process removed",
-                &all.bytes,
-            ),
-            (
-                "roadstead_collection_vetoes",
-                "Objects that stay, since a request of this process referred to them when they were condemned",
-                &all.vetoes,
-            ),
-        ] {
-            registry.register(name, help, counter.clone());
-        }
-        registry.register(
-            "roadstead_collection_phase",
-            "0: no collection in this process; 1: marking; 2: waiting for the push window; 3: removing",
-            all.phase.clone(),
-        );
-        all
+        Self {
+runs: registry.add("roadstead_collection_runs", "Garbage collections that this process finished"),
+failures: registry.add("roadstead_collection_failures", "Failed steps of the garbage collection, which are retried"),
+cancelled: registry.add("roadstead_collection_cancelled", "Cancelled collections"),
+condemned: registry.add("roadstead_collection_condemned", "Links, manifests and blobs that this process condemned"),
+spared: registry.add("roadstead_collection_spared", "Condemned objects that a request or reference saved"),
+reaped: registry.add("roadstead_collection_reaped", "Links, manifests and blobs that this process removed"),
+bytes: registry.add("roadstead_collection_freed_bytes", "Bytes of the blobs and manifests that this process removed"),
+vetoes: registry.add("roadstead_collection_vetoes", "Objects that stay, since a request of this process referred to them when they were condemned"),
+phase: registry.add("roadstead_collection_phase", "0: no collection in this process; 1: marking; 2: waiting for the push window; 3: removing"),
+}
     }
 
     pub fn set_phase(&self, phase: Phase) {

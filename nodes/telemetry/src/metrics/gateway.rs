@@ -6,14 +6,14 @@ use std::time::{Duration, SystemTime};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 
 use super::certificates::CertificateMetrics;
 use super::exposition;
-use super::http::DURATIONS;
-use super::labels::{Escaped, Method, MethodLabels, NodeLabels, StatusOfMethodLabels};
+use super::http::durations;
+use super::labels::{Labels, Method, MethodLabels, StatusOfMethodLabels, labels};
 use super::process::process_registry;
+use super::registration::{Histograms, Register as _, gauge_value};
 
 /// The metrics of a gateway. A handle, cheap to clone.
 #[derive(Clone, Debug)]
@@ -24,35 +24,55 @@ struct GatewayFamilies {
     registry: Registry,
     certificates: CertificateMetrics,
     requests: Family<StatusOfMethodLabels, Counter>,
-    durations: super::http::Histograms<MethodLabels>,
+    durations: Histograms<MethodLabels>,
     retries: Counter,
     shed: Counter,
     resumed: Counter,
     resumed_bytes: Counter,
     memory: Gauge,
-    up: Family<NodeLabels, Gauge>,
-    in_flight: Family<NodeLabels, Gauge>,
+    up: Family<Labels, Gauge>,
+    in_flight: Family<Labels, Gauge>,
 }
 
 impl GatewayMetrics {
     /// `started` is the start time of the process.
     pub fn new(version: &str, started: SystemTime) -> Self {
         let mut registry = process_registry(version, started, Arc::default());
-        let mut inner = GatewayFamilies {
+        Self(Arc::new(GatewayFamilies {
             certificates: CertificateMetrics::new(&mut registry),
+            retries: registry.add("roadstead_gateway_retries", "Retries on another node"),
+            shed: registry.add(
+                "roadstead_gateway_shed",
+                "Refused requests: too many, or no available node",
+            ),
+            resumed: registry.add(
+                "roadstead_gateway_resumed",
+                "Transfers that were resumed on another node",
+            ),
+            resumed_bytes: registry.add(
+                "roadstead_gateway_resumed_bytes",
+                "Bytes of resumed transfers",
+            ),
+            requests: registry.add(
+                "roadstead_gateway_requests",
+                "Requests by method and status; 499 if the client closed the connection",
+            ),
+            durations: registry.add_with(
+                "roadstead_gateway_request_duration_seconds",
+                "Seconds from a request's head to the last byte of its response",
+                Histograms::new_with_constructor(durations),
+            ),
+            memory: registry.add(
+                "roadstead_gateway_held_bytes",
+                "Buffered bytes of uploads that no node has acknowledged",
+            ),
+            up: registry.add("roadstead_gateway_node_up", "1 for a healthy node"),
+            in_flight: registry.add(
+                "roadstead_gateway_node_in_flight_requests",
+                "Requests in flight to a node",
+            ),
             registry,
-            requests: Family::default(),
-            durations: Family::new_with_constructor(|| Histogram::new(DURATIONS)),
-            retries: Counter::default(),
-            shed: Counter::default(),
-            resumed: Counter::default(),
-            resumed_bytes: Counter::default(),
-            memory: Gauge::default(),
-            up: Family::default(),
-            in_flight: Family::default(),
-        };
-        inner.register();
-        Self(Arc::new(inner))
+        }))
     }
 
     /// Records a completed or aborted request.
@@ -84,25 +104,24 @@ impl GatewayMetrics {
 
     /// Whether a node is healthy.
     pub fn node_up(&self, node: &str, up: bool) {
-        self.0.up.get_or_create(&labels(node)).set(up.into());
+        self.0.up.get_or_create(&of_node(node)).set(up.into());
     }
 
     /// The number of requests in flight to a node.
     pub fn node_has(&self, node: &str, requests: usize) {
-        let requests = i64::try_from(requests).unwrap_or(i64::MAX);
-        self.0.in_flight.get_or_create(&labels(node)).set(requests);
+        let in_flight = self.0.in_flight.get_or_create(&of_node(node));
+        in_flight.set(gauge_value(requests));
     }
 
     /// Removes the metrics of a former node.
     pub fn forget_node(&self, node: &str) {
-        self.0.up.remove(&labels(node));
-        self.0.in_flight.remove(&labels(node));
+        self.0.up.remove(&of_node(node));
+        self.0.in_flight.remove(&of_node(node));
     }
 
     /// Bytes of uploads that are buffered.
     pub fn memory(&self, bytes: usize) {
-        let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
-        self.0.memory.set(bytes);
+        self.0.memory.set(gauge_value(bytes));
     }
 
     /// When a certificate expires. `name` is the configured file or host.
@@ -111,8 +130,8 @@ impl GatewayMetrics {
     }
 
     /// Counts a certificate order.
-    pub fn certificate_ordered(&self, well: bool) {
-        self.0.certificates.ordered(well);
+    pub fn certificate_ordered(&self, succeeded: bool) {
+        self.0.certificates.ordered(succeeded);
     }
 
     /// All metrics in the format of [`CONTENT_TYPE`](super::CONTENT_TYPE).
@@ -121,66 +140,8 @@ impl GatewayMetrics {
     }
 }
 
-impl GatewayFamilies {
-    fn register(&mut self) {
-        let registry = &mut self.registry;
-        let all: [(&str, &str, &Counter); 4] = [
-            (
-                "roadstead_gateway_retries",
-                "Retries on another node",
-                &self.retries,
-            ),
-            (
-                "roadstead_gateway_shed",
-                "Refused requests: too many, or no available node",
-                &self.shed,
-            ),
-            (
-                "roadstead_gateway_resumed",
-                "Transfers that were resumed on another node",
-                &self.resumed,
-            ),
-            (
-                "roadstead_gateway_resumed_bytes",
-                "Bytes of resumed transfers",
-                &self.resumed_bytes,
-            ),
-        ];
-        for (name, help, counter) in all {
-            registry.register(name, help, counter.clone());
-        }
-        registry.register(
-            "roadstead_gateway_requests",
-            "Requests by method and status; 499 if the client closed the connection",
-            self.requests.clone(),
-        );
-        registry.register(
-            "roadstead_gateway_request_duration_seconds",
-            "Seconds from a request's head to the last byte of its response",
-            self.durations.clone(),
-        );
-        registry.register(
-            "roadstead_gateway_held_bytes",
-            "Buffered bytes of uploads that no node has acknowledged",
-            self.memory.clone(),
-        );
-        registry.register(
-            "roadstead_gateway_node_up",
-            "1 for a healthy node",
-            self.up.clone(),
-        );
-        registry.register(
-            "roadstead_gateway_node_in_flight_requests",
-            "Requests in flight to a node",
-            self.in_flight.clone(),
-        );
-    }
-}
-
-fn labels(node: &str) -> NodeLabels {
-    NodeLabels {
-        node: Escaped::new(node),
-    }
+fn of_node(node: &str) -> Labels {
+    labels(&[("node", node)])
 }
 
 #[cfg(test)]

@@ -8,22 +8,21 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 
+use super::Metrics;
 use super::labels::{DurationLabels, Handler, HandlerLabels, Method, RequestLabels};
+use super::registration::{Histograms, Register as _};
 
 /// Seconds, as in the CNCF registry.
-pub(crate) const DURATIONS: [f64; 13] = [
+const DURATIONS: [f64; 13] = [
     0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 25.0, 60.0,
 ];
-
-/// A family of histograms with the same buckets.
-pub(crate) type Histograms<Labels> = Family<Labels, Histogram, fn() -> Histogram>;
 
 /// Bytes from 1 KiB to 2 GiB, as in the CNCF registry.
 fn sizes() -> Histogram {
     Histogram::new(exponential_buckets(1024.0, 2.0, 22))
 }
 
-fn durations() -> Histogram {
+pub(super) fn durations() -> Histogram {
     Histogram::new(DURATIONS)
 }
 
@@ -69,68 +68,35 @@ pub(crate) struct HttpMetrics {
 impl HttpMetrics {
     pub(crate) fn new(registry: &mut Registry) -> Self {
         let http = Self {
-            in_flight: Family::default(),
-            durations: Histograms::new_with_constructor(durations),
-            received: Histograms::new_with_constructor(sizes),
-            requests: Family::default(),
-            sent: Histograms::new_with_constructor(sizes),
+            in_flight: registry.add(
+                "registry_http_in_flight_requests",
+                "The in-flight HTTP requests",
+            ),
+            durations: registry.add_with(
+                "registry_http_request_duration_seconds",
+                "The HTTP request latencies in seconds.",
+                Histograms::new_with_constructor(durations),
+            ),
+            received: registry.add_with(
+                "registry_http_request_size_bytes",
+                "The HTTP request sizes in bytes.",
+                Histograms::new_with_constructor(sizes),
+            ),
+            requests: registry.add(
+                "registry_http_requests",
+                "Total number of HTTP requests made.",
+            ),
+            sent: registry.add_with(
+                "registry_http_response_size_bytes",
+                "The HTTP response sizes in bytes.",
+                Histograms::new_with_constructor(sizes),
+            ),
         };
         // Created at the start, as in the CNCF registry, so that a rate begins at zero.
         for handler in Handler::ALL {
             drop(http.in_flight.get_or_create(&HandlerLabels { handler }));
         }
-        registry.register(
-            "registry_http_in_flight_requests",
-            "The in-flight HTTP requests",
-            http.in_flight.clone(),
-        );
-        registry.register(
-            "registry_http_request_duration_seconds",
-            "The HTTP request latencies in seconds.",
-            http.durations.clone(),
-        );
-        registry.register(
-            "registry_http_request_size_bytes",
-            "The HTTP request sizes in bytes.",
-            http.received.clone(),
-        );
-        registry.register(
-            "registry_http_requests",
-            "Total number of HTTP requests made.",
-            http.requests.clone(),
-        );
-        registry.register(
-            "registry_http_response_size_bytes",
-            "The HTTP response sizes in bytes.",
-            http.sent.clone(),
-        );
         http
-    }
-
-    pub(crate) fn started(&self, handler: Handler) -> GaugeGuard {
-        GaugeGuard::new(
-            self.in_flight
-                .get_or_create_owned(&HandlerLabels { handler }),
-        )
-    }
-
-    pub(crate) fn finished(&self, handler: Handler, method: Method, finished: &CompletedRequest) {
-        let code = finished.status;
-        self.requests
-            .get_or_create(&RequestLabels {
-                code,
-                handler,
-                method,
-            })
-            .inc();
-        self.durations
-            .get_or_create(&DurationLabels { handler, method })
-            .observe(finished.took.as_secs_f64());
-        let labels = HandlerLabels { handler };
-        let received = self.received.get_or_create(&labels);
-        received.observe(bytes(finished.received));
-        let sent = self.sent.get_or_create(&labels);
-        sent.observe(bytes(finished.sent));
     }
 }
 
@@ -138,4 +104,31 @@ impl HttpMetrics {
 #[expect(clippy::cast_precision_loss, reason = "sizes stay below 2^52")]
 fn bytes(count: u64) -> f64 {
     count as f64
+}
+
+impl Metrics {
+    /// Counts a request in flight until the guard is dropped.
+    pub fn http_started(&self, handler: Handler) -> GaugeGuard {
+        let in_flight = &self.0.http.in_flight;
+        GaugeGuard::new(in_flight.get_or_create_owned(&HandlerLabels { handler }))
+    }
+
+    /// Records a completed request. Methods outside the known set count as `unknown`.
+    pub fn http_finished(&self, handler: Handler, method: &str, finished: &CompletedRequest) {
+        let (http, method) = (&self.0.http, Method::of(method));
+        let labels = RequestLabels {
+            code: finished.status,
+            handler,
+            method,
+        };
+        http.requests.get_or_create(&labels).inc();
+        http.durations
+            .get_or_create(&DurationLabels { handler, method })
+            .observe(finished.took.as_secs_f64());
+        let labels = HandlerLabels { handler };
+        let received = http.received.get_or_create(&labels);
+        received.observe(bytes(finished.received));
+        let sent = http.sent.get_or_create(&labels);
+        sent.observe(bytes(finished.sent));
+    }
 }

@@ -1,6 +1,6 @@
 //! Labels, and the fixed sets of their values.
 //!
-//! The fields of a label set are in alphabetical order, as the CNCF registry prints them.
+//! The labels of a set are in alphabetical order, as the CNCF registry prints them.
 
 use std::fmt::{self, Write as _};
 
@@ -132,22 +132,13 @@ impl UpstreamResult {
         Self::Failed,
     ];
 
-    fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Ok => "ok",
             Self::Missing => "missing",
             Self::LoginRefused => "login_refused",
             Self::RateLimited => "rate_limited",
             Self::Failed => "failed",
-        }
-    }
-}
-
-impl ProxiedContent {
-    fn name(self) -> &'static str {
-        match self {
-            Self::Blob => "blob",
-            Self::Manifest => "manifest",
         }
     }
 }
@@ -166,39 +157,24 @@ impl EncodeLabelValue for Method {
 
 impl EncodeLabelValue for ProxiedContent {
     fn encode(&self, encoder: &mut LabelValueEncoder<'_>) -> fmt::Result {
-        encoder.write_str(self.name())
+        encoder.write_str(match self {
+            Self::Blob => "blob",
+            Self::Manifest => "manifest",
+        })
     }
 }
 
-impl EncodeLabelValue for UpstreamResult {
-    fn encode(&self, encoder: &mut LabelValueEncoder<'_>) -> fmt::Result {
-        encoder.write_str(self.name())
-    }
-}
+/// Labels with values from the configuration. Metrics of every request have the structs below, which allocate nothing.
+pub(crate) type Labels = Vec<(&'static str, String)>;
 
-/// A label value from outside the program. Escaped here, since the library writes values as they are.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Escaped(String);
-
-impl Escaped {
-    pub(crate) fn new(text: &str) -> Self {
-        let mut escaped = String::with_capacity(text.len());
-        for character in text.chars() {
-            match character {
-                '\\' => escaped.push_str("\\\\"),
-                '"' => escaped.push_str("\\\""),
-                '\n' => escaped.push_str("\\n"),
-                _ => escaped.push(character),
-            }
-        }
-        Self(escaped)
-    }
-}
-
-impl EncodeLabelValue for Escaped {
-    fn encode(&self, encoder: &mut LabelValueEncoder<'_>) -> fmt::Result {
-        encoder.write_str(&self.0)
-    }
+/// Names and values. The values are escaped here, since the library writes them as they are.
+pub(crate) fn labels(pairs: &[(&'static str, &str)]) -> Labels {
+    let escape = |value: &str| {
+        let value = value.replace('\\', "\\\\");
+        value.replace('"', "\\\"").replace('\n', "\\n")
+    };
+    let escaped = pairs.iter().map(|(name, value)| (*name, escape(value)));
+    escaped.collect()
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -241,51 +217,6 @@ pub(crate) struct ProxiedLabels {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub(crate) struct QuotaLabels {
-    pub(crate) prefix: Escaped,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub(crate) struct UpstreamLabels {
-    pub(crate) registry: Escaped,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub(crate) struct UnmanagedLabels {
-    pub(crate) repository: Escaped,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub(crate) struct MirrorLabels {
-    /// The path of its repositories; empty for `proxy`.
-    pub(crate) mirror: Escaped,
-    pub(crate) registry: Escaped,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub(crate) struct UpstreamResultLabels {
-    pub(crate) registry: Escaped,
-    pub(crate) result: UpstreamResult,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub(crate) struct EventLabels {
-    pub(crate) endpoint: Escaped,
-    pub(crate) r#type: &'static str,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub(crate) struct StatusLabels {
-    pub(crate) code: String,
-    pub(crate) endpoint: Escaped,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub(crate) struct EndpointLabels {
-    pub(crate) endpoint: Escaped,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(crate) struct ProposalLabels {
     pub(crate) command: &'static str,
     pub(crate) outcome: &'static str,
@@ -294,36 +225,6 @@ pub(crate) struct ProposalLabels {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(crate) struct CommandLabels {
     pub(crate) command: &'static str,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub(crate) struct RoleLabels {
-    pub(crate) role: &'static str,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub(crate) struct MemberLabels {
-    pub(crate) member: u64,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub(crate) struct VersionLabels {
-    pub(crate) version: Escaped,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub(crate) struct SectionLabels {
-    pub(crate) section: &'static str,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub(crate) struct CertificateLabels {
-    pub(crate) certificate: Escaped,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub(crate) struct NodeLabels {
-    pub(crate) node: Escaped,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]

@@ -11,8 +11,9 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 
 use super::exposition;
-use super::labels::{MemberLabels, RoleLabels};
+use super::labels::{Labels, labels};
 use super::process::process_registry;
+use super::registration::{Register as _, gauge_value};
 
 /// Seconds of a disk sync: from a fast disk to one that is slow enough to cause an election.
 const SYNCS: [f64; 11] = [
@@ -78,8 +79,8 @@ pub struct MemberMetrics(Arc<MemberFamilies>);
 #[derive(Debug)]
 struct MemberFamilies {
     registry: Registry,
-    role: Family<RoleLabels, Gauge>,
-    behind: Family<MemberLabels, Gauge>,
+    role: Family<Labels, Gauge>,
+    behind: Family<Labels, Gauge>,
     /// In the order of [`GAUGES`].
     gauges: [Gauge; GAUGES.len()],
     proposals: Counter,
@@ -117,18 +118,37 @@ const GAUGES: [(&str, &str); 7] = [
 impl MemberMetrics {
     /// `started` is the start time of the process.
     pub fn new(version: &str, started: SystemTime) -> Self {
-        let mut inner = MemberFamilies {
-            registry: process_registry(version, started, Arc::default()),
-            role: Family::default(),
-            behind: Family::default(),
-            gauges: Default::default(),
-            proposals: Counter::default(),
-            batches: Histogram::new(exponential_buckets(1.0, 2.0, 9)),
-            syncs: Histogram::new(SYNCS),
-            snapshots: Counter::default(),
-        };
-        inner.register();
-        Self(Arc::new(inner))
+        let mut registry = process_registry(version, started, Arc::default());
+        Self(Arc::new(MemberFamilies {
+            role: registry.add(
+                "roadstead_raft_role",
+                "1 for the current role of this member, 0 for the others",
+            ),
+            gauges: GAUGES.map(|(name, help)| registry.add(name, help)),
+            behind: registry.add(
+                "roadstead_raft_member_behind_entries",
+                "Log entries that another member lacks; exported by the leader only",
+            ),
+            proposals: registry.add(
+                "roadstead_raft_proposals",
+                "Proposals that this member logged as the leader",
+            ),
+            batches: registry.add_with(
+                "roadstead_raft_batch_proposals",
+                "Proposals that shared one log entry",
+                Histogram::new(exponential_buckets(1.0, 2.0, 9)),
+            ),
+            syncs: registry.add_with(
+                "roadstead_raft_sync_seconds",
+                "Seconds of a write to the log and its sync",
+                Histogram::new(SYNCS),
+            ),
+            snapshots: registry.add(
+                "roadstead_raft_snapshots_sent",
+                "Snapshots sent to other members",
+            ),
+            registry,
+        }))
     }
 
     /// Records a log entry with this many proposals.
@@ -149,75 +169,33 @@ impl MemberMetrics {
     }
 
     /// All metrics in the format of [`CONTENT_TYPE`](super::CONTENT_TYPE), with the current status.
-    pub fn render(&self, standing: &RaftStatus) -> String {
+    pub fn render(&self, status: &RaftStatus) -> String {
         for role in ROLES {
-            let labels = RoleLabels { role: role.name() };
-            let is_so = i64::from(role == standing.role);
-            self.0.role.get_or_create(&labels).set(is_so);
+            let labels = labels(&[("role", role.name())]);
+            let is_current = i64::from(role == status.role);
+            self.0.role.get_or_create(&labels).set(is_current);
         }
         let figures = [
-            standing.term,
-            standing.leader.unwrap_or(0),
-            standing.last_log,
-            standing.applied,
-            standing.snapshot,
-            standing.open_sessions,
-            standing.nodes,
+            status.term,
+            status.leader.unwrap_or(0),
+            status.last_log,
+            status.applied,
+            status.snapshot,
+            status.open_sessions,
+            status.nodes,
         ];
         for (gauge, figure) in self.0.gauges.iter().zip(figures) {
-            gauge.set(whole(figure));
+            gauge.set(gauge_value(figure));
         }
         // A former leader knows no lag, and members can be removed.
         self.0.behind.clear();
-        for (member, behind) in &standing.behind {
-            let labels = MemberLabels { member: *member };
-            self.0.behind.get_or_create(&labels).set(whole(*behind));
+        for (member, behind) in &status.behind {
+            let labels = labels(&[("member", &member.to_string())]);
+            let gauge = self.0.behind.get_or_create(&labels);
+            gauge.set(gauge_value(*behind));
         }
         exposition::render(&self.0.registry)
     }
-}
-
-impl MemberFamilies {
-    fn register(&mut self) {
-        let registry = &mut self.registry;
-        registry.register(
-            "roadstead_raft_role",
-            "1 for the current role of this member, 0 for the others",
-            self.role.clone(),
-        );
-        for ((name, help), gauge) in GAUGES.iter().zip(&self.gauges) {
-            registry.register(*name, *help, gauge.clone());
-        }
-        registry.register(
-            "roadstead_raft_member_behind_entries",
-            "Log entries that another member lacks; exported by the leader only",
-            self.behind.clone(),
-        );
-        registry.register(
-            "roadstead_raft_proposals",
-            "Proposals that this member logged as the leader",
-            self.proposals.clone(),
-        );
-        registry.register(
-            "roadstead_raft_batch_proposals",
-            "Proposals that shared one log entry",
-            self.batches.clone(),
-        );
-        registry.register(
-            "roadstead_raft_sync_seconds",
-            "Seconds of a write to the log and its sync",
-            self.syncs.clone(),
-        );
-        registry.register(
-            "roadstead_raft_snapshots_sent",
-            "Snapshots sent to other members",
-            self.snapshots.clone(),
-        );
-    }
-}
-
-fn whole(number: u64) -> i64 {
-    i64::try_from(number).unwrap_or(i64::MAX)
 }
 
 #[cfg(test)]

@@ -6,58 +6,29 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-use super::labels::{EndpointLabels, Escaped, EventLabels, StatusLabels};
+use super::Metrics;
+use super::labels::{Labels, labels};
+use super::registration::{Register as _, gauge_value};
 
 #[derive(Debug)]
 pub(crate) struct NotificationMetrics {
-    events: Family<EventLabels, Counter>,
-    pending: Family<EndpointLabels, Gauge>,
-    statuses: Family<StatusLabels, Counter>,
+    events: Family<Labels, Counter>,
+    pending: Family<Labels, Gauge>,
+    statuses: Family<Labels, Counter>,
 }
 
 impl NotificationMetrics {
     pub(crate) fn new(registry: &mut Registry) -> Self {
-        let notifications = Self {
-            events: Family::default(),
-            pending: Family::default(),
-            statuses: Family::default(),
-        };
-        registry.register(
-            "registry_notifications_events",
-            "The number of total events",
-            notifications.events.clone(),
-        );
-        registry.register(
-            "registry_notifications_pending_total",
-            "The gauge of pending events in queue",
-            notifications.pending.clone(),
-        );
-        registry.register(
-            "registry_notifications_status",
-            "The number of status code",
-            notifications.statuses.clone(),
-        );
-        notifications
-    }
-
-    pub(crate) fn endpoint(&self, name: &str) -> EndpointMetrics {
-        let endpoint = Escaped::new(name);
-        let events = |kind| {
-            self.events.get_or_create_owned(&EventLabels {
-                endpoint: endpoint.clone(),
-                r#type: kind,
-            })
-        };
-        EndpointMetrics {
-            events: events("Events"),
-            successes: events("Successes"),
-            failures: events("Failures"),
-            errors: events("Errors"),
-            pending: self.pending.get_or_create_owned(&EndpointLabels {
-                endpoint: endpoint.clone(),
-            }),
-            statuses: self.statuses.clone(),
-            endpoint,
+        Self {
+            events: registry.add(
+                "registry_notifications_events",
+                "The number of total events",
+            ),
+            pending: registry.add(
+                "registry_notifications_pending_total",
+                "The gauge of pending events in queue",
+            ),
+            statuses: registry.add("registry_notifications_status", "The number of status code"),
         }
     }
 }
@@ -70,8 +41,8 @@ pub struct EndpointMetrics {
     failures: Counter,
     errors: Counter,
     pending: Gauge,
-    statuses: Family<StatusLabels, Counter>,
-    endpoint: Escaped,
+    statuses: Family<Labels, Counter>,
+    name: String,
 }
 
 impl EndpointMetrics {
@@ -82,18 +53,15 @@ impl EndpointMetrics {
 
     /// The number of queued events. Set, not counted, since some are older than the process.
     pub fn pending(&self, count: usize) {
-        self.pending.set(i64::try_from(count).unwrap_or(i64::MAX));
+        self.pending.set(gauge_value(count));
     }
 
     /// Counts a response of the endpoint. A 2xx or 3xx status means that it accepted the event.
     pub fn answered(&self, status: StatusCode) {
         let reason = status.canonical_reason().unwrap_or_default();
-        self.statuses
-            .get_or_create(&StatusLabels {
-                code: format!("{} {reason}", status.as_u16()),
-                endpoint: self.endpoint.clone(),
-            })
-            .inc();
+        let code = format!("{} {reason}", status.as_u16());
+        let labels = labels(&[("code", &code), ("endpoint", &self.name)]);
+        self.statuses.get_or_create(&labels).inc();
         if status.is_success() || status.is_redirection() {
             self.successes.inc();
         } else {
@@ -104,5 +72,26 @@ impl EndpointMetrics {
     /// Counts a failed connection or a missing response.
     pub fn failed(&self) {
         self.errors.inc();
+    }
+}
+
+impl Metrics {
+    /// The metrics of a notification endpoint, by its configured name.
+    pub fn endpoint(&self, name: &str) -> EndpointMetrics {
+        let all = &self.0.notifications;
+        let events = |kind| {
+            let labels = labels(&[("endpoint", name), ("type", kind)]);
+            all.events.get_or_create_owned(&labels)
+        };
+        let endpoint = labels(&[("endpoint", name)]);
+        EndpointMetrics {
+            events: events("Events"),
+            successes: events("Successes"),
+            failures: events("Failures"),
+            errors: events("Errors"),
+            pending: all.pending.get_or_create_owned(&endpoint),
+            statuses: all.statuses.clone(),
+            name: name.to_owned(),
+        }
     }
 }

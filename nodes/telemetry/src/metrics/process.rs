@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
@@ -10,10 +10,12 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::Registry;
+use roadstead_util::since_epoch;
 use rustix::param::{clock_ticks_per_second, page_size};
 use rustix::process::{Resource, getrlimit};
 
-use super::labels::{Escaped, VersionLabels};
+use super::labels::{Labels, labels};
+use super::registration::Register as _;
 use crate::access::AccessLog;
 
 /// A registry with the metrics of every process: `process_*` and its version.
@@ -28,14 +30,9 @@ pub(super) fn process_registry(
         access_log,
     };
     registry.register_collector(Box::new(process));
-    let build = Family::<VersionLabels, Gauge>::default();
-    let version = Escaped::new(version);
-    build.get_or_create(&VersionLabels { version }).set(1);
-    registry.register(
-        "roadstead_build_info",
-        "1, with the version as a label",
-        build,
-    );
+    let build: Family<Labels, Gauge> =
+        registry.add("roadstead_build_info", "1, with the version as a label");
+    build.get_or_create(&labels(&[("version", version)])).set(1);
     registry
 }
 
@@ -130,8 +127,7 @@ impl Collector for ProcessCollector {
                 &ConstGauge::new(number(limit)),
             )?;
         }
-        let started = self.started.duration_since(UNIX_EPOCH).unwrap_or_default();
-        let started = ConstGauge::new(started.as_secs_f64());
+        let started = ConstGauge::new(since_epoch(self.started).as_secs_f64());
         let help = "Start time of the process since unix epoch in seconds.";
         write(out, "process_start_time_seconds", help, &started)?;
         if let Some(log) = self.access_log.get() {

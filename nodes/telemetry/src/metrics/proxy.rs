@@ -4,9 +4,11 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 
+use super::Metrics;
 use super::labels::{ProxiedContent, ProxiedLabels};
+use super::registration::Register as _;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct ProxyMetrics {
     requests: Family<ProxiedLabels, Counter>,
     hits: Family<ProxiedLabels, Counter>,
@@ -17,55 +19,54 @@ pub(crate) struct ProxyMetrics {
 
 impl ProxyMetrics {
     pub(crate) fn new(registry: &mut Registry) -> Self {
-        let proxy = Self::default();
-        for (name, help, family) in [
-            (
-                "registry_proxy_requests",
-                "The number of total incoming proxy request received",
-                &proxy.requests,
-            ),
-            (
-                "registry_proxy_hits",
-                "The number of total proxy request hits",
-                &proxy.hits,
-            ),
-            (
-                "registry_proxy_misses",
-                "The number of total proxy request misses",
-                &proxy.misses,
-            ),
-            (
-                "registry_proxy_pulled_bytes",
-                "The size of total bytes pulled from the upstream",
-                &proxy.pulled,
-            ),
-            (
-                "registry_proxy_pushed_bytes",
-                "The size of total bytes pushed to the client",
-                &proxy.pushed,
-            ),
-        ] {
+        let mut add = |name: &str, help: &str| {
+            let family: Family<ProxiedLabels, Counter> = registry.add(name, help);
             // Created at the start, as in the CNCF registry, so that a rate begins at zero.
             for what in [ProxiedContent::Blob, ProxiedContent::Manifest] {
                 drop(family.get_or_create(&ProxiedLabels { r#type: what }));
             }
-            registry.register(name, help, family.clone());
+            family
+        };
+        Self {
+            requests: add(
+                "registry_proxy_requests",
+                "The number of total incoming proxy request received",
+            ),
+            hits: add(
+                "registry_proxy_hits",
+                "The number of total proxy request hits",
+            ),
+            misses: add(
+                "registry_proxy_misses",
+                "The number of total proxy request misses",
+            ),
+            pulled: add(
+                "registry_proxy_pulled_bytes",
+                "The size of total bytes pulled from the upstream",
+            ),
+            pushed: add(
+                "registry_proxy_pushed_bytes",
+                "The size of total bytes pushed to the client",
+            ),
         }
-        proxy
+    }
+}
+
+impl Metrics {
+    /// The mirror fetched content from upstream.
+    pub fn proxy_pulled(&self, what: ProxiedContent, bytes: u64) {
+        let (proxy, labels) = (&self.0.proxy, ProxiedLabels { r#type: what });
+        proxy.misses.get_or_create(&labels).inc();
+        proxy.pulled.get_or_create(&labels).inc_by(bytes);
     }
 
-    pub(crate) fn pulled(&self, what: ProxiedContent, bytes: u64) {
-        let labels = ProxiedLabels { r#type: what };
-        self.misses.get_or_create(&labels).inc();
-        self.pulled.get_or_create(&labels).inc_by(bytes);
-    }
-
-    pub(crate) fn pushed(&self, what: ProxiedContent, bytes: u64, hit: bool) {
-        let labels = ProxiedLabels { r#type: what };
-        self.requests.get_or_create(&labels).inc();
-        self.pushed.get_or_create(&labels).inc_by(bytes);
+    /// The mirror sent content to a client, from its store (`hit`) or from upstream.
+    pub fn proxy_pushed(&self, what: ProxiedContent, bytes: u64, hit: bool) {
+        let (proxy, labels) = (&self.0.proxy, ProxiedLabels { r#type: what });
+        proxy.requests.get_or_create(&labels).inc();
+        proxy.pushed.get_or_create(&labels).inc_by(bytes);
         if hit {
-            self.hits.get_or_create(&labels).inc();
+            proxy.hits.get_or_create(&labels).inc();
         }
     }
 }

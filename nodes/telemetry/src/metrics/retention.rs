@@ -5,7 +5,8 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-use super::labels::{Escaped, QuotaLabels};
+use super::labels::{Labels, labels};
+use super::registration::{Register as _, gauge_value};
 
 /// Cheap to clone. The default is not exported.
 #[derive(Clone, Debug, Default)]
@@ -15,39 +16,29 @@ pub struct RetentionMetrics {
     removed: Counter,
     restored: Counter,
     waiting: Gauge,
-    used: Family<QuotaLabels, Gauge>,
-    limit: Family<QuotaLabels, Gauge>,
-    refusals: Family<QuotaLabels, Counter>,
+    used: Family<Labels, Gauge>,
+    limit: Family<Labels, Gauge>,
+    refusals: Family<Labels, Counter>,
 }
 
 impl RetentionMetrics {
     pub(crate) fn new(registry: &mut Registry) -> Self {
-        let all = Self::default();
-        for (name, help, counter) in [
-            ("runs", "Finished runs of retention", &all.runs),
-            ("failures", "Scheduled runs that failed", &all.failures),
-            ("removed_tags", "Tags that no rule kept", &all.removed),
-            ("restored_tags", "Restored tags", &all.restored),
-        ] {
-            registry.register(format!("roadstead_retention_{name}"), help, counter.clone());
+        Self {
+            runs: registry.add("roadstead_retention_runs", "Finished runs of retention"),
+            failures: registry.add("roadstead_retention_failures", "Scheduled runs that failed"),
+            removed: registry.add("roadstead_retention_removed_tags", "Tags that no rule kept"),
+            restored: registry.add("roadstead_retention_restored_tags", "Restored tags"),
+            waiting: registry.add(
+                "roadstead_retention_waiting_tags",
+                "Tags whose removal waits for a confirmation",
+            ),
+            used: registry.add("roadstead_quota_used_bytes", "Bytes at the last count"),
+            limit: registry.add("roadstead_quota_limit_bytes", "Bytes that a quota allows"),
+            refusals: registry.add(
+                "roadstead_quota_refusals",
+                "Manifests and uploads that a quota refused",
+            ),
         }
-        registry.register(
-            "roadstead_retention_waiting_tags",
-            "Tags whose removal waits for a confirmation",
-            all.waiting.clone(),
-        );
-        for (name, help, gauge) in [
-            ("used_bytes", "Bytes at the last count", &all.used),
-            ("limit_bytes", "Bytes that a quota allows", &all.limit),
-        ] {
-            registry.register(format!("roadstead_quota_{name}"), help, gauge.clone());
-        }
-        registry.register(
-            "roadstead_quota_refusals",
-            "Manifests and uploads that a quota refused",
-            all.refusals.clone(),
-        );
-        all
     }
 
     pub fn ran(&self) {
@@ -67,20 +58,17 @@ impl RetentionMetrics {
     }
 
     pub fn set_waiting(&self, tags: usize) {
-        self.waiting.set(i64::try_from(tags).unwrap_or(i64::MAX));
+        self.waiting.set(gauge_value(tags));
     }
 
     pub fn set_quota(&self, prefix: &str, used: u64, limit: u64) {
-        let prefix = Escaped::new(prefix);
-        let labels = QuotaLabels { prefix };
-        for (family, bytes) in [(&self.used, used), (&self.limit, limit)] {
-            let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
-            family.get_or_create(&labels).set(bytes);
-        }
+        let labels = labels(&[("prefix", prefix)]);
+        self.used.get_or_create(&labels).set(gauge_value(used));
+        self.limit.get_or_create(&labels).set(gauge_value(limit));
     }
 
     pub fn quota_refused(&self, prefix: &str) {
-        let prefix = Escaped::new(prefix);
-        self.refusals.get_or_create(&QuotaLabels { prefix }).inc();
+        let labels = labels(&[("prefix", prefix)]);
+        self.refusals.get_or_create(&labels).inc();
     }
 }

@@ -8,8 +8,9 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 
-use super::http::Histograms;
+use super::Metrics;
 use super::labels::{ActionLabels, CacheBackend, CacheEvent, KindLabels, OperationLabels};
+use super::registration::{Histograms, Register as _, gauge_value};
 
 /// Seconds; the default buckets of Prometheus' client for Go, which the CNCF registry uses for everything but HTTP.
 const DURATIONS: [f64; 11] = [
@@ -38,127 +39,103 @@ pub(crate) struct StorageMetrics {
 
 impl StorageMetrics {
     pub(crate) fn new(registry: &mut Registry) -> Self {
-        let storage = Self {
-            actions: Histograms::new_with_constructor(durations),
-            lookups: Family::default(),
-            requests: Counter::default(),
-            hits: Counter::default(),
-            errors: Counter::default(),
-            redis: Histograms::new_with_constructor(durations),
-            memory: Histograms::new_with_constructor(durations),
-            redis_up: Gauge::default(),
-            cached_bytes: Gauge::default(),
-            evicted: Gauge::default(),
-        };
-        storage.register_own(registry);
-        registry.register(
-            "registry_storage_action_seconds",
-            "The number of seconds that the storage action takes",
-            storage.actions.clone(),
-        );
-        registry.register(
-            "registry_storage_cache",
-            "The number of cache request received",
-            storage.lookups.clone(),
-        );
-        for (name, help, counter) in [
-            (
-                "registry_storage_cache_requests",
-                "The number of cache request received",
-                &storage.requests,
-            ),
-            (
-                "registry_storage_cache_hits",
-                "The number of cache request received",
-                &storage.hits,
-            ),
-            (
-                "registry_storage_cache_errors",
-                "The number of cache request errors",
-                &storage.errors,
-            ),
-        ] {
-            registry.register(name, help, counter.clone());
-        }
-        registry.register(
-            "registry_storage_cache_redis_seconds",
-            "Number of seconds taken by redis",
-            storage.redis.clone(),
-        );
-        registry.register(
-            "registry_storage_cache_memory_seconds",
-            "Number of seconds taken by the cache in memory",
-            storage.memory.clone(),
-        );
-        storage
-    }
-
-    /// Metrics that the CNCF registry lacks.
-    fn register_own(&self, registry: &mut Registry) {
-        for (name, help, gauge) in [
-            (
+        Self {
+            redis_up: registry.add(
                 "roadstead_cache_redis_up",
                 "1 while the cache uses Redis, 0 without Redis or after failures",
-                &self.redis_up,
             ),
-            (
-                "roadstead_cache_bytes",
-                "Bytes of the cache in memory",
-                &self.cached_bytes,
-            ),
-            (
+            cached_bytes: registry.add("roadstead_cache_bytes", "Bytes of the cache in memory"),
+            evicted: registry.add(
                 "roadstead_cache_evictions",
                 "Evictions from the cache in memory since the start",
-                &self.evicted,
             ),
-        ] {
-            registry.register(name, help, gauge.clone());
+            actions: registry.add_with(
+                "registry_storage_action_seconds",
+                "The number of seconds that the storage action takes",
+                Histograms::new_with_constructor(durations),
+            ),
+            lookups: registry.add(
+                "registry_storage_cache",
+                "The number of cache request received",
+            ),
+            requests: registry.add(
+                "registry_storage_cache_requests",
+                "The number of cache request received",
+            ),
+            hits: registry.add(
+                "registry_storage_cache_hits",
+                "The number of cache request received",
+            ),
+            errors: registry.add(
+                "registry_storage_cache_errors",
+                "The number of cache request errors",
+            ),
+            redis: registry.add_with(
+                "registry_storage_cache_redis_seconds",
+                "Number of seconds taken by redis",
+                Histograms::new_with_constructor(durations),
+            ),
+            memory: registry.add_with(
+                "registry_storage_cache_memory_seconds",
+                "Number of seconds taken by the cache in memory",
+                Histograms::new_with_constructor(durations),
+            ),
         }
     }
+}
 
-    pub(crate) fn redis_up(&self, up: bool) {
-        self.redis_up.set(i64::from(up));
+impl Metrics {
+    /// Records a storage operation. `action` is one of the CNCF registry's names, such as `GetContent`.
+    pub fn storage_action(&self, driver: &'static str, action: &'static str, took: Duration) {
+        let labels = ActionLabels { action, driver };
+        let actions = self.0.storage.actions.get_or_create(&labels);
+        actions.observe(took.as_secs_f64());
     }
 
-    pub(crate) fn set_size(&self, bytes: usize, evicted: u64) {
-        self.cached_bytes
-            .set(i64::try_from(bytes).unwrap_or(i64::MAX));
-        self.evicted.set(i64::try_from(evicted).unwrap_or(i64::MAX));
-    }
-
-    pub(crate) fn action(&self, driver: &'static str, action: &'static str, took: Duration) {
-        self.actions
-            .get_or_create(&ActionLabels { action, driver })
-            .observe(took.as_secs_f64());
-    }
-
-    pub(crate) fn lookup(&self, event: CacheEvent) {
-        self.requests.inc();
+    /// Counts a lookup in the descriptor cache.
+    pub fn cache_requested(&self, event: CacheEvent) {
+        let storage = &self.0.storage;
+        storage.requests.inc();
         let name = match event {
             CacheEvent::Hit => {
-                self.hits.inc();
+                storage.hits.inc();
                 "Hit"
             }
             CacheEvent::Miss => "Miss",
             CacheEvent::Error => {
-                self.errors.inc();
+                storage.errors.inc();
                 "Error"
             }
         };
-        for name in ["Request", name] {
-            self.lookups
-                .get_or_create(&KindLabels { r#type: name })
-                .inc();
+        for r#type in ["Request", name] {
+            storage.lookups.get_or_create(&KindLabels { r#type }).inc();
         }
     }
 
-    pub(crate) fn took(&self, cache: CacheBackend, operation: &'static str, took: Duration) {
+    /// Records an operation of a descriptor cache. `operation` is one of the CNCF registry's names, such as `Stat`.
+    pub fn observe_cache_operation(
+        &self,
+        cache: CacheBackend,
+        operation: &'static str,
+        took: Duration,
+    ) {
         let operations = match cache {
-            CacheBackend::Redis => &self.redis,
-            CacheBackend::Memory => &self.memory,
+            CacheBackend::Redis => &self.0.storage.redis,
+            CacheBackend::Memory => &self.0.storage.memory,
         };
         operations
             .get_or_create(&OperationLabels { operation })
             .observe(took.as_secs_f64());
+    }
+
+    /// Whether the cache uses its Redis now.
+    pub fn cache_redis_up(&self, up: bool) {
+        self.0.storage.redis_up.set(up.into());
+    }
+
+    /// The size of the cache in memory, and its evictions since the start.
+    pub fn set_cache_size(&self, bytes: usize, evicted: u64) {
+        self.0.storage.cached_bytes.set(gauge_value(bytes));
+        self.0.storage.evicted.set(gauge_value(evicted));
     }
 }

@@ -4,6 +4,7 @@ mod monitoring;
 mod parser;
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 use std::time::UNIX_EPOCH;
 
 use ::http::StatusCode;

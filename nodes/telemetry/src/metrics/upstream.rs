@@ -7,24 +7,24 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-use super::labels::{
-    Escaped, MirrorLabels, UnmanagedLabels, UpstreamLabels, UpstreamResult, UpstreamResultLabels,
-};
+use super::Metrics;
+use super::labels::{Labels, UpstreamResult, labels};
+use super::registration::{Register as _, gauge_value};
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct UpstreamFamilies {
-    requests: Family<UpstreamResultLabels, Counter>,
-    remaining: Family<UpstreamLabels, Gauge>,
-    hits: Family<UpstreamLabels, Counter>,
-    misses: Family<UpstreamLabels, Counter>,
-    served_bytes: Family<UpstreamLabels, Counter>,
-    fetched_bytes: Family<UpstreamLabels, Counter>,
-    images: Family<MirrorLabels, Gauge>,
-    bytes: Family<MirrorLabels, Gauge>,
-    limit: Family<MirrorLabels, Gauge>,
-    unmanaged: Family<UnmanagedLabels, Gauge>,
-    evicted_images: Family<MirrorLabels, Counter>,
-    evicted_bytes: Family<MirrorLabels, Counter>,
+    requests: Family<Labels, Counter>,
+    remaining: Family<Labels, Gauge>,
+    hits: Family<Labels, Counter>,
+    misses: Family<Labels, Counter>,
+    served_bytes: Family<Labels, Counter>,
+    fetched_bytes: Family<Labels, Counter>,
+    images: Family<Labels, Gauge>,
+    bytes: Family<Labels, Gauge>,
+    limit: Family<Labels, Gauge>,
+    unmanaged: Family<Labels, Gauge>,
+    evicted_images: Family<Labels, Counter>,
+    evicted_bytes: Family<Labels, Counter>,
 }
 
 /// The space of a mirror.
@@ -41,142 +41,20 @@ pub struct MirrorSpace {
 
 impl UpstreamFamilies {
     pub(super) fn new(registry: &mut Registry) -> Self {
-        let families = Self::default();
-        registry.register(
-            "roadstead_mirror_requests",
-            "Requests to a mirrored registry",
-            families.requests.clone(),
-        );
-        registry.register(
-            "roadstead_mirror_pulls_remaining",
-            "Pulls that a mirrored registry still allows, by its last response",
-            families.remaining.clone(),
-        );
-        registry.register(
-            "roadstead_mirror_unmanaged_images",
-            "Images below a mirror that no mirror is known to have fetched, and that are never evicted",
-            families.unmanaged.clone(),
-        );
-        families.register_traffic(registry);
-        families.register_space(registry);
-        families
-    }
-
-    fn register_traffic(&self, registry: &mut Registry) {
-        for (name, help, counter) in [
-            (
-                "roadstead_mirror_hits",
-                "Manifests and blobs that clients got from the cache of a mirror",
-                &self.hits,
-            ),
-            (
-                "roadstead_mirror_misses",
-                "Manifests and blobs that were not cached when a client pulled them",
-                &self.misses,
-            ),
-            (
-                "roadstead_mirror_served_bytes",
-                "Bytes of the manifests and blobs that clients pulled from a mirror",
-                &self.served_bytes,
-            ),
-            (
-                "roadstead_mirror_fetched_bytes",
-                "Bytes received from a mirrored registry",
-                &self.fetched_bytes,
-            ),
-        ] {
-            registry.register(name, help, counter.clone());
-        }
-    }
-
-    fn register_space(&self, registry: &mut Registry) {
-        for (name, help, gauge) in [
-            (
-                "roadstead_mirror_cached_images",
-                "Images that a mirror keeps",
-                &self.images,
-            ),
-            (
-                "roadstead_mirror_cached_bytes",
-                "Bytes of the images that a mirror keeps",
-                &self.bytes,
-            ),
-            (
-                "roadstead_mirror_limit_bytes",
-                "Bytes that a mirror may keep",
-                &self.limit,
-            ),
-        ] {
-            registry.register(name, help, gauge.clone());
-        }
-        for (name, help, counter) in [
-            (
-                "roadstead_mirror_evicted_images",
-                "Images that were evicted from a mirror",
-                &self.evicted_images,
-            ),
-            (
-                "roadstead_mirror_evicted_bytes",
-                "Bytes that were evicted from a mirror",
-                &self.evicted_bytes,
-            ),
-        ] {
-            registry.register(name, help, counter.clone());
-        }
-    }
-
-    pub(super) fn set_space(&self, mirror: &str, url: &str, space: MirrorSpace) {
-        let labels = MirrorLabels {
-            mirror: Escaped::new(mirror),
-            registry: Escaped::new(url),
-        };
-        let set = |gauge: &Family<MirrorLabels, Gauge>, value: u64| {
-            let value = i64::try_from(value).unwrap_or(i64::MAX);
-            gauge.get_or_create(&labels).set(value);
-        };
-        set(&self.images, space.images);
-        set(&self.bytes, space.bytes);
-        if let Some(limit) = space.limit {
-            set(&self.limit, limit);
-        }
-        for (counter, value) in [
-            (&self.evicted_images, space.evicted_images),
-            (&self.evicted_bytes, space.evicted_bytes),
-        ] {
-            let counter = counter.get_or_create(&labels);
-            counter.inner().store(value, Ordering::Relaxed);
-        }
-    }
-
-    pub(super) fn set_unmanaged(&self, repositories: &[(&str, u64)]) {
-        self.unmanaged.clear();
-        for (repository, images) in repositories {
-            let repository = Escaped::new(repository);
-            let gauge = self
-                .unmanaged
-                .get_or_create(&UnmanagedLabels { repository });
-            gauge.set(i64::try_from(*images).unwrap_or(i64::MAX));
-        }
-    }
-
-    pub(super) fn upstream(&self, url: &str) -> UpstreamMetrics {
-        let labels = UpstreamLabels {
-            registry: Escaped::new(url),
-        };
-        let metrics = UpstreamMetrics {
-            hits: self.hits.get_or_create(&labels).clone(),
-            misses: self.misses.get_or_create(&labels).clone(),
-            served_bytes: self.served_bytes.get_or_create(&labels).clone(),
-            fetched_bytes: self.fetched_bytes.get_or_create(&labels).clone(),
-            requests: self.requests.clone(),
-            remaining: self.remaining.clone(),
-            registry: Escaped::new(url),
-        };
-        // From the start, so that a rate begins at zero.
-        for result in UpstreamResult::ALL {
-            drop(metrics.requests.get_or_create(&metrics.labels(result)));
-        }
-        metrics
+        Self {
+requests: registry.add("roadstead_mirror_requests", "Requests to a mirrored registry"),
+remaining: registry.add("roadstead_mirror_pulls_remaining", "Pulls that a mirrored registry still allows, by its last response"),
+unmanaged: registry.add("roadstead_mirror_unmanaged_images", "Images below a mirror that no mirror is known to have fetched, and that are never evicted"),
+hits: registry.add("roadstead_mirror_hits", "Manifests and blobs that clients got from the cache of a mirror"),
+misses: registry.add("roadstead_mirror_misses", "Manifests and blobs that were not cached when a client pulled them"),
+served_bytes: registry.add("roadstead_mirror_served_bytes", "Bytes of the manifests and blobs that clients pulled from a mirror"),
+fetched_bytes: registry.add("roadstead_mirror_fetched_bytes", "Bytes received from a mirrored registry"),
+images: registry.add("roadstead_mirror_cached_images", "Images that a mirror keeps"),
+bytes: registry.add("roadstead_mirror_cached_bytes", "Bytes of the images that a mirror keeps"),
+limit: registry.add("roadstead_mirror_limit_bytes", "Bytes that a mirror may keep"),
+evicted_images: registry.add("roadstead_mirror_evicted_images", "Images that were evicted from a mirror"),
+evicted_bytes: registry.add("roadstead_mirror_evicted_bytes", "Bytes that were evicted from a mirror"),
+}
     }
 }
 
@@ -187,17 +65,14 @@ pub struct UpstreamMetrics {
     misses: Counter,
     served_bytes: Counter,
     fetched_bytes: Counter,
-    requests: Family<UpstreamResultLabels, Counter>,
-    remaining: Family<UpstreamLabels, Gauge>,
-    registry: Escaped,
+    requests: Family<Labels, Counter>,
+    remaining: Family<Labels, Gauge>,
+    url: String,
 }
 
 impl UpstreamMetrics {
-    fn labels(&self, result: UpstreamResult) -> UpstreamResultLabels {
-        UpstreamResultLabels {
-            registry: self.registry.clone(),
-            result,
-        }
+    fn labels(&self, result: UpstreamResult) -> Labels {
+        labels(&[("registry", &self.url), ("result", result.name())])
     }
 
     /// Counts a manifest or a blob that a client pulls.
@@ -219,8 +94,61 @@ impl UpstreamMetrics {
 
     /// The pulls that the registry still allows.
     pub fn set_remaining(&self, pulls: u64) {
-        let registry = self.registry.clone();
-        let remaining = self.remaining.get_or_create(&UpstreamLabels { registry });
-        remaining.set(i64::try_from(pulls).unwrap_or(i64::MAX));
+        let labels = labels(&[("registry", &self.url)]);
+        let remaining = self.remaining.get_or_create(&labels);
+        remaining.set(gauge_value(pulls));
+    }
+}
+
+impl Metrics {
+    /// The metrics of a mirrored registry, by its URL without a password.
+    pub fn upstream(&self, url: &str) -> UpstreamMetrics {
+        let (all, registry) = (&self.0.upstreams, labels(&[("registry", url)]));
+        let metrics = UpstreamMetrics {
+            hits: all.hits.get_or_create_owned(&registry),
+            misses: all.misses.get_or_create_owned(&registry),
+            served_bytes: all.served_bytes.get_or_create_owned(&registry),
+            fetched_bytes: all.fetched_bytes.get_or_create_owned(&registry),
+            requests: all.requests.clone(),
+            remaining: all.remaining.clone(),
+            url: url.to_owned(),
+        };
+        // From the start, so that a rate begins at zero.
+        for result in UpstreamResult::ALL {
+            drop(metrics.requests.get_or_create(&metrics.labels(result)));
+        }
+        metrics
+    }
+
+    /// The space of a mirror, by the path of its repositories and the URL of the mirrored registry.
+    pub fn set_mirror_space(&self, mirror: &str, url: &str, space: MirrorSpace) {
+        let all = &self.0.upstreams;
+        // The path is empty for `proxy`.
+        let labels = labels(&[("mirror", mirror), ("registry", url)]);
+        let set = |gauge: &Family<Labels, Gauge>, value: u64| {
+            gauge.get_or_create(&labels).set(gauge_value(value));
+        };
+        set(&all.images, space.images);
+        set(&all.bytes, space.bytes);
+        if let Some(limit) = space.limit {
+            set(&all.limit, limit);
+        }
+        for (counter, value) in [
+            (&all.evicted_images, space.evicted_images),
+            (&all.evicted_bytes, space.evicted_bytes),
+        ] {
+            let counter = counter.get_or_create(&labels);
+            counter.inner().store(value, Ordering::Relaxed);
+        }
+    }
+
+    /// All repositories below mirrors that have content which no mirror fetched, with the number of such images.
+    pub fn set_unmanaged_images(&self, repositories: &[(&str, u64)]) {
+        let unmanaged = &self.0.upstreams.unmanaged;
+        unmanaged.clear();
+        for (repository, images) in repositories {
+            let labels = labels(&[("repository", repository)]);
+            unmanaged.get_or_create(&labels).set(gauge_value(*images));
+        }
     }
 }

@@ -4,6 +4,8 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
+use super::registration::{Register as _, gauge_value};
+
 /// Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct VerifyMetrics {
@@ -16,37 +18,25 @@ pub struct VerifyMetrics {
 
 impl VerifyMetrics {
     pub(crate) fn new(registry: &mut Registry) -> Self {
-        let all = Self::default();
-        for (name, help, counter) in [
-            ("runs", "Finished scheduled verifications", &all.runs),
-            (
-                "failures",
+        Self {
+            runs: registry.add("roadstead_verify_runs", "Finished scheduled verifications"),
+            failures: registry.add(
+                "roadstead_verify_failures",
                 "Scheduled verifications that could not check everything",
-                &all.failures,
             ),
-            (
-                "hashed_bytes",
+            hashed: registry.add(
+                "roadstead_verify_hashed_bytes",
                 "Bytes that scheduled verifications hashed",
-                &all.hashed,
             ),
-        ] {
-            registry.register(format!("roadstead_verify_{name}"), help, counter.clone());
-        }
-        for (name, help, gauge) in [
-            (
-                "damaged_blobs",
+            damaged: registry.add(
+                "roadstead_verify_damaged_blobs",
                 "Blobs and manifests that are known to be damaged",
-                &all.damaged,
             ),
-            (
-                "broken_references",
+            broken: registry.add(
+                "roadstead_verify_broken_references",
                 "Missing content and broken links at the last verification",
-                &all.broken,
             ),
-        ] {
-            registry.register(format!("roadstead_verify_{name}"), help, gauge.clone());
         }
-        all
     }
 
     pub fn ran(&self) {
@@ -62,11 +52,7 @@ impl VerifyMetrics {
     }
 
     pub fn set_damage(&self, damaged_blobs: usize, broken_references: usize) {
-        for (gauge, count) in [
-            (&self.damaged, damaged_blobs),
-            (&self.broken, broken_references),
-        ] {
-            gauge.set(i64::try_from(count).unwrap_or(i64::MAX));
-        }
+        self.damaged.set(gauge_value(damaged_blobs));
+        self.broken.set(gauge_value(broken_references));
     }
 }
