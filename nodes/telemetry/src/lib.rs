@@ -13,6 +13,7 @@ pub mod metrics;
 pub mod redact;
 pub mod request;
 pub mod startup;
+mod thread_queue;
 pub mod traces;
 
 pub use clock::{Clock, system_clock};

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use queue::LineQueue;
-pub(crate) use queue::{QueueLimits, QueueStage};
+pub(crate) use queue::QueueLimits;
 
 /// The maximum number of queued lines and bytes: about one second of a busy registry, and little enough to lose in a
 /// crash.

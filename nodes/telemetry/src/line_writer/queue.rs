@@ -1,11 +1,8 @@
 //! The queue of a line writer, bounded in lines and bytes.
-//!
-//! ```text
-//!   open ──finish──▶ finishing ──all written──▶ closed
-//! ```
 
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use crate::thread_queue::{Queued, ThreadQueue};
 
 /// The capacity of the queue.
 #[derive(Clone, Copy, Debug)]
@@ -14,35 +11,16 @@ pub(crate) struct QueueLimits {
     pub(crate) bytes: usize,
 }
 
-/// The stages of a queue with one reader.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum QueueStage {
-    Open,
-    /// Accepts nothing more, and still has entries.
-    Finishing,
-    /// The reader has stopped.
-    Closed,
-}
-
-impl QueueStage {
-    pub(crate) fn finish(&mut self) {
-        if *self == Self::Open {
-            *self = Self::Finishing;
-        }
-    }
-}
-
-#[derive(Debug)]
-struct QueuedLines {
-    stage: QueueStage,
-    lines: usize,
+#[derive(Debug, Default)]
+struct Lines {
+    count: usize,
     text: String,
     /// The writer is busy and checks the queue again afterwards. It needs no wake-up, which would cost a system call
     /// per line.
     is_writing: bool,
 }
 
-impl QueuedLines {
+impl Lines {
     fn is_all_written(&self) -> bool {
         self.text.is_empty() && !self.is_writing
     }
@@ -52,46 +30,30 @@ impl QueuedLines {
 #[derive(Debug)]
 pub(crate) struct LineQueue {
     limits: QueueLimits,
-    queued: Mutex<QueuedLines>,
-    /// Signalled when there is a line to write, or the queue is closing.
-    more: Condvar,
-    /// Signalled when all lines are written.
-    done: Condvar,
+    queue: ThreadQueue<Lines>,
 }
 
 impl LineQueue {
     pub(crate) fn new(limits: QueueLimits) -> Self {
-        Self {
-            limits,
-            queued: Mutex::new(QueuedLines {
-                stage: QueueStage::Open,
-                lines: 0,
-                text: String::new(),
-                is_writing: false,
-            }),
-            more: Condvar::new(),
-            done: Condvar::new(),
-        }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, QueuedLines> {
-        self.queued.lock().unwrap_or_else(PoisonError::into_inner)
+        let queue = ThreadQueue::new(Lines::default());
+        Self { limits, queue }
     }
 
     /// Adds a line. False if the queue is full or closing.
     pub(crate) fn push(&self, line: &str) -> bool {
-        let mut queued = self.lock();
+        let mut queued = self.queue.lock();
+        let (is_open, lines) = (queued.is_open(), &mut queued.work);
         let fits =
-            queued.lines < self.limits.lines && queued.text.len() + line.len() <= self.limits.bytes;
-        if queued.stage != QueueStage::Open || !fits {
+            lines.count < self.limits.lines && lines.text.len() + line.len() <= self.limits.bytes;
+        if !is_open || !fits {
             return false;
         }
-        queued.lines += 1;
-        queued.text.push_str(line);
-        let is_awake = queued.is_writing || queued.lines > 1;
+        lines.count += 1;
+        lines.text.push_str(line);
+        let is_awake = lines.is_writing || lines.count > 1;
         drop(queued);
         if !is_awake {
-            self.more.notify_one();
+            self.queue.more.notify_one();
         }
         true
     }
@@ -99,47 +61,36 @@ impl LineQueue {
     /// Confirms the previous batch, then waits for lines and returns all of them with their number. `None` once the
     /// queue is closed. `capacity` is reserved for the next batch.
     pub(crate) fn next(&self, capacity: usize) -> Option<(String, usize)> {
-        let mut queued = self.lock();
-        queued.is_writing = false;
-        if queued.is_all_written() {
-            self.done.notify_all();
+        let mut queued = self.queue.lock();
+        queued.work.is_writing = false;
+        if queued.work.is_all_written() {
+            self.queue.done.notify_all();
         }
-        let mut queued = self
-            .more
-            .wait_while(queued, |queued| {
-                queued.stage == QueueStage::Open && queued.text.is_empty()
-            })
-            .unwrap_or_else(PoisonError::into_inner);
-        if queued.text.is_empty() {
-            queued.stage = QueueStage::Closed;
-            self.done.notify_all();
+        let is_idle = |queued: &mut Queued<Lines>| queued.is_open() && queued.work.text.is_empty();
+        self.queue.more.wait_while(&mut queued, is_idle);
+        let lines = &mut queued.work;
+        if lines.text.is_empty() {
+            drop(queued);
+            self.queue.close();
             return None;
         }
-        queued.is_writing = true;
-        let text = std::mem::replace(&mut queued.text, String::with_capacity(capacity));
-        Some((text, std::mem::take(&mut queued.lines)))
+        lines.is_writing = true;
+        let text = std::mem::replace(&mut lines.text, String::with_capacity(capacity));
+        Some((text, std::mem::take(&mut lines.count)))
     }
 
     /// Waits until all lines are written. Returns whether they were in time.
-    pub(crate) fn flush(&self, patience: Duration) -> bool {
-        let (queued, _) = self
+    pub(crate) fn flush(&self, timeout: Duration) -> bool {
+        let mut queued = self.queue.lock();
+        let is_busy = |queued: &mut Queued<Lines>| !queued.work.is_all_written();
+        self.queue
             .done
-            .wait_timeout_while(self.lock(), patience, |queued| !queued.is_all_written())
-            .unwrap_or_else(PoisonError::into_inner);
-        queued.is_all_written()
+            .wait_while_for(&mut queued, is_busy, timeout);
+        queued.work.is_all_written()
     }
 
     /// Accepts no more lines, and waits until the writer has finished. Returns whether it has in time.
-    pub(crate) fn finish(&self, patience: Duration) -> bool {
-        let mut queued = self.lock();
-        queued.stage.finish();
-        self.more.notify_one();
-        let (queued, _) = self
-            .done
-            .wait_timeout_while(queued, patience, |queued| {
-                queued.stage != QueueStage::Closed
-            })
-            .unwrap_or_else(PoisonError::into_inner);
-        queued.stage == QueueStage::Closed
+    pub(crate) fn finish(&self, timeout: Duration) -> bool {
+        self.queue.finish(timeout).is_closed()
     }
 }

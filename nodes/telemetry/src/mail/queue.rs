@@ -1,23 +1,17 @@
 //! The queue of a mail sender.
-//!
-//! ```text
-//!   open ──finish──▶ finishing ──all sent, or given up──▶ closed
-//! ```
 
 use std::collections::VecDeque;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::message::MailMessage;
 use super::rate_limit::MailRateLimit;
-use crate::line_writer::QueueStage;
+use crate::thread_queue::{Queued, ThreadQueue};
 
 /// The maximum number of queued mails: an hour of a failing server, or two megabytes.
 const CAPACITY: usize = 64;
 
 #[derive(Debug)]
 struct QueuedMails {
-    stage: QueueStage,
     rate: MailRateLimit,
     /// The sender may be sending the first one.
     mails: VecDeque<MailMessage>,
@@ -27,113 +21,81 @@ struct QueuedMails {
 
 /// Mails from many threads for one sender.
 #[derive(Debug)]
-pub(super) struct MailQueue {
-    queued: Mutex<QueuedMails>,
-    /// Signalled when there is a mail to send, or the queue is closing.
-    more: Condvar,
-    /// Signalled when the queue is closed.
-    closed: Condvar,
-}
+pub(super) struct MailQueue(ThreadQueue<QueuedMails>);
 
 impl MailQueue {
     pub(super) fn new(now: Instant) -> Self {
-        Self {
-            queued: Mutex::new(QueuedMails {
-                stage: QueueStage::Open,
-                rate: MailRateLimit::new(now),
-                mails: VecDeque::new(),
-                unmailed: 0,
-            }),
-            more: Condvar::new(),
-            closed: Condvar::new(),
-        }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, QueuedMails> {
-        self.queued.lock().unwrap_or_else(PoisonError::into_inner)
+        Self(ThreadQueue::new(QueuedMails {
+            rate: MailRateLimit::new(now),
+            mails: VecDeque::new(),
+            unmailed: 0,
+        }))
     }
 
     /// Whether a line may be mailed now. Counts it if not.
     pub(super) fn admits(&self, now: Instant) -> bool {
-        let mut queued = self.lock();
-        let admitted = queued.stage == QueueStage::Open
-            && queued.mails.len() < CAPACITY
-            && queued.rate.admits(now);
+        let mut queued = self.0.lock();
+        let admitted =
+            queued.is_open() && queued.work.mails.len() < CAPACITY && queued.work.rate.admits(now);
         if !admitted {
-            queued.unmailed += 1;
+            queued.work.unmailed += 1;
         }
         admitted
     }
 
     /// Queues the mail for an admitted line.
     pub(super) fn push(&self, message: MailMessage) {
-        let mut queued = self.lock();
-        if queued.stage == QueueStage::Open {
-            queued.mails.push_back(message);
+        let mut queued = self.0.lock();
+        if queued.is_open() {
+            queued.work.mails.push_back(message);
         } else {
-            queued.unmailed += 1;
+            queued.work.unmailed += 1;
         }
         drop(queued);
-        self.more.notify_one();
+        self.0.more.notify_one();
     }
 
     /// Waits for a mail, and returns it with the number of lines that were not mailed. The mail stays in the queue
     /// until [`sent`](Self::sent) or [`lost`](Self::lost). `None` when all are sent and the queue is closing.
     pub(super) fn next(&self) -> Option<(MailMessage, u64)> {
-        let queued = self
-            .more
-            .wait_while(self.lock(), |queued| {
-                queued.stage == QueueStage::Open && queued.mails.is_empty()
-            })
-            .unwrap_or_else(PoisonError::into_inner);
-        let message = queued.mails.front()?.clone();
-        Some((message, queued.unmailed))
+        let mut queued = self.0.lock();
+        let is_idle = |it: &mut Queued<QueuedMails>| it.is_open() && it.work.mails.is_empty();
+        self.0.more.wait_while(&mut queued, is_idle);
+        Some((queued.work.mails.front()?.clone(), queued.work.unmailed))
     }
 
     /// Removes the mail, which reported this many lines.
     pub(super) fn sent(&self, reported: u64) {
-        let mut queued = self.lock();
-        queued.mails.pop_front();
-        queued.unmailed = queued.unmailed.saturating_sub(reported);
+        let mut queued = self.0.lock();
+        queued.work.mails.pop_front();
+        queued.work.unmailed = queued.work.unmailed.saturating_sub(reported);
     }
 
     /// Removes a mail that the server rejects for good.
     pub(super) fn lost(&self) {
-        let mut queued = self.lock();
-        queued.mails.pop_front();
-        queued.unmailed += 1;
+        let mut queued = self.0.lock();
+        queued.work.mails.pop_front();
+        queued.work.unmailed += 1;
     }
 
     /// Waits before a retry. False if the queue is closing: no more retries.
     pub(super) fn pause(&self, pause: Duration) -> bool {
-        let (queued, _) = self
+        let mut queued = self.0.lock();
+        self.0
             .more
-            .wait_timeout_while(self.lock(), pause, |queued| {
-                queued.stage == QueueStage::Open
-            })
-            .unwrap_or_else(PoisonError::into_inner);
-        queued.stage == QueueStage::Open
+            .wait_while_for(&mut queued, |it| it.is_open(), pause);
+        queued.is_open()
     }
 
     /// The sender has stopped.
     pub(super) fn close(&self) {
-        self.lock().stage = QueueStage::Closed;
-        self.closed.notify_all();
+        self.0.close();
     }
 
     /// Accepts no more mails, and waits up to `patience` until the sender has finished. Returns the number of unsent
     /// mails.
     pub(super) fn finish(&self, patience: Duration) -> u64 {
-        let mut queued = self.lock();
-        queued.stage.finish();
-        self.more.notify_one();
-        let (queued, _) = self
-            .closed
-            .wait_timeout_while(queued, patience, |queued| {
-                queued.stage != QueueStage::Closed
-            })
-            .unwrap_or_else(PoisonError::into_inner);
-        queued.mails.len() as u64
+        self.0.finish(patience).work.mails.len() as u64
     }
 }
 
@@ -171,8 +133,8 @@ mod tests {
                 queue.push(MailMessage::default());
             }
         }
-        assert_eq!(queue.lock().mails.len(), CAPACITY);
-        assert_eq!(queue.lock().unmailed, 2 * CAPACITY as u64);
+        assert_eq!(queue.0.lock().work.mails.len(), CAPACITY);
+        assert_eq!(queue.0.lock().work.unmailed, 2 * CAPACITY as u64);
         assert_eq!(
             queue.finish(Duration::ZERO),
             CAPACITY as u64,
