@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use redb::backends::InMemoryBackend;
-use redb::{Database, ReadableDatabase as _, ReadableTable, TableDefinition};
+use redb::{Database, ReadableDatabase as _, ReadableTable as _, TableDefinition};
 use roadstead_machine::{FormatError, LogEntry, Machine, decode_entry, encode_entry};
 
 use crate::private_file::open_private;
@@ -36,11 +36,10 @@ pub(crate) enum JournalError {
     Database(Box<redb::Error>),
     #[error("another process has it open")]
     InUse,
-    #[error("{what}: {source}")]
-    Format {
-        what: &'static str,
-        source: FormatError,
-    },
+    #[error("snapshot: {0}")]
+    Snapshot(#[source] FormatError),
+    #[error("log entry: {0}")]
+    Entry(#[source] FormatError),
 }
 
 impl<E: Into<redb::Error>> From<E> for JournalError {
@@ -76,16 +75,31 @@ impl Journal {
             begin.open_table(SNAPSHOT)?;
             begin.commit()?;
         }
-        let loaded = load(&database)?;
-        Ok((
-            Self {
-                database,
-                next: loaded.next,
-                since_snapshot: loaded.since_snapshot,
-                snapshot: loaded.snapshot,
-            },
-            loaded.machine,
-        ))
+        let mut journal = Self {
+            database,
+            next: 0,
+            since_snapshot: 0,
+            snapshot: 0,
+        };
+        let machine = journal.replay()?;
+        Ok((journal, machine))
+    }
+
+    fn replay(&mut self) -> Result<Machine, JournalError> {
+        let read = self.database.begin_read()?;
+        let mut machine = Machine::default();
+        if let Some((index, bytes)) = read.open_table(SNAPSHOT)?.last()? {
+            machine = Machine::decode(bytes.value()).map_err(JournalError::Snapshot)?;
+            self.next = index.value();
+            self.snapshot = bytes.value().len() as u64;
+        }
+        for item in read.open_table(LOG)?.range(self.next..)? {
+            let (index, bytes) = item?;
+            machine.apply(decode_entry(bytes.value()).map_err(JournalError::Entry)?);
+            self.next = index.value() + 1;
+            self.since_snapshot += bytes.value().len() as u64;
+        }
+        Ok(machine)
     }
 
     /// Appends entries; they are durable when it returns.
@@ -95,10 +109,7 @@ impl Journal {
         {
             let mut log = write.open_table(LOG)?;
             for entry in entries {
-                let bytes = encode_entry(entry).map_err(|source| JournalError::Format {
-                    what: "log entry",
-                    source,
-                })?;
+                let bytes = encode_entry(entry).map_err(JournalError::Entry)?;
                 log.insert(next, bytes.as_slice())?;
                 next += 1;
                 appended += bytes.len() as u64;
@@ -115,10 +126,7 @@ impl Journal {
         if self.since_snapshot < SNAPSHOT_EVERY.max(self.snapshot) {
             return Ok(());
         }
-        let bytes = machine.encode().map_err(|source| JournalError::Format {
-            what: "snapshot",
-            source,
-        })?;
+        let bytes = machine.encode().map_err(JournalError::Snapshot)?;
         let write = self.database.begin_write()?;
         {
             let mut snapshot = write.open_table(SNAPSHOT)?;
@@ -147,44 +155,4 @@ fn copy_of(path: &Path) -> std::io::Result<InMemoryBackend> {
     redb::StorageBackend::set_len(&copy, content.len() as u64)?;
     redb::StorageBackend::write(&copy, 0, &content)?;
     Ok(copy)
-}
-
-/// The contents of a log.
-struct ReplayedLog {
-    machine: Machine,
-    next: u64,
-    since_snapshot: u64,
-    snapshot: u64,
-}
-
-fn load(database: &Database) -> Result<ReplayedLog, JournalError> {
-    let read = database.begin_read()?;
-    let mut loaded = match read.open_table(SNAPSHOT)?.last()? {
-        None => ReplayedLog {
-            machine: Machine::default(),
-            next: 0,
-            since_snapshot: 0,
-            snapshot: 0,
-        },
-        Some((index, bytes)) => ReplayedLog {
-            machine: Machine::decode(bytes.value()).map_err(|source| JournalError::Format {
-                what: "snapshot",
-                source,
-            })?,
-            next: index.value(),
-            since_snapshot: 0,
-            snapshot: bytes.value().len() as u64,
-        },
-    };
-    for item in read.open_table(LOG)?.range(loaded.next..)? {
-        let (index, bytes) = item?;
-        let entry = decode_entry(bytes.value()).map_err(|source| JournalError::Format {
-            what: "log entry",
-            source,
-        })?;
-        loaded.machine.apply(entry);
-        loaded.next = index.value() + 1;
-        loaded.since_snapshot += bytes.value().len() as u64;
-    }
-    Ok(loaded)
 }

@@ -62,10 +62,8 @@ pub fn read_state(path: &Path) -> Result<Vec<u8>, LogOpenError> {
     // Opening a missing file would create it.
     std::fs::metadata(path).map_err(|error| failed(error.into()))?;
     let (_journal, machine) = Journal::open(&LogLocation::File(path.to_owned())).map_err(failed)?;
-    machine.encode().map_err(|source| {
-        let what = "snapshot";
-        failed(JournalError::Format { what, source })
-    })
+    let state = machine.encode();
+    state.map_err(|source| failed(JournalError::Snapshot(source)))
 }
 
 /// A metadata service in this process.

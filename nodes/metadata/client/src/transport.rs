@@ -20,7 +20,7 @@ use tonic::transport::{Channel, Endpoint};
 use connect_failure::ConnectFailure;
 use refusal_stream::{RefusalStream, TlsRefusal};
 
-pub use accept::{AuthenticatedStream, Incoming, incoming};
+pub use accept::incoming;
 pub use connection::{Connect, MemberConnection, Transport};
 pub use identity::{ClusterIdentity, IdentityError, IdentityFiles, SHORTEST_SECRET};
 

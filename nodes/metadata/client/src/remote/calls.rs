@@ -9,7 +9,7 @@ use roadstead_machine::{
     SessionId, decode_access_tokens, decode_collection, decode_invalidated,
 };
 use roadstead_proto::metadata::v1 as wire;
-use tonic::{Status, Streaming};
+use tonic::{Response, Status, Streaming};
 
 use super::group_client::MemberClient;
 
@@ -50,24 +50,22 @@ pub(super) async fn unheld(
     Ok(unheld)
 }
 
-/// Joins a streamed response; `None` if it is empty.
-async fn joined<T>(
-    mut pieces: Streaming<T>,
-    content: fn(T) -> Vec<u8>,
-) -> Result<Option<Vec<u8>>, Status> {
-    let mut whole = Vec::new();
+/// Joins and decodes a streamed response; `None` if it is empty.
+async fn decoded<P, T>(
+    response: Response<Streaming<P>>,
+    content: fn(P) -> Vec<u8>,
+    decode: fn(&[u8]) -> Result<T, FormatError>,
+) -> Result<Option<T>, Status> {
+    let (mut pieces, mut whole) = (response.into_inner(), Vec::new());
     while let Some(piece) = pieces.message().await? {
         whole.extend(content(piece));
     }
-    Ok((!whole.is_empty()).then_some(whole))
+    let decoded = (!whole.is_empty()).then(|| decode(&whole)).transpose();
+    decoded.map_err(|error| Status::internal(error.to_string()))
 }
 
 fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
-}
-
-fn unreadable(error: &FormatError) -> Status {
-    Status::internal(error.to_string())
 }
 
 pub(super) async fn collection(
@@ -82,10 +80,8 @@ pub(super) async fn collection(
     });
     let wait = millis(wait);
     let request = wire::CollectionRequest { known, wait };
-    let pieces = member.collection(request).await?.into_inner();
-    let state = joined(pieces, |piece| piece.content).await?;
-    let state = state.map(|bytes| decode_collection(&bytes)).transpose();
-    state.map_err(|error| unreadable(&error))
+    let response = member.collection(request).await?;
+    decoded(response, |piece| piece.content, decode_collection).await
 }
 
 pub(super) async fn invalidations(
@@ -95,10 +91,8 @@ pub(super) async fn invalidations(
 ) -> Result<Option<InvalidationUpdate>, Status> {
     let wait = millis(wait);
     let request = wire::InvalidationsRequest { known, wait };
-    let pieces = member.invalidations(request).await?.into_inner();
-    let update = joined(pieces, |piece| piece.content).await?;
-    let update = update.map(|bytes| decode_invalidated(&bytes)).transpose();
-    update.map_err(|error| unreadable(&error))
+    let response = member.invalidations(request).await?;
+    decoded(response, |piece| piece.content, decode_invalidated).await
 }
 
 pub(super) async fn access_tokens(
@@ -108,8 +102,6 @@ pub(super) async fn access_tokens(
 ) -> Result<Option<AccessTokens>, Status> {
     let wait = millis(wait);
     let request = wire::AccessTokensRequest { known, wait };
-    let pieces = member.access_tokens(request).await?.into_inner();
-    let tokens = joined(pieces, |piece| piece.content).await?;
-    let tokens = tokens.map(|bytes| decode_access_tokens(&bytes)).transpose();
-    tokens.map_err(|error| unreadable(&error))
+    let response = member.access_tokens(request).await?;
+    decoded(response, |piece| piece.content, decode_access_tokens).await
 }

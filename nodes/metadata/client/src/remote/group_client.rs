@@ -113,6 +113,7 @@ impl GroupClient {
     fn member_client(&self, connection: MemberConnection) -> MemberClient {
         MetadataClient::with_interceptor(connection, ClusterHeader(self.cluster.get().cloned()))
             .max_decoding_message_size(MESSAGE_BYTES)
+            .max_encoding_message_size(MESSAGE_BYTES)
     }
 
     pub(super) fn members(&self) -> Vec<String> {
@@ -128,14 +129,7 @@ impl GroupClient {
     where
         F: Future<Output = Result<T, Status>>,
     {
-        let ask = |connection| {
-            ask(self
-                .member_client(connection)
-                .max_encoding_message_size(MESSAGE_BYTES))
-        };
-        self.try_until(budget, FIRST_TRY, ask)
-            .await
-            .map_err(|status| Unavailable::because(message_of(&status)))
+        self.call_long(budget, Duration::ZERO, ask).await
     }
 
     /// As [`Self::call`], for a call that the leader may hold open for `waits`.

@@ -1,18 +1,14 @@
 //! Accepts connections, and passes on those that authenticate themselves. Handshakes run concurrently.
 
 use std::io;
-use std::net::SocketAddr;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use futures::Stream;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
-use tonic::transport::server::Connected;
 
 use super::ClusterIdentity;
 use super::connect_failure::refusal;
@@ -26,14 +22,14 @@ const HANDSHAKES: usize = 128;
 /// Pause after a failed accept, for example without free descriptors.
 const RETRY_ACCEPT_AFTER: Duration = Duration::from_millis(100);
 
-/// Authenticated connections, for tonic to serve.
-#[derive(Debug)]
-pub struct Incoming(mpsc::Receiver<AuthenticatedStream>);
-
-/// Accepts on `listener` until the returned stream is dropped. Must be called in a runtime.
-pub fn incoming(listener: TcpListener, identity: &ClusterIdentity) -> Incoming {
+/// Authenticated connections, for tonic to serve. Accepts on `listener` until the returned stream is dropped. Must be
+/// called in a runtime.
+pub fn incoming(
+    listener: TcpListener,
+    identity: &ClusterIdentity,
+) -> impl Stream<Item = io::Result<TlsStream<TcpStream>>> + use<> {
     let (acceptor, auth) = (TlsAcceptor::from(identity.server()), identity.auth());
-    let (authenticated, incoming) = mpsc::channel(1);
+    let (authenticated, mut incoming) = mpsc::channel(1);
     tokio::spawn(async move {
         let permits = Arc::new(Semaphore::new(HANDSHAKES));
         while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
@@ -52,9 +48,7 @@ pub fn incoming(listener: TcpListener, identity: &ClusterIdentity) -> Incoming {
                 let reason = match handshake.await {
                     Ok(Ok(stream)) => {
                         drop(permit);
-                        let _stopped = authenticated
-                            .send(AuthenticatedStream { stream, peer })
-                            .await;
+                        let _stopped = authenticated.send(Ok(stream)).await;
                         return;
                     }
                     Ok(Err(error)) => refusal(&error, auth),
@@ -64,61 +58,10 @@ pub fn incoming(listener: TcpListener, identity: &ClusterIdentity) -> Incoming {
             });
         }
     });
-    Incoming(incoming)
+    futures::stream::poll_fn(move |context| incoming.poll_recv(context))
 }
 
 async fn handshake(stream: TcpStream, acceptor: &TlsAcceptor) -> io::Result<TlsStream<TcpStream>> {
     stream.set_nodelay(true)?;
     acceptor.accept(stream).await
-}
-
-impl futures::Stream for Incoming {
-    type Item = io::Result<AuthenticatedStream>;
-
-    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.0.poll_recv(context).map(|next| next.map(Ok))
-    }
-}
-
-/// A connection from a process of this cluster.
-#[derive(Debug)]
-pub struct AuthenticatedStream {
-    stream: TlsStream<TcpStream>,
-    peer: SocketAddr,
-}
-
-impl Connected for AuthenticatedStream {
-    type ConnectInfo = SocketAddr;
-
-    fn connect_info(&self) -> SocketAddr {
-        self.peer
-    }
-}
-
-impl AsyncRead for AuthenticatedStream {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_read(context, buffer)
-    }
-}
-
-impl AsyncWrite for AuthenticatedStream {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(context, bytes)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(context)
-    }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use futures::{Stream, stream};
 use roadstead_machine::{
-    CollectionStamp, Machine, NodeId, Session, SessionId, Timestamp, decode_command,
+    CollectionStamp, FormatError, Machine, NodeId, Session, SessionId, Timestamp, decode_command,
     encode_access_tokens, encode_collection, encode_invalidated, encode_nodes, encode_outcome,
     encode_session_status,
 };
@@ -73,6 +73,24 @@ impl MetadataService {
         let confirmed = self.reads.confirm().await;
         confirmed.map_err(|refusal| status_of(&refusal))?;
         Ok(self.store.read(read))
+    }
+
+    /// Waits for up to `wait` milliseconds while the caller knows the state. Then encodes it; empty if it is still known.
+    async fn changed(
+        &self,
+        wait: u64,
+        is_known: impl Fn(&Machine) -> bool + Send + Sync,
+        encode: fn(&Machine) -> Result<Vec<u8>, FormatError>,
+    ) -> Result<Vec<u8>, Status> {
+        // A follower refuses at once.
+        self.read(|_machine| ()).await?;
+        let until = Instant::now() + Duration::from_millis(wait).min(WAIT);
+        while self.store.read(&is_known) && Instant::now() < until {
+            sleep(LOOK_EVERY).await;
+        }
+        let found = self.read(|machine| (!is_known(machine)).then(|| encode(machine)));
+        let content = found.await?.transpose().map_err(internal)?;
+        Ok(content.unwrap_or_default())
     }
 }
 
@@ -277,19 +295,11 @@ impl Metadata for MetadataService {
             is_over: stamp.is_over,
             term: stamp.term,
         });
-        // A follower refuses at once.
-        self.read(|_machine| ()).await?;
-        let until = Instant::now() + Duration::from_millis(wait).min(WAIT);
         let is_known = |machine: &Machine| Some(machine.collection().stamp()) == known;
-        while self.store.read(is_known) && Instant::now() < until {
-            sleep(LOOK_EVERY).await;
-        }
-        let found = self
-            .read(|machine| (!is_known(machine)).then(|| encode_collection(machine.collection())));
-        let encoded = found.await?.transpose();
-        let content = encoded.map_err(internal)?;
-        Ok(in_pieces(&content.unwrap_or_default(), |content| {
-            wire::CollectionPiece { content }
+        let encode = |machine: &Machine| encode_collection(machine.collection());
+        let content = self.changed(wait, is_known, encode).await?;
+        Ok(in_pieces(&content, |content| wire::CollectionPiece {
+            content,
         }))
     }
 
@@ -322,19 +332,11 @@ impl Metadata for MetadataService {
         request: Request<wire::AccessTokensRequest>,
     ) -> Result<Response<Self::AccessTokensStream>, Status> {
         let wire::AccessTokensRequest { known, wait } = request.into_inner();
-        // A follower refuses at once.
-        self.read(|_machine| ()).await?;
-        let until = Instant::now() + Duration::from_millis(wait).min(WAIT);
         let is_known = |machine: &Machine| Some(machine.access_tokens().version()) == known;
-        while self.store.read(is_known) && Instant::now() < until {
-            sleep(LOOK_EVERY).await;
-        }
-        let found = self.read(|machine| {
-            (!is_known(machine)).then(|| encode_access_tokens(machine.access_tokens()))
-        });
-        let content = found.await?.transpose().map_err(internal)?;
-        Ok(in_pieces(&content.unwrap_or_default(), |content| {
-            wire::AccessTokensPiece { content }
+        let encode = |machine: &Machine| encode_access_tokens(machine.access_tokens());
+        let content = self.changed(wait, is_known, encode).await?;
+        Ok(in_pieces(&content, |content| wire::AccessTokensPiece {
+            content,
         }))
     }
 
