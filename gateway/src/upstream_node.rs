@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use roadstead_config::ExpectedStatus;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -96,12 +96,12 @@ impl UpstreamNode {
         self.takes_writes
             .store(info.takes_writes, Ordering::Relaxed);
         self.draining.store(info.draining, Ordering::Relaxed);
-        *lock(&self.expect) = info.expect;
+        *self.expect.lock() = info.expect;
     }
 
     /// The expected response without credentials, if the cluster knows it.
     pub(crate) fn expected(&self) -> Option<ExpectedStatus> {
-        *lock(&self.expect)
+        *self.expect.lock()
     }
 
     pub(crate) fn name(&self) -> &str {
@@ -135,7 +135,7 @@ impl UpstreamNode {
 
     /// Requests in flight, relative to the node's share, which grows after the node came up.
     pub(crate) fn load(&self, slow_start: Duration) -> f64 {
-        let up_for = lock(&self.record).up_since.elapsed();
+        let up_for = self.record.lock().up_since.elapsed();
         let share = if up_for >= slow_start {
             1.0
         } else {
@@ -153,7 +153,7 @@ impl UpstreamNode {
 
     /// Records a successful check. Returns whether the node came up.
     pub(crate) fn mark_up(&self) -> bool {
-        let mut record = lock(&self.record);
+        let mut record = self.record.lock();
         let now = Instant::now();
         if now < record.ejected_until {
             return false;
@@ -177,7 +177,7 @@ impl UpstreamNode {
 
     /// Records a successful request.
     pub(crate) fn record_success(&self) {
-        let mut record = lock(&self.record);
+        let mut record = self.record.lock();
         record.failures = 0;
         if record.ejections > 0 && record.ejected_until.elapsed() > FORGIVE_AFTER {
             record.ejections = 0;
@@ -201,7 +201,7 @@ impl UpstreamNode {
         if !was_up {
             return false;
         }
-        let mut record = lock(&self.record);
+        let mut record = self.record.lock();
         record.failures += 1;
         let ejected = record.failures >= EJECT_AFTER;
         if ejected {
@@ -245,10 +245,6 @@ impl Drop for SelectedNode {
     fn drop(&mut self) {
         self.0.in_flight.fetch_sub(1, Ordering::Relaxed);
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
 }
 
 #[cfg(test)]

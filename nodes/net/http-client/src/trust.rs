@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use http::Uri;
 use http::uri::Scheme;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use roadstead_pem::FileError;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
@@ -95,7 +95,7 @@ impl TlsTrust {
         if let Authorities::Fixed(config) = &self.0 {
             return Ok(Arc::clone(config));
         }
-        if let Some(known) = &*system()
+        if let Some(known) = &*SYSTEM.lock()
             && known.read_at.elapsed() < REREAD_AFTER
         {
             return Ok(Arc::clone(&known.config));
@@ -103,10 +103,6 @@ impl TlsTrust {
         let reading = tokio::task::spawn_blocking(read_system_certificates);
         reading.await.unwrap_or(Err(NoSystemCertificates))
     }
-}
-
-fn system() -> MutexGuard<'static, Option<SystemCertificates>> {
-    SYSTEM.lock()
 }
 
 fn add_system_certificates(roots: &mut RootCertStore) {
@@ -118,7 +114,7 @@ fn read_system_certificates() -> Result<Arc<ClientConfig>, NoSystemCertificates>
     let mut roots = RootCertStore::empty();
     add_system_certificates(&mut roots);
     let read_at = Instant::now();
-    let mut system = system();
+    let mut system = SYSTEM.lock();
     match &mut *system {
         // They may be missing for a moment while a package replaces them.
         Some(known) if roots.is_empty() || known.roots.roots == roots.roots => {

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use bytes::Bytes;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use roadstead_oci::{Digest, Manifest};
 
 use crate::bounded_lru::BoundedLru;
@@ -89,11 +89,11 @@ impl MemoryTier {
     }
 
     pub(crate) fn ticket(&self) -> Ticket {
-        Ticket(lock(&self.descriptors).clock)
+        Ticket(self.descriptors.lock().clock)
     }
 
     pub(crate) fn get(&self, key: &CacheKey) -> Option<CachedDescriptor> {
-        let descriptors = &mut *lock(&self.descriptors);
+        let descriptors = &mut *self.descriptors.lock();
         if descriptors.entries.is_none() || !descriptors.trusted {
             return None;
         }
@@ -112,7 +112,7 @@ impl MemoryTier {
 
     /// Whether content that the store returned after the ticket still exists.
     pub(crate) fn is_current(&self, ticket: Ticket, key: &CacheKey) -> bool {
-        lock(&self.descriptors).is_current(ticket, key)
+        self.descriptors.lock().is_current(ticket, key)
     }
 
     /// Inserts content. Returns `false`, and ignores it, if it may have been removed since the ticket.
@@ -122,7 +122,7 @@ impl MemoryTier {
         key: &CacheKey,
         descriptor: &CachedDescriptor,
     ) -> bool {
-        let descriptors = &mut *lock(&self.descriptors);
+        let descriptors = &mut *self.descriptors.lock();
         if !descriptors.is_current(ticket, key) {
             return false;
         }
@@ -135,13 +135,13 @@ impl MemoryTier {
 
     /// Keeps the content out until each removal that began has ended.
     pub(crate) fn begin_removal(&self, key: &CacheKey) {
-        let descriptors = &mut *lock(&self.descriptors);
+        let descriptors = &mut *self.descriptors.lock();
         *descriptors.removing.entry(key.clone()).or_default() += 1;
         descriptors.remove(key);
     }
 
     pub(crate) fn end_removal(&self, key: &CacheKey) {
-        let descriptors = &mut *lock(&self.descriptors);
+        let descriptors = &mut *self.descriptors.lock();
         if let Some(count) = descriptors.removing.get_mut(key) {
             *count -= 1;
             if *count == 0 {
@@ -152,26 +152,26 @@ impl MemoryTier {
     }
 
     pub(crate) fn clear(&self) {
-        lock(&self.descriptors).clear();
+        self.descriptors.lock().clear();
     }
 
     pub(crate) fn clear_manifests(&self) {
-        lock(&self.manifests).entries.clear();
+        self.manifests.lock().entries.clear();
     }
 
     pub(crate) fn is_trusted(&self) -> bool {
-        lock(&self.descriptors).trusted
+        self.descriptors.lock().trusted
     }
 
     pub(crate) fn trust(&self, trusted: bool) {
-        let descriptors = &mut *lock(&self.descriptors);
+        let descriptors = &mut *self.descriptors.lock();
         descriptors.trusted = trusted;
         // Also when trust begins: this process may have missed a deletion before.
         descriptors.clear();
     }
 
     pub(crate) fn manifest(&self, digest: &Digest) -> Option<TypedManifest> {
-        let manifests = &mut *lock(&self.manifests);
+        let manifests = &mut *self.manifests.lock();
         let found = manifests.entries.get(digest).cloned();
         let count = if found.is_some() {
             &mut manifests.hits
@@ -190,12 +190,12 @@ impl MemoryTier {
             media_type: Manifest::content_type(bytes),
         };
         let weight = bytes.len() + manifest.media_type.len() + digest.hex().len();
-        let manifests = &mut *lock(&self.manifests);
+        let manifests = &mut *self.manifests.lock();
         manifests.entries.insert(digest.clone(), manifest, weight);
     }
 
     pub(crate) fn stats(&self) -> Stats {
-        let descriptors = lock(&self.descriptors);
+        let descriptors = self.descriptors.lock();
         let mut stats = Stats {
             hits: descriptors.hits,
             misses: descriptors.misses,
@@ -207,7 +207,7 @@ impl MemoryTier {
             stats.evictions = entries.evicted();
         }
         drop(descriptors);
-        let manifests = lock(&self.manifests);
+        let manifests = self.manifests.lock();
         stats.manifests = manifests.entries.len();
         stats.manifest_bytes = manifests.entries.bytes();
         stats.hits += manifests.hits;
@@ -246,10 +246,6 @@ fn group(key: &CacheKey) -> usize {
     let mut hasher = DefaultHasher::new();
     key.hash(&mut hasher);
     usize::try_from(hasher.finish() % GROUPS as u64).unwrap_or(0)
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
 }
 
 #[cfg(test)]

@@ -3,7 +3,6 @@
 
 use std::borrow::Cow;
 use std::cell::RefCell;
-use std::fmt;
 use std::sync::Arc;
 
 use roadstead_config::LogFormat;
@@ -113,14 +112,6 @@ impl LogLayer {
                 }
             });
         }
-    }
-}
-
-impl fmt::Debug for LogLayer {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_struct("LogLayer")
-            .field("format", &self.format)
-            .finish_non_exhaustive()
     }
 }
 

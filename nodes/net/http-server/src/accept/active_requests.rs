@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use http::Response;
 use http_body::{Body as _, Frame, SizeHint};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::response_body::{BodyChunk, ResponseBody};
@@ -55,18 +55,18 @@ impl ActiveRequests {
 
     /// How long the connection has had no request; `None` while there is one.
     pub(super) fn idle_for(&self) -> Option<Duration> {
-        let state = lock(&self.0);
+        let state = self.0.lock();
         (state.requests == 0).then(|| state.idle_since.elapsed())
     }
 
     /// The number of requests so far.
     pub(super) fn total(&self) -> u64 {
-        lock(&self.0).total
+        self.0.lock().total
     }
 
     /// Counts a request until its response body is dropped.
     pub(super) fn start(&self) -> ActiveRequest {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         state.requests += 1;
         state.total += 1;
         drop(state);
@@ -87,7 +87,7 @@ impl ActiveRequests {
     /// Whether there are requests, and all of them are stalled.
     fn drop_stalled(&self, allowed: Duration) -> bool {
         let (requests, bodies) = {
-            let state = lock(&self.0);
+            let state = self.0.lock();
             (state.requests, state.bodies.clone())
         };
         let stalled = bodies.iter().filter(|body| drop_if_stalled(body, allowed));
@@ -97,7 +97,7 @@ impl ActiveRequests {
 }
 
 fn drop_if_stalled(sending: &Mutex<SendingBody>, allowed: Duration) -> bool {
-    let mut sending = lock(sending);
+    let mut sending = sending.lock();
     let is_stalled = sending
         .readable_since
         .is_some_and(|since| since.elapsed() >= allowed);
@@ -127,7 +127,7 @@ impl ActiveRequest {
                 body: Some(body),
                 readable_since: Some(Instant::now()),
             }));
-            lock(&(self.0).0).bodies.push(Arc::clone(&sending));
+            (self.0).0.lock().bodies.push(Arc::clone(&sending));
             TrackedBody(Some(BodyTracker {
                 sending,
                 request: self,
@@ -138,7 +138,7 @@ impl ActiveRequest {
 
 impl Drop for ActiveRequest {
     fn drop(&mut self) {
-        let mut state = lock(&(self.0).0);
+        let mut state = (self.0).0.lock();
         state.requests -= 1;
         if state.requests == 0 {
             state.idle_since = Instant::now();
@@ -172,7 +172,7 @@ impl http_body::Body for TrackedBody {
         let Some(tracker) = &self.0 else {
             return Poll::Ready(None);
         };
-        let mut sending = lock(&tracker.sending);
+        let mut sending = tracker.sending.lock();
         let Some(body) = &mut sending.body else {
             return Poll::Ready(Some(Err(axum::Error::new(StalledClient))));
         };
@@ -183,7 +183,7 @@ impl http_body::Body for TrackedBody {
 
     fn is_end_stream(&self) -> bool {
         self.0.as_ref().is_none_or(|tracker| {
-            let sending = lock(&tracker.sending);
+            let sending = tracker.sending.lock();
             sending
                 .body
                 .as_ref()
@@ -195,7 +195,7 @@ impl http_body::Body for TrackedBody {
         let Some(tracker) = &self.0 else {
             return SizeHint::with_exact(0);
         };
-        let sending = lock(&tracker.sending);
+        let sending = tracker.sending.lock();
         sending
             .body
             .as_ref()
@@ -205,15 +205,11 @@ impl http_body::Body for TrackedBody {
 
 impl Drop for BodyTracker {
     fn drop(&mut self) {
-        let mut state = lock(&(self.request.0).0);
+        let mut state = (self.request.0).0.lock();
         state
             .bodies
             .retain(|other| !Arc::ptr_eq(other, &self.sending));
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
 }
 
 #[cfg(test)]

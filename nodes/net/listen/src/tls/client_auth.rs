@@ -48,23 +48,21 @@ pub(super) fn verifier(
     let (roots, listed) = roots(files)?;
     let roots = Arc::new(roots);
     let mode = clients.auth;
-    if !mode.verifies() {
-        return Ok(Some(Arc::new(AnyCertificate {
-            required: mode.requires(),
-            hints: roots.subjects(),
-            algorithms: provider.signature_verification_algorithms,
-        })));
-    }
-    let builder = WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(provider));
-    let builder = if mode.requires() {
-        builder
+    let hints = roots.subjects();
+    let trusted = if mode.verifies() {
+        let chains = WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(provider))
+            .build()
+            .map_err(|error| TlsError::Refused(Error::General(error.to_string())))?;
+        Trusted::ChainOrListed { chains, listed }
     } else {
-        builder.allow_unauthenticated()
+        Trusted::Any
     };
-    let chains = builder
-        .build()
-        .map_err(|error| TlsError::Refused(Error::General(error.to_string())))?;
-    Ok(Some(Arc::new(ChainOrListed { chains, listed })))
+    Ok(Some(Arc::new(ClientVerifier {
+        required: mode.requires(),
+        hints,
+        algorithms: provider.signature_verification_algorithms,
+        trusted,
+    })))
 }
 
 /// The trust store of all client CA files, and their certificates.
@@ -78,16 +76,29 @@ fn roots(files: &TlsFiles) -> Result<(RootCertStore, Vec<CertificateDer<'static>
     Ok((roots, all))
 }
 
-/// Accepts every certificate whose key the client has.
+/// The certificates that are accepted.
 #[derive(Debug)]
-struct AnyCertificate {
+enum Trusted {
+    Any,
+    /// Those that a client CA signed, and those that are listed among the client CAs, as in Go: a self-signed client
+    /// certificate is listed itself, and openssl marks it as a CA certificate.
+    ChainOrListed {
+        chains: Arc<dyn ClientCertVerifier>,
+        listed: Vec<CertificateDer<'static>>,
+    },
+}
+
+/// Accepts a trusted certificate whose key the client has.
+#[derive(Debug)]
+struct ClientVerifier {
     required: bool,
     /// The names of the client CAs, which help a client with several certificates to choose. Go sends them too.
     hints: Vec<DistinguishedName>,
     algorithms: WebPkiSupportedAlgorithms,
+    trusted: Trusted,
 }
 
-impl ClientCertVerifier for AnyCertificate {
+impl ClientCertVerifier for ClientVerifier {
     fn client_auth_mandatory(&self) -> bool {
         self.required
     }
@@ -98,11 +109,25 @@ impl ClientCertVerifier for AnyCertificate {
 
     fn verify_client_cert(
         &self,
-        _end_entity: &CertificateDer<'_>,
-        _intermediates: &[CertificateDer<'_>],
-        _now: UnixTime,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        Ok(ClientCertVerified::assertion())
+        let (chains, listed) = match &self.trusted {
+            Trusted::Any => return Ok(ClientCertVerified::assertion()),
+            Trusted::ChainOrListed { chains, listed } => (chains, listed),
+        };
+        let by_chain = chains.verify_client_cert(end_entity, intermediates, now);
+        by_chain.or_else(|refused| {
+            let is_listed = listed.iter().any(|listed| listed == end_entity);
+            let is_usable =
+                |parsed: ParsedCertificate<'_>| parsed.is_valid_at(now) && parsed.is_for_clients();
+            if is_listed && ParsedCertificate::parse(end_entity).is_some_and(is_usable) {
+                Ok(ClientCertVerified::assertion())
+            } else {
+                Err(refused)
+            }
+        })
     }
 
     fn verify_tls12_signature(
@@ -125,66 +150,5 @@ impl ClientCertVerifier for AnyCertificate {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.algorithms.supported_schemes()
-    }
-}
-
-/// Accepts certificates that a client CA signed, and certificates that are listed among the client CAs, as Go does: a
-/// self-signed client certificate is listed itself, and openssl marks it as a CA certificate.
-#[derive(Debug)]
-struct ChainOrListed {
-    chains: Arc<dyn ClientCertVerifier>,
-    listed: Vec<CertificateDer<'static>>,
-}
-
-impl ClientCertVerifier for ChainOrListed {
-    fn client_auth_mandatory(&self) -> bool {
-        self.chains.client_auth_mandatory()
-    }
-
-    fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.chains.root_hint_subjects()
-    }
-
-    fn verify_client_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        now: UnixTime,
-    ) -> Result<ClientCertVerified, Error> {
-        let by_chain = self
-            .chains
-            .verify_client_cert(end_entity, intermediates, now);
-        by_chain.or_else(|refused| {
-            let is_listed = self.listed.iter().any(|listed| listed == end_entity);
-            let may =
-                |parsed: ParsedCertificate<'_>| parsed.is_valid_at(now) && parsed.is_for_clients();
-            if is_listed && ParsedCertificate::parse(end_entity).is_some_and(may) {
-                Ok(ClientCertVerified::assertion())
-            } else {
-                Err(refused)
-            }
-        })
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.chains.verify_tls12_signature(message, cert, dss)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.chains.verify_tls13_signature(message, cert, dss)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.chains.supported_verify_schemes()
     }
 }
