@@ -6,6 +6,7 @@ use std::time::Duration;
 use axum::body::Body;
 use http::{Request, Response, StatusCode};
 use roadstead_http_server::{RECEIPT, ReceiptRequest};
+use roadstead_util::Backoff;
 
 use crate::Gateway;
 use crate::call::GatewayCall;
@@ -17,8 +18,7 @@ use crate::upstream_node::{SelectedNode, UpstreamNode};
 /// Attempts without a pause, while other nodes are left. Then the first pause, which doubles up to the maximum: a lost
 /// node may come back.
 const AT_ONCE: u32 = 3;
-const PAUSE: Duration = Duration::from_millis(50);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 
 /// No transfer lasts longer.
 const NO_TIMEOUT: Duration = Duration::from_hours(24 * 365);
@@ -128,7 +128,7 @@ impl<'c> Attempts<'c> {
 fn pause_after(failed: u32) -> Duration {
     match failed.checked_sub(AT_ONCE) {
         None => Duration::ZERO,
-        Some(more) => PAUSE.saturating_mul(1 << more.min(8)).min(LONGEST_PAUSE),
+        Some(more) => BACKOFF.delay(more),
     }
 }
 
@@ -148,6 +148,6 @@ mod tests {
     fn pauses_begin_after_three_attempts_and_grow_to_a_second() {
         let pauses: Vec<u128> = (1..=9).map(|n| pause_after(n).as_millis()).collect();
         assert_eq!(pauses, [0, 0, 50, 100, 200, 400, 800, 1000, 1000]);
-        assert_eq!(pause_after(u32::MAX), LONGEST_PAUSE);
+        assert_eq!(pause_after(u32::MAX), Duration::from_secs(1));
     }
 }

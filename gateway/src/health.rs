@@ -8,6 +8,7 @@ use http::{HeaderMap, Request, Response, StatusCode, header};
 use hyper::client::conn::TrySendError;
 use roadstead_config::{ExpectedStatus, GatewayHealth};
 use roadstead_http_server::GATEWAY_REPORT;
+use roadstead_util::{Backoff, jitter};
 
 use crate::options::GatewayOptions;
 use crate::pool::NodePool;
@@ -15,7 +16,7 @@ use crate::responses::API_VERSION;
 use crate::upstream_node::{NodeState, UpstreamNode};
 
 /// The first interval of checks on an unhealthy node, which doubles up to the configured one.
-const FIRST_RETRY_DELAY: Duration = Duration::from_millis(100);
+const FIRST_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// The result of a health check.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,7 +54,7 @@ struct NodeCheck {
 
 impl NodeCheck {
     async fn run(mut self) {
-        let mut retry_delay = FIRST_RETRY_DELAY;
+        let mut backoff = Backoff::new(FIRST_RETRY_DELAY, self.settings.interval);
         loop {
             let result = self.check().await;
             self.apply(result);
@@ -62,14 +63,13 @@ impl NodeCheck {
                 return;
             }
             let pause = if self.node.state() == NodeState::Up {
-                retry_delay = FIRST_RETRY_DELAY;
+                backoff.reset();
                 self.settings.interval
             } else {
-                retry_delay = (retry_delay * 2).min(self.settings.interval);
-                retry_delay
+                backoff.next_delay()
             };
             // Random, so that several gateways do not check in step.
-            let pause = pause.mul_f64(0.8 + 0.4 * fastrand::f64());
+            let pause = jitter(pause, 0.8..1.2);
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
                 () = self.node.check_now.notified() => {}

@@ -2,6 +2,7 @@
 
 use parking_lot::Mutex;
 use roadstead_config::GatewayRetries;
+use roadstead_util::millis;
 use tokio::time::Instant;
 
 /// Limits the retries of all requests to a share of the requests, plus a number per second.
@@ -56,7 +57,7 @@ impl RetryBudget {
     pub(crate) fn may_retry(&self) -> bool {
         self.with(|tokens, reserve| {
             let now = Instant::now();
-            let passed = u64::try_from((now - tokens.at).as_millis()).unwrap_or(u64::MAX);
+            let passed = millis(now - tokens.at);
             let gained = passed.saturating_mul(u64::from(self.settings.reserve)) / 10;
             if gained > 0 {
                 tokens.at = now;

@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use roadstead_config::ExpectedStatus;
+use roadstead_util::Backoff;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -28,8 +29,7 @@ use idle_connections::IdleConnections;
 
 /// Consecutive failures, each followed by a successful check, that eject a node, and the shortest and longest ejection.
 const EJECT_AFTER: u32 = 3;
-const FIRST_EJECTION: Duration = Duration::from_millis(500);
-const LONGEST_EJECTION: Duration = Duration::from_secs(30);
+const EJECTION: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(30));
 /// After this time without failures, the ejection time starts from the beginning.
 const FORGIVE_AFTER: Duration = Duration::from_mins(1);
 
@@ -206,9 +206,8 @@ impl UpstreamNode {
         let ejected = record.failures >= EJECT_AFTER;
         if ejected {
             record.failures = 0;
-            let longer = 2_u32.saturating_pow(record.ejections.min(16));
+            record.ejected_until = Instant::now() + EJECTION.delay(record.ejections);
             record.ejections += 1;
-            record.ejected_until = Instant::now() + (FIRST_EJECTION * longer).min(LONGEST_EJECTION);
         }
         drop(record);
         if ejected {

@@ -20,12 +20,13 @@ use instant_acme::{
     Error as ApiError, Identifier, NewAccount, NewOrder, Order, OrderStatus, Problem, RetryPolicy,
 };
 use rcgen::{CertificateParams, DistinguishedName, KeyPair};
+use roadstead_util::error_chain;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::document::{
     AcmeDocument, ChallengeResponse, InvalidCertificate, IssuedCertificate, PendingOrder,
 };
-use crate::service::{AcmeService, OrderLease, with_causes};
+use crate::service::{AcmeService, OrderLease};
 use crate::store::DocumentStoreError;
 use crate::{AcmeError, CertificateEvent, ChallengeMethod, ExternalAccountBinding, renewal};
 
@@ -136,7 +137,7 @@ pub(crate) async fn run(inner: Arc<AcmeService>, term: u64) {
         }
         Err(failure) if failure.remedy() == OrderRecovery::Stop => {
             tracing::warn!(
-                error = with_causes(&failure),
+                error = error_chain(&failure),
                 "{setting}: order stopped; another process continues it"
             );
         }
@@ -389,7 +390,7 @@ impl OrderAttempt<'_> {
         }
         document.under_way = false;
         document.not_before = now + pause;
-        let mut words = with_causes(failure);
+        let mut words = error_chain(failure);
         words.truncate(words.floor_char_boundary(FAILURE_BYTES));
         tracing::error!(
             error = words,
@@ -402,7 +403,7 @@ impl OrderAttempt<'_> {
         (self.inner.options.on_event)(CertificateEvent::Failed);
         if let Err(error) = self.write().await {
             tracing::warn!(
-                error = with_causes(&error),
+                error = error_chain(&error),
                 "{}: the failure cannot be stored; another process may try again at once",
                 self.inner.options.setting
             );

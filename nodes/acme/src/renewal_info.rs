@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use instant_acme::{Account, AccountCredentials, CertificateIdentifier, Error as ApiError};
+use roadstead_util::error_chain;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 
 use crate::document::AcmeDocument;
 use crate::order::random;
 use crate::renewal;
-use crate::service::{AcmeService, with_causes};
+use crate::service::AcmeService;
 
 /// Bounds for the interval that the authority asks for.
 const MAX_INTERVAL: Duration = Duration::from_hours(24);
@@ -28,7 +29,7 @@ pub(crate) async fn run(inner: Arc<AcmeService>, term: u64) -> Duration {
         // The authority does not support RFC 9773.
         Ok(Ok(None)) => return MAX_INTERVAL,
         Ok(Err(error)) => {
-            let error = with_causes(&error);
+            let error = error_chain(&error);
             tracing::debug!(error, "the authority's renewal information is unavailable");
             return MIN_INTERVAL;
         }
@@ -48,7 +49,7 @@ pub(crate) async fn run(inner: Arc<AcmeService>, term: u64) -> Duration {
             }
             Err(error) => {
                 tracing::debug!(
-                    error = with_causes(&error),
+                    error = error_chain(&error),
                     "the suggested renewal time cannot be stored"
                 );
             }

@@ -4,12 +4,13 @@ use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use futures::FutureExt as _;
 use parking_lot::Mutex;
 use roadstead_http_client::TlsTrust;
 use roadstead_listen::ServerTls;
+use roadstead_util::{error_chain, unix_seconds};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -151,8 +152,7 @@ async fn open_store(options: &AcmeOptions) -> Result<Box<dyn DocumentStore>, Doc
 impl AcmeService {
     /// Seconds since 1970.
     pub(crate) fn now(&self) -> u64 {
-        let now = (self.options.clock)();
-        now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
+        unix_seconds((self.options.clock)())
     }
 
     pub(crate) fn document(&self) -> AcmeDocument {
@@ -193,7 +193,7 @@ impl AcmeService {
             Err(error) => {
                 if !self.has_logged_failure.swap(true, Ordering::Relaxed) {
                     tracing::warn!(
-                        error = with_causes(&error),
+                        error = error_chain(&error),
                         "{}: the ACME state cannot be read; serving the current certificate",
                         self.options.setting
                     );
@@ -267,17 +267,6 @@ impl AcmeService {
             (self.options.on_event)(CertificateEvent::Serving { not_after });
         }
     }
-}
-
-/// An error with its causes, in one line.
-pub(crate) fn with_causes(error: &dyn std::error::Error) -> String {
-    let mut line = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        line = format!("{line}: {error}");
-        cause = error.source();
-    }
-    line
 }
 
 impl fmt::Debug for Acme {

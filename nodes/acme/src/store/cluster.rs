@@ -11,6 +11,7 @@ use roadstead_metadata_client::{
     CertificateCommand, CertificateOutcome, CertificateStatus, Command, Metadata, NodeId, Outcome,
     RecordId, Timestamp, Unavailable,
 };
+use roadstead_util::random_bytes;
 use tokio::time::Instant;
 
 use super::encryption::Seal;
@@ -45,9 +46,8 @@ impl ClusterStore {
         directory: &str,
         hosts: &[String],
     ) -> Result<Self, DocumentStoreError> {
-        let mut process = [0; 16];
-        let random = getrandom::fill(&mut process);
-        random.map_err(|error| DocumentStoreError::Unwritable(error.to_string()))?;
+        let process =
+            random_bytes().map_err(|error| DocumentStoreError::Unwritable(error.to_string()))?;
         let seal = Seal::new(secret);
         Ok(Self {
             metadata,

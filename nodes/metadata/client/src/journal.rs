@@ -6,8 +6,7 @@ use std::path::{Path, PathBuf};
 use redb::backends::InMemoryBackend;
 use redb::{Database, ReadableDatabase as _, ReadableTable as _, TableDefinition};
 use roadstead_machine::{FormatError, LogEntry, Machine, decode_entry, encode_entry};
-
-use crate::private_file::open_private;
+use roadstead_util::open_private;
 
 const LOG: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("log");
 /// Key: the index of the first entry after the snapshot.

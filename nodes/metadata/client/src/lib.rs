@@ -11,7 +11,6 @@ mod lease;
 mod lease_keeper;
 mod local;
 mod metered;
-mod private_file;
 mod remote;
 mod secrets;
 pub mod transport;
@@ -42,7 +41,6 @@ pub use lease_keeper::{
 };
 pub use local::{LocalMetadata, LogClock, LogLocation, LogOpenError, read_state, system_clock};
 pub use metered::{MeteredMetadata, ProposalMeter, ProposalSample};
-pub use private_file::open_private;
 pub use remote::{AdminError, BUDGET, CLUSTER, LEADER, RemoteMetadata, RemoteOptions, RemoteStats};
 pub use roadstead_machine::{
     decode_access_tokens, decode_command, decode_nodes, decode_outcome, encode_access_tokens,

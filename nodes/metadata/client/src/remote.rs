@@ -18,6 +18,7 @@ use roadstead_machine::{
     decode_nodes, decode_outcome, decode_session_status, encode_command,
 };
 use roadstead_proto::metadata::v1 as wire;
+use roadstead_util::random_bytes;
 use tokio_util::sync::CancellationToken;
 
 pub use self::group_client::CLUSTER;
@@ -161,8 +162,7 @@ fn received(outcome: &[u8]) -> Result<Outcome, Unavailable> {
 fn repeatable(command: Command) -> Result<Command, Unavailable> {
     match command {
         Command::Cancel { origin } => {
-            let mut proposal = [0; 16];
-            getrandom::fill(&mut proposal).map_err(Unavailable::because)?;
+            let proposal = random_bytes().map_err(Unavailable::because)?;
             Ok(Command::CancelOnce { origin, proposal })
         }
         Command::Append { .. }

@@ -14,6 +14,7 @@ use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
 use hyper_util::client::legacy::{Client as Pool, Error as PoolError};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
+use roadstead_util::error_chain;
 
 use crate::connector::Connector;
 use crate::{Proxies, TlsTrust, proxies, redirect};
@@ -186,7 +187,7 @@ impl Client {
             let (head, body) = self.send(request).await?.into_parts();
             let body = Limited::new(body, largest).collect().await;
             let body = body.map_err(|error| match error.downcast::<hyper::Error>() {
-                Ok(error) => RequestError::Exchange(causes(&*error)),
+                Ok(error) => RequestError::Exchange(error_chain(&*error)),
                 Err(_length_limit) => RequestError::TooLarge(largest),
             });
             Ok(Response::from_parts(head, body?.to_bytes()))
@@ -215,7 +216,9 @@ pub async fn drain(response: Response<Incoming>) {
 impl From<PoolError> for RequestError {
     fn from(error: PoolError) -> Self {
         // The pool's own text adds nothing to its cause.
-        let cause = error.source().map_or_else(|| error.to_string(), causes);
+        let cause = error
+            .source()
+            .map_or_else(|| error.to_string(), error_chain);
         if error.is_connect() && cause.contains(NOT_TLS) {
             Self::Connect(format!("{cause}; this port does not speak TLS"))
         } else if error.is_connect() {
@@ -224,18 +227,6 @@ impl From<PoolError> for RequestError {
             Self::Exchange(cause)
         }
     }
-}
-
-/// An error with its causes, the nearest first.
-pub(crate) fn causes(error: &(dyn StdError + 'static)) -> String {
-    let mut causes = Vec::new();
-    let mut next = Some(error);
-    while let Some(error) = next {
-        causes.push(error.to_string());
-        next = error.source();
-    }
-    causes.dedup();
-    causes.join(": ")
 }
 
 impl fmt::Debug for Client {

@@ -13,10 +13,11 @@ use hyper_rustls::{HttpsConnector, MaybeHttpsStream};
 use hyper_util::client::legacy::connect::proxy::{SocksV5, Tunnel};
 use hyper_util::client::legacy::connect::{Connected, Connection, HttpConnector};
 use hyper_util::rt::TokioIo;
+use roadstead_util::error_chain;
 use tokio::net::TcpStream;
 use tower::Service;
 
-use crate::client::{BoxError, causes};
+use crate::client::BoxError;
 use crate::resolver::Resolver;
 use crate::response_limit::ResponseLimit;
 use crate::{ClientOptions, OutgoingProxy, Proxies, TlsTrust};
@@ -124,7 +125,7 @@ impl Service<Uri> for ConnectionRoute {
             let opened = tokio::time::timeout(PROXY_TIMEOUT, route.through(&proxy, &url));
             let cause = match opened.await {
                 Ok(Ok(stream)) => return Ok(stream),
-                Ok(Err(error)) => causes(&*error),
+                Ok(Err(error)) => error_chain(&*error),
                 Err(_elapsed) => format!("no answer within {} s", PROXY_TIMEOUT.as_secs()),
             };
             Err(ProxyError {

@@ -9,12 +9,13 @@
 
 mod gateway_report;
 
-use std::fmt::{self, Write as _};
+use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
+use roadstead_util::{hex, unix_seconds};
 use sha2::Sha256;
 
 pub use gateway_report::{GATEWAY_REPORT, GatewayReport};
@@ -64,7 +65,7 @@ impl ReceiptKey {
         if !request.headers.contains_key(AUTHORIZATION) {
             return None;
         }
-        let times = format!("{}.{}", seconds(received_at), seconds(now));
+        let times = format!("{}.{}", unix_seconds(received_at), unix_seconds(now));
         let mac = self.mac_of(&times, request).finalize().into_bytes();
         let mut value = HeaderValue::try_from(format!("{times}.{}", hex(&mac))).ok()?;
         value.set_sensitive(true);
@@ -85,7 +86,7 @@ impl ReceiptKey {
             received_at.parse::<u64>().ok()?,
             signed.parse::<u64>().ok()?,
         );
-        let (now, leeway) = (seconds(now), VALIDITY.as_secs());
+        let (now, leeway) = (unix_seconds(now), VALIDITY.as_secs());
         let is_fresh = now.abs_diff(signed) <= leeway;
         let is_recent = received_at <= signed && signed - received_at <= MAX_AGE.as_secs();
         (is_fresh && is_recent).then(|| UNIX_EPOCH + Duration::from_secs(received_at))
@@ -100,18 +101,6 @@ impl ReceiptKey {
             mac.chain_update(b"\n").chain_update(value.as_bytes())
         })
     }
-}
-
-fn seconds(time: SystemTime) -> u64 {
-    let since = time.duration_since(UNIX_EPOCH);
-    since.unwrap_or_default().as_secs()
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut hex, byte| {
-        let _infallible = write!(hex, "{byte:02x}");
-        hex
-    })
 }
 
 fn bytes(hex: &str) -> Option<Vec<u8>> {

@@ -16,6 +16,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hmac::{Hmac, KeyInit as _, Mac as _};
+use roadstead_util::{from_unix_seconds, unix_seconds};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sha2::Sha256;
@@ -163,7 +164,7 @@ impl TokenIssuer {
     }
 
     fn sign(&self, kind: u8, name: &[u8], stored: Option<&[u8]>) -> IssuedToken {
-        let issued = seconds((self.clock)());
+        let issued = unix_seconds((self.clock)());
         let expires = issued.saturating_add(self.lifetime.as_secs());
         let mut bytes = vec![kind];
         let random = self.is_unique.then(getrandom::u64).and_then(Result::ok);
@@ -178,9 +179,7 @@ impl TokenIssuer {
         IssuedToken {
             token: URL_SAFE_NO_PAD.encode(&bytes),
             expires_in: self.lifetime,
-            issued_at: UNIX_EPOCH
-                .checked_add(Duration::from_secs(issued))
-                .unwrap_or(UNIX_EPOCH),
+            issued_at: from_unix_seconds(issued).unwrap_or(UNIX_EPOCH),
         }
     }
 
@@ -201,7 +200,7 @@ impl TokenIssuer {
         let fits = |key| self.over(key, signed, stored).verify_slice(mac).is_ok();
         let signature_fits = keys.iter().any(fits);
         let is_there = claimed.subject == TokenSubject::Anonymous || stored.is_some();
-        let now = seconds(as_of);
+        let now = unix_seconds(as_of);
         let [issued, expires] = times(signed).unwrap_or_default();
         let is_in_time = now < expires && issued <= now.saturating_add(LEEWAY.as_secs());
         signature_fits && is_there && is_in_time
@@ -245,11 +244,6 @@ fn times(signed: &[u8]) -> Option<[u64; 2]> {
         u64::from_be_bytes(*issued),
         u64::from_be_bytes(*expires.first_chunk()?),
     ])
-}
-
-fn seconds(time: SystemTime) -> u64 {
-    time.duration_since(UNIX_EPOCH)
-        .map_or(0, |since| since.as_secs())
 }
 
 impl fmt::Debug for TokenIssuer {

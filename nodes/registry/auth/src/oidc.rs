@@ -14,6 +14,7 @@ use aws_lc_rs::constant_time::verify_slices_are_equal;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use roadstead_config::OidcSettings;
+use roadstead_util::random_bytes;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
@@ -220,8 +221,7 @@ impl PendingLogin {
 
 /// 256 bits, as RFC 7636 recommends for a verifier.
 fn random() -> Result<String, OidcError> {
-    let mut bytes = [0; 32];
-    getrandom::fill(&mut bytes).map_err(|_none| OidcError::NoRandomness)?;
+    let bytes = random_bytes::<32>().map_err(|_none| OidcError::NoRandomness)?;
     Ok(URL_SAFE_NO_PAD.encode(bytes))
 }
 

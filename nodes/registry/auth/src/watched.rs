@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use roadstead_pem::{Contents, FileFault};
+use roadstead_util::from_unix_seconds;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::Mutex;
 
@@ -163,7 +164,7 @@ impl FileStamp {
     /// This stamp, if every later change will have another one.
     fn settled(self, now: SystemTime) -> Option<Self> {
         let seconds = u64::try_from(self.changed.0).ok()?;
-        let changed = SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(seconds))?;
+        let changed = from_unix_seconds(seconds)?;
         let age = match now.duration_since(changed) {
             Ok(age) => age,
             Err(ahead) => ahead.duration(),

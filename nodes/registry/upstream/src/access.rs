@@ -4,13 +4,12 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt as _;
-use futures::future::{BoxFuture, Shared};
 use http::HeaderValue;
 use lru::LruCache;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use roadstead_http_client::Client;
 use roadstead_oci::Name;
+use roadstead_util::Flight;
 use tokio::time::Instant;
 
 use crate::challenge::{AuthChallenge, BearerChallenge};
@@ -62,7 +61,12 @@ impl Access {
     }
 }
 
-type SharedAccess = Shared<BoxFuture<'static, Result<Access, PullError>>>;
+type SharedAccess = Flight<Result<Access, PullError>>;
+
+async fn wait(access: SharedAccess) -> Result<Access, PullError> {
+    let stopped = || PullError::Unavailable("the request for a token was stopped".to_owned());
+    access.wait().await.ok_or_else(stopped)?
+}
 
 /// How requests of an audience are authorized.
 #[derive(Clone)]
@@ -74,14 +78,9 @@ struct Grant {
 impl Grant {
     /// Whether a request whose authorization was refused, or has expired, can use this one.
     fn replaces(&self, refused: Option<&Access>) -> bool {
-        match self.access.peek() {
-            None => true,
-            Some(Ok(access)) => {
-                let is_other = refused.is_none_or(|refused| refused.header != access.header);
-                is_other && access.is_valid()
-            }
-            Some(Err(_)) => false,
-        }
+        let is_other = |access: &Access| refused.is_none_or(|it| it.header != access.header);
+        self.access.is_running()
+            || matches!(self.access.peek(), Some(Ok(access)) if is_other(&access) && access.is_valid())
     }
 }
 
@@ -112,19 +111,19 @@ impl Authorizer {
 
     /// The authorization that earlier requests needed, renewed if it has expired.
     pub(crate) async fn known(&self, audience: &Audience) -> Result<Option<Access>, PullError> {
-        let Some(grant) = self.lock().get(audience).cloned() else {
+        let Some(grant) = self.grants.lock().get(audience).cloned() else {
             return Ok(None);
         };
-        if matches!(grant.access.peek(), Some(Err(_))) {
+        if !grant.access.is_running() && !matches!(grant.access.peek(), Some(Ok(_))) {
             // The registry may name another token server by now.
             return Ok(None);
         }
-        let access = grant.access.await?;
+        let access = wait(grant.access).await?;
         if access.is_valid() {
             return Ok(Some(access));
         }
         let renewed = self.grant(audience, grant.challenge, Some(&access));
-        renewed.await.map(Some)
+        wait(renewed).await.map(Some)
     }
 
     /// The authorization that a response asks for. `None`: the server refused the only one.
@@ -134,14 +133,14 @@ impl Authorizer {
         challenge: Option<AuthChallenge>,
         refused: Option<&Access>,
     ) -> Result<Option<Access>, PullError> {
-        let known = || Some(self.lock().get(audience)?.challenge.clone());
+        let known = || Some(self.grants.lock().get(audience)?.challenge.clone());
         let Some(challenge) = challenge.or_else(known) else {
             return Ok(None);
         };
         if refused.is_some_and(Access::is_password) {
             self.source.login.forget_if_old();
         }
-        let access = self.grant(audience, challenge, refused).await?;
+        let access = wait(self.grant(audience, challenge, refused)).await?;
         let is_new = refused.is_none_or(|refused| refused.header != access.header);
         Ok(Some(access).filter(|_| is_new))
     }
@@ -153,26 +152,20 @@ impl Authorizer {
         challenge: AuthChallenge,
         refused: Option<&Access>,
     ) -> SharedAccess {
-        let mut grants = self.lock();
+        let mut grants = self.grants.lock();
         if let Some(grant) = grants.get(audience).filter(|grant| grant.replaces(refused)) {
             return grant.access.clone();
         }
-        let (source, asked) = (Arc::clone(&self.source), audience.clone());
+        let (source, requested) = (Arc::clone(&self.source), audience.clone());
         let answered = challenge.clone();
-        let access = async move { source.access(&asked, &answered).await };
-        let access = access.boxed().shared();
         // The request that began may be gone before the token is there; the next one uses it.
-        drop(tokio::spawn(access.clone()));
+        let access = Flight::spawn(async move { source.access(&requested, &answered).await });
         let grant = Grant {
             challenge,
             access: access.clone(),
         };
         grants.put(audience.clone(), grant);
         access
-    }
-
-    fn lock(&self) -> MutexGuard<'_, LruCache<Audience, Grant>> {
-        self.grants.lock()
     }
 }
 

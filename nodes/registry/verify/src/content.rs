@@ -7,6 +7,7 @@ use roadstead_oci::{Digest, Hasher};
 use roadstead_storage_driver::{
     Driver, OpenFile, PublishAttempt, RateBudget, StoreError, drop_cached_pages, layout,
 };
+use roadstead_util::unix_seconds;
 use serde::{Deserialize, Serialize};
 
 use crate::files;
@@ -71,7 +72,7 @@ pub(crate) async fn hash(
     }
     Ok(Some(HashedFile {
         size,
-        modified: modified.map(files::seconds),
+        modified: modified.map(unix_seconds),
         found: hasher.finish(),
     }))
 }

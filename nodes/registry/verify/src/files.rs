@@ -9,10 +9,11 @@
 //! /roadstead/verify/run                          the last scheduled verification
 //! ```
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use roadstead_oci::Digest;
 use roadstead_storage_driver::{Driver, Put, StoreError, StorePath};
+use roadstead_util::unix_seconds;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -66,12 +67,6 @@ pub(crate) async fn remove(store: &dyn Driver, file: &str) -> Result<(), StoreEr
     }
 }
 
-/// Seconds since 1970: buckets tell no finer times.
-pub(crate) fn seconds(time: SystemTime) -> u64 {
-    let since = time.duration_since(SystemTime::UNIX_EPOCH);
-    since.unwrap_or_default().as_secs()
-}
-
 /// The last scheduled verification, so that the schedule outlives restarts and leaders.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScheduledRun {
@@ -83,7 +78,7 @@ pub struct ScheduledRun {
 impl ScheduledRun {
     /// Continues the unfinished run, or begins one if it is due.
     pub async fn due(store: &dyn Driver, interval: Duration) -> Result<Option<Self>, StoreError> {
-        let now = seconds(roadstead_garbage::store_time(store).await?);
+        let now = unix_seconds(roadstead_garbage::store_time(store).await?);
         match load::<Self>(store, RUN).await? {
             Some(last) if !last.is_finished => return Ok(Some(last)),
             // A time in the future comes from a clock that was wrong.

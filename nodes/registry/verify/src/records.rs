@@ -12,6 +12,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use roadstead_oci::{Digest, Manifest};
 use roadstead_storage_driver::{Driver, RateBudget, StoreError, layout};
+use roadstead_util::unix_seconds;
 
 use crate::content::{self, HashedFile};
 use crate::files;
@@ -159,7 +160,7 @@ impl DamageRecords {
             match self.store.stat(&layout::blob_data(digest)).await {
                 Ok(now)
                     if now.size == record.size
-                        && now.modified.map(files::seconds) == record.modified =>
+                        && now.modified.map(unix_seconds) == record.modified =>
                 {
                     return Ok(true);
                 }

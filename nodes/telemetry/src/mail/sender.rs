@@ -11,6 +11,7 @@ use lettre::transport::smtp::client::{CertificateStore, Tls, TlsParameters};
 use lettre::transport::smtp::extension::ClientId;
 use lettre::{Message, SmtpTransport, Transport as _};
 use roadstead_config::{MailHook, Secret};
+use roadstead_util::Backoff;
 
 use super::MailError;
 use super::message::MailMessage;
@@ -18,9 +19,8 @@ use super::queue::MailQueue;
 
 /// The timeout for the mail server's responses.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// The pause between retries: the first one, which doubles up to the maximum.
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
-const LONGEST_PAUSE: Duration = Duration::from_mins(1);
+/// The pause between retries.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_mins(1));
 
 /// The SMTP transport, with sender and recipients.
 pub(super) struct SmtpSender {
@@ -78,7 +78,7 @@ impl SmtpSender {
 
     /// Sends mails until the queue is closed, or is closing while the server fails.
     pub(super) fn run(self, queue: &MailQueue) {
-        let (mut is_failing, mut pause) = (false, FIRST_PAUSE);
+        let (mut is_failing, mut backoff) = (false, BACKOFF);
         while let Some((mail, unmailed)) = queue.next() {
             match self.send(&mail, unmailed) {
                 Ok(()) => {
@@ -86,7 +86,7 @@ impl SmtpSender {
                     if is_failing {
                         tracing::info!("log.hooks: the mail server accepts mails again");
                     }
-                    (is_failing, pause) = (false, FIRST_PAUSE);
+                    (is_failing, backoff) = (false, BACKOFF);
                 }
                 Err(failed) => {
                     let (SendFailure::Transient(error) | SendFailure::Permanent(error)) = &failed;
@@ -96,9 +96,7 @@ impl SmtpSender {
                     is_failing = true;
                     match failed {
                         SendFailure::Permanent(_) => queue.lost(),
-                        SendFailure::Transient(_) if queue.pause(pause) => {
-                            pause = (pause * 2).min(LONGEST_PAUSE);
-                        }
+                        SendFailure::Transient(_) if queue.pause(backoff.next_delay()) => {}
                         SendFailure::Transient(_) => break,
                     }
                 }

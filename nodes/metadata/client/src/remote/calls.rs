@@ -9,6 +9,7 @@ use roadstead_machine::{
     SessionId, decode_access_tokens, decode_collection, decode_invalidated,
 };
 use roadstead_proto::metadata::v1 as wire;
+use roadstead_util::millis;
 use tonic::{Response, Status, Streaming};
 
 use super::group_client::MemberClient;
@@ -62,10 +63,6 @@ async fn decoded<P, T>(
     }
     let decoded = (!whole.is_empty()).then(|| decode(&whole)).transpose();
     decoded.map_err(|error| Status::internal(error.to_string()))
-}
-
-fn millis(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
 pub(super) async fn collection(

@@ -10,6 +10,7 @@ use roadstead_proto::MESSAGE_BYTES;
 use roadstead_proto::metadata::v1 as wire;
 use roadstead_proto::metadata::v1::cluster_client::ClusterClient;
 use roadstead_proto::metadata::v1::metadata_client::MetadataClient;
+use roadstead_util::{Backoff, jitter};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::Interceptor;
@@ -17,8 +18,7 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::{Request, Status};
 
 use super::retry::{
-    FailureReasons, RetryAction, SILENT, SUSPECT_FOR, admin_error, jittered, message_of,
-    retry_action,
+    FailureReasons, RetryAction, SILENT, SUSPECT_FOR, admin_error, message_of, retry_action,
 };
 use super::{AdminError, RemoteStats};
 use crate::Unavailable;
@@ -34,9 +34,8 @@ const LONGEST_TRY: Duration = Duration::from_secs(5);
 /// Redirects followed without a pause, since two members may name each other.
 const FOLLOWED_AT_ONCE: u32 = 2;
 
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
 /// An election takes about a second: a longer pause would add to the outage.
-const LONGEST_PAUSE: Duration = Duration::from_millis(150);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(150));
 
 /// An added member has to catch up first.
 const ADMINISTRATION_TRY: Duration = Duration::from_mins(1);
@@ -184,7 +183,7 @@ impl GroupClient {
     {
         let deadline = Instant::now() + budget;
         let mut reasons = FailureReasons::default();
-        let (mut patience, mut pause, mut followed) = (first, FIRST_PAUSE, 0);
+        let (mut patience, mut pauses, mut followed) = (first, 0, 0);
         loop {
             let addr = self.target();
             let left = deadline.saturating_duration_since(Instant::now());
@@ -205,6 +204,7 @@ impl GroupClient {
                 return Err(status);
             }
             reasons.add(&addr, &status);
+            let pause = BACKOFF.delay(pauses);
             if Instant::now() + pause >= deadline {
                 return Err(Status::unavailable(reasons.to_string()));
             }
@@ -216,8 +216,9 @@ impl GroupClient {
                 followed += 1;
             } else {
                 followed = 0;
-                sleep(jittered(pause)).await;
-                pause = (pause * 2).min(LONGEST_PAUSE);
+                // Spreads the retries of many nodes that lost the same leader.
+                sleep(jitter(pause, 0.5..1.5)).await;
+                pauses += 1;
             }
         }
     }

@@ -65,12 +65,6 @@ pub(super) fn retry_action(status: &Status) -> RetryAction {
     }
 }
 
-/// Spreads the retries of many nodes that lost the same leader.
-pub(super) fn jittered(pause: Duration) -> Duration {
-    let random = getrandom::u32().unwrap_or(u32::MAX / 2);
-    pause / 2 + pause.mul_f64(f64::from(random) / f64::from(u32::MAX))
-}
-
 pub(super) fn admin_error(status: &Status) -> AdminError {
     AdminError(message_of(status))
 }

@@ -14,6 +14,7 @@ use roadstead_machine::{
 use roadstead_metadata_client::{LogClock, MAX_DEFERRED, SigningSecrets};
 use roadstead_proto::metadata::v1 as wire;
 use roadstead_proto::metadata::v1::metadata_server::Metadata;
+use roadstead_util::millis;
 use tokio::time::{Instant, sleep};
 use tonic::{Request, Response, Status, Streaming};
 
@@ -98,10 +99,6 @@ fn session_id(bytes: &[u8]) -> Result<SessionId, Status> {
     let id = bytes.try_into();
     id.map(SessionId)
         .map_err(|_length| Status::invalid_argument("a session's id has 16 bytes"))
-}
-
-fn millis(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
 fn unfit(error: impl std::fmt::Display) -> Status {

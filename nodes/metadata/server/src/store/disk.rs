@@ -5,7 +5,7 @@ use std::path::Path;
 
 use redb::{Database, ReadableDatabase as _, TableDefinition};
 use roadstead_machine::Machine;
-use roadstead_metadata_client::open_private;
+use roadstead_util::{open_private, random_bytes};
 
 use super::{LogCache, MemberStoreError, Snapshot, StoredState};
 use crate::types::{EncodingError, Incarnation, LogId, RaftEntry, Vote, decode, encode};
@@ -63,8 +63,7 @@ impl Disk {
         if let Some(incarnation) = self.value(INCARNATION)? {
             return Ok(incarnation);
         }
-        let mut incarnation = Incarnation::default();
-        getrandom::fill(&mut incarnation).map_err(MemberStoreError::Randomness)?;
+        let incarnation: Incarnation = random_bytes().map_err(MemberStoreError::Randomness)?;
         let write = self.database.begin_write()?;
         {
             let mut meta = write.open_table(META)?;

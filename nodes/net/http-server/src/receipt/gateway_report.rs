@@ -5,9 +5,10 @@ use std::time::{Duration, SystemTime};
 
 use hmac::{Hmac, Mac as _};
 use http::{HeaderName, HeaderValue};
+use roadstead_util::{hex, unix_seconds};
 use sha2::Sha256;
 
-use super::{ReceiptKey, VALIDITY, bytes, hex, seconds};
+use super::{ReceiptKey, VALIDITY, bytes};
 
 /// The header of a report: its fields and their signature, separated by semicolons.
 pub const GATEWAY_REPORT: HeaderName = HeaderName::from_static("x-roadstead-gateway");
@@ -36,7 +37,7 @@ impl GatewayReport {
     pub fn write(&self, key: &ReceiptKey, now: SystemTime) -> Option<HeaderValue> {
         let text = format!(
             "{};{};{};{};{};{};{}",
-            seconds(now),
+            unix_seconds(now),
             self.name,
             self.version,
             self.is_draining,
@@ -54,7 +55,7 @@ impl GatewayReport {
         let (text, signature) = value.rsplit_once(';')?;
         mac(key, text).verify_slice(&bytes(signature)?).ok()?;
         let mut fields = text.split(';');
-        if seconds(now).abs_diff(fields.next()?.parse().ok()?) > VALIDITY.as_secs() {
+        if unix_seconds(now).abs_diff(fields.next()?.parse().ok()?) > VALIDITY.as_secs() {
             return None;
         }
         Some(Self {

@@ -27,15 +27,4 @@ impl TlsError {
         let setting = setting.to_owned();
         Self::File { setting, error }
     }
-
-    /// The error with its causes on one line.
-    pub(super) fn with_causes(&self) -> String {
-        let mut line = self.to_string();
-        let mut cause = std::error::Error::source(self);
-        while let Some(error) = cause {
-            line = format!("{line}: {error}");
-            cause = error.source();
-        }
-        line
-    }
 }

@@ -7,9 +7,9 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
-use rustls::pki_types::UnixTime;
+use roadstead_util::{error_chain, system_clock};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
@@ -34,7 +34,7 @@ type ReadResult = Result<Arc<TlsFiles>, String>;
 fn comparable(read: &Result<Arc<TlsFiles>, TlsError>) -> ReadResult {
     match read {
         Ok(files) => Ok(Arc::clone(files)),
-        Err(error) => Err(error.with_causes()),
+        Err(error) => Err(error_chain(error)),
     }
 }
 
@@ -43,7 +43,7 @@ impl ReloadState {
     pub(super) fn first(options: &TlsOptions) -> Result<(Self, ServingConfig), TlsError> {
         let files = TlsFiles::read(options)?;
         let serving_config = ServingConfig::new(&files, options)?;
-        let expiry = Expiry::of(serving_config.not_after, now());
+        let expiry = Expiry::of(serving_config.not_after, system_clock()());
         expiry.log_unless_supplied(options, serving_config.not_after);
         let state = Self {
             tried: Ok(Arc::new(files)),
@@ -66,7 +66,7 @@ impl ReloadState {
 
     fn log_expiry(&mut self, tls: &ServerTls) {
         let not_after = tls.not_after();
-        let expiry = Expiry::of(not_after, now());
+        let expiry = Expiry::of(not_after, system_clock()());
         if expiry != self.expiry {
             expiry.log_unless_supplied(&tls.0.options, not_after);
             self.expiry = expiry;
@@ -131,7 +131,7 @@ impl ServerTls {
             }
             Err(error) => {
                 tracing::error!(
-                    %certificate, error = error.with_causes(),
+                    %certificate, error = error_chain(&error),
                     "could not reload the certificate; still serving the previous one"
                 );
                 Err(error)
@@ -145,8 +145,4 @@ impl ServerTls {
             .await
             .unwrap_or(Err(TlsError::Ending))
     }
-}
-
-fn now() -> SystemTime {
-    UNIX_EPOCH + Duration::from_secs(UnixTime::now().as_secs())
 }

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use roadstead_util::since_epoch;
 use sha2::{Digest as _, Sha256};
 
 use super::create;
@@ -71,7 +72,7 @@ impl UserAccounts {
 
 /// The comment for a removal. It has a digest of the name, since scripts search the file for names.
 pub(super) fn removal_note(user: &str, at: SystemTime) -> String {
-    let at = at.duration_since(UNIX_EPOCH).unwrap_or_default();
+    let at = since_epoch(at);
     format!("{REMOVED}{} at {}", short_digest(user), at.as_millis())
 }
 

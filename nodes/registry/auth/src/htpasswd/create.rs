@@ -7,6 +7,7 @@ use std::path::Path;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use roadstead_util::random_bytes;
 
 use super::password::Hash;
 use crate::authenticator::AuthBuildError;
@@ -24,8 +25,7 @@ pub(crate) fn if_missing(path: &Path) -> Result<(), AuthBuildError> {
     if path.try_exists().map_err(io_error)? {
         return Ok(());
     }
-    let mut random = [0; 32];
-    getrandom::fill(&mut random).map_err(|_none| AuthBuildError::NoRandomness)?;
+    let random = random_bytes::<32>().map_err(|_none| AuthBuildError::NoRandomness)?;
     let password = URL_SAFE_NO_PAD.encode(random);
     let hash = Hash::of(&password, COST).map_err(|_none| AuthBuildError::NoRandomness)?;
     let line = format!("{USER}:{}\n", hash.as_str());

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use roadstead_pem::{Contents, FileError};
+use roadstead_util::hex;
 use sha2::{Digest as _, Sha256};
 
 use super::accounts::{parse_removal_note, removal_note, short_digest};
@@ -161,8 +162,7 @@ impl HtpasswdFile {
             digest.update(text);
         }
         let digest = digest.finalize();
-        let shown = digest.iter().take(FINGERPRINT_BYTES);
-        shown.fold(String::new(), |text, byte| format!("{text}{byte:02x}"))
+        hex(&digest[..FINGERPRINT_BYTES])
     }
 
     /// Writes the file atomically and durably, and keeps its mode and owner. A symbolic link stays one. A new file is readable by

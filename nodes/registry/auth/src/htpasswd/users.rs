@@ -11,9 +11,7 @@ use super::accounts::AccountSource;
 use super::create;
 use super::limiter::{ClientNetwork, CredentialFingerprint, Limiter};
 use super::password::Hash;
-use super::verifier::{
-    FingerprintKey, PasswordCheck, Verification, VerificationFailed, VerificationOutcome, Verifier,
-};
+use super::verifier::{FingerprintKey, PasswordCheck, Verification, VerificationOutcome, Verifier};
 use crate::access_token::TokensUnavailable;
 use crate::authenticator::AuthBuildError;
 use crate::basic::BasicCredentials;
@@ -117,9 +115,9 @@ impl HtpasswdUsers {
                 repeat.map_err(too_often)?;
                 false
             }
-            VerificationOutcome::Pending(coming) => coming
-                .await
-                .map_err(|VerificationFailed| LoginRefusal::Busy)?,
+            VerificationOutcome::Pending(pending) => {
+                pending.wait().await.flatten().ok_or(LoginRefusal::Busy)?
+            }
         };
         if right {
             return Ok(User { name, hash });

@@ -6,19 +6,17 @@
 //!      └────────────── expired, displaced, or another stored hash ──────────────┘
 //! ```
 
-use std::collections::HashMap;
 use std::fmt;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt as _;
-use futures::future::{BoxFuture, Shared};
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use lru::LruCache;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
+use roadstead_util::{Flight, SingleFlight, random_bytes};
 use sha2::Sha256;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::limiter::CredentialFingerprint;
@@ -34,25 +32,21 @@ pub(crate) type PasswordCheck = Arc<dyn Fn(&str, &Hash) -> bool + Send + Sync>;
 #[derive(Clone)]
 pub(crate) struct FingerprintKey([u8; 32]);
 
-/// The verification failed to run.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct VerificationFailed;
-
 /// The outcome of a verification, known or pending.
 pub(crate) enum VerificationOutcome {
     Right,
     Wrong,
-    /// Pending. It continues if the waiting request is cancelled.
-    Pending(PendingOutcome),
+    /// Pending. It continues if the waiting request is cancelled. `None` if the verification failed to run.
+    Pending(Flight<Option<bool>>),
 }
-
-type PendingOutcome = Shared<BoxFuture<'static, Result<bool, VerificationFailed>>>;
 
 pub(crate) struct Verifier {
     check: PasswordCheck,
     remembered_for: Duration,
-    places: Arc<Semaphore>,
-    seats: Arc<Semaphore>,
+    threads: Arc<Semaphore>,
+    /// Bounds the verifications that wait or run.
+    queue: Arc<Semaphore>,
+    pending: SingleFlight<CredentialFingerprint, Option<bool>>,
     memory: Arc<Mutex<RememberedCredentials>>,
 }
 
@@ -60,7 +54,6 @@ struct RememberedCredentials {
     right: LruCache<CredentialFingerprint, Instant>,
     /// Separate, so that guesses do not displace correct credentials.
     wrong: LruCache<CredentialFingerprint, Instant>,
-    coming: HashMap<CredentialFingerprint, PendingOutcome>,
 }
 
 /// A verification of new credentials.
@@ -80,12 +73,12 @@ impl Verifier {
         Self {
             check,
             remembered_for: limits.remembered_for,
-            places: Arc::new(Semaphore::new(limits.at_once.max(1))),
-            seats: Arc::new(Semaphore::new(limits.waiting.max(1))),
+            threads: Arc::new(Semaphore::new(limits.at_once.max(1))),
+            queue: Arc::new(Semaphore::new(limits.waiting.max(1))),
+            pending: SingleFlight::default(),
             memory: Arc::new(Mutex::new(RememberedCredentials {
                 right: LruCache::new(size),
                 wrong: LruCache::new(size),
-                coming: HashMap::new(),
             })),
         }
     }
@@ -96,30 +89,29 @@ impl Verifier {
         task: Verification,
         admit: impl FnOnce() -> Result<(), LoginRefusal>,
     ) -> Result<VerificationOutcome, LoginRefusal> {
-        let mut memory = lock(&self.memory);
-        if let Some(answer) = memory.recall(&task.fingerprint, self.remembered_for) {
-            return Ok(answer);
+        // Held to the end, and an outcome is remembered before its flight ends: equal credentials are verified once.
+        let mut memory = self.memory.lock();
+        let fingerprint = task.fingerprint;
+        if let Some(outcome) = memory.recall(&fingerprint, self.remembered_for) {
+            return Ok(outcome);
         }
-        let permit = Arc::clone(&self.seats).try_acquire_owned();
+        if let Some(pending) = self.pending.get(&fingerprint) {
+            return Ok(VerificationOutcome::Pending(pending));
+        }
+        let permit = Arc::clone(&self.queue).try_acquire_owned();
         let permit = permit.map_err(|_all_taken| LoginRefusal::Busy)?;
         admit()?;
-        let fingerprint = task.fingerprint;
-        let seat = PendingVerification {
-            _permit: permit,
-            fingerprint,
-            memory: Arc::clone(&self.memory),
+        let (check, threads) = (Arc::clone(&self.check), Arc::clone(&self.threads));
+        let remembered = Arc::clone(&self.memory);
+        let work = || async move {
+            let _permit = permit;
+            let right = verify(check, threads, task).await?;
+            remembered.lock().remember(fingerprint, right);
+            Some(right)
         };
-        let work = work(
-            Arc::clone(&self.check),
-            Arc::clone(&self.places),
-            task,
-            seat,
-        );
-        // A task of its own: other requests may wait for the same credentials when the first is cancelled.
-        let work = tokio::spawn(work).map(|done| done.unwrap_or(Err(VerificationFailed)));
-        let coming = work.boxed().shared();
-        memory.coming.insert(fingerprint, coming.clone());
-        Ok(VerificationOutcome::Pending(coming))
+        let spawn = |task| drop(tokio::spawn(task));
+        let pending = self.pending.join(fingerprint, spawn, work);
+        Ok(VerificationOutcome::Pending(pending))
     }
 }
 
@@ -127,66 +119,34 @@ impl Verifier {
 impl Verifier {
     /// Verifications that have not finished.
     pub(super) fn under_way(&self) -> usize {
-        lock(&self.memory).coming.len()
+        self.pending.running()
     }
 }
 
-async fn work(
-    check: PasswordCheck,
-    places: Arc<Semaphore>,
-    task: Verification,
-    seat: PendingVerification,
-) -> Result<bool, VerificationFailed> {
-    let place = places
-        .acquire_owned()
-        .await
-        .map_err(|_closed| VerificationFailed)?;
-    let Verification {
-        credentials,
-        hash,
-        is_user,
-        on_right,
-        ..
-    } = task;
+async fn verify(check: PasswordCheck, threads: Arc<Semaphore>, task: Verification) -> Option<bool> {
+    let thread = threads.acquire_owned().await.ok()?;
     let checked = tokio::task::spawn_blocking(move || {
-        let right = check(&credentials.password, &hash) & is_user;
-        drop(place);
+        let right = check(&task.credentials.password, &task.hash) & task.is_user;
+        drop(thread);
         right
     });
-    let right = checked.await.map_err(|_panicked| VerificationFailed)?;
+    let right = checked.await.ok()?;
     if right {
-        on_right();
+        (task.on_right)();
     }
-    seat.leave(right);
-    Ok(right)
-}
-
-/// A pending verification. Removed in any case, or the same credentials could never be verified again.
-struct PendingVerification {
-    _permit: OwnedSemaphorePermit,
-    fingerprint: CredentialFingerprint,
-    memory: Arc<Mutex<RememberedCredentials>>,
-}
-
-impl PendingVerification {
-    fn leave(self, right: bool) {
-        let mut memory = lock(&self.memory);
-        let which = if right {
-            &mut memory.right
-        } else {
-            &mut memory.wrong
-        };
-        which.put(self.fingerprint, Instant::now());
-    }
-}
-
-impl Drop for PendingVerification {
-    fn drop(&mut self) {
-        lock(&self.memory).coming.remove(&self.fingerprint);
-    }
+    Some(right)
 }
 
 impl RememberedCredentials {
+    fn remember(&mut self, fingerprint: CredentialFingerprint, right: bool) {
+        let which = if right {
+            &mut self.right
+        } else {
+            &mut self.wrong
+        };
+        which.put(fingerprint, Instant::now());
+    }
+
     fn recall(
         &mut self,
         fingerprint: &CredentialFingerprint,
@@ -196,25 +156,14 @@ impl RememberedCredentials {
         if self.right.get(fingerprint).is_some_and(fresh) {
             return Some(VerificationOutcome::Right);
         }
-        if self.wrong.get(fingerprint).is_some_and(fresh) {
-            return Some(VerificationOutcome::Wrong);
-        }
-        self.coming
-            .get(fingerprint)
-            .cloned()
-            .map(VerificationOutcome::Pending)
+        let is_wrong = self.wrong.get(fingerprint).is_some_and(fresh);
+        is_wrong.then_some(VerificationOutcome::Wrong)
     }
-}
-
-fn lock(memory: &Mutex<RememberedCredentials>) -> MutexGuard<'_, RememberedCredentials> {
-    memory.lock()
 }
 
 impl FingerprintKey {
     pub(crate) fn new() -> Result<Self, getrandom::Error> {
-        let mut key = [0; 32];
-        getrandom::fill(&mut key)?;
-        Ok(Self(key))
+        random_bytes().map(Self)
     }
 
     /// A keyed digest of texts. Without the key it can neither be inverted nor computed.

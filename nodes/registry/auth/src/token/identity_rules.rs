@@ -8,6 +8,7 @@ use std::time::{Duration, SystemTime};
 use futures::future::join_all;
 use regex::Regex;
 use roadstead_config::{AccessRule, AccessSettings, IdentityRule, Jwks};
+use roadstead_util::since_epoch;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
@@ -151,8 +152,7 @@ impl IdentityRules {
         if applying.is_empty() {
             return Err(TokenRefusal::NoRule(user));
         }
-        let now = as_of.duration_since(SystemTime::UNIX_EPOCH);
-        let left = about.exp - now.unwrap_or_default().as_secs_f64();
+        let left = about.exp - since_epoch(as_of).as_secs_f64();
         Ok(ExternalIdentity {
             user,
             rules: applying,

@@ -6,10 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use futures::future::{BoxFuture, Shared};
+use futures::future::BoxFuture;
 use http::{HeaderMap, Method};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use roadstead_http_client::{Client, ClientOptions, RequestError, ServerUrl, TlsTrust};
+use roadstead_util::Flight;
 use serde::Deserialize;
 use tokio::time::Instant;
 
@@ -25,13 +26,12 @@ const WAIT_AFTER: Duration = Duration::from_mins(15);
 const MIN_INTERVAL: Duration = Duration::from_secs(10);
 /// A whole fetch.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// The place of an issuer's metadata below its URL.
+/// The path of an issuer's metadata below its URL.
 const DISCOVERY: &str = "/.well-known/openid-configuration";
 /// Bytes of a set at most.
 const MAX_BYTES: usize = 1 << 20;
 
 type FetchKeySet = Arc<dyn Fn() -> BoxFuture<'static, Result<Vec<u8>, FetchError>> + Send + Sync>;
-type Fetching = Shared<BoxFuture<'static, ()>>;
 
 /// Why a set could not be fetched. Names no part of the URL: it may hold credentials.
 #[derive(Debug, thiserror::Error)]
@@ -62,7 +62,7 @@ struct KeySetState {
     keys: Option<Arc<KeySet>>,
     fetched: Option<Instant>,
     attempted: Option<Instant>,
-    fetching: Option<Fetching>,
+    fetching: Option<Flight<()>>,
 }
 
 impl RemoteKeySet {
@@ -109,21 +109,21 @@ impl RemoteKeySet {
     /// The keys with this id. An unknown id makes it fetch the set again. `None` while there is no set.
     pub(crate) async fn keys_with_id(&self, id: &str) -> Option<Vec<VerificationKey>> {
         self.refresh_if_old().await;
-        let found = self.lock().keys.as_ref().map(|keys| keys.get(id));
+        let found = self.state.lock().keys.as_ref().map(|keys| keys.get(id));
         match found {
             Some(found) if !found.is_empty() => Some(found),
             _ => {
                 let fetching = self.refresh();
                 if let Some(fetching) = fetching {
-                    fetching.await;
+                    fetching.wait().await;
                 }
-                self.lock().keys.as_ref().map(|keys| keys.get(id))
+                self.state.lock().keys.as_ref().map(|keys| keys.get(id))
             }
         }
     }
 
     async fn refresh_if_old(&self) {
-        let age = self.lock().fetched.map(|fetched| fetched.elapsed());
+        let age = self.state.lock().fetched.map(|fetched| fetched.elapsed());
         if age.is_none_or(|age| age < REFRESH_AFTER) {
             return;
         }
@@ -131,14 +131,14 @@ impl RemoteKeySet {
         if let Some(fetching) = fetching
             && age.is_some_and(|age| age >= WAIT_AFTER)
         {
-            fetching.await;
+            fetching.wait().await;
         }
     }
 
     /// Starts to fetch the set, unless the last attempt was a moment ago. Returns the fetch under way.
-    fn refresh(&self) -> Option<Fetching> {
-        let mut state = self.lock();
-        if state.fetching.is_some() {
+    fn refresh(&self) -> Option<Flight<()>> {
+        let mut state = self.state.lock();
+        if state.fetching.as_ref().is_some_and(Flight::is_running) {
             return state.fetching.clone();
         }
         if state
@@ -150,18 +150,12 @@ impl RemoteKeySet {
         state.attempted = Some(Instant::now());
         let (fetch, shared) = ((self.fetch)(), Arc::clone(&self.state));
         let name = Arc::clone(&self.name);
-        // A task of its own: the request that needs the keys may be cancelled.
-        let task = tokio::spawn(async move {
+        let fetching = Flight::spawn(async move {
             let fetched = fetch_and_parse(fetch).await;
-            lock(&shared).settle(&name, fetched);
+            shared.lock().settle(&name, fetched);
         });
-        let fetching = task.map(drop).boxed().shared();
         state.fetching = Some(fetching.clone());
         Some(fetching)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, KeySetState> {
-        lock(&self.state)
     }
 }
 
@@ -183,10 +177,6 @@ impl KeySetState {
     }
 }
 
-fn lock(state: &Mutex<KeySetState>) -> MutexGuard<'_, KeySetState> {
-    state.lock()
-}
-
 async fn fetch_and_parse(
     fetch: BoxFuture<'static, Result<Vec<u8>, FetchError>>,
 ) -> Result<KeySet, FetchError> {
@@ -195,7 +185,7 @@ async fn fetch_and_parse(
     Ok(parsed.map_err(|_panicked| FetchError::Panicked)??)
 }
 
-/// The place of an issuer's metadata.
+/// The URL of an issuer's metadata.
 pub(crate) fn discovery_url(issuer: &str) -> Result<ServerUrl, &'static str> {
     ServerUrl::parse(&format!("{}{DISCOVERY}", issuer.trim_end_matches('/')))
 }

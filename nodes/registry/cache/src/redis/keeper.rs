@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_config::RedisServers;
+use roadstead_util::{Backoff, jitter};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
@@ -17,9 +18,8 @@ use crate::options::RedisOptions;
 /// How long the start of the process waits for the first connection.
 const START_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The pause between two attempts grows from the first to the longest.
-const FIRST_PAUSE: Duration = Duration::from_millis(500);
-const LONGEST_PAUSE: Duration = Duration::from_secs(15);
+/// The pause between two attempts.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(15));
 
 /// A connection of this age resets the pause.
 const STABLE: Duration = Duration::from_secs(30);
@@ -45,7 +45,7 @@ async fn keep(
     first_attempt: oneshot::Sender<()>,
 ) {
     let mut first_attempt = Some(first_attempt);
-    let mut pause = FIRST_PAUSE;
+    let mut backoff = BACKOFF;
     let mut is_logged = false;
     for number in 0.. {
         match connect_checked(&mut options, &link).await {
@@ -62,7 +62,7 @@ async fn keep(
                 let _timed_out = first_attempt.take().map(|done| done.send(()));
                 link.lost.notified().await;
                 if since.elapsed() >= STABLE {
-                    pause = FIRST_PAUSE;
+                    backoff.reset();
                 }
             }
             Err(error) => {
@@ -73,8 +73,8 @@ async fn keep(
                 let _timed_out = first_attempt.take().map(|done| done.send(()));
             }
         }
-        sleep(jittered(pause)).await;
-        pause = (pause * 2).min(LONGEST_PAUSE);
+        // Many processes lose the same Redis at the same time.
+        sleep(jitter(backoff.next_delay(), 0.5..1.0)).await;
     }
 }
 
@@ -113,10 +113,4 @@ async fn connect_or_explain(options: &RedisOptions) -> Result<RedisConnection, R
             Err(explained.unwrap_or(RedisUnusable::Failed(kept)))
         }
     }
-}
-
-/// Between half of the pause and all of it: many processes lose the same Redis at the same time.
-fn jittered(pause: Duration) -> Duration {
-    let random = getrandom::u32().unwrap_or(u32::MAX);
-    pause.mul_f64(0.5 + f64::from(random) / f64::from(u32::MAX) / 2.0)
 }

@@ -1,8 +1,6 @@
 //! The queues in one file that survives a power cut at any point (redb: copy on write, checksums).
 
 use std::collections::HashMap;
-use std::fs::File;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use bytes::Bytes;
@@ -11,6 +9,7 @@ use redb::{
     Database, Durability, ReadableDatabase as _, ReadableTable as _, Table, TableDefinition,
     WriteTransaction,
 };
+use roadstead_util::open_private;
 
 use crate::options::{EventQueueLimits, QueueLocation};
 
@@ -318,29 +317,13 @@ fn settle(write: &WriteTransaction, keys: &[QueueKey]) -> Result<Vec<Cursor>, Qu
     Ok(cursors)
 }
 
-/// Creates the file, and syncs its directory, so that its name survives a power cut, too.
+/// The file is private: events contain user names and repositories.
 fn create(builder: &redb::Builder, path: &Path) -> Result<Database, QueueStoreError> {
-    let parent = path.parent().unwrap_or_else(|| Path::new("."));
-    std::fs::create_dir_all(parent)?;
-    // Events contain user names and repositories.
-    let file = File::options()
-        .read(true)
-        .write(true)
-        .create(true)
-        .truncate(false)
-        .mode(0o600)
-        .open(path)?;
-    let database = builder.create_file(file).map_err(|error| match error {
+    let opened = builder.create_file(open_private(path)?);
+    opened.map_err(|error| match error {
         redb::DatabaseError::DatabaseAlreadyOpen => QueueStoreError::InUse,
         other => other.into(),
-    })?;
-    let named = parent
-        .ancestors()
-        .filter(|ancestor| !ancestor.as_os_str().is_empty());
-    for directory in named.take(2) {
-        File::open(directory)?.sync_all()?;
-    }
-    Ok(database)
+    })
 }
 
 #[cfg(test)]

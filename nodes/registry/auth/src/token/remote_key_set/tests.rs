@@ -83,7 +83,7 @@ async fn an_old_set_is_used_while_a_new_one_is_fetched() {
     assert_eq!(knows(&remote, "one").await, Some(true));
     let fetching = remote.refresh();
     if let Some(fetching) = fetching {
-        fetching.await;
+        fetching.wait().await;
     }
     assert_eq!(server.requests(), 2);
     assert_eq!(knows(&remote, "two").await, Some(true));
