@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use openraft::error::{ClientWriteError, RaftError};
+use openraft::TryAsRef;
+use openraft::error::{ForwardToLeader, RaftError};
 use roadstead_machine::{Command, LogEntry, Outcome, Timestamp};
 use roadstead_metadata_client::LogClock;
 use roadstead_telemetry::metrics::MemberMetrics;
@@ -195,11 +196,12 @@ async fn commit(log: RaftLog, at: Timestamp, batch: Vec<Proposal>, _seat: OwnedS
 }
 
 /// Converts openraft's error.
-pub(crate) fn refusal(error: &RaftError<u64, ClientWriteError<u64, Member>>) -> LeaderError {
-    match error.api_error() {
-        Some(ClientWriteError::ForwardToLeader(forward)) => {
-            LeaderError::forward(forward.leader_node.as_ref())
-        }
-        _ => LeaderError::Unavailable(error.to_string()),
+pub(crate) fn refusal<E>(error: &RaftError<u64, E>) -> LeaderError
+where
+    E: std::error::Error + TryAsRef<ForwardToLeader<u64, Member>>,
+{
+    match error.forward_to_leader() {
+        Some(forward) => LeaderError::forward(forward.leader_node.as_ref()),
+        None => LeaderError::Unavailable(error.to_string()),
     }
 }

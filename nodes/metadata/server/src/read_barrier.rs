@@ -6,7 +6,7 @@ use openraft::error::{CheckIsLeaderError, RaftError};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
-use crate::propose::LeaderError;
+use crate::propose::{LeaderError, refusal};
 #[cfg(test)]
 use crate::simulation::{Mutant, is};
 use crate::types::{Member, Raft};
@@ -76,13 +76,4 @@ fn is_unanswered(error: &RaftError<u64, CheckIsLeaderError<u64, Member>>) -> boo
         error.api_error(),
         Some(CheckIsLeaderError::QuorumNotEnough(_))
     )
-}
-
-fn refusal(error: &RaftError<u64, CheckIsLeaderError<u64, Member>>) -> LeaderError {
-    match error.api_error() {
-        Some(CheckIsLeaderError::ForwardToLeader(forward)) => {
-            LeaderError::forward(forward.leader_node.as_ref())
-        }
-        _ => LeaderError::Unavailable(error.to_string()),
-    }
 }

@@ -37,8 +37,8 @@ pub(crate) fn status(
         .as_ref()
         .err()
         .map(ToString::to_string);
-    let machine = store.read(|machine| MachineStatus::of(machine, clock));
-    wire::StatusResponse {
+    let blank = store.is_blank();
+    store.read(|machine| wire::StatusResponse {
         id: metrics.id,
         version: env!("CARGO_PKG_VERSION").to_owned(),
         term: metrics.current_term,
@@ -47,39 +47,20 @@ pub(crate) fn status(
         applied: metrics.last_applied.map(|log_id| log_id.index),
         snapshot: metrics.snapshot.map(|log_id| log_id.index),
         members: members.collect(),
-        open_sessions: machine.open_sessions,
+        open_sessions: machine.open_sessions() as u64,
         failure: failed.or(stopped).unwrap_or_default(),
-        blank: store.is_blank(),
-        nodes: machine.nodes,
-        cluster: machine.cluster,
+        blank,
+        // Nodes in memory can always be encoded, and an operator could not act on an error here.
+        nodes: encode_nodes(machine.nodes()).unwrap_or_default(),
+        cluster: machine
+            .cluster()
+            .map(|id| id.to_string())
+            .unwrap_or_default(),
         up_seconds: started.elapsed().as_secs(),
-        present: machine.present,
-        certificates: machine.certificates,
+        present: machine.present(clock).0,
+        certificates: certificates(machine),
         clock: Some(clock.0),
-    }
-}
-
-/// The part of the status that the replicated state provides.
-struct MachineStatus {
-    open_sessions: u64,
-    nodes: Vec<u8>,
-    cluster: String,
-    present: u64,
-    certificates: Vec<wire::Certificate>,
-}
-
-impl MachineStatus {
-    fn of(machine: &Machine, clock: Timestamp) -> Self {
-        let cluster = machine.cluster();
-        Self {
-            open_sessions: machine.open_sessions() as u64,
-            // Nodes in memory can always be encoded, and an operator could not act on an error here.
-            nodes: encode_nodes(machine.nodes()).unwrap_or_default(),
-            cluster: cluster.map(|id| id.to_string()).unwrap_or_default(),
-            present: machine.present(clock).0,
-            certificates: certificates(machine),
-        }
-    }
+    })
 }
 
 fn certificates(machine: &Machine) -> Vec<wire::Certificate> {

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
+use parking_lot::RwLock;
 use roadstead_machine::{FormatError, Machine};
 use roadstead_telemetry::metrics::MemberMetrics;
 use tokio::sync::{Notify, watch};
@@ -159,14 +159,14 @@ impl MemberStore {
 
     /// Whether the member has never belonged to a group.
     pub(crate) fn is_blank(&self) -> bool {
-        let log = self.0.log();
-        let nothing_applied = self.0.state().applied.is_none();
+        let log = self.0.log.read();
+        let nothing_applied = self.0.state.read().applied.is_none();
         log.vote.is_none() && log.entries.is_empty() && log.purged.is_none() && nothing_applied
     }
 
     /// Reads the state after the entries applied so far.
     pub(crate) fn read<T>(&self, read: impl FnOnce(&Machine) -> T) -> T {
-        read(&self.0.state().machine)
+        read(&self.0.state.read().machine)
     }
 
     /// Waits until the version of the invalidations differs from `known`, for up to `wait`.
@@ -186,7 +186,7 @@ impl MemberStore {
 
     /// Addresses of the members, after the entries applied so far.
     pub(crate) fn members(&self) -> Vec<String> {
-        let state = self.0.state();
+        let state = self.0.state.read();
         let members = state.membership.membership().nodes();
         members.map(|(_, member)| member.addr.clone()).collect()
     }
@@ -233,39 +233,23 @@ impl MemberStore {
 }
 
 impl MemberStoreState {
-    fn log(&self) -> RwLockReadGuard<'_, LogCache> {
-        self.log.read()
-    }
-
-    fn log_mut(&self) -> RwLockWriteGuard<'_, LogCache> {
-        self.log.write()
-    }
-
-    fn state(&self) -> RwLockReadGuard<'_, StoredState> {
-        self.state.read()
-    }
-
-    fn state_mut(&self) -> RwLockWriteGuard<'_, StoredState> {
-        self.state.write()
-    }
-
     /// Records a new snapshot and its size.
     fn snapshot_taken(&self, bytes: usize) {
-        let mut log = self.log_mut();
+        let mut log = self.log.write();
         log.since_snapshot = 0;
         log.snapshot = bytes as u64;
     }
 
     /// Signals changes of the state to waiting tasks.
     fn signal_changes(&self) {
-        let now = self.state().machine.invalidations().version();
+        let now = self.state.read().machine.invalidations().version();
         if self.invalidated.swap(now, Ordering::SeqCst) != now {
             self.invalidates.notify_waiters();
         }
     }
 
     fn check_length(&self) {
-        let log = self.log();
+        let log = self.log.read();
         if log.since_snapshot >= SNAPSHOT_EVERY.max(log.snapshot) {
             self.snapshot_due.notify_one();
         }

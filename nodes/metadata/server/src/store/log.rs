@@ -24,7 +24,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         &mut self,
         range: R,
     ) -> Result<Vec<RaftEntry>, StorageError> {
-        let log = self.0.log();
+        let log = self.0.log.read();
         let entries = log.entries.range(range);
         Ok(entries.map(|(_, (entry, _))| entry.clone()).collect())
     }
@@ -34,7 +34,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         start: u64,
         end: u64,
     ) -> Result<Vec<RaftEntry>, StorageError> {
-        let log = self.0.log();
+        let log = self.0.log.read();
         let mut bytes = 0;
         let fits = |(_, (entry, length)): (&u64, &(RaftEntry, u64))| {
             bytes += length;
@@ -48,7 +48,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, StorageError> {
-        let log = self.0.log();
+        let log = self.0.log.read();
         let last = log.entries.last_key_value();
         Ok(LogState {
             last_purged_log_id: log.purged,
@@ -68,12 +68,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             .write(LogWrite::Set(vec![(VOTE, bytes)]))
             .await;
         written.map_err(|error| StorageIOError::write_vote(&error))?;
-        self.0.log_mut().vote = Some(*vote);
+        self.0.log.write().vote = Some(*vote);
         Ok(())
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
-        let vote = self.0.log().vote;
+        let vote = self.0.log.read().vote;
         // openraft reads the vote at start. A former leader must not continue in its term: its disk may lack entries
         // that others committed in its name, and it would answer readers before it has applied its log again.
         let mine = |vote: &Vote| vote.leader_id.node_id == self.0.id;
@@ -97,7 +97,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     {
         let mut encoded = Vec::new();
         {
-            let mut log = self.0.log_mut();
+            let mut log = self.0.log.write();
             for entry in entries {
                 let index = entry.log_id.index;
                 let bytes = encode(&entry)
@@ -113,7 +113,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn truncate(&mut self, log_id: LogId) -> Result<(), StorageError> {
-        drop(self.0.log_mut().entries.split_off(&log_id.index));
+        drop(self.0.log.write().entries.split_off(&log_id.index));
         let written = self.0.writer.write(LogWrite::Truncate(log_id.index)).await;
         Ok(written.map_err(|error| StorageIOError::write_logs(&error))?)
     }
@@ -121,7 +121,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     /// Not awaited: purged entries are in a durable snapshot, and a crash only leaves a longer log.
     async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
         let id = encode(&log_id).map_err(|error| StorageIOError::write_logs(&error))?;
-        let mut log = self.0.log_mut();
+        let mut log = self.0.log.write();
         log.purged = Some(log_id);
         log.entries = log.entries.split_off(&(log_id.index + 1));
         drop(log);

@@ -63,7 +63,7 @@ impl RaftStateMachine<TypeConfig> for StateStore {
     type SnapshotBuilder = SnapshotSource;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, GroupMembership), StorageError> {
-        let state = self.0.state();
+        let state = self.0.state.read();
         Ok((state.applied, state.membership.clone()))
     }
 
@@ -73,7 +73,7 @@ impl RaftStateMachine<TypeConfig> for StateStore {
         I::IntoIter: OptionalSend,
     {
         let answers = {
-            let mut state = self.0.state_mut();
+            let mut state = self.0.state.write();
             let apply = |entry: RaftEntry| {
                 #[cfg(test)]
                 let applied = entry.clone();
@@ -90,7 +90,7 @@ impl RaftStateMachine<TypeConfig> for StateStore {
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotSource {
-        let state = self.0.state();
+        let state = self.0.state.read();
         let snapshot_id = state.applied.map_or_else(
             || "empty".to_owned(),
             |id| format!("{}-{}", id.leader_id, id.index),
@@ -118,7 +118,7 @@ impl RaftStateMachine<TypeConfig> for StateStore {
         let damaged = |error| StorageIOError::read_snapshot(Some(meta.signature()), &error);
         let machine = Machine::decode(&snapshot).map_err(damaged)?;
         save(&self.0, meta, *snapshot).await?;
-        let mut state = self.0.state_mut();
+        let mut state = self.0.state.write();
         state.machine = machine;
         state.applied = meta.last_log_id;
         state.membership = meta.last_membership.clone();

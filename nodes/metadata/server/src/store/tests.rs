@@ -46,7 +46,7 @@ fn entry(index: u64, secret: u8) -> RaftEntry {
 }
 
 fn indices(store: &MemberStore) -> Vec<u64> {
-    store.0.log().entries.keys().copied().collect()
+    store.0.log.read().entries.keys().copied().collect()
 }
 
 /// The log of other members may have continued, so a former leader has to be elected again.

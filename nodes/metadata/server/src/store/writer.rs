@@ -5,7 +5,6 @@ use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 
 use openraft::storage::LogFlushed;
-use parking_lot::{Mutex, MutexGuard};
 use redb::WriteTransaction;
 use roadstead_telemetry::metrics::MemberMetrics;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -40,15 +39,15 @@ type WriteRequest = (LogWrite, Option<Completion>);
 
 #[derive(Debug)]
 pub(super) struct LogWriter {
-    requests: Mutex<Option<mpsc::UnboundedSender<WriteRequest>>>,
-    thread: Mutex<Option<JoinHandle<()>>>,
+    requests: Option<mpsc::UnboundedSender<WriteRequest>>,
+    thread: Option<JoinHandle<()>>,
     failed: watch::Receiver<Option<String>>,
     metrics: Arc<OnceLock<MemberMetrics>>,
 }
 
 impl LogWriter {
     pub(super) fn start(disk: Arc<Disk>) -> io::Result<Self> {
-        let (this, mut writer) = Self::of(disk);
+        let (mut this, mut writer) = Self::of(disk);
         let thread = std::thread::Builder::new()
             .name("raft-log".to_owned())
             .spawn(move || {
@@ -56,7 +55,7 @@ impl LogWriter {
                     writer.write(first);
                 }
             })?;
-        this.thread().replace(thread);
+        this.thread = Some(thread);
         Ok(this)
     }
 
@@ -79,8 +78,8 @@ impl LogWriter {
         let (failed, failure) = watch::channel(None);
         let metrics = Arc::<OnceLock<_>>::default();
         let this = Self {
-            requests: Mutex::new(Some(requests)),
-            thread: Mutex::default(),
+            requests: Some(requests),
+            thread: None,
             failed: failure,
             metrics: Arc::clone(&metrics),
         };
@@ -98,18 +97,13 @@ impl LogWriter {
         let _others_measure = self.metrics.set(metrics);
     }
 
-    fn thread(&self) -> MutexGuard<'_, Option<JoinHandle<()>>> {
-        self.thread.lock()
-    }
-
     pub(super) fn failure(&self) -> watch::Receiver<Option<String>> {
         self.failed.clone()
     }
 
     /// Queues a write, after all earlier ones.
     pub(super) fn submit(&self, task: LogWrite, waiting: Option<Completion>) {
-        let requests = self.requests.lock();
-        let sent = match &*requests {
+        let sent = match &self.requests {
             Some(requests) => requests.send((task, waiting)).map_err(|unsent| unsent.0.1),
             None => Err(waiting),
         };
@@ -129,8 +123,8 @@ impl LogWriter {
 impl Drop for LogWriter {
     /// Closes the file with the last handle, so that it can be opened again.
     fn drop(&mut self) {
-        drop(self.requests.lock().take());
-        let thread = self.thread().take();
+        self.requests = None;
+        let thread = self.thread.take();
         if thread.is_some_and(|thread| thread.join().is_err()) {
             tracing::error!("the thread that writes the raft log has failed");
         }
