@@ -82,8 +82,8 @@ async fn respond(
 /// In HTTP/1.0, a body of unknown length ends when the connection closes, so an aborted one looks complete. Such a body
 /// is buffered until its length is known. Nodes omit the length only for lists.
 async fn with_content_length(gateway: &Gateway, response: Response<Body>) -> Response<Body> {
-    let patience = gateway.options.settings.timeouts.patience;
-    let Some(_permit) = gateway.memory.reserve(MAX_BUFFERED_LIST, patience).await else {
+    let timeout = gateway.options.settings.timeouts.patience;
+    let Some(_permit) = gateway.memory.reserve(MAX_BUFFERED_LIST, timeout).await else {
         return responses::no_memory();
     };
     let (parts, body) = response.into_parts();
@@ -141,11 +141,8 @@ async fn buffer_body(
 ) -> Result<(Bytes, BufferPermit), Response<Body>> {
     let limit = gateway.options.config.limits.manifest_size;
     let most = call.length.and_then(|length| usize::try_from(length).ok());
-    let patience = gateway.options.settings.timeouts.patience;
-    let permit = gateway
-        .memory
-        .reserve(most.unwrap_or(limit), patience)
-        .await;
+    let timeout = gateway.options.settings.timeouts.patience;
+    let permit = gateway.memory.reserve(most.unwrap_or(limit), timeout).await;
     let permit = permit.ok_or_else(responses::no_memory)?;
     let mut collected = Vec::new();
     while let Some(piece) = body.next().await.map_err(|error| body_error(&error))? {

@@ -191,7 +191,7 @@ impl Gateway {
     fn count_now(&self) {
         for node in self.pool.all().iter() {
             let metrics = &self.telemetry.metrics;
-            metrics.node_has(node.name(), node.in_flight());
+            metrics.set_in_flight(node.name(), node.in_flight());
         }
         self.telemetry.metrics.memory(self.memory.used());
     }

@@ -206,11 +206,7 @@ fn a_node_with_another_redis_gets_a_warning() {
     for redis in [&one, &one, &other] {
         cluster.add_with_redis(&redis.addr());
     }
-    let reported = |n: usize| {
-        cluster
-            .node(n)
-            .said("other nodes of the cluster have another value")
-    };
+    let reported = |n: usize| cluster.node(n).said("differs from the other nodes");
     assert_eq!([0, 1, 2].map(reported), [false, false, true]);
     let bytes = b"pushed at one, pulled at all";
     let digest = Digest::of(Algorithm::Sha256, bytes);

@@ -42,7 +42,7 @@ pub type AcmeClock = Arc<dyn Fn() -> SystemTime + Send + Sync>;
 /// Called with each event, for metrics.
 pub type OnCertificateEvent = Arc<dyn Fn(CertificateEvent) + Send + Sync>;
 
-/// The certificate to order, and the place for account, order and certificate.
+/// The certificate to order, and the storage for account, order and certificate.
 #[derive(Clone)]
 pub struct AcmeOptions {
     /// The section of the configuration, for messages: `http.tls.letsencrypt`.

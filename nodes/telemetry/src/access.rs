@@ -35,10 +35,10 @@ impl AccessLog {
         self.0.dropped()
     }
 
-    /// Accepts no more lines, and waits up to `patience` until the queued ones are written: standard output may never
+    /// Accepts no more lines, and waits up to `timeout` until the queued ones are written: standard output may never
     /// take them. Returns whether all are written. Blocks.
-    pub fn finish(&self, patience: Duration) -> bool {
-        self.0.finish(patience)
+    pub fn finish(&self, timeout: Duration) -> bool {
+        self.0.finish(timeout)
     }
 }
 

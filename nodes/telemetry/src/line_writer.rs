@@ -75,15 +75,15 @@ impl LineWriter {
         self.dropped.load(Ordering::Relaxed)
     }
 
-    /// Waits up to `patience` until all lines are written. Returns whether they are. Blocks.
-    pub(crate) fn flush(&self, patience: Duration) -> bool {
-        self.queue.flush(patience)
+    /// Waits up to `timeout` until all lines are written. Returns whether they are. Blocks.
+    pub(crate) fn flush(&self, timeout: Duration) -> bool {
+        self.queue.flush(timeout)
     }
 
-    /// Accepts no more lines, and waits up to `patience` until the queued ones are written or refused by the output.
+    /// Accepts no more lines, and waits up to `timeout` until the queued ones are written or refused by the output.
     /// Returns whether they are. Blocks.
-    pub(crate) fn finish(&self, patience: Duration) -> bool {
-        self.queue.finish(patience)
+    pub(crate) fn finish(&self, timeout: Duration) -> bool {
+        self.queue.finish(timeout)
     }
 
     fn write(&self, mut out: impl Write, report: fn(&WriteProblem)) {

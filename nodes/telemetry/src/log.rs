@@ -82,14 +82,14 @@ pub struct LogHandle {
 }
 
 impl LogHandle {
-    /// Accepts no more lines, and waits up to `patience` each for the queued mails and lines, since standard error may
+    /// Accepts no more lines, and waits up to `timeout` each for the queued mails and lines, since standard error may
     /// be blocked. Returns whether all lines are written. Blocks.
-    pub fn finish(&self, patience: Duration) -> bool {
-        let left = LogMailer::finish(&self.mailers, patience);
+    pub fn finish(&self, timeout: Duration) -> bool {
+        let left = LogMailer::finish(&self.mailers, timeout);
         if left > 0 {
             tracing::warn!(mails = left, "log.hooks: unsent mails at shutdown");
         }
-        self.lines.finish(patience)
+        self.lines.finish(timeout)
     }
 
     /// Mails the reason for the end of the process, where `fatal` lines are mailed. The caller prints it.

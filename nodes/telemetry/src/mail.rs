@@ -96,13 +96,13 @@ impl LogMailer {
         }
     }
 
-    /// All hooks accept no more lines, and wait up to `patience` until the queued mails are sent. Returns the number of
+    /// All hooks accept no more lines, and wait up to `timeout` until the queued mails are sent. Returns the number of
     /// unsent mails. Blocks.
-    pub(crate) fn finish(all: &[Self], patience: Duration) -> u64 {
-        let until = Instant::now() + patience;
+    pub(crate) fn finish(all: &[Self], timeout: Duration) -> u64 {
+        let until = Instant::now() + timeout;
         let left = |mailer: &Self| {
-            let patience = until.saturating_duration_since(Instant::now());
-            mailer.queue.finish(patience)
+            let timeout = until.saturating_duration_since(Instant::now());
+            mailer.queue.finish(timeout)
         };
         all.iter().map(left).sum()
     }

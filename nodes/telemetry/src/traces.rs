@@ -120,9 +120,9 @@ impl Traces {
             .with_threads(false)
     }
 
-    /// Sends the queued spans. Blocks for up to `patience`.
-    pub fn finish(&self, patience: Duration) {
-        if let Err(error) = self.0.shutdown_with_timeout(patience) {
+    /// Sends the queued spans. Blocks for up to `timeout`.
+    pub fn finish(&self, timeout: Duration) {
+        if let Err(error) = self.0.shutdown_with_timeout(timeout) {
             tracing::warn!(%error, "the last traces were not sent");
         }
     }

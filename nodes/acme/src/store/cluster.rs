@@ -60,10 +60,10 @@ impl ClusterStore {
         })
     }
 
-    /// Whether all live processes have the same encryption key. `strangers` have another one now.
-    fn keys_agree(&self, strangers: u32) -> bool {
+    /// Whether all live processes have the same encryption key. `with_other_key` counts those with another one now.
+    fn keys_agree(&self, with_other_key: u32) -> bool {
         let mut since = self.keys_agree_since.lock();
-        if strangers > 0 {
+        if with_other_key > 0 {
             *since = Instant::now();
         }
         since.elapsed() >= ALL_SEEN_WITHIN
@@ -128,14 +128,14 @@ impl DocumentStore for ClusterStore {
             term: lease,
             document,
             unaware,
-            strangers,
+            with_other_key,
         } = self.propose(follow).await?
         else {
             return Err(DocumentStoreError::Unwritable(
                 "the record has too many processes".to_owned(),
             ));
         };
-        let keys_agree = self.keys_agree(strangers);
+        let keys_agree = self.keys_agree(with_other_key);
         let document = match document.map(|sealed| self.read(&sealed)) {
             // The key was changed on all processes: none can ever decrypt this state again.
             Some(Err(DocumentStoreError::Sealed(_))) if lease.is_some() && keys_agree => {

@@ -28,7 +28,7 @@ const ENDED_WITHIN: Duration = LEASE
     .saturating_mul(2)
     .saturating_add(Duration::from_secs(5));
 
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The node that holds an address.
 #[derive(Debug, Clone)]
@@ -71,7 +71,7 @@ pub(crate) async fn wait_for_address(
             tracing::info!(address, node = %id, "another node has this address: waiting until it has ended");
             is_logged = true;
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 

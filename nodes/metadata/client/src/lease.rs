@@ -94,12 +94,12 @@ impl Lease {
         self.state.lock().is_draining
     }
 
-    /// `asked` is when the renewal was sent.
-    pub(crate) fn renew(&self, epoch: u64, asked: Duration, lasts: Duration) {
+    /// `sent_at` is when the renewal was sent.
+    pub(crate) fn renew(&self, epoch: u64, sent_at: Duration, lasts: Duration) {
         let mut state = self.state.lock();
         state.epoch = epoch;
-        state.until = Some(asked.saturating_add(lasts));
-        state.renewed = Some(asked);
+        state.until = Some(sent_at.saturating_add(lasts));
+        state.renewed = Some(sent_at);
         state.is_renounced = false;
     }
 
@@ -131,9 +131,9 @@ mod tests {
             Arc::new(move || Duration::from_secs(clock.load(Ordering::Relaxed)));
         let lease = Lease::none(Arc::clone(&elapsed));
         assert_eq!(lease.epoch(), None);
-        let asked = elapsed();
+        let sent_at = elapsed();
         seconds.store(103, Ordering::Relaxed);
-        lease.renew(7, asked, Duration::from_secs(8));
+        lease.renew(7, sent_at, Duration::from_secs(8));
         assert_eq!(lease.epoch(), Some(7));
         seconds.store(108, Ordering::Relaxed);
         assert_eq!(lease.epoch(), None);

@@ -132,7 +132,7 @@ impl LeaseKeeper {
         for setting in keeper.join_cluster().await? {
             tracing::warn!(
                 setting,
-                "other nodes of the cluster have another value: this node shares no cache entries with them"
+                "{setting} differs from the other nodes: this node shares no cache entries with them"
             );
         }
         Ok(keeper)
@@ -175,7 +175,7 @@ impl LeaseKeeper {
             );
             return self.join_cluster().await.map(drop);
         }
-        let asked = (self.elapsed)();
+        let sent_at = (self.elapsed)();
         let renewal = timeout(RENEW_WITHIN, self.metadata.renew(self.node, self.epoch));
         let renewal = renewal
             .await
@@ -186,7 +186,7 @@ impl LeaseKeeper {
                 secret_since,
             } => {
                 self.update_secrets(secret_since).await?;
-                self.lease.renew(self.epoch, asked, LEASE);
+                self.lease.renew(self.epoch, sent_at, LEASE);
                 self.lease.set_draining(is_draining);
             }
             Renewal::Lost => {
@@ -206,8 +206,8 @@ impl LeaseKeeper {
         if self.secret_since == Some(since) {
             return Ok(());
         }
-        let asked = timeout(RENEW_WITHIN, self.metadata.secrets()).await;
-        let secrets = asked.map_err(|_elapsed| Unavailable::because("no answer"))??;
+        let answer = timeout(RENEW_WITHIN, self.metadata.secrets()).await;
+        let secrets = answer.map_err(|_elapsed| Unavailable::because("no answer"))??;
         hook(&secrets);
         if self.secret_since.is_some() {
             tracing::info!(
@@ -235,7 +235,7 @@ impl LeaseKeeper {
             &self.elapsed,
         );
         let over = free.await?;
-        let asked = (self.elapsed)();
+        let sent_at = (self.elapsed)();
         let join = Command::Cluster(ClusterCommand::JoinOver {
             node: self.node,
             address,
@@ -252,7 +252,7 @@ impl LeaseKeeper {
                 }
                 // Set last: an epoch whose hooks failed must not be renewed.
                 self.epoch = epoch;
-                self.lease.renew(epoch, asked, LEASE);
+                self.lease.renew(epoch, sent_at, LEASE);
                 tracing::info!(epoch, node = %self.node, "joined the cluster");
                 Ok(remarks)
             }
@@ -264,7 +264,7 @@ impl LeaseKeeper {
                 "another node joined at this address at the same time",
             )
             .into()),
-            other => Err(Unavailable::because(format!("it answered {other:?}")).into()),
+            other => Err(Unavailable::because(format!("unexpected reply: {other:?}")).into()),
         }
     }
 }

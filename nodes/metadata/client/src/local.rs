@@ -123,8 +123,8 @@ impl LocalMetadata {
         outcome.await.map_err(|_stopped| stopped())?
     }
 
-    fn read<T>(&self, look: impl FnOnce(&Machine) -> T) -> T {
-        look(&self.machine.read())
+    fn read<T>(&self, query: impl FnOnce(&Machine) -> T) -> T {
+        query(&self.machine.read())
     }
 
     /// The upload sessions that have not ended.
@@ -196,7 +196,7 @@ impl Metadata for LocalMetadata {
     async fn unheld(&self, places: Vec<String>) -> Result<Vec<String>, Unavailable> {
         let machine = Arc::clone(&self.machine);
         // There may be millions of places to compare.
-        let look = move || {
+        let query = move || {
             let mut unheld: BTreeSet<&str> = places.iter().map(String::as_str).collect();
             let machine = machine.read();
             for held in machine.places() {
@@ -204,8 +204,8 @@ impl Metadata for LocalMetadata {
             }
             unheld.into_iter().map(str::to_owned).collect()
         };
-        let looked = tokio::task::spawn_blocking(look).await;
-        looked.map_err(Unavailable::because)
+        let found = tokio::task::spawn_blocking(query).await;
+        found.map_err(Unavailable::because)
     }
 
     /// Leases never expire: their nodes run in this process.

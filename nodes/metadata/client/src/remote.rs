@@ -215,8 +215,8 @@ impl Metadata for RemoteMetadata {
         if answer.standing.is_empty() {
             return Ok(None);
         }
-        let standing = decode_session_status(&answer.standing).map_err(Unavailable::because)?;
-        Ok(Some(standing))
+        let status = decode_session_status(&answer.standing).map_err(Unavailable::because)?;
+        Ok(Some(status))
     }
 
     async fn segments(&self, id: SessionId) -> Result<Vec<Segment>, Unavailable> {

@@ -183,7 +183,7 @@ impl CertificateRecord {
             term: right.map(|(_, term)| term),
             document: (seen != self.version).then(|| self.document.clone()),
             unaware: count(&|other| other.seen != self.version),
-            strangers: count(&|other| other.key != key),
+            with_other_key: count(&|other| other.key != key),
         }
     }
 

@@ -23,7 +23,7 @@ use crate::store::MemberStore;
 use crate::types::Raft;
 
 /// How often expired leases are searched.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A leader that was not confirmed for this long could not answer renewals.
 const GAP: Duration = Duration::from_secs(2);
@@ -43,7 +43,7 @@ struct LeaseTable {
     /// When each lease was last renewed, or first seen.
     leases: HashMap<LeaseKey, Duration>,
     /// When each lease was last renewed.
-    asked: HashMap<LeaseKey, Duration>,
+    requested: HashMap<LeaseKey, Duration>,
     /// Leases that are being ended.
     ending: HashSet<LeaseKey>,
 }
@@ -67,23 +67,23 @@ impl Leases {
         (self.elapsed)()
     }
 
-    /// Renews a lease, if a quorum confirmed this leader after `asked` and `nodes` was read after that. Returns whether
+    /// Renews a lease, if a quorum confirmed this leader after `requested` and `nodes` was read after that. Returns whether
     /// the node is to drain, or `None` if its lease has ended.
     pub(crate) fn renew(
         &self,
         node: NodeId,
         epoch: u64,
-        asked: Duration,
+        requested: Duration,
         nodes: &Nodes,
     ) -> Option<bool> {
         let mut table = self.table.lock();
         let known = nodes.get(&node).filter(|known| known.epoch == epoch);
         match known {
             Some(known) if !table.ending.contains(&(node, epoch)) => {
-                let last = table.leases.entry((node, epoch)).or_insert(asked);
-                *last = asked.max(*last);
-                let last = table.asked.entry((node, epoch)).or_insert(asked);
-                *last = asked.max(*last);
+                let last = table.leases.entry((node, epoch)).or_insert(requested);
+                *last = requested.max(*last);
+                let last = table.requested.entry((node, epoch)).or_insert(requested);
+                *last = requested.max(*last);
                 Some(known.draining)
             }
             _ => None,
@@ -94,8 +94,8 @@ impl Leases {
     pub(crate) fn last_renewals(&self, nodes: &Nodes) -> Vec<(NodeId, Duration)> {
         let (now, table) = (self.now(), self.table.lock());
         let ago = |(node, known): (&NodeId, &Node)| {
-            let asked = table.asked.get(&(*node, known.epoch))?;
-            Some((*node, now.saturating_sub(*asked)))
+            let requested = table.requested.get(&(*node, known.epoch))?;
+            Some((*node, now.saturating_sub(*requested)))
         };
         nodes.iter().filter_map(ago).collect()
     }
@@ -120,15 +120,15 @@ impl Leases {
         let since = table.leads.map_or(now, |(_, since)| since);
         let current: HashSet<LeaseKey> = nodes.iter().map(|(id, node)| (*id, node.epoch)).collect();
         table.leases.retain(|epoch, _| current.contains(epoch));
-        table.asked.retain(|epoch, _| current.contains(epoch));
+        table.requested.retain(|epoch, _| current.contains(epoch));
         table.ending.retain(|epoch| current.contains(epoch));
         let mut over = Vec::new();
         for epoch in current {
             let last = *table.leases.entry(epoch).or_insert(now);
-            let patience = LEASE + LEASE_MARGIN;
+            let lifetime = LEASE + LEASE_MARGIN;
             #[cfg(test)]
-            let patience = patience / if is(Mutant::ExpiresEarly) { 2 } else { 1 };
-            if now.saturating_sub(last.max(since)) > patience {
+            let lifetime = lifetime / if is(Mutant::ExpiresEarly) { 2 } else { 1 };
+            if now.saturating_sub(last.max(since)) > lifetime {
                 table.ending.insert(epoch);
                 over.push(epoch);
             }
@@ -149,7 +149,7 @@ impl Leases {
         proposer: Proposer,
     ) {
         loop {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(CHECK_INTERVAL).await;
             let lead = || {
                 let metrics = raft.metrics();
                 let metrics = metrics.borrow();
@@ -233,8 +233,8 @@ mod tests {
         }
 
         fn renew(&self, n: u8, epoch: u64, nodes: &Nodes) -> bool {
-            let asked = self.leases.now();
-            self.leases.renew(id(n), epoch, asked, nodes).is_some()
+            let requested = self.leases.now();
+            self.leases.renew(id(n), epoch, requested, nodes).is_some()
         }
     }
 

@@ -30,7 +30,7 @@ impl MemberMonitor {
 
     /// Metrics in Prometheus' text format.
     pub fn metrics(&self) -> String {
-        self.metrics.render(&self.standing())
+        self.metrics.render(&self.status())
     }
 
     /// Why this member is unhealthy; `None` while it belongs to a group with a leader.
@@ -55,7 +55,7 @@ impl MemberMonitor {
         None
     }
 
-    fn standing(&self) -> RaftStatus {
+    fn status(&self) -> RaftStatus {
         let metrics = self.raft.metrics().borrow().clone();
         let last_log = metrics.last_log_index.unwrap_or(0);
         let replication = metrics.replication.unwrap_or_default();

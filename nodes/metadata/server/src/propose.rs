@@ -22,7 +22,7 @@ const BATCH: usize = 256;
 const BATCH_BYTES: usize = 128 << 10;
 
 /// Log entries in flight at most. openraft syncs one after the other, so more would only make batches smaller.
-const UNDER_WAY: usize = 1;
+const IN_FLIGHT: usize = 1;
 
 /// Why this member cannot serve a request as the leader.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -144,10 +144,10 @@ struct RaftLog {
 }
 
 async fn batches(log: RaftLog, clock: LogClock, mut proposals: mpsc::Receiver<Proposal>) {
-    let seats = Arc::new(Semaphore::new(UNDER_WAY));
+    let slots = Arc::new(Semaphore::new(IN_FLIGHT));
     while let Some(first) = proposals.recv().await {
         // Batches after a slot is free: the longer that takes, the larger the batch.
-        let Ok(seat) = Arc::clone(&seats).acquire_owned().await else {
+        let Ok(slot) = Arc::clone(&slots).acquire_owned().await else {
             return;
         };
         let (mut bytes, mut batch) = (first.bytes, vec![first]);
@@ -159,11 +159,11 @@ async fn batches(log: RaftLog, clock: LogClock, mut proposals: mpsc::Receiver<Pr
             batch.push(next);
         }
         batch.retain(|proposal| !proposal.answer.is_closed());
-        tokio::spawn(commit(log.clone(), clock(), batch, seat));
+        tokio::spawn(commit(log.clone(), clock(), batch, slot));
     }
 }
 
-async fn commit(log: RaftLog, at: Timestamp, batch: Vec<Proposal>, _seat: OwnedSemaphorePermit) {
+async fn commit(log: RaftLog, at: Timestamp, batch: Vec<Proposal>, _slot: OwnedSemaphorePermit) {
     if batch.is_empty() {
         return;
     }

@@ -133,11 +133,11 @@ fn address(text: &str) -> String {
         return String::new();
     }
     let (scheme, rest) = text.split_once("://").unwrap_or(("http", text));
-    let (login, place) = match rest.rsplit_once('@') {
-        Some((login, place)) => (Some(login), place),
+    let (login, address) = match rest.rsplit_once('@') {
+        Some((login, address)) => (Some(login), address),
         None => (None, rest),
     };
-    let host = place.split('/').next().unwrap_or_default();
+    let host = address.split('/').next().unwrap_or_default();
     let is_valid = host.parse::<Authority>().is_ok_and(|host| {
         let has_port = host.as_str().len() > host.host().len();
         !host.host().is_empty() && has_port == host.port_u16().is_some()

@@ -77,16 +77,16 @@ pub async fn bind(options: BindOptions) -> Result<Vec<Listener>, BindError> {
         address,
         mut inherited,
     } = options;
-    let mut patience = Duration::ZERO;
+    let mut timeout = Duration::ZERO;
     if let Some(inherited) = &mut inherited {
         let listeners = inherited.listeners(&address);
         match listeners.map_err(BindError::NotInheritable)? {
             OpenListeners::Usable(listeners) => return Ok(listeners),
-            OpenListeners::Closing => patience = CLOSED_WITHIN,
+            OpenListeners::Closing => timeout = CLOSED_WITHIN,
             OpenListeners::None => {}
         }
     }
-    let bound = bind_within(&address, patience).await;
+    let bound = bind_within(&address, timeout).await;
     let listeners = bound.map_err(|error| name(error, setting, address.clone()))?;
     if let Some(inherited) = inherited {
         inherited.keep(&address, &listeners);
@@ -95,8 +95,8 @@ pub async fn bind(options: BindOptions) -> Result<Vec<Listener>, BindError> {
 }
 
 /// Binds an address, and tries again for some time while another socket has the port.
-async fn bind_within(address: &ListenAddr, patience: Duration) -> io::Result<Vec<Listener>> {
-    let until = Instant::now() + patience;
+async fn bind_within(address: &ListenAddr, timeout: Duration) -> io::Result<Vec<Listener>> {
+    let until = Instant::now() + timeout;
     loop {
         let bound = match address {
             ListenAddr::Tcp(addr) => tcp::bind(addr.host.as_deref(), addr.port).await,

@@ -92,7 +92,7 @@ pub struct RedisOptions {
     pub settings: RedisSettings,
     /// The content of the files that `redis.tls` names.
     pub tls: Option<TlsPem>,
-    pub patience: RedisTimeLimits,
+    pub timeouts: RedisTimeLimits,
 }
 
 /// TLS for connections to Redis servers and sentinels.

@@ -35,7 +35,7 @@ const LOCKS: usize = 256;
 pub(crate) struct RedisTier {
     link: Arc<RedisLink>,
     generation: Arc<RedisGeneration>,
-    patience: RedisTimeLimits,
+    timeouts: RedisTimeLimits,
     locks: Box<[Mutex<()>]>,
     insertions: Arc<Semaphore>,
     observer: CacheObserver,
@@ -61,14 +61,14 @@ impl RedisTier {
         generation: Arc<RedisGeneration>,
         observer: CacheObserver,
     ) -> Self {
-        let patience = options.patience;
+        let timeouts = options.timeouts;
         let is_cluster = matches!(options.settings.servers, RedisServers::Cluster(_));
-        let link = Arc::new(RedisLink::new(patience, observer.clone(), is_cluster));
+        let link = Arc::new(RedisLink::new(timeouts, observer.clone(), is_cluster));
         let keeper = keeper::start(options, Arc::clone(&link), Arc::clone(&generation)).await;
         Self {
             link,
             generation,
-            patience,
+            timeouts,
             locks: (0..LOCKS).map(|_| Mutex::new(())).collect(),
             insertions: Arc::new(Semaphore::new(INSERTIONS)),
             observer,
@@ -86,7 +86,7 @@ impl RedisTier {
 
     pub(crate) async fn find(&self, key: &CacheKey) -> RedisEntry {
         let began = Instant::now();
-        let response = self.link.run(&keys::lookup(key), self.patience.read).await;
+        let response = self.link.run(&keys::lookup(key), self.timeouts.read).await;
         self.notify_operation("Stat", began);
         let found = match response {
             Ok(values) => keys::parse(key, &values),
@@ -143,7 +143,7 @@ impl RedisTier {
         }
         let began = Instant::now();
         let commands = keys::insert(key, descriptor, self.generation.current());
-        let written = self.link.run(&commands, self.patience.write).await;
+        let written = self.link.run(&commands, self.timeouts.write).await;
         self.notify_operation("SetDescriptor", began);
         if matches!(written, Err(RedisFault::Unknown)) {
             // Redis may carry it out after the next removal.
@@ -155,7 +155,7 @@ impl RedisTier {
     pub(crate) async fn remove(&self, key: &CacheKey) -> bool {
         let _lock = self.lock(key).await;
         let began = Instant::now();
-        let removed = self.link.run(&keys::remove(key), self.patience.write).await;
+        let removed = self.link.run(&keys::remove(key), self.timeouts.write).await;
         self.notify_operation("Clear", began);
         if removed.is_err() {
             self.generation.void();
@@ -166,7 +166,7 @@ impl RedisTier {
     pub(crate) async fn mark(&self, proposed: &str) -> Option<String> {
         let response = self
             .link
-            .run(&keys::mark(proposed), self.patience.write)
+            .run(&keys::mark(proposed), self.timeouts.write)
             .await;
         keys::parse_mark(&response.ok()?)
     }

@@ -49,13 +49,13 @@ pub(crate) struct NotStored;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Position {
     opening: u64,
-    place: u64,
+    sequence: u64,
 }
 
 impl Position {
     pub(crate) fn after(self) -> Self {
         Self {
-            place: self.place + 1,
+            sequence: self.sequence + 1,
             ..self
         }
     }
@@ -210,7 +210,7 @@ impl Outbox {
     /// Whether an event was dropped from a full queue.
     pub(crate) fn is_dropped(&self, queue: usize, position: Position) -> bool {
         self.shown.opening.load(Ordering::Acquire) == position.opening
-            && self.shown.heads[queue].load(Ordering::Acquire) > position.place
+            && self.shown.heads[queue].load(Ordering::Acquire) > position.sequence
     }
 
     /// Syncs unsynced events.

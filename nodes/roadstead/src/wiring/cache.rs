@@ -68,7 +68,7 @@ fn redis_options(settings: &RedisSettings) -> Result<RedisOptions> {
     Ok(RedisOptions {
         settings: settings.clone(),
         tls: settings.tls.as_ref().map(tls).transpose()?,
-        patience: RedisTimeLimits::capped(&settings.timeouts),
+        timeouts: RedisTimeLimits::capped(&settings.timeouts),
     })
 }
 

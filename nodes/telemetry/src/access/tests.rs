@@ -12,7 +12,7 @@ use proptest::prelude::*;
 use super::*;
 
 /// The timeout of every wait.
-const PATIENCE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 fn access() -> AccessEntry<'static> {
     AccessEntry {
@@ -188,7 +188,7 @@ fn a_slow_output_drops_lines_and_does_not_block() {
     ] {
         let (log, asks, opens, taken) = gated(limits);
         log.log(&access());
-        asks.recv_timeout(PATIENCE)
+        asks.recv_timeout(TIMEOUT)
             .expect("the writer has the first line");
         for _ in 0..10 {
             log.log(&access());
@@ -196,7 +196,7 @@ fn a_slow_output_drops_lines_and_does_not_block() {
         assert_eq!(log.dropped(), 7);
         opens.send(()).unwrap();
         opens.send(()).unwrap();
-        assert!(log.finish(PATIENCE));
+        assert!(log.finish(TIMEOUT));
         assert_eq!(*taken.lock(), access().to_line().repeat(4));
     }
 }
@@ -205,12 +205,11 @@ fn a_slow_output_drops_lines_and_does_not_block() {
 fn a_blocked_output_does_not_block_the_shutdown() {
     let (log, asks, opens, taken) = gated(LIMITS);
     log.log(&access());
-    asks.recv_timeout(PATIENCE)
-        .expect("the writer has the line");
+    asks.recv_timeout(TIMEOUT).expect("the writer has the line");
     assert!(!log.finish(Duration::ZERO), "the output is blocked");
     log.log(&access());
     assert_eq!(log.dropped(), 1, "finished");
     drop(opens);
-    assert!(log.finish(PATIENCE), "the writer ends with its output");
+    assert!(log.finish(TIMEOUT), "the writer ends with its output");
     assert_eq!(*taken.lock(), "");
 }

@@ -37,7 +37,7 @@ pub(crate) fn write(
 ) {
     let mut time = String::with_capacity(30);
     write_rfc3339(&mut time, line.time);
-    let place = line.caller.as_ref().map(super::line::Caller::place);
+    let location = line.caller.as_ref().map(super::line::Caller::location);
 
     let mut members = BTreeMap::<&str, Value<'_>>::new();
     for (name, value) in &line.fields {
@@ -46,9 +46,9 @@ pub(crate) fn write(
     for (name, text) in more {
         members.insert(name, Value::Text(text));
     }
-    if let (Some(caller), Some(place)) = (&line.caller, &place) {
+    if let (Some(caller), Some(location)) = (&line.caller, &location) {
         members.insert("func", Value::Text(caller.module));
-        members.insert("file", Value::Text(place));
+        members.insert("file", Value::Text(location));
     }
     members.insert(names.time, Value::Text(&time));
     members.insert("level", Value::Text(line.severity.name()));

@@ -86,7 +86,7 @@ pub(crate) struct Caller<'a> {
 
 impl Caller<'_> {
     /// `file:line`.
-    pub(crate) fn place(&self) -> String {
+    pub(crate) fn location(&self) -> String {
         format!("{}:{}", self.file, self.line)
     }
 }

@@ -34,7 +34,7 @@ pub(crate) fn write(out: &mut String, line: &LogLine<'_>) {
         }
     }
     if let Some(caller) = &line.caller {
-        pair(out, "file", &caller.place());
+        pair(out, "file", &caller.location());
     }
     out.push('\n');
 }

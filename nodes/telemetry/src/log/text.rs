@@ -20,7 +20,7 @@ pub(crate) fn write(out: &mut String, line: &LogLine<'_>) {
     }
     if let Some(caller) = &line.caller {
         pair(out, "func", caller.module);
-        pair(out, "file", &caller.place());
+        pair(out, "file", &caller.location());
     }
     for (name, value) in &line.fields {
         match value {

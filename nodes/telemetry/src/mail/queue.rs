@@ -92,10 +92,10 @@ impl MailQueue {
         self.0.close();
     }
 
-    /// Accepts no more mails, and waits up to `patience` until the sender has finished. Returns the number of unsent
+    /// Accepts no more mails, and waits up to `timeout` until the sender has finished. Returns the number of unsent
     /// mails.
-    pub(super) fn finish(&self, patience: Duration) -> u64 {
-        self.0.finish(patience).work.mails.len() as u64
+    pub(super) fn finish(&self, timeout: Duration) -> u64 {
+        self.0.finish(timeout).work.mails.len() as u64
     }
 }
 

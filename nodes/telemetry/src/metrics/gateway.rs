@@ -108,7 +108,7 @@ impl GatewayMetrics {
     }
 
     /// The number of requests in flight to a node.
-    pub fn node_has(&self, node: &str, requests: usize) {
+    pub fn set_in_flight(&self, node: &str, requests: usize) {
         let in_flight = self.0.in_flight.get_or_create(&of_node(node));
         in_flight.set(gauge_value(requests));
     }
@@ -157,7 +157,7 @@ mod tests {
         metrics.shed();
         metrics.memory(9);
         metrics.node_up("a:1", true);
-        metrics.node_has("a:1", 2);
+        metrics.set_in_flight("a:1", 2);
         metrics.node_up("b:1", false);
         metrics.forget_node("b:1");
         let text = metrics.render();

@@ -10,7 +10,7 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use super::*;
 use crate::request::RequestFields;
 
-const PATIENCE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The first line and the body of each request that the collector received.
 type Requests = Receiver<(String, Vec<u8>)>;
@@ -122,8 +122,8 @@ fn a_request_reaches_the_collector_without_its_secrets() {
         let _within = span.enter();
         tracing::info!("response completed");
     });
-    traces.finish(PATIENCE);
-    let (path, body) = requests.recv_timeout(PATIENCE).expect("a batch arrives");
+    traces.finish(TIMEOUT);
+    let (path, body) = requests.recv_timeout(TIMEOUT).expect("a batch arrives");
     assert_eq!(path, "POST /v1/traces HTTP/1.1");
     for part in [
         "GET",
@@ -146,7 +146,7 @@ fn an_endpoint_for_traces_only_is_used_unchanged() {
         is_whole: true,
         ..traced_to(&format!("{address}/in"))
     });
-    let (line, _) = requests.recv_timeout(PATIENCE).expect("a batch arrives");
+    let (line, _) = requests.recv_timeout(TIMEOUT).expect("a batch arrives");
     assert_eq!(line, "POST /in HTTP/1.1");
 }
 
@@ -177,7 +177,7 @@ fn an_unreachable_collector_does_not_block_the_shutdown() {
     tracing::subscriber::with_default(subscriber, || {
         drop(tracing::error_span!("lost").entered());
     });
-    traces.finish(PATIENCE);
+    traces.finish(TIMEOUT);
 }
 
 fn send_one_span(collector: &TraceCollector) {
@@ -186,7 +186,7 @@ fn send_one_span(collector: &TraceCollector) {
     tracing::subscriber::with_default(subscriber, || {
         drop(tracing::error_span!("something").entered());
     });
-    traces.finish(PATIENCE);
+    traces.finish(TIMEOUT);
 }
 
 #[test]
@@ -199,7 +199,7 @@ fn a_collector_with_an_untrusted_certificate_gets_no_traces() {
         certificate: Some(path.clone()),
         ..traced_to(&address)
     });
-    let (line, body) = requests.recv_timeout(PATIENCE).expect("a batch arrives");
+    let (line, body) = requests.recv_timeout(TIMEOUT).expect("a batch arrives");
     assert_eq!(line, "POST /v1/traces HTTP/1.1");
     assert!(contains(&body, b"something"));
 
@@ -207,7 +207,7 @@ fn a_collector_with_an_untrusted_certificate_gets_no_traces() {
     let (address, requests, _) = secure_collector();
     send_one_span(&traced_to(&address));
     assert!(
-        requests.recv_timeout(PATIENCE).is_err(),
+        requests.recv_timeout(TIMEOUT).is_err(),
         "an untrusted collector got a batch"
     );
     let (address, requests, _) = secure_collector();
@@ -216,7 +216,7 @@ fn a_collector_with_an_untrusted_certificate_gets_no_traces() {
         ..traced_to(&address)
     });
     assert!(
-        requests.recv_timeout(PATIENCE).is_err(),
+        requests.recv_timeout(TIMEOUT).is_err(),
         "an untrusted collector got a batch"
     );
 }

@@ -15,7 +15,7 @@ use tonic::{Response, Status, Streaming};
 use super::group_client::MemberClient;
 
 /// Places in one message: even with 4 KiB each, more than any driver uses, they take a quarter of its limit.
-const PLACES: usize = 256;
+const KEYS_PER_MESSAGE: usize = 256;
 
 pub(super) async fn segments(
     mut member: MemberClient,
@@ -39,7 +39,11 @@ pub(super) async fn unheld(
     let mut at = 0;
     let question = stream::iter(std::iter::from_fn(move || {
         let rest = places.get(at..).filter(|rest| !rest.is_empty())?;
-        let piece = rest.iter().take(PLACES).cloned().collect::<Vec<_>>();
+        let piece = rest
+            .iter()
+            .take(KEYS_PER_MESSAGE)
+            .cloned()
+            .collect::<Vec<_>>();
         at += piece.len();
         Some(wire::UnheldPiece { places: piece })
     }));

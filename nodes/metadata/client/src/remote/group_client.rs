@@ -183,14 +183,14 @@ impl GroupClient {
     {
         let deadline = Instant::now() + budget;
         let mut reasons = FailureReasons::default();
-        let (mut patience, mut pauses, mut followed) = (first, 0, 0);
+        let (mut attempt_timeout, mut pauses, mut followed) = (first, 0, 0);
         loop {
             let addr = self.target();
             let left = deadline.saturating_duration_since(Instant::now());
             let connection = self
                 .connection(&addr)
                 .map_err(|error| Status::internal(error.to_string()))?;
-            let tried = timeout(patience.min(left), ask(connection)).await;
+            let tried = timeout(attempt_timeout.min(left), ask(connection)).await;
             let status = match tried {
                 Ok(Ok(answer)) => {
                     self.state.lock().answered(addr);
@@ -209,7 +209,7 @@ impl GroupClient {
                 return Err(Status::unavailable(reasons.to_string()));
             }
             if matches!(action, RetryAction::Suspect(SUSPECT_FOR)) {
-                patience = (patience * 3 / 2).min(LONGEST_TRY.max(first));
+                attempt_timeout = (attempt_timeout * 3 / 2).min(LONGEST_TRY.max(first));
             }
             self.state.lock().stats.retries += 1;
             if self.note_failure(&addr, action) && followed < FOLLOWED_AT_ONCE {
@@ -238,8 +238,8 @@ impl GroupClient {
         let (before, after) = all.split_at(state.next % all.len().max(1));
         let in_turn = || after.iter().chain(before);
         // A silent member costs a whole timeout, so it is asked only when all others are silent too.
-        let lively = in_turn().find(|addr| !state.suspects.contains_key(**addr));
-        let next = lively.or_else(|| in_turn().next());
+        let responsive = in_turn().find(|addr| !state.suspects.contains_key(**addr));
+        let next = responsive.or_else(|| in_turn().next());
         next.map(|addr| (*addr).clone()).unwrap_or_default()
     }
 

@@ -25,8 +25,8 @@ pub(super) struct FailureReasons(BTreeMap<String, String>);
 impl FailureReasons {
     pub(super) fn add(&mut self, addr: &str, status: &Status) {
         // The last attempt is cut short by the budget: its timeout explains nothing.
-        let is_told = status.message() != SILENT || !self.0.contains_key(addr);
-        if is_told {
+        let is_informative = status.message() != SILENT || !self.0.contains_key(addr);
+        if is_informative {
             self.0.insert(addr.to_owned(), message_of(status));
         }
     }

@@ -39,7 +39,7 @@ pub enum CertificateOutcome {
         /// Other followers that have not adopted this version.
         unaware: u32,
         /// Other followers that seal with another key.
-        strangers: u32,
+        with_other_key: u32,
     },
     /// The document's new version.
     Written {

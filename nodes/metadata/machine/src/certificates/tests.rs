@@ -15,7 +15,7 @@ struct Followed {
     term: Option<u64>,
     document: Option<Vec<u8>>,
     unaware: u32,
-    strangers: u32,
+    with_other_key: u32,
 }
 
 impl TestLog {
@@ -40,13 +40,13 @@ impl TestLog {
                 term,
                 document,
                 unaware,
-                strangers,
+                with_other_key,
             } => Followed {
                 version,
                 term,
                 document,
                 unaware,
-                strangers,
+                with_other_key,
             },
             other => panic!("{other:?}"),
         }
@@ -142,8 +142,8 @@ fn a_leaving_holder_is_replaced_at_once() {
 fn followers_with_another_key_are_counted() {
     let mut log = TestLog::default();
     log.follow_with(RECORD, 1, 0, 1);
-    assert_eq!(log.follow_with(RECORD, 2, 0, 2).strangers, 1);
-    assert_eq!(log.follow_with(RECORD, 1, 0, 2).strangers, 0);
+    assert_eq!(log.follow_with(RECORD, 2, 0, 2).with_other_key, 1);
+    assert_eq!(log.follow_with(RECORD, 1, 0, 2).with_other_key, 0);
 }
 
 #[test]
@@ -243,7 +243,7 @@ fn entries_and_outcomes_of_version_4_are_frozen() {
             term: Some(1),
             document: Some(b"sealed".to_vec()),
             unaware: 3,
-            strangers: 4,
+            with_other_key: 4,
         },
         CertificateOutcome::Written { version: 2 },
         CertificateOutcome::Fenced,

@@ -31,14 +31,14 @@ const ITEMS: usize = 256;
 const COMMAND_BYTES: usize = 1 << 20;
 
 /// Places in one request at most: they are held in memory.
-const PLACES: usize = 4_000_000;
+const MAX_KEYS: usize = 4_000_000;
 
 /// Bytes of content in one message of a stream.
 const PIECE: usize = 256 << 10;
 
 /// How long a request may wait for a change of the collection, and how often the local state is checked meanwhile.
 const WAIT: Duration = Duration::from_secs(5);
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Clone)]
 pub(crate) struct MetadataService {
@@ -62,7 +62,7 @@ impl MetadataService {
         if encoded.len() > COMMAND_BYTES {
             return Err(Status::out_of_range("the command is too large"));
         }
-        let command = decode_command(encoded).map_err(unfit)?;
+        let command = decode_command(encoded).map_err(invalid)?;
         let proposed = self.proposer.propose(command, encoded.len(), until).await;
         let outcome = proposed.map_err(|refusal| status_of(&refusal))?;
         let encoded = outcome.as_ref().map(encode_outcome).transpose();
@@ -87,7 +87,7 @@ impl MetadataService {
         self.read(|_machine| ()).await?;
         let until = Instant::now() + Duration::from_millis(wait).min(WAIT);
         while self.store.read(&is_known) && Instant::now() < until {
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
         let found = self.read(|machine| (!is_known(machine)).then(|| encode(machine)));
         let content = found.await?.transpose().map_err(internal)?;
@@ -101,7 +101,7 @@ fn session_id(bytes: &[u8]) -> Result<SessionId, Status> {
         .map_err(|_length| Status::invalid_argument("a session's id has 16 bytes"))
 }
 
-fn unfit(error: impl std::fmt::Display) -> Status {
+fn invalid(error: impl std::fmt::Display) -> Status {
     Status::invalid_argument(error.to_string())
 }
 
@@ -161,9 +161,9 @@ impl Metadata for MetadataService {
         let id = session_id(&request.into_inner().session)?;
         let found = self.read(|machine| machine.session(id).map(Session::status));
         let encoded = found.await?.as_ref().map(encode_session_status).transpose();
-        let standing = encoded.map_err(internal)?;
+        let status = encoded.map_err(internal)?;
         Ok(Response::new(wire::SessionResponse {
-            standing: standing.unwrap_or_default(),
+            standing: status.unwrap_or_default(),
             present: self.present(),
         }))
     }
@@ -311,11 +311,11 @@ impl Metadata for MetadataService {
         self.read(|_machine| ()).await?;
         let wait = Duration::from_millis(wait).min(WAIT);
         self.store.invalidated_since(known, wait).await;
-        let look = |machine: &Machine| {
+        let query = |machine: &Machine| {
             let all = machine.invalidations();
             (Some(all.version()) != known).then(|| encode_invalidated(&all.since(known)))
         };
-        let encoded = self.read(look).await?.transpose();
+        let encoded = self.read(query).await?.transpose();
         let content = encoded.map_err(internal)?;
         Ok(in_pieces(&content.unwrap_or_default(), |content| {
             wire::InvalidationsPiece { content }
@@ -347,20 +347,20 @@ impl Metadata for MetadataService {
         let mut places = BTreeSet::new();
         while let Some(piece) = pieces.message().await? {
             places.extend(piece.places);
-            if places.len() > PLACES {
+            if places.len() > MAX_KEYS {
                 return Err(Status::out_of_range("too many places at once"));
             }
         }
         self.read(|_machine| ()).await?;
         // There may be millions of places to compare.
-        let look = move |machine: &Machine| {
+        let query = move |machine: &Machine| {
             for held in machine.places() {
                 places.remove(held);
             }
             places
         };
-        let looked = self.store.read_slowly(look).await;
-        let mut unheld = looked.map_err(internal)?.into_iter();
+        let found = self.store.read_slowly(query).await;
+        let mut unheld = found.map_err(internal)?.into_iter();
         let pieces = std::iter::from_fn(move || {
             let places: Vec<String> = unheld.by_ref().take(ITEMS).collect();
             (!places.is_empty()).then_some(Ok(wire::UnheldPiece { places }))

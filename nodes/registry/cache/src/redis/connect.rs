@@ -78,7 +78,7 @@ pub(super) async fn connect(options: &RedisOptions) -> RedisResult<RedisConnecti
             } => sentinel(options, master, sentinels, credentials).await,
         }
     };
-    match timeout(options.patience.dial, dialing).await {
+    match timeout(options.timeouts.dial, dialing).await {
         Ok(connected) => connected,
         Err(_late) => Err(RedisError::from((
             ErrorKind::Io,
@@ -147,10 +147,10 @@ async fn cluster(options: &RedisOptions, addrs: &[HostPort]) -> RedisResult<Redi
         .iter()
         .map(|addr| info(options, addr))
         .collect::<RedisResult<Vec<_>>>()?;
-    let patience = options.patience;
+    let timeouts = options.timeouts;
     let mut builder: ClusterClientBuilder = ClusterClient::builder(nodes)
-        .connection_timeout(patience.dial)
-        .response_timeout(patience.write)
+        .connection_timeout(timeouts.dial)
+        .response_timeout(timeouts.write)
         .retries(options.settings.timeouts.redirects)
         .use_protocol(protocol(options));
     if let Some(username) = &options.settings.credentials.username {
@@ -247,9 +247,9 @@ fn certificates(tls: &TlsPem) -> TlsCertificates {
 
 /// The library's time-outs are longer than ours, so that ours take effect.
 fn config(options: &RedisOptions) -> AsyncConnectionConfig {
-    let patience = options.patience;
-    let longest = patience.read.max(patience.write).saturating_mul(2);
+    let timeouts = options.timeouts;
+    let longest = timeouts.read.max(timeouts.write).saturating_mul(2);
     AsyncConnectionConfig::new()
-        .set_connection_timeout(Some(patience.dial))
+        .set_connection_timeout(Some(timeouts.dial))
         .set_response_timeout(Some(longest.max(Duration::from_secs(1))))
 }

@@ -91,7 +91,7 @@ async fn connect_checked(
         return Ok(connection);
     };
     let addr = addr.clone();
-    let detected = timeout(options.patience.dial, kind::detect(server)).await;
+    let detected = timeout(options.timeouts.dial, kind::detect(server)).await;
     let found = detected.unwrap_or(Ok(ServerKind::Server))?;
     if kind::check_single(&found, &addr)? {
         return Ok(connection);
@@ -109,7 +109,7 @@ async fn connect_or_explain(options: &RedisOptions) -> Result<RedisConnection, R
         Ok(connection) => Ok(connection),
         Err(error) => {
             let kept = error.clone();
-            let explained = timeout(options.patience.dial, kind::explain(options, error)).await;
+            let explained = timeout(options.timeouts.dial, kind::explain(options, error)).await;
             Err(explained.unwrap_or(RedisUnusable::Failed(kept)))
         }
     }

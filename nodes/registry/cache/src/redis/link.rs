@@ -34,12 +34,12 @@ pub(crate) enum RedisFault {
 
 pub(crate) struct RedisLink {
     live: Mutex<Option<LiveConnection>>,
-    timeouts: AtomicU32,
+    timeouts_in_a_row: AtomicU32,
     /// False for a Redis Cluster. Its client reconnects by itself, perhaps to a replica that has missed a removal: so
     /// no entry proves that content exists.
     proves_existence: AtomicBool,
     pub(super) lost: Notify,
-    patience: RedisTimeLimits,
+    timeouts: RedisTimeLimits,
     observer: CacheObserver,
 }
 
@@ -54,16 +54,16 @@ struct LiveConnection {
 
 impl RedisLink {
     pub(crate) fn new(
-        patience: RedisTimeLimits,
+        timeouts: RedisTimeLimits,
         observer: CacheObserver,
         is_cluster: bool,
     ) -> Self {
         Self {
             live: Mutex::new(None),
-            timeouts: AtomicU32::new(0),
+            timeouts_in_a_row: AtomicU32::new(0),
             proves_existence: AtomicBool::new(!is_cluster),
             lost: Notify::new(),
-            patience,
+            timeouts,
             observer,
         }
     }
@@ -83,7 +83,7 @@ impl RedisLink {
 
     /// Sets a connection that has answered a `PING`.
     pub(super) fn connected(&self, connection: RedisConnection, number: u64) {
-        self.timeouts.store(0, Ordering::Relaxed);
+        self.timeouts_in_a_row.store(0, Ordering::Relaxed);
         *self.live.lock() = Some(LiveConnection {
             connection,
             number,
@@ -108,7 +108,7 @@ impl RedisLink {
         };
         match timeout(within, connection.run(commands)).await {
             Ok(Ok(values)) => {
-                self.timeouts.store(0, Ordering::Relaxed);
+                self.timeouts_in_a_row.store(0, Ordering::Relaxed);
                 Ok(values)
             }
             Ok(Err(error)) if is_refusal(&error) => {
@@ -120,7 +120,7 @@ impl RedisLink {
                 Err(RedisFault::Unknown)
             }
             Err(_late) => {
-                if self.timeouts.fetch_add(1, Ordering::Relaxed) + 1 >= TIMEOUTS {
+                if self.timeouts_in_a_row.fetch_add(1, Ordering::Relaxed) + 1 >= TIMEOUTS {
                     self.disconnect(number, &format_args!("no response within {within:?}"));
                 }
                 Err(RedisFault::Unknown)
@@ -130,7 +130,7 @@ impl RedisLink {
 
     /// Fails unless the connection answers a `PING` in time.
     pub(super) async fn ping(&self, connection: &mut RedisConnection) -> RedisResult<()> {
-        match timeout(self.patience.read, connection.ping()).await {
+        match timeout(self.timeouts.read, connection.ping()).await {
             Ok(answered) => answered,
             Err(_late) => Err(RedisError::from((
                 ErrorKind::Io,

@@ -4,11 +4,11 @@ use roadstead_cache::{Cache, GenerationSource, RedisOptions};
 use rustix::process::Signal;
 
 use super::server::{Server, free_port, wait_for};
-use super::{IMPATIENT, at, cache, down, insert, key, redis, seven, up};
+use super::{SHORT_TIMEOUTS, at, cache, down, insert, key, redis, seven, up};
 
 fn impatient(port: u16) -> RedisOptions {
     RedisOptions {
-        patience: IMPATIENT,
+        timeouts: SHORT_TIMEOUTS,
         ..redis(at(port))
     }
 }

@@ -20,14 +20,14 @@ use roadstead_oci::{Algorithm, Digest};
 use server::wait_for;
 
 /// For machines that compile something else at the same time.
-const PATIENT: RedisTimeLimits = RedisTimeLimits {
+const LONG_TIMEOUTS: RedisTimeLimits = RedisTimeLimits {
     dial: Duration::from_secs(10),
     read: Duration::from_secs(10),
     write: Duration::from_secs(10),
 };
 
 /// For tests with a hanging server.
-const IMPATIENT: RedisTimeLimits = RedisTimeLimits {
+const SHORT_TIMEOUTS: RedisTimeLimits = RedisTimeLimits {
     dial: Duration::from_secs(10),
     read: Duration::from_millis(200),
     write: Duration::from_millis(200),
@@ -37,7 +37,7 @@ fn redis(servers: RedisServers) -> RedisOptions {
     RedisOptions {
         settings: RedisSettings::new(servers),
         tls: None,
-        patience: PATIENT,
+        timeouts: LONG_TIMEOUTS,
     }
 }
 

@@ -56,7 +56,7 @@ pub(crate) enum QueueChange {
     /// An event for these queues.
     Add { queues: Vec<usize>, envelope: Bytes },
     /// Delivered events, up to this position.
-    Delivered { queue: usize, place: u64 },
+    Delivered { queue: usize, sequence: u64 },
 }
 
 /// The extent of a queue in the file. Positions grow and are not reused.
@@ -137,9 +137,9 @@ impl QueueStore {
                                 add(&mut events, &mut cursors[queue], envelope, self.limits)?;
                         }
                     }
-                    QueueChange::Delivered { queue, place } => {
+                    QueueChange::Delivered { queue, sequence } => {
                         let cursor = &mut cursors[*queue];
-                        while cursor.head <= *place && cursor.head < cursor.next {
+                        while cursor.head <= *sequence && cursor.head < cursor.next {
                             remove_first(&mut events, cursor)?;
                         }
                     }
@@ -169,13 +169,13 @@ impl QueueStore {
         let events = read.open_table(EVENTS)?;
         let (mut found, mut room) = (Vec::new(), bytes);
         for item in events.range((cursor.number, from)..(cursor.number, cursor.next))? {
-            let (place, envelope) = item?;
+            let (sequence, envelope) = item?;
             let envelope = envelope.value();
             if found.len() == count || (!found.is_empty() && envelope.len() > room) {
                 break;
             }
             room = room.saturating_sub(envelope.len());
-            found.push((place.value().1, Bytes::copy_from_slice(envelope)));
+            found.push((sequence.value().1, Bytes::copy_from_slice(envelope)));
         }
         Ok(found)
     }

@@ -34,13 +34,13 @@ pub(super) struct QueueWriter {
     again: Reopen,
     opening: u64,
     queue: mpsc::Receiver<Message>,
-    asked: Vec<Option<WaitingDeliverer>>,
+    deliverers: Vec<Option<WaitingDeliverer>>,
     tallies: Vec<Arc<EndpointCounters>>,
     shown: Arc<PublishedState>,
     /// There are unsynced events.
     unsynced: bool,
     /// Dropped events of each queue since the last log line.
-    untold: Vec<u64>,
+    unlogged: Vec<u64>,
     /// The disk error is logged.
     failing: bool,
 }
@@ -58,8 +58,8 @@ impl QueueWriter {
             again,
             opening: 0,
             queue,
-            asked: tallies.iter().map(|_| None).collect(),
-            untold: vec![0; tallies.len()],
+            deliverers: tallies.iter().map(|_| None).collect(),
+            unlogged: vec![0; tallies.len()],
             tallies,
             shown,
             unsynced: false,
@@ -82,7 +82,7 @@ impl QueueWriter {
         if self.unsynced {
             self.commit(&[], Vec::new(), true);
         }
-        self.tell();
+        self.log_dropped();
     }
 
     /// Stores a batch, confirms it, and then answers waiting deliverers.
@@ -104,8 +104,8 @@ impl QueueWriter {
                     rooms.push(room);
                 }
                 Message::Delivered { queue, position } if position.opening == self.opening => {
-                    let place = position.place;
-                    changes.push(QueueChange::Delivered { queue, place });
+                    let sequence = position.sequence;
+                    changes.push(QueueChange::Delivered { queue, sequence });
                 }
                 // A position from before a failure: the event is delivered again.
                 Message::Delivered { .. } => {}
@@ -114,7 +114,7 @@ impl QueueWriter {
                     from,
                     answer,
                 } => {
-                    self.asked[queue] = Some(WaitingDeliverer { from, answer });
+                    self.deliverers[queue] = Some(WaitingDeliverer { from, answer });
                 }
                 Message::Tick => ticked = true,
                 Message::Close => self.queue.close(),
@@ -126,7 +126,7 @@ impl QueueWriter {
         }
         drop(rooms);
         if ticked {
-            self.tell();
+            self.log_dropped();
         }
         self.hand_out();
     }
@@ -187,7 +187,7 @@ impl QueueWriter {
             }
         }
         for (queue, &count) in dropped.iter().enumerate() {
-            self.untold[queue] += count;
+            self.unlogged[queue] += count;
             self.tallies[queue].update(|metrics| metrics.dropped += count);
         }
         self.show();
@@ -222,9 +222,9 @@ impl QueueWriter {
     }
 
     /// Logs dropped events, at most once a second for each queue.
-    fn tell(&mut self) {
-        for (queue, untold) in self.untold.iter_mut().enumerate() {
-            if let dropped @ 1.. = std::mem::take(untold) {
+    fn log_dropped(&mut self) {
+        for (queue, unlogged) in self.unlogged.iter_mut().enumerate() {
+            if let dropped @ 1.. = std::mem::take(unlogged) {
                 let endpoint = self.tallies[queue].name();
                 tracing::warn!(
                     %endpoint, dropped,
@@ -237,12 +237,12 @@ impl QueueWriter {
     /// Answers waiting deliverers that have events now.
     fn hand_out(&mut self) {
         let Some(store) = &self.store else { return };
-        for (queue, asked) in self.asked.iter_mut().enumerate() {
-            let Some(WaitingDeliverer { from, .. }) = asked else {
+        for (queue, deliverers) in self.deliverers.iter_mut().enumerate() {
+            let Some(WaitingDeliverer { from, .. }) = deliverers else {
                 continue;
             };
             let from = if from.opening == self.opening {
-                from.place
+                from.sequence
             } else {
                 0
             };
@@ -258,13 +258,15 @@ impl QueueWriter {
             if found.is_empty() {
                 continue;
             }
-            if let Some(asked) = asked.take() {
+            if let Some(deliverers) = deliverers.take() {
                 let opening = self.opening;
-                let waiting = |(place, envelope): (u64, Bytes)| QueuedEvent {
-                    position: Position { opening, place },
+                let waiting = |(sequence, envelope): (u64, Bytes)| QueuedEvent {
+                    position: Position { opening, sequence },
                     envelope,
                 };
-                let _drained = asked.answer.send(found.into_iter().map(waiting).collect());
+                let _drained = deliverers
+                    .answer
+                    .send(found.into_iter().map(waiting).collect());
             }
         }
     }

@@ -40,13 +40,16 @@ fn queues_are_independent() {
     assert_eq!(store.apply(&changes, true).unwrap(), [0, 0]);
     assert_eq!(read(&store, 0), ["1", "3"]);
     assert_eq!(read(&store, 1), ["1", "2", "3"]);
-    let taken = QueueChange::Delivered { queue: 1, place: 1 };
+    let taken = QueueChange::Delivered {
+        queue: 1,
+        sequence: 1,
+    };
     store.apply(&[taken], false).unwrap();
     assert_eq!(read(&store, 0), ["1", "3"]);
     assert_eq!(read(&store, 1), ["3"]);
     assert_eq!(store.cursors[1].pending(), 1);
     // A repeated confirmation, and one for an unknown event.
-    let changes = [1, 100].map(|place| QueueChange::Delivered { queue: 1, place });
+    let changes = [1, 100].map(|sequence| QueueChange::Delivered { queue: 1, sequence });
     store.apply(&changes, false).unwrap();
     assert_eq!(store.cursors[1].pending(), 0);
     store.apply(&[add(&[1], "4")], true).unwrap();
@@ -60,7 +63,7 @@ fn a_read_is_limited_but_returns_at_least_one_event() {
     store.apply(&changes, true).unwrap();
     let places = |from, count, bytes| -> Vec<u64> {
         let found = store.read(0, from, count, bytes).unwrap();
-        found.into_iter().map(|(place, _)| place).collect()
+        found.into_iter().map(|(sequence, _)| sequence).collect()
     };
     assert_eq!(places(0, 2, 100), [0, 1]);
     assert_eq!(places(0, 9, 5), [0, 1]);
@@ -184,7 +187,13 @@ fn a_durable_change_survives_a_power_cut_with_all_before_it() {
     assert_eq!(read(&disk.after_a_power_cut().store(), 0), ["1"]);
     store.apply(&[add(&[0], "2")], false).unwrap();
     store
-        .apply(&[QueueChange::Delivered { queue: 0, place: 0 }], false)
+        .apply(
+            &[QueueChange::Delivered {
+                queue: 0,
+                sequence: 0,
+            }],
+            false,
+        )
         .unwrap();
     assert_eq!(read(&store, 0), ["2"]);
     assert_eq!(read(&disk.after_a_power_cut().store(), 0), ["1"]);
