@@ -39,7 +39,6 @@ mod secrets;
 mod seeds;
 mod start;
 mod tls;
-mod type_names;
 mod units;
 mod uploads;
 mod verify;
