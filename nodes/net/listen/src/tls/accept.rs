@@ -152,11 +152,6 @@ impl<S> TlsStream<S> {
         self.client.as_ref()
     }
 
-    /// Whether client and server agreed on HTTP/2.
-    pub fn is_http2(&self) -> bool {
-        self.inner.get_ref().1.alpn_protocol() == Some(b"h2")
-    }
-
     /// The inner stream.
     pub fn get_ref(&self) -> &S {
         self.inner.get_ref().0.get_ref()

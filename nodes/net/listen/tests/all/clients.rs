@@ -78,8 +78,8 @@ async fn each_mode_accepts_the_right_certificates() {
     let expired = setup.ca.client("carol", 2001);
     let foreign = Ca::new("root").client("mallory", 2040);
     let not_for_clients = setup.ca.server(2040);
-    let seen = |name: &str, verified: bool| Some(format!("http2=false {name} verified={verified}"));
-    let anonymous = Some("http2=false anonymous".to_owned());
+    let seen = |name: &str, verified: bool| Some(format!("{name} verified={verified}"));
+    let anonymous = Some("anonymous".to_owned());
     for mode in MODES {
         let server = Server::start(setup.load(mode)).await;
         let verifies = matches!(
@@ -122,7 +122,7 @@ async fn without_authorities_no_certificate_is_requested() {
     let server = Server::start(setup.files.load().unwrap()).await;
     let alice = setup.ca.client("alice", 2040);
     let got = setup.connect(&server, &[], Some(&alice)).await;
-    assert_eq!(got.as_deref(), Some("http2=false anonymous"));
+    assert_eq!(got.as_deref(), Some("anonymous"));
 }
 
 /// Without an authority: the client's own certificate is listed.
@@ -150,7 +150,7 @@ async fn a_listed_client_certificate_is_accepted() {
     let server = Server::start(ServerTls::load(options).unwrap()).await;
     for (pair, name, is_accepted) in &listed {
         let got = setup.connect(&server, &[], Some(pair)).await;
-        let expected = format!("http2=false {name} verified=true");
+        let expected = format!("{name} verified=true");
         assert_eq!(got, is_accepted.then_some(expected), "{name}");
     }
     // A certificate with the same name is not enough.

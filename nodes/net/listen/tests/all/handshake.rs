@@ -29,7 +29,7 @@ async fn curl_and_openssl_trust_a_signed_certificate() {
     let (server, files, _ca) = simple().await;
     let ca = files.path("ca.crt");
     let got = curl(&["--http1.1", "--cacert", text(&ca), &server.url()]).await;
-    assert_eq!(got.succeeded().output, "http2=false anonymous");
+    assert_eq!(got.succeeded().output, "anonymous");
     s_client(&server, &ca, &["-servername", "localhost"])
         .await
         .succeeded()
@@ -167,8 +167,7 @@ async fn http2_is_negotiated_where_both_sides_offer_it() {
             &["-alpn", offered_by_client],
         )
         .await;
-        let seen = seen.succeeded().has(agreed);
-        seen.has(&format!("http2={}", agreed.ends_with("h2")));
+        seen.succeeded().has(agreed).has("anonymous");
     }
     let (server, files, _ca) = simple().await;
     let seen = s_client(&server, &files.path("ca.crt"), &[])
@@ -267,7 +266,7 @@ async fn tls_works_over_a_unix_socket() {
     let answering = async {
         let (stream, _peer) = listener.accept().await.unwrap();
         let stream = tls.accept(stream, SOON).await.unwrap();
-        assert!(stream.is_http2() && stream.is_write_vectored());
+        assert!(stream.is_write_vectored());
         let mut prefixed = read_prefix(stream, identifies_http, SOON).await.unwrap();
         assert!(prefixed.first().starts_with(b"PRI * HTTP/2.0"));
         prefixed.shutdown().await.unwrap();

@@ -142,7 +142,7 @@ async fn serve(tls: ServerTls, stream: Stream) {
 
 /// One response for each `\r\n\r\n`; an HTTP/1.0 client gets one response, and the connection closes.
 async fn answer(mut stream: TlsStream<Stream>) {
-    let mut body = format!("http2={} ", stream.is_http2());
+    let mut body = String::new();
     match stream.client() {
         None => body.push_str("anonymous"),
         Some(client) => {

@@ -64,7 +64,7 @@ async fn handshakes_fail_until_a_certificate_is_supplied() {
     tls.reload_now().await.unwrap();
     assert!(tls.not_after().is_some());
     let got = curl(&["--http1.1", "--cacert", text(&trusted), &server.url()]).await;
-    assert_eq!(got.succeeded().output, "http2=false anonymous");
+    assert_eq!(got.succeeded().output, "anonymous");
     supplied.set_certificate(own.chain.as_bytes(), ca.server(2041).key.as_bytes());
     tls.reload_now().await.unwrap_err();
     let got = curl(&["--http1.1", "--cacert", text(&trusted), &server.url()]).await;
