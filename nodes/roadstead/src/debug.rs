@@ -10,9 +10,9 @@ use roadstead_config::{DebugServer, HostPort};
 use roadstead_events::{EndpointStats, Events};
 use roadstead_listen::Listener;
 use roadstead_metadata_server::MemberMonitor;
-use roadstead_registry::Registry;
 use roadstead_registry::health::Health;
 use roadstead_registry::http::{self, Debug, ProcessStatus};
+use roadstead_registry::{MirrorAdmin, Registry};
 use roadstead_telemetry::metrics::{LeaseStatus, Metrics, MirrorSpace};
 use roadstead_telemetry::startup;
 use tokio_util::sync::CancellationToken;
@@ -117,7 +117,7 @@ fn exposition(
             metrics.set_lease_status(place());
         }
         drop(reported);
-        let mirrors = registry.mirror_space();
+        let mirrors = MirrorAdmin::new(&registry.mirrors).space();
         let unmanaged = mirrors.iter().flat_map(|mirror| &mirror.unmanaged);
         let unmanaged = unmanaged.map(|it| (it.repository.as_str(), it.images));
         metrics.set_unmanaged_images(&unmanaged.collect::<Vec<_>>());

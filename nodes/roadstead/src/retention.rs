@@ -15,8 +15,8 @@ use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
 use roadstead_config::{Config, DriverKind};
 use roadstead_registry::{
-    ImageReference, Registry, RepositoryDecisions, RetentionCommand, RetentionFingerprint,
-    RetentionPlanner, StoreRequest, TagSelection,
+    Content, ImageReference, RepositoryDecisions, Retention, RetentionCommand,
+    RetentionFingerprint, RetentionPlanner, StoreRequest, TagSelection,
 };
 use roadstead_storage_driver::Driver;
 use roadstead_tag_rules::Decision;
@@ -28,6 +28,7 @@ use crate::table::columns;
 use crate::wiring::storage::{self, OpenStorage};
 use crate::{configuration, log, untagged};
 use answer::{RetentionAnswer, warn};
+use roadstead_telemetry::metrics::RetentionMetrics;
 
 /// Hex digits of a digest in the table.
 const SHORT: usize = 12;
@@ -257,12 +258,12 @@ async fn carry_out(config: &Config, opened: OpenStorage, command: &RetentionComm
         ..
     } = opened;
     let carrying_out = async {
-        let registry = Registry::build(driver, metadata, config.clone()).await?;
-        registry.begin_alone().await?;
+        let content = Content::open(driver, metadata, config.clone()).await?;
+        content.backend.collection.begin_alone().await?;
         let print = |line: String| {
             let _no_reader = writeln!(std::io::stdout(), "{line}");
         };
-        let retention = registry.retention();
+        let retention = Retention::new(&content, RetentionMetrics::default());
         retention.carry_out(command, &print).await?;
         Ok::<(), anyhow::Error>(())
     };

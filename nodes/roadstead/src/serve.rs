@@ -5,16 +5,14 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
-use roadstead_cache::Cache;
 use roadstead_config::{
     Config, DriverKind, LoadedConfig, UploadPurging, Warning, systemd_variables,
 };
 use roadstead_http_server::{self as http_server, DrainOutcome};
 use roadstead_listen::{ServerTls, SystemdSockets};
-use roadstead_metadata_client::{LocalMetadata, Metadata};
+use roadstead_metadata_client::LocalMetadata;
 use roadstead_registry::health::Health;
-use roadstead_registry::{Registry, first_purge, http};
-use roadstead_storage_driver::Driver;
+use roadstead_registry::{Backend, Content, Registry, Upstreams, first_purge, http};
 use roadstead_storage_driver::claim::Claim;
 use roadstead_telemetry::log::LogHandle;
 use roadstead_telemetry::metrics::Metrics;
@@ -161,12 +159,17 @@ async fn serve_from(
     let cache = wiring::cache::build(config, metrics.clone(), lease, role).await?;
     let shared = Arc::clone(&store.metadata);
     let metadata = telemetry.metered_metadata(store.metadata);
-    let registry = build(config, role, &driver, metadata, &cache, metrics).await?;
+    let backend =
+        Backend::open(Arc::clone(&driver), metadata, config.clone(), cache.clone()).await?;
+    let upstreams = upstreams(config, metrics).await?;
+    let log = logins::read_only_log(config, role).await?;
     let (deliveries, events) = notifications::build(config, process.file.as_deref(), store.events)?;
     let health = Health::default();
     let listeners = listeners::bind_http(&config.http, process.inherited).await?;
-    let (registry, mut membership) =
-        ClusterMembership::join(store.node, registry, config, &listeners).await?;
+    let (backend, mut membership) =
+        ClusterMembership::join(store.node, backend, config, &listeners).await?;
+    let registry =
+        Arc::new(Registry::new(Content::new(backend), &upstreams, metrics.retention(), log).await);
     let notifier = notifications::notifier(config, &process.instance, &listeners, events.clone());
     let options = server_options(config, &signals, metrics);
     let ready = (health.clone(), options.readiness.clone());
@@ -198,7 +201,7 @@ async fn serve_from(
     let collections = collections.after_crash(&registry, store.own.as_deref());
     let delivered = CancellationToken::new();
     let deliveries = tokio::spawn(deliveries.run(delivered.clone()));
-    let service = http::router(Arc::clone(&registry), http_options);
+    let service = http::ApiService::new(Arc::clone(&registry), http_options);
     let drained = http_server::serve(listeners, tls, service, options, drain).await;
     collections.end().await;
     if let Some(ordered) = ordered {
@@ -241,7 +244,7 @@ async fn start_maintenance(
     drain: &CancellationToken,
 ) {
     if matches!(config.storage.driver, DriverKind::Filesystem { .. })
-        && let Some(directory) = registry.maintenance().unserved_directory().await
+        && let Some(directory) = registry.content.maintenance.unserved_directory().await
     {
         tracing::warn!(
             directory,
@@ -249,36 +252,35 @@ async fn start_maintenance(
         );
     }
     if !config.storage.read_only {
-        if registry.lease().is_unlimited() {
+        if registry.content.backend.lease.is_unlimited() {
             clean_up(registry).await;
         }
         start_purging(registry, &config.storage.upload_purging, drain);
         let (resolving, until) = (Arc::clone(registry), drain.clone());
-        tokio::spawn(async move { resolving.resolve_segments(until).await });
+        tokio::spawn(async move { resolving.content.uploads.resolve_segments(until).await });
         let (counting, metrics, until) = (Arc::clone(registry), metrics.clone(), drain.clone());
-        tokio::spawn(async move { counting.maintenance().count_uploads(metrics, until).await });
+        tokio::spawn(async move {
+            counting
+                .content
+                .maintenance
+                .count_uploads(metrics, until)
+                .await
+        });
     }
 }
 
-async fn build(
-    config: &Config,
-    role: ServerRole,
-    store: &Arc<dyn Driver>,
-    metadata: Arc<dyn Metadata>,
-    cache: &Cache,
-    metrics: &Metrics,
-) -> Result<Registry> {
-    let registry = Registry::build(Arc::clone(store), metadata, config.clone()).await?;
-    let registry = registry.with_metrics(metrics);
-    let (registry, metrics) = (registry.with_cache(cache.clone()), metrics.clone());
-    let mirroring = tokio::task::spawn_blocking(move || registry.with_mirrors(metrics));
-    let registry = mirroring.await?.context("proxy or mirrors")?;
-    logins::prepare(registry, config, role).await
+/// Reads the files of CA certificates of the mirrored registries.
+async fn upstreams(config: &Config, metrics: &Metrics) -> Result<Upstreams> {
+    let (config, metrics) = (config.clone(), metrics.clone());
+    let reading = move || Upstreams::of(&config, metrics, roadstead_telemetry::system_clock());
+    tokio::task::spawn_blocking(reading)
+        .await?
+        .context("proxy or mirrors")
 }
 
 /// Removes unfinished files of earlier runs. Only for a registry that has the storage for itself.
 async fn clean_up(registry: &Registry) {
-    match registry.maintenance().reclaim_all().await {
+    match registry.content.maintenance.reclaim_all().await {
         Ok(reclaimed) => tracing::debug!(?reclaimed, "removed unfinished files of earlier runs"),
         Err(error) => tracing::warn!(%error, "could not remove unfinished files of earlier runs"),
     }
@@ -293,7 +295,8 @@ fn start_purging(registry: &Arc<Registry>, purging: &UploadPurging, drain: &Canc
     let (registry, drain, purging) = (Arc::clone(registry), drain.clone(), *purging);
     tokio::spawn(async move {
         registry
-            .maintenance()
+            .content
+            .maintenance
             .purge_periodically(purging, first, drain)
             .await;
     });
@@ -301,7 +304,8 @@ fn start_purging(registry: &Arc<Registry>, purging: &UploadPurging, drain: &Canc
 
 /// Background work of answered requests ends before the log of upload sessions is closed.
 async fn finish(registry: Arc<Registry>, own: Option<Arc<LocalMetadata>>) {
-    registry.quiesce().await;
+    registry.mirrors.stop();
+    registry.content.backend.quiesce().await;
     drop(registry);
     if let Some(metadata) = own.and_then(Arc::into_inner) {
         let closed = tokio::task::spawn_blocking(move || metadata.close()).await;

@@ -9,6 +9,7 @@ mod endpoint;
 mod envelope_type;
 mod event;
 mod header;
+mod notifier;
 mod options;
 mod outbox;
 mod service;
@@ -16,6 +17,7 @@ mod stats;
 
 pub use envelope_type::EnvelopeType;
 pub use event::{Event, EventActor, EventKind, EventRequest, EventSource, EventTarget};
+pub use notifier::Notifier;
 pub use options::{
     EventQueueLimits, NotificationBuildError, NotificationOptions, QueueLocation, SettingError,
 };

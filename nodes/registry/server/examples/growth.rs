@@ -15,10 +15,10 @@ use roadstead_config::{AccessAction, AccessRule, AccessSettings, Config};
 use roadstead_http_server::Readiness;
 use roadstead_metadata_client::{LocalMetadata, LogLocation, system_clock};
 use roadstead_oci::{Algorithm, Digest};
-use roadstead_registry::http::{ApiService, HttpOptions, RequestTelemetry, router};
-use roadstead_registry::{Registry, health::Health};
+use roadstead_registry::http::{ApiService, HttpOptions, RequestTelemetry};
+use roadstead_registry::{Content, Registry, Upstreams, health::Health};
 use roadstead_storage_driver::{FilesystemDriver, layout};
-use roadstead_telemetry::metrics::Metrics;
+use roadstead_telemetry::metrics::{Metrics, RetentionMetrics};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt as _;
@@ -62,7 +62,14 @@ async fn main() -> Outcome<()> {
 async fn serve(root: &Path, rules: usize) -> Outcome<ApiService> {
     let store = Arc::new(FilesystemDriver::open(root)?);
     let metadata = Arc::new(LocalMetadata::open(LogLocation::Memory, system_clock())?);
-    let registry = Registry::build(store, metadata, Config::default()).await?;
+    let content = Content::open(store, metadata, Config::default()).await?;
+    let registry = Registry::new(
+        content,
+        &Upstreams::default(),
+        RetentionMetrics::default(),
+        None,
+    )
+    .await;
     let rule = |n: usize| AccessRule {
         repositories: vec![format!("**/app{n}")],
         anonymous: n == 0,
@@ -87,7 +94,7 @@ async fn serve(root: &Path, rules: usize) -> Outcome<ApiService> {
         ),
         notifier: None,
     };
-    Ok(router(Arc::new(registry), options))
+    Ok(ApiService::new(Arc::new(registry), options))
 }
 
 /// An index without children, with this annotation.

@@ -14,10 +14,10 @@ use roadstead_config::{AuthSettings, Config};
 use roadstead_http_server::Readiness;
 use roadstead_metadata_client::{LocalMetadata, LogLocation, system_clock};
 use roadstead_oci::{Algorithm, Digest, Name};
-use roadstead_registry::http::{ApiService, HttpOptions, RequestTelemetry, router};
-use roadstead_registry::{Registry, health::Health};
+use roadstead_registry::http::{ApiService, HttpOptions, RequestTelemetry};
+use roadstead_registry::{Content, Registry, Upstreams, health::Health};
 use roadstead_storage_driver::{FilesystemDriver, StorePath, layout};
-use roadstead_telemetry::metrics::Metrics;
+use roadstead_telemetry::metrics::{Metrics, RetentionMetrics};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -108,7 +108,14 @@ fn write(root: &Path, path: &StorePath, content: &str) -> Outcome<()> {
 async fn serve(root: &Path) -> Outcome<ApiService> {
     let store = Arc::new(FilesystemDriver::open(root)?);
     let metadata = Arc::new(LocalMetadata::open(LogLocation::Memory, system_clock())?);
-    let registry = Registry::build(store, metadata, Config::default()).await?;
+    let content = Content::open(store, metadata, Config::default()).await?;
+    let registry = Registry::new(
+        content,
+        &Upstreams::default(),
+        RetentionMetrics::default(),
+        None,
+    )
+    .await;
     let options = HttpOptions {
         authenticator: Authenticator::build(AuthOptions::from(AuthSettings::None)).await?,
         headers: Vec::new(),
@@ -118,7 +125,7 @@ async fn serve(root: &Path) -> Outcome<ApiService> {
         telemetry: RequestTelemetry::new(Some(Metrics::new("page", SystemTime::UNIX_EPOCH)), None),
         notifier: None,
     };
-    Ok(router(Arc::new(registry), options))
+    Ok(ApiService::new(Arc::new(registry), options))
 }
 
 /// The time until the last byte of a page, and its rows.

@@ -4,58 +4,110 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use roadstead_cache::{Cache, CacheKey, CachedDescriptor, Ticket};
+use roadstead_cache::{Cache, CacheKey, CachedDescriptor, Ticket, TrustedWhile};
 use roadstead_config::Config;
-use roadstead_metadata_client::{Lease, Metadata};
+use roadstead_garbage::MirrorScope;
+use roadstead_metadata_client::{Lease, Metadata, SINGLE_NODE_EPOCH, Unavailable};
 use roadstead_oci::{Digest, Name};
 use roadstead_storage_driver::{Driver, StorePath, layout};
 use roadstead_tag_rules::ImmutableTags;
-use roadstead_telemetry::metrics::RetentionMetrics;
 use roadstead_verify::DamageRecords;
 use tokio_util::task::TaskTracker;
 
 use crate::collect::collection_tracker::CollectionTracker;
 use crate::error::RegistryError;
+use crate::keys::SigningKeys;
 use crate::memory_budget::Slots;
-use crate::mirror::eviction::Eviction;
-use crate::retention::PullRecorder;
-use crate::unresolved_segments::UnresolvedSegments;
-use crate::usage::Quotas;
+use crate::mirror_scope::mirror_scope;
 
-/// Storage, metadata service, cache and lease of this process, with the operations that several services need: links
-/// (`link.rs`, `removal.rs`) and admission past the garbage collection (`collect/admission.rs`). Cheap to clone.
+/// Storage, metadata service, cache and lease of this process. Its methods read and write links, so that they are safe
+/// from garbage collection, deletions at other nodes, and damage. Cheap to clone.
 #[derive(Clone)]
 pub struct Backend {
-    pub(crate) store: Arc<dyn Driver>,
-    pub(crate) metadata: Arc<dyn Metadata>,
-    pub(crate) cache: Cache,
-    /// The content that is known to be damaged.
-    pub(crate) damage: Arc<DamageRecords>,
-    pub(crate) config: Arc<Config>,
-    pub(crate) immutable: Arc<ImmutableTags>,
-    pub(crate) pulls: Arc<PullRecorder>,
-    pub(crate) quotas: Arc<Quotas>,
-    pub(crate) retention_metrics: RetentionMetrics,
+    pub store: Arc<dyn Driver>,
+    pub metadata: Arc<dyn Metadata>,
+    pub cache: Cache,
+    pub config: Arc<Config>,
+    /// Derived from the secret that all nodes share.
+    pub keys: SigningKeys,
     /// This node writes only while it holds the lease.
-    pub(crate) lease: Lease,
-    /// Set by operators at the debug address: refuses new writes.
-    pub(crate) refuses_writes: Arc<AtomicBool>,
+    pub lease: Lease,
     /// The garbage collection, as far as this process knows it.
-    pub(crate) collection: CollectionTracker,
-    /// The cached content of the mirrors, and its last uses.
-    pub(crate) eviction: Arc<Eviction>,
-    /// Uploaded bytes whose commit has an unknown outcome.
-    pub(crate) unresolved_segments: Arc<UnresolvedSegments>,
+    pub collection: CollectionTracker,
+    /// The content that is known to be damaged.
+    pub damage: Arc<DamageRecords>,
+    /// Work that continues after its request was answered or its client left.
+    pub background: TaskTracker,
+    pub(crate) immutable: Arc<ImmutableTags>,
+    pub(crate) mirrored: Arc<MirrorScope>,
     /// Bounds the number of long lists that are made at a time.
     pub(crate) slots: Arc<Slots>,
-    /// Work that continues after its request was answered or its client left.
-    pub(crate) background: TaskTracker,
+    /// Set by operators at the debug address.
+    refuses_writes: Arc<AtomicBool>,
 }
 
 impl Backend {
+    /// The backend of a process that is alone on its store.
+    pub async fn open(
+        store: Arc<dyn Driver>,
+        metadata: Arc<dyn Metadata>,
+        config: Config,
+        cache: Cache,
+    ) -> Result<Self, Unavailable> {
+        let keys = match &config.http.secret {
+            Some(secret) => SigningKeys::new(secret.expose().as_bytes()),
+            None => SigningKeys::adopt(&*metadata).await?,
+        };
+        if !config.storage.read_only {
+            // Nodes of a cluster begin other epochs when they join.
+            let begun = store.begin_epoch(SINGLE_NODE_EPOCH).await;
+            begun.map_err(Unavailable::because)?;
+        }
+        Ok(Self {
+            collection: CollectionTracker::new(
+                Arc::clone(&store),
+                Arc::clone(&metadata),
+                cache.clone(),
+            ),
+            damage: crate::damage::records(&store, &config, &cache),
+            immutable: Arc::new(ImmutableTags::new(&config.immutable)),
+            mirrored: Arc::new(mirror_scope(&config)),
+            store,
+            metadata,
+            cache,
+            config: Arc::new(config),
+            keys,
+            lease: Lease::unlimited(),
+            background: TaskTracker::new(),
+            slots: Arc::new(Slots::new()),
+            refuses_writes: Arc::default(),
+        })
+    }
+
+    /// The backend of one of several nodes that serve the same store: it writes only while it holds this lease.
+    #[must_use]
+    pub fn with_lease(self, lease: Lease) -> Self {
+        let (held, invalidation) = (lease.clone(), self.collection.invalidation().clone());
+        let holds =
+            move || held.is_unlimited() || (held.is_held() && invalidation.is_cache_trusted());
+        self.cache.trust_while(TrustedWhile::new(holds));
+        Self { lease, ..self }
+    }
+
     /// Whether all writes are refused.
-    pub(crate) fn is_read_only(&self) -> bool {
+    pub fn is_read_only(&self) -> bool {
         self.config.storage.read_only || self.refuses_writes.load(Ordering::Relaxed)
+    }
+
+    /// Refuses new writes from now on, or accepts them again. Writes in progress are finished.
+    pub fn set_read_only(&self, read_only: bool) {
+        self.refuses_writes.store(read_only, Ordering::Relaxed);
+    }
+
+    /// Waits for background work to end.
+    pub async fn quiesce(&self) {
+        self.background.close();
+        self.background.wait().await;
     }
 
     /// Describes content that the cache knows, if its link and its bytes still exist as far as the store can tell for

@@ -18,12 +18,10 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
 use crate::backend::Backend;
-use crate::catalog::Catalog;
+use crate::content::Content;
 use crate::error::RegistryError;
-use crate::manifests::reader::ManifestReader;
-use crate::referrers::Referrers;
-use crate::tags::Tags;
-use crate::usage::{UsageCounter, UsageReport, UsageTracker};
+use crate::usage::{UsageCounter, UsageTracker};
+use crate::usage_report::UsageReport;
 use image_summary::ImageSummaries;
 use tag_times::TagTimes;
 
@@ -48,10 +46,7 @@ const COUNTED_TAGS: usize = 1000;
 #[derive(Debug)]
 pub(crate) struct Browser {
     backend: Backend,
-    reader: ManifestReader,
-    catalog: Catalog,
-    tags: Tags,
-    referrers: Arc<Referrers>,
+    content: Arc<Content>,
     times: TagTimes,
     summaries: ImageSummaries,
     views: Semaphore,
@@ -59,22 +54,15 @@ pub(crate) struct Browser {
 }
 
 impl Browser {
-    pub(crate) fn new(
-        backend: Backend,
-        reader: ManifestReader,
-        tags: Tags,
-        referrers: Arc<Referrers>,
-    ) -> Self {
+    pub(crate) fn new(content: &Arc<Content>) -> Self {
+        let backend = content.backend.clone();
         Self {
             times: TagTimes::new(&backend),
             summaries: ImageSummaries::default(),
             views: Semaphore::new(VIEWS),
             usage: UsageTracker::new(UsageCounter::new(Arc::clone(&backend.store))),
-            catalog: Catalog::new(backend.clone()),
             backend,
-            reader,
-            tags,
-            referrers,
+            content: Arc::clone(content),
         }
     }
 

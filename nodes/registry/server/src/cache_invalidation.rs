@@ -26,8 +26,8 @@ use tokio_util::sync::CancellationToken;
 
 pub(crate) use announced_removal::AnnouncedRemoval;
 
-use crate::abandoned_requests::PauseDetector;
 use crate::collect::in_flight::InFlightRequests;
+use crate::pauses::PauseDetector;
 use crate::token;
 
 /// How long one request to the metadata service waits for a change.

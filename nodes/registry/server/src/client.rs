@@ -61,14 +61,14 @@ mod tests {
     use tokio::net::{TcpListener, TcpStream};
 
     use super::*;
-    use crate::Registry;
+    use crate::content::Content;
     use crate::error::RegistryError;
     use crate::manifests::push::ManifestPush;
 
     #[tokio::test]
     async fn references_of_a_manifest_are_not_looked_up_after_the_client_left() {
         let metadata = Arc::new(LocalMetadata::open(LogLocation::Memory, system_clock()).unwrap());
-        let registry = Registry::build(Arc::new(MemoryDriver::new()), metadata, Config::default());
+        let registry = Content::open(Arc::new(MemoryDriver::new()), metadata, Config::default());
         let (registry, name) = (registry.await.unwrap(), "a/b".parse().unwrap());
         let child = Digest::of(Algorithm::Sha256, b"absent");
         let index =
@@ -82,10 +82,10 @@ mod tests {
             bytes: index.clone().into(),
         };
         let left = CancellationToken::new();
-        let pushed = with_client(left.clone(), registry.manifests().push(push())).await;
+        let pushed = with_client(left.clone(), registry.manifests.push(push())).await;
         assert!(matches!(pushed, Err(RegistryError::ReferencesUnknown(_))));
         left.cancel();
-        let pushed = with_client(left, registry.manifests().push(push())).await;
+        let pushed = with_client(left, registry.manifests.push(push())).await;
         assert!(matches!(pushed, Err(RegistryError::Busy(_))));
     }
 

@@ -2,9 +2,6 @@
 //!
 //! `roadstead_verify` finds and records it; its `DESIGN.md` has the decisions.
 
-mod repair;
-mod schedule;
-
 use std::sync::Arc;
 
 use roadstead_cache::Cache;
@@ -13,15 +10,11 @@ use roadstead_oci::Digest;
 use roadstead_storage_driver::{
     Driver, PublishAttempt, PublishOutcome, StagedUpload, StoreError, layout,
 };
-use roadstead_telemetry::metrics::VerifyMetrics;
-use roadstead_verify::{ContentState, DamageRecords, REFRESH_INTERVAL};
-use tokio_util::sync::CancellationToken;
+use roadstead_verify::{ContentState, DamageRecords};
 
-use crate::Registry;
 use crate::backend::Backend;
 use crate::error::RegistryError;
 use crate::missing::Missing;
-pub use repair::Repairer;
 
 /// The cache knows content by repository, and many repositories share a blob: so all of it goes when a record changes.
 pub(crate) fn records(
@@ -39,28 +32,6 @@ pub(crate) fn records(
         !config.storage.read_only,
         clear,
     ))
-}
-
-impl Registry {
-    /// Reads the records of damaged content. Call it before serving.
-    pub async fn load_damage(&self) {
-        if let Err(error) = self.backend.damage.refresh().await {
-            tracing::warn!(%error, "could not read which content is damaged; trying again");
-        }
-    }
-
-    /// Follows the damage that other processes record, until cancelled.
-    pub async fn follow_damage(&self, metrics: VerifyMetrics, cancelled: CancellationToken) {
-        let records = &self.backend.damage;
-        let turn = || async {
-            metrics.set_damage(records.count(), records.broken_references());
-            tokio::time::sleep(REFRESH_INTERVAL).await;
-            if let Err(error) = records.refresh().await {
-                tracing::debug!(%error, "could not read which content is damaged");
-            }
-        };
-        while cancelled.run_until_cancelled(turn()).await.is_some() {}
-    }
 }
 
 impl Backend {

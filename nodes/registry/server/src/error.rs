@@ -1,5 +1,6 @@
 //! Errors of requests, named by what the client can do about them. `http/error.rs` chooses the status.
 
+use roadstead_garbage::CollectError;
 use roadstead_metadata_client::Unavailable;
 use roadstead_oci::{Digest, ManifestError, Name, Tag};
 use roadstead_tag_rules::Age;
@@ -7,7 +8,7 @@ use roadstead_upstream::PullError;
 
 use crate::body::BodyError;
 use crate::missing::Missing;
-use crate::usage::QuotaRefusal;
+use crate::usage_report::QuotaRefusal;
 
 /// Why a request handler failed.
 #[derive(Debug, thiserror::Error)]
@@ -96,6 +97,15 @@ pub enum RegistryError {
     Store(#[from] roadstead_storage_driver::StoreError),
     #[error(transparent)]
     Metadata(#[from] Unavailable),
+}
+
+impl From<CollectError> for RegistryError {
+    fn from(error: CollectError) -> Self {
+        match error {
+            CollectError::Store(error) => error.into(),
+            refused @ CollectError::Refused { .. } => Unavailable::because(refused).into(),
+        }
+    }
 }
 
 impl RegistryError {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use parking_lot::RwLock;
 use roadstead_metadata_client::{BootClock, SessionOrigin, SigningSecrets, Timestamp, boot_clock};
+use roadstead_metadata_client::{Command, Metadata, Outcome, Unavailable};
 use roadstead_oci::Name;
 
 use crate::token::{SessionTokens, UploadState};
@@ -34,6 +35,27 @@ struct SigningKey {
 }
 
 impl SigningKeys {
+    /// Keys from the secret of the metadata service, which creates one if it has none, and from the secrets that it replaced.
+    pub(crate) async fn adopt(metadata: &dyn Metadata) -> Result<Self, Unavailable> {
+        // A proposal would cost each start a sync.
+        let known = metadata.secrets().await?;
+        if let Some(oldest) = known.all.first() {
+            let keys = Self::new(&oldest.bytes);
+            keys.update(&known);
+            return Ok(keys);
+        }
+        let secret = crate::token::random::<32>().to_vec();
+        let adopt = Command::AdoptSecret {
+            secret: secret.clone(),
+        };
+        let keys = match metadata.propose(adopt).await? {
+            Outcome::Secret { secret } => Self::new(&secret),
+            _other => Self::new(&secret),
+        };
+        keys.update(&metadata.secrets().await?);
+        Ok(keys)
+    }
+
     /// Keys of a single secret that never changes.
     pub(crate) fn new(secret: &[u8]) -> Self {
         Self::on(boot_clock(), secret)

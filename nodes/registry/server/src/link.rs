@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use roadstead_metadata_client::Unavailable;
+use roadstead_garbage::FetchRecord;
+use roadstead_metadata_client::{Timestamp, Unavailable};
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_storage_driver::{
     Driver, Existing, FencedPut, FencingToken, Put, StoreError, StorePath, layout,
@@ -61,7 +62,11 @@ impl Backend {
         digest: &Digest,
         admission: &Admission,
     ) -> Result<(), RegistryError> {
-        self.record_layer(name, digest).await?;
+        // Clients cannot push to a mirror, so its new layers are fetched.
+        if self.mirrored.contains(name) {
+            let record = FetchRecord::Layer(digest.clone());
+            record_fetched(&*self.store, name, vec![record], None).await?;
+        }
         let link = FencedPut {
             put: link_to(layout::layer_link(name, digest), digest),
             existing: Existing::KeepEqual,
@@ -151,6 +156,21 @@ impl Backend {
             Err(StoreError::NotFound(_)) => Ok(None),
             Err(error) => Err(error.into()),
         }
+    }
+}
+
+/// Records that a mirror has fetched content, with the time of its link if that exists.
+pub(crate) async fn record_fetched(
+    store: &dyn Driver,
+    name: &Name,
+    records: Vec<FetchRecord>,
+    linked: Option<Timestamp>,
+) -> Result<(), StoreError> {
+    let records: Vec<_> = records.into_iter().map(|it| (it, linked)).collect();
+    match FetchRecord::write(store, name, &records).await {
+        // Where only `docker` is writable, a mirror still caches.
+        Err(StoreError::ReadOnly(_)) => Ok(()),
+        written => written,
     }
 }
 

@@ -11,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::backend::Backend;
 use crate::error::RegistryError;
+use crate::uploads::unresolved::renounce;
 
 /// Places of staged bytes that are checked in one step.
 const PAGE: usize = 10_000;
@@ -80,7 +81,7 @@ impl Maintenance {
             if orphans.is_empty() {
                 continue;
             }
-            let orphans = self.backend.renounce(orphans).await?;
+            let orphans = renounce(&*self.backend.metadata, orphans).await?;
             staged_places += orphans.len();
             self.backend.store.discard(&orphans).await?;
         }

@@ -24,6 +24,7 @@ use crate::memory_budget::SMALL;
 use crate::missing::Missing;
 use crate::referrers::SubjectIndex;
 use crate::tags::Tags;
+use crate::usage::Quotas;
 use checked::CheckedContent;
 use delete::Deletions;
 pub(crate) use delete_repository::DeletedContent;
@@ -37,6 +38,7 @@ pub(crate) struct Manifests {
     tags: Tags,
     /// Learns the subject of each manifest that is pushed.
     referrers: Arc<SubjectIndex>,
+    quotas: Arc<Quotas>,
     deletions: Deletions,
 }
 
@@ -77,12 +79,14 @@ impl Manifests {
         reader: ManifestReader,
         tags: Tags,
         referrers: Arc<SubjectIndex>,
+        quotas: Arc<Quotas>,
     ) -> Self {
         Self {
             backend,
             reader,
             tags,
             referrers,
+            quotas,
             deletions: Deletions::default(),
         }
     }

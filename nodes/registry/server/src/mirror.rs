@@ -5,14 +5,17 @@
 
 mod blobs;
 mod claims;
+mod counting;
 pub(crate) mod eviction;
 mod expiring_map;
 mod failed_pulls;
-mod fetched;
+pub(crate) mod fetched;
+pub(crate) mod image_name;
 mod lists;
 mod manifests;
 mod node_files;
 pub(crate) mod operator;
+pub(crate) mod operator_error;
 mod public_repositories;
 mod routing;
 mod shared_calls;
@@ -32,29 +35,25 @@ use std::sync::Arc;
 
 use roadstead_auth::NamePatterns;
 use roadstead_config::{Config, MirrorSettings};
+use roadstead_metadata_client::LogClock;
 use roadstead_oci::{Digest, Name};
 use roadstead_telemetry::Clock;
 use roadstead_telemetry::metrics::{Metrics, UpstreamMetrics, UpstreamResult};
-use roadstead_ui::MirrorStatus;
 use roadstead_upstream::{InvalidUpstream, PullError, UpstreamRegistry};
 use tokio::sync::Semaphore;
 
-use crate::backend::Backend;
-use crate::blobs::Blobs;
+use crate::content::Content;
 use crate::error::RegistryError;
-use crate::manifests::Manifests;
 use crate::memory_budget::MemoryBudget;
+use crate::mirror::eviction::{Eviction, Evictor};
 use crate::missing::Missing;
-use crate::referrers::Referrers;
-use crate::tags::Tags;
-use crate::uploads::Uploads;
 use claims::FetchClaims;
 use expiring_map::ExpiringMap;
 use failed_pulls::FailedPulls;
 use manifests::ManifestPulls;
 use public_repositories::PublicRepositories;
 pub(crate) use public_repositories::RequestedContent;
-pub(crate) use routing::{RepositoryRoute, find_short_names};
+pub(crate) use routing::RepositoryRoute;
 use store_gate::StoreGate;
 use tags::{CheckedTags, TagChecks};
 use tasks::MirrorTasks;
@@ -70,18 +69,14 @@ const UNSTORED_MANIFESTS: u32 = 16 * 1024;
 
 /// The registries to mirror.
 #[derive(Clone, Default)]
-pub(crate) struct Upstreams {
+pub struct Upstreams {
     registries: Vec<(MirrorSettings, Arc<dyn Upstream>)>,
     measured: Option<(Metrics, Clock)>,
 }
 
 impl Upstreams {
     /// The registries of `proxy` and `mirrors`. Reads their files of CA certificates. Blocks.
-    pub(crate) fn of(
-        config: &Config,
-        metrics: Metrics,
-        clock: Clock,
-    ) -> Result<Self, InvalidUpstream> {
+    pub fn of(config: &Config, metrics: Metrics, clock: Clock) -> Result<Self, InvalidUpstream> {
         let settings = config.proxy.iter().chain(&config.mirrors);
         let registries = settings.map(|settings| {
             let upstream: Arc<dyn Upstream> = Arc::new(UpstreamRegistry::new(settings)?);
@@ -102,28 +97,24 @@ impl fmt::Debug for Upstreams {
     }
 }
 
-/// The services of this registry that find and store the content of mirrors.
-#[derive(Debug, Clone)]
-pub(crate) struct LocalServices {
-    pub(crate) backend: Backend,
-    pub(crate) manifests: Arc<Manifests>,
-    pub(crate) tags: Tags,
-    pub(crate) referrers: Arc<Referrers>,
-    pub(crate) blobs: Arc<Blobs>,
-    pub(crate) uploads: Arc<Uploads>,
-}
-
 /// All mirrors of this registry.
 #[derive(Debug, Clone)]
-pub(crate) struct Mirrors {
+pub struct Mirrors {
     all: Vec<Arc<Mirror>>,
-    tasks: MirrorTasks,
+    shared: SharedByMirrors,
 }
 
 impl Mirrors {
-    pub(crate) fn new(upstreams: &Upstreams, local: &LocalServices) -> Self {
+    /// Call it once for the content.
+    pub async fn open(local: &Arc<Content>, upstreams: &Upstreams, clock: LogClock) -> Self {
+        let (store, config) = (&*local.backend.store, &local.backend.config);
+        let mut eviction = Eviction::new(config, clock);
+        eviction.short_names = routing::find_short_names(store, config).await;
+        let eviction = Arc::new(eviction);
+        local.uploads.observe(Arc::<Eviction>::clone(&eviction));
         let shared = SharedByMirrors {
-            local: local.clone(),
+            local: Arc::clone(local),
+            eviction,
             tasks: MirrorTasks::new(local.backend.background.clone()),
             transfers: Arc::default(),
             gate: StoreGate::new(local.backend.clone()),
@@ -137,41 +128,37 @@ impl Mirrors {
                 Arc::new(mirror)
             }));
         }
-        Self {
-            all,
-            tasks: shared.tasks,
-        }
+        Self { all, shared }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
         self.all.is_empty()
     }
 
-    /// The state of each mirror, for the page.
-    pub(crate) fn states(&self) -> Vec<MirrorStatus> {
-        let states = self.all.iter().map(|mirror| {
-            let MirrorSettings {
-                prefix, remote_url, ..
-            } = &mirror.settings;
-            MirrorStatus {
-                prefix: prefix.as_ref().map(Name::to_string).unwrap_or_default(),
-                url: remote_url.to_string(),
-                works: !mirror.health.is_failing(),
-            }
-        });
-        states.collect()
+    pub(crate) fn evictor(&self) -> Evictor {
+        Evictor {
+            content: Arc::clone(&self.shared.local),
+            eviction: Arc::clone(&self.shared.eviction),
+        }
+    }
+
+    /// The settings of each mirror, and whether its upstream registry works.
+    pub(crate) fn states(&self) -> impl Iterator<Item = (&MirrorSettings, bool)> {
+        let all = self.all.iter();
+        all.map(|mirror| (&mirror.settings, !mirror.health.is_failing()))
     }
 
     /// Ends downloads. Bytes that are not stored yet are fetched again when a client asks for them.
-    pub(crate) fn stop(&self) {
-        self.tasks.stop();
+    pub fn stop(&self) {
+        self.shared.tasks.stop();
     }
 }
 
 /// Two mirrors may fetch the same blob.
 #[derive(Debug, Clone)]
 struct SharedByMirrors {
-    local: LocalServices,
+    local: Arc<Content>,
+    eviction: Arc<Eviction>,
     tasks: MirrorTasks,
     transfers: Arc<Transfers>,
     gate: StoreGate,
@@ -231,7 +218,7 @@ impl Mirror {
         }
     }
 
-    fn local(&self) -> &LocalServices {
+    fn local(&self) -> &Content {
         &self.shared.local
     }
 }
@@ -292,11 +279,7 @@ impl MirroredRepository {
 
     /// Counts a pull of cached or new content.
     fn note_use(&self, digest: &Digest) {
-        self.mirror
-            .local()
-            .backend
-            .eviction
-            .used(&self.name, digest);
+        self.mirror.shared.eviction.used(&self.name, digest);
     }
 
     fn blob_error(&self, digest: &Digest, error: PullError) -> RegistryError {

@@ -16,7 +16,7 @@ mod node_settings;
 mod noted_tags;
 mod planner;
 mod presence;
-mod pulls;
+pub(crate) mod pulls;
 mod pushed_again;
 mod release;
 mod removal;
@@ -31,19 +31,16 @@ use std::fmt;
 use std::sync::Arc;
 
 use roadstead_config::{Config, RetentionSettings};
+use roadstead_events::Notifier;
+use roadstead_telemetry::metrics::RetentionMetrics;
 
-use crate::Registry;
 use crate::backend::Backend;
-use crate::http::Notifier;
-use crate::manifests::Manifests;
-use crate::tags::Tags;
+use crate::content::Content;
 pub use command::{ImageReference, InvalidRetentionCommand, RetentionCommand, TagSelection};
 pub use fingerprint::RetentionFingerprint;
 pub use leftovers::UntaggedDecision;
 pub use node_settings::retention_differences;
-pub(crate) use noted_tags::unreadable;
 pub use planner::{RepositoryDecisions, RepositoryWalk, RetentionPlanner};
-pub(crate) use pulls::PullRecorder;
 pub(crate) use restored::keeping_push_time;
 pub(crate) use schedule::RetentionSchedule;
 
@@ -54,26 +51,25 @@ const AT_ONCE: usize = 16;
 #[derive(Clone)]
 pub struct Retention {
     backend: Backend,
-    tags: Tags,
-    manifests: Arc<Manifests>,
+    content: Arc<Content>,
+    metrics: RetentionMetrics,
     /// `None` without rules: tags can be restored all the same.
     pub(crate) planner: Option<RetentionPlanner>,
     notifier: Option<Notifier>,
 }
 
-impl Registry {
-    pub fn retention(&self) -> Retention {
-        Retention {
-            backend: self.backend.clone(),
-            tags: self.tags.clone(),
-            manifests: Arc::clone(&self.manifests),
-            planner: RetentionPlanner::new(Arc::clone(&self.backend.store), self.config()),
+impl Retention {
+    pub fn new(content: &Arc<Content>, metrics: RetentionMetrics) -> Self {
+        let backend = content.backend.clone();
+        Self {
+            planner: RetentionPlanner::new(Arc::clone(&backend.store), &backend.config),
+            backend,
+            content: Arc::clone(content),
+            metrics,
             notifier: None,
         }
     }
-}
 
-impl Retention {
     /// Sends an event for each removed tag.
     #[must_use]
     pub(crate) fn notifying(self, notifier: Option<Notifier>) -> Self {

@@ -7,7 +7,10 @@
 mod seal;
 pub(crate) mod session;
 mod small;
+pub(crate) mod unresolved;
 
+use std::fmt;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use roadstead_metadata_client::{
@@ -20,20 +23,25 @@ use crate::backend::Backend;
 use crate::body::Body;
 use crate::collect::admission::{ADMISSION_ATTEMPTS, attempts_exhausted, blob_objects};
 use crate::error::RegistryError;
-use crate::keys::SigningKeys;
 use crate::missing::Missing;
 use crate::receive::{ReceivedBody, receive};
 use crate::token::UploadState;
 use seal::{OpenUpload, SealedUpload, check_digest};
 use session::{UploadPhase, UploadSession};
 use small::{SmallBlob, is_unstaged};
+use unresolved::UnresolvedSegments;
 
 /// Upload sessions: `/v2/<name>/blobs/uploads/` and everything below it.
 #[derive(Debug)]
-pub(crate) struct Uploads {
+pub struct Uploads {
     backend: Backend,
-    /// Signs and checks session ids and their state.
-    keys: SigningKeys,
+    unresolved: UnresolvedSegments,
+    on_stored: OnceLock<Arc<dyn BlobObserver>>,
+}
+
+/// Counts the blobs that uploads add to repositories.
+pub(crate) trait BlobObserver: fmt::Debug + Send + Sync {
+    fn stored(&self, repository: &Name, bytes: u64);
 }
 
 /// The result of appending a chunk.
@@ -63,8 +71,17 @@ impl Chunk {
 }
 
 impl Uploads {
-    pub(crate) fn new(backend: Backend, keys: SigningKeys) -> Self {
-        Self { backend, keys }
+    pub(crate) fn new(backend: Backend) -> Self {
+        Self {
+            backend,
+            unresolved: UnresolvedSegments::default(),
+            on_stored: OnceLock::new(),
+        }
+    }
+
+    /// Reports each stored blob to the observer. There is one: later calls have no effect.
+    pub(crate) fn observe(&self, observer: Arc<dyn BlobObserver>) {
+        self.on_stored.get_or_init(|| observer);
     }
 
     /// Starts a session. The metadata service has no record of it before the first bytes.
@@ -73,7 +90,10 @@ impl Uploads {
         name: &Name,
         algorithm: Algorithm,
     ) -> Result<UploadSession, RegistryError> {
-        let origin = self.keys.mint(name, self.backend.metadata.now().await?);
+        let origin = self
+            .backend
+            .keys
+            .mint(name, self.backend.metadata.now().await?);
         Ok(UploadSession::at(0, origin, algorithm))
     }
 
@@ -137,7 +157,7 @@ impl Uploads {
             segment: segment.clone(),
             state: received.hasher.save(),
         };
-        let proposed = self.backend.propose_segment(command, Some(&segment));
+        let proposed = self.propose_segment(command, Some(&segment));
         match proposed.await? {
             Outcome::Appended { offset } => match received.end {
                 Ok(()) => Ok(AppendedChunk {
@@ -253,7 +273,10 @@ impl Uploads {
         digest: &Digest,
         mut body: Body,
     ) -> Result<(), RegistryError> {
-        let origin = self.keys.mint(name, self.backend.metadata.now().await?);
+        let origin = self
+            .backend
+            .keys
+            .mint(name, self.backend.metadata.now().await?);
         if let Some(blob) = SmallBlob::in_body(&mut body, &origin, digest).await? {
             return self.publish_small(&blob, None).await;
         }

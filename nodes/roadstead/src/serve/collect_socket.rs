@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_config::{Config, DriverKind};
-use roadstead_registry::{GcCommand, GcRequest, Registry, RetentionCommand};
+use roadstead_registry::{GcCommand, GcRequest, MirrorAdmin, Registry, RetentionCommand};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::unix::OwnedWriteHalf;
 use tokio::net::{UnixListener, UnixStream};
@@ -71,7 +71,7 @@ pub(super) fn open(config: &Config, registry: &Registry) -> Option<(UnixListener
     let DriverKind::Filesystem { root, .. } = &config.storage.driver else {
         return None;
     };
-    if config.storage.read_only || !registry.lease().is_unlimited() {
+    if config.storage.read_only || !registry.content.backend.lease.is_unlimited() {
         return None;
     }
     let path = path(root);
@@ -176,7 +176,9 @@ async fn manage_mirrors(
     let command = serde_json::from_str(command)?;
     let (sender, mut replies) = mpsc::channel(REPLIES);
     let carrying_out = async {
-        registry.manage_mirrors(command, sender).await;
+        MirrorAdmin::new(&registry.mirrors)
+            .manage_mirrors(command, sender)
+            .await;
         Ok(())
     };
     let answering = async {

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use anyhow::Result;
 use roadstead_config::Config;
+use roadstead_events::Notifier;
 use roadstead_metadata_client::LocalMetadata;
-use roadstead_registry::http::Notifier;
-use roadstead_registry::{CollectObservers, Registry};
-use roadstead_telemetry::metrics::{CollectionMetrics, Metrics};
+use roadstead_registry::{CollectObservers, Collector, MirrorAdmin, Registry, Verification};
+use roadstead_telemetry::metrics::Metrics;
 use tokio::net::UnixListener;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -44,15 +44,22 @@ impl GcTasks {
         drain: &CancellationToken,
     ) -> Result<Self> {
         let writes = !config.storage.read_only;
-        if writes && registry.lease().is_unlimited() {
-            registry.begin_alone().await?;
+        let backend = &registry.content.backend;
+        let collector = Collector::new(
+            &registry.content,
+            &registry.mirrors,
+            registry.retention.clone(),
+        );
+        if writes && backend.lease.is_unlimited() {
+            backend.collection.begin_alone().await?;
         }
         let served = CancellationToken::new();
-        let following = {
-            let (registry, ended) = (Arc::clone(registry), served.clone());
-            let metrics = metrics.collection();
-            tokio::spawn(follow(registry, metrics, ended))
-        };
+        let following = tokio::spawn(follow(
+            Arc::clone(registry),
+            collector.clone(),
+            metrics.clone(),
+            served.clone(),
+        ));
         let mut others = vec![watch_damage(registry, metrics, drain).await];
         if writes {
             let (demand, demands) = mpsc::channel(DEMANDS);
@@ -61,28 +68,24 @@ impl GcTasks {
                 let asked = collect_socket::serve(socket, demand.clone(), registry, drain);
                 others.push(tokio::spawn(asked));
             } else {
-                let answering = Arc::clone(registry).answer_mirror_requests(drain.clone());
+                let answering =
+                    MirrorAdmin::new(&registry.mirrors).answer_mirror_requests(drain.clone());
                 others.push(tokio::spawn(answering));
             }
-            registry.retention().note_copy().await;
-            let (reading, ended) = (Arc::clone(registry), drain.clone());
+            registry.retention.note_copy().await;
+            let (reading, ended) = (collector.clone(), drain.clone());
             others.push(tokio::spawn(async move {
                 reading
-                    .collector()
                     .read_store_requests(ASKED_EVERY, demand, ended)
                     .await;
             }));
-            let (registry, ended) = (Arc::clone(registry), drain.clone());
-            let settings = config.gc;
+            let (settings, ended) = (config.gc, drain.clone());
             let audience = CollectObservers {
                 metrics: metrics.collection(),
                 notifier,
             };
             others.push(tokio::spawn(async move {
-                registry
-                    .collector()
-                    .run(settings, demands, audience, ended)
-                    .await;
+                collector.run(settings, demands, audience, ended).await;
             }));
         }
         Ok(Self {
@@ -102,7 +105,7 @@ impl GcTasks {
         if let Some(own) = own.filter(|_| !registry.config().storage.read_only) {
             // Before any request begins another download.
             let (registry, sessions) = (Arc::clone(registry), own.unfinished_sessions());
-            let ending = async move { registry.end_interrupted_downloads(sessions).await };
+            let ending = async move { registry.mirrors.end_interrupted_downloads(sessions).await };
             self.others.push(tokio::spawn(ending));
         }
         self
@@ -120,14 +123,28 @@ impl GcTasks {
 }
 
 /// The work of each node for as long as it serves requests.
-async fn follow(registry: Arc<Registry>, metrics: CollectionMetrics, served: CancellationToken) {
+async fn follow(
+    registry: Arc<Registry>,
+    collector: Collector,
+    metrics: Metrics,
+    served: CancellationToken,
+) {
     let recording = async {
         if !registry.config().storage.read_only {
-            registry.keep_records(served.clone()).await;
+            let (content, metrics) = (&registry.content, metrics.retention());
+            let counting = content
+                .quotas
+                .keep_counting(&content.backend.collection, &metrics);
+            tokio::join!(
+                content.pulls.keep_saving(&served),
+                served.run_until_cancelled(counting)
+            );
         }
     };
-    let collector = registry.collector();
-    tokio::join!(collector.follow(metrics, served.clone()), recording);
+    tokio::join!(
+        collector.follow(metrics.collection(), served.clone()),
+        recording
+    );
 }
 
 /// Follows the records of damaged content, and verifies the storage on its schedule.
@@ -136,16 +153,16 @@ async fn watch_damage(
     metrics: &Metrics,
     drain: &CancellationToken,
 ) -> JoinHandle<()> {
-    registry.load_damage().await;
+    let verification = Verification::load(registry.content.backend.clone()).await;
     let (registry, metrics, drain) = (Arc::clone(registry), metrics.verify(), drain.clone());
     tokio::spawn(async move {
         let verifying = async {
             if !registry.config().storage.read_only {
-                Box::pin(registry.verify_periodically(metrics.clone(), drain.clone())).await;
+                Box::pin(verification.verify_periodically(metrics.clone(), drain.clone())).await;
             }
         };
         tokio::join!(
-            registry.follow_damage(metrics.clone(), drain.clone()),
+            verification.follow_damage(metrics.clone(), drain.clone()),
             verifying
         );
     })

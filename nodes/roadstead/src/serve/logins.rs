@@ -1,9 +1,11 @@
 //! Access tokens and sessions of a running registry.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
 use roadstead_config::{AuthSettings, Config};
+use roadstead_metadata_client::Metadata;
 use roadstead_registry::Registry;
 use roadstead_registry::http::HttpOptions;
 use tokio_util::sync::CancellationToken;
@@ -16,20 +18,19 @@ use crate::wiring::storage;
 const TOKENS_WITHIN: Duration = Duration::from_secs(3);
 
 /// Gives a single registry that starts in read-only mode a copy of its log, which may have tokens of an earlier release.
-pub(super) async fn prepare(
-    registry: Registry,
+pub(super) async fn read_only_log(
     config: &Config,
     role: ServerRole,
-) -> Result<Registry> {
+) -> Result<Option<Arc<dyn Metadata>>> {
     let has_users = matches!(config.auth, AuthSettings::Htpasswd { .. });
     if !(has_users && config.storage.read_only && role == ServerRole::Alone) {
-        return Ok(registry);
+        return Ok(None);
     }
     let (copy, failure) = log::copy(config).await?;
     if let Some(error) = failure {
         tracing::warn!(%error, "{}", log::UNREAD);
     }
-    Ok(registry.with_read_only_logins(copy))
+    Ok(Some(copy))
 }
 
 /// Follows the access tokens, and lets `roadstead token` change them where this process has their log.
@@ -43,12 +44,18 @@ pub(super) async fn start(
     let Some(users) = http.authenticator.accounts() else {
         return;
     };
+    let backend = &registry.content.backend;
     if role == ServerRole::Alone
         && !config.storage.read_only
         && let Some(directory) = storage::log_directory(config)
     {
-        registry.spawn_with_metadata(|metadata| socket::serve(directory, metadata, drain.clone()));
+        let metadata = Arc::clone(&backend.metadata);
+        backend
+            .background
+            .spawn(socket::serve(directory, metadata, drain.clone()));
     }
-    let following = registry.follow_logins(users, drain.clone());
+    let following = registry
+        .logins
+        .follow(users, &backend.background, drain.clone());
     let _goes_on = tokio::time::timeout(TOKENS_WITHIN, following).await;
 }

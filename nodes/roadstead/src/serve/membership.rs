@@ -1,11 +1,9 @@
 //! The membership of a node in its cluster.
 
-use std::sync::Arc;
-
 use anyhow::Result;
 use roadstead_config::Config;
 use roadstead_listen::Listener;
-use roadstead_registry::Registry;
+use roadstead_registry::Backend;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -24,16 +22,16 @@ impl ClusterMembership {
     /// Joins the cluster, if the registry is a node of one.
     pub(super) async fn join(
         node: Option<JoiningNode>,
-        registry: Registry,
+        backend: Backend,
         config: &Config,
         listeners: &[Listener],
-    ) -> Result<(Arc<Registry>, Option<Self>)> {
+    ) -> Result<(Backend, Option<Self>)> {
         let Some(node) = node else {
-            return Ok((Arc::new(registry), None));
+            return Ok((backend, None));
         };
-        let member = node.join(&registry, config, listeners).await?;
+        let member = node.join(&backend, config, listeners).await?;
         let place = Some(node.place(member.lease()));
-        let registry = registry.with_lease(member.lease());
+        let backend = backend.with_lease(member.lease());
         let ended = CancellationToken::new();
         let keeping = tokio::spawn(member.keep(ended.clone()));
         let joined = Self {
@@ -45,7 +43,7 @@ impl ClusterMembership {
             joined.leave().await;
             return Err(refused);
         }
-        Ok((Arc::new(registry), Some(joined)))
+        Ok((backend, Some(joined)))
     }
 
     /// The node's lease, for the metrics of the debug address.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use roadstead_config::{Config, DriverKind};
-use roadstead_registry::{DONE, FAILED, Registry, StoreRequest};
+use roadstead_registry::{Content, DONE, FAILED, Mirrors, Repairer, StoreRequest, Upstreams};
 use roadstead_storage_driver::Driver;
 use roadstead_telemetry::metrics::Metrics;
 use roadstead_verify::Repair;
@@ -101,14 +101,22 @@ async fn repair_here(config: &Config, opened: OpenStorage, repairs: &[Repair]) -
             env!("CARGO_PKG_VERSION"),
             roadstead_telemetry::system_clock()(),
         );
-        let registry = Registry::build(driver, metadata, config.clone()).await?;
-        let registry = registry.with_mirrors(metrics).context("proxy or mirrors")?;
-        registry.begin_alone().await?;
-        registry
-            .repairer()
+        let upstreams = Upstreams::of(config, metrics, roadstead_telemetry::system_clock())
+            .context("proxy or mirrors")?;
+        let content = Content::open(driver, metadata, config.clone()).await?;
+        let mirrors = Mirrors::open(
+            &content,
+            &upstreams,
+            roadstead_metadata_client::system_clock(),
+        )
+        .await;
+        content.backend.collection.begin_alone().await?;
+        let repairer = Repairer { content, mirrors };
+        repairer
             .carry_out(repairs, &|line| drop(print_line(&line)))
             .await;
-        registry.quiesce().await;
+        repairer.mirrors.stop();
+        repairer.content.backend.quiesce().await;
         Ok::<(), anyhow::Error>(())
     };
     let Some(claim) = claim else {

@@ -10,7 +10,7 @@ use roadstead_registry::Registry;
 const TOKEN_KEY: &str = "tokens that say who somebody is, 1";
 
 pub(super) fn options(config: &Config, registry: &Registry) -> AuthOptions {
-    let keys = registry.keys().clone();
+    let keys = registry.content.backend.keys.clone();
     let token_keys = TokenKeys::new(move || {
         let keys = keys.keys_for(TOKEN_KEY);
         keys.into_iter().map(TokenKey::from).collect()
@@ -19,7 +19,7 @@ pub(super) fn options(config: &Config, registry: &Registry) -> AuthOptions {
         access: config.access.clone(),
         oidc: config.ui.oidc.clone(),
         token_keys: Some(token_keys),
-        access_tokens: Some(Arc::new(registry.access_token_cache().clone())),
+        access_tokens: Some(Arc::new(registry.logins.access_tokens.clone())),
         ..AuthOptions::from(config.auth.clone())
     }
 }

@@ -12,7 +12,7 @@ use roadstead_metadata_client::{
     Lease, LeaseHooks, LeaseKeeper, Metadata, NodeDescription, Outcome, RemoteMetadata,
     RemoteOptions, SecretsHook, boot_clock,
 };
-use roadstead_registry::Registry;
+use roadstead_registry::Backend;
 use roadstead_storage_driver::claim::{Claim, Claimant, ClaimedDriver, Liveness};
 use roadstead_storage_driver::{Driver, Put, StoreError, StorePath};
 use roadstead_telemetry::metrics::LeaseStatus;
@@ -218,21 +218,21 @@ impl JoiningNode {
     /// from that of the other nodes.
     pub(crate) async fn join(
         &self,
-        registry: &Registry,
+        backend: &Backend,
         config: &Config,
         listeners: &[Listener],
     ) -> Result<LeaseKeeper> {
-        registry.in_group(self.cluster.0);
+        backend.collection.set_cluster_id(self.cluster.0);
         let id = self.proof.node;
-        let keys = registry.keys().clone();
+        let keys = backend.keys.clone();
         let hears: SecretsHook = Arc::new(move |secrets| keys.update(secrets));
         let hearing = LeaseHooks {
             has_ended: Some(Arc::new(node_id::has_ended)),
             secrets: config.http.secret.is_none().then_some(hears),
-            epochs: Some(registry.follows()),
+            epochs: Some(Arc::new(backend.collection.clone())),
         };
         loop {
-            let joining = self.joining(registry, config, listeners).await;
+            let joining = self.joining(backend, config, listeners).await;
             let metadata = Arc::clone(&self.metadata);
             let address = joining.address.clone();
             match LeaseKeeper::join(metadata, id, joining, boot_clock(), hearing.clone()).await {
@@ -270,15 +270,15 @@ impl JoiningNode {
     }
 
     /// Identifies the configured secret without revealing it.
-    fn code(&self, registry: &Registry) -> [u8; 32] {
+    fn code(&self, backend: &Backend) -> [u8; 32] {
         let label = format!("node of cluster {}", self.cluster);
-        let keys = registry.keys().keys_for(&label);
+        let keys = backend.keys.keys_for(&label);
         keys.first().copied().unwrap_or_default()
     }
 
     async fn joining(
         &self,
-        registry: &Registry,
+        backend: &Backend,
         config: &Config,
         listeners: &[Listener],
     ) -> NodeDescription {
@@ -294,13 +294,13 @@ impl JoiningNode {
             None => super::host_name(),
         });
         let proposed = Uuid::new_v4().simple().to_string();
-        let redis = registry.cache().redis_mark(&proposed).await;
+        let redis = backend.cache.redis_mark(&proposed).await;
         NodeDescription {
             address,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             fingerprint: ConfigFingerprint {
                 store: self.store.clone(),
-                secret: config.http.secret.is_some().then(|| self.code(registry)),
+                secret: config.http.secret.is_some().then(|| self.code(backend)),
                 authentication: kind(&config.auth).to_owned(),
                 redis,
             },

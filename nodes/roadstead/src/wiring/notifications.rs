@@ -7,10 +7,9 @@ use anyhow::{Context as _, Result, bail};
 use roadstead_config::{Config, is_release_2_path};
 use roadstead_events::{
     EnvelopeType, EventQueueLimits, EventSource, Events, NotificationOptions, NotificationService,
-    QueueLocation,
+    Notifier, QueueLocation,
 };
 use roadstead_listen::Listener;
-use roadstead_registry::http::Notifier;
 
 use super::storage;
 

@@ -46,7 +46,7 @@ impl Browser {
         after: &str,
         shown: &dyn RepositoryFilter,
     ) -> Result<RepositoryLevel, RegistryError> {
-        let catalog = &self.catalog;
+        let catalog = &self.content.catalog;
         if after.is_empty() {
             let all = catalog.list_below(namespace, "", ROWS, shown).await?;
             if !all.more {
@@ -88,7 +88,7 @@ impl Browser {
         name: &Name,
         shown: &dyn RepositoryFilter,
     ) -> Result<bool, RegistryError> {
-        let below = self.catalog.list_below(Some(name), "", 1, shown);
+        let below = self.content.catalog.list_below(Some(name), "", 1, shown);
         Ok(!below.await?.items.is_empty())
     }
 }

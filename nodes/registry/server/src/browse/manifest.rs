@@ -105,7 +105,7 @@ impl Browser {
         digest: &Digest,
     ) -> Result<Option<crate::manifests::reader::ManifestContent>, RegistryError> {
         match self.backend.linked_manifest(name, digest).await? {
-            Some(stored) => self.reader.peek(&stored).await,
+            Some(stored) => self.content.manifests.reader.peek(&stored).await,
             None => Ok(None),
         }
     }
@@ -153,7 +153,7 @@ impl Browser {
             last: None,
             limit: REFERRERS,
         };
-        let listed = timeout(REFERRERS_WITHIN, self.referrers.list(name, query)).await;
+        let listed = timeout(REFERRERS_WITHIN, self.content.referrers.list(name, query)).await;
         let Ok(listed) = listed else {
             return Ok((None, false));
         };

@@ -65,7 +65,7 @@ impl Browser {
             shown,
             seen: Mutex::default(),
         };
-        let catalog = &self.catalog;
+        let catalog = &self.content.catalog;
         let found = timeout(WITHIN, catalog.list_below(None, after, ROWS, &filter)).await;
         if let Ok(page) = found {
             let page = page?;

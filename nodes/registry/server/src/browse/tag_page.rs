@@ -67,7 +67,7 @@ impl Browser {
         let list = self.times.newest_first(name).await.ok().flatten();
         let oldest = list.iter().flat_map(|list| list.tags.iter().rev());
         let oldest = oldest.filter(|(_, tag)| {
-            subject_of(tag).is_none() && self.tags.check_deletable(name, tag).is_ok()
+            subject_of(tag).is_none() && self.content.tags.check_deletable(name, tag).is_ok()
         });
         oldest.take(limit).map(|(_, tag)| tag.to_string()).collect()
     }
@@ -87,7 +87,7 @@ impl Browser {
         } else {
             FILTERED
         };
-        let page = self.tags.list(name, query.after, limit).await?;
+        let page = self.content.tags.list(name, query.after, limit).await?;
         let last = page.items.last().filter(|_| page.more).cloned();
         let matching = page.items.into_iter();
         let matching = matching.filter(|tag| tag.as_str().contains(query.filter));
@@ -125,7 +125,7 @@ impl Browser {
                 found.push((pushed, tag, digest));
             }
         }
-        let pulls = &self.backend.pulls;
+        let pulls = &self.content.pulls;
         pulls.reload().await;
         let rows = found.into_iter().map(|(pushed, tag, digest)| async move {
             let summary = self.summary(name, &digest).await?;

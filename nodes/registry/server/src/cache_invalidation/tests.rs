@@ -23,7 +23,7 @@ async fn a_cached_pull_needs_no_request_to_the_store() {
         // The first node has to learn that the second one announces its deletions.
         until("the content is cached", async || {
             let pull = async {
-                let pulled = node.registry.manifests().find(&name, &reference).await;
+                let pulled = node.registry.manifests.find(&name, &reference).await;
                 assert!(pulled.is_ok() && node.has("blob").await);
             };
             cluster.count_requests(pull).await == 0
@@ -32,12 +32,12 @@ async fn a_cached_pull_needs_no_request_to_the_store() {
     }
     let removed = one
         .registry
-        .manifests()
+        .manifests
         .delete(&name, &manifest, &mut Vec::new())
         .await;
     removed.unwrap();
     for node in [&one, &other] {
-        let pulled = node.registry.manifests().find(&name, &reference).await;
+        let pulled = node.registry.manifests.find(&name, &reference).await;
         assert!(matches!(pulled, Err(RegistryError::ManifestUnknown { .. })));
     }
 }
@@ -57,7 +57,7 @@ async fn deleted_content_is_gone_at_every_node_at_once() {
             let (registry, digest) = (Arc::clone(&node.registry), digest(&content));
             tokio::spawn(async move {
                 // Fills the cache until the blob is gone.
-                while registry.blobs().find(&name(), &digest).await.is_ok() {
+                while registry.blobs.find(&name(), &digest).await.is_ok() {
                     tokio::task::yield_now().await;
                 }
             })
@@ -86,7 +86,7 @@ async fn a_deletion_waits_for_a_paused_node_until_its_lease_expires() {
     );
     let registry = Arc::clone(&one.registry);
     let removing =
-        tokio::spawn(async move { registry.blobs().delete(&name(), &digest("blob")).await });
+        tokio::spawn(async move { registry.blobs.delete(&name(), &digest("blob")).await });
     until("the deletion is announced", async || {
         cluster.pending_deletions().await == 1
     })
@@ -113,7 +113,7 @@ async fn a_deletion_waits_for_earlier_writes() {
         .lookup(blob_objects(&name(), &digest("blob")));
     let registry = Arc::clone(&one.registry);
     let removing =
-        tokio::spawn(async move { registry.blobs().delete(&name(), &digest("blob")).await });
+        tokio::spawn(async move { registry.blobs.delete(&name(), &digest("blob")).await });
     until("the deletion is announced", async || {
         cluster.pending_deletions().await == 1
     })
@@ -170,7 +170,7 @@ async fn a_late_write_under_an_expired_lease_restores_no_deleted_tag() {
     let manifest = one.tag(&tag).await;
     let admission = paused.promise(manifest_objects(&name(), &manifest)).await;
     cluster.expire(&paused).await;
-    one.registry.tags().delete(&name(), &tag).await.unwrap();
+    one.registry.tags.delete(&name(), &tag).await.unwrap();
     let link = link_to(layout::tag_current(&name(), &tag), &manifest);
     let late = paused
         .registry
@@ -195,7 +195,7 @@ async fn a_late_removal_under_an_expired_lease_is_refused() {
     let object = layer(&name(), &digest("blob"));
     let (invalidation, lease) = (
         one.registry.backend.collection.invalidation(),
-        one.registry.lease(),
+        &one.registry.backend.lease,
     );
     let mut removal = invalidation.announce_removal(lease, object).await.unwrap();
     removal.start().unwrap();
@@ -220,7 +220,7 @@ async fn a_node_that_lost_its_lease_after_the_announcement_does_not_start_the_re
     let object = layer(&name(), &digest("blob"));
     let (invalidation, lease) = (
         one.registry.backend.collection.invalidation(),
-        one.registry.lease(),
+        &one.registry.backend.lease,
     );
     let mut removal = invalidation.announce_removal(lease, object).await.unwrap();
     one.clock.fetch_add(8, Ordering::Relaxed);
@@ -252,14 +252,14 @@ async fn without_a_lease_a_node_serves_pulls_but_confirms_and_caches_nothing() {
     .await;
     other.clock.fetch_add(8, Ordering::Relaxed);
     let (registry, name, digest) = (&other.registry, name(), digest("blob"));
-    let asked = registry.blobs().confirm(&name, &digest).await;
+    let asked = registry.blobs.confirm(&name, &digest).await;
     assert!(matches!(asked, Err(RegistryError::Metadata(_))));
     let mut admission = registry.backend.lookup(blob_objects(&name, &digest));
     assert_eq!(registry.backend.admit(&mut admission).await.unwrap(), []);
     // The node regains its lease before the store responds.
     other.clock.fetch_sub(8, Ordering::Relaxed);
     let read = registry
-        .blobs()
+        .blobs
         .look_up(&name, &digest, admission.ticket())
         .await;
     assert!(read.is_ok() && registry.backend.is_valid(&admission).unwrap());
@@ -267,7 +267,7 @@ async fn without_a_lease_a_node_serves_pulls_but_confirms_and_caches_nothing() {
         cluster.count_requests(other.has("blob")).await > 0,
         "not cached"
     );
-    assert!(registry.blobs().confirm(&name, &digest).await.is_ok());
+    assert!(registry.blobs.confirm(&name, &digest).await.is_ok());
 }
 
 #[tokio::test]
@@ -275,7 +275,7 @@ async fn a_removal_whose_lease_expired_is_announced_again() {
     let cluster = TestCluster::new();
     let (one, other) = (cluster.start(1).await, cluster.start(2).await);
     one.push("blob").await;
-    let lease = one.registry.lease().clone();
+    let lease = one.registry.backend.lease.clone();
     let object = layer(&name(), &digest("blob"));
     let invalidation = one.registry.backend.collection.invalidation();
     let mut removal = invalidation.announce_removal(&lease, object).await.unwrap();

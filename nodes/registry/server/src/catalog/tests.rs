@@ -10,9 +10,9 @@ use roadstead_metadata_client::{LocalMetadata, LogLocation, system_clock};
 use roadstead_storage_driver::{FileStore as _, MemoryDriver, MeteredDriver, Put};
 
 use super::*;
-use crate::Registry;
+use crate::content::Content;
 
-async fn registry_with(names: &BTreeSet<Name>) -> Registry {
+async fn registry_with(names: &BTreeSet<Name>) -> Arc<Content> {
     over(Arc::new(store_with(names).await)).await
 }
 
@@ -26,9 +26,9 @@ async fn store_with(names: &BTreeSet<Name>) -> MemoryDriver {
     store
 }
 
-async fn over(store: Arc<dyn Driver>) -> Registry {
+async fn over(store: Arc<dyn Driver>) -> Arc<Content> {
     let metadata = Arc::new(LocalMetadata::open(LogLocation::Memory, system_clock()).unwrap());
-    Registry::build(store, metadata, Config::default())
+    Content::open(store, metadata, Config::default())
         .await
         .unwrap()
 }
@@ -59,7 +59,7 @@ impl RepositoryFilter for Below {
 }
 
 /// A registry that counts the directories that it reads.
-async fn counting(names: impl Iterator<Item = String>) -> (Registry, Arc<AtomicUsize>) {
+async fn counting(names: impl Iterator<Item = String>) -> (Arc<Content>, Arc<AtomicUsize>) {
     let names = names.map(|name| name.parse().unwrap());
     let memory = store_with(&names.collect()).await;
     let listings = Arc::new(AtomicUsize::new(0));
@@ -75,7 +75,7 @@ async fn counting(names: impl Iterator<Item = String>) -> (Registry, Arc<AtomicU
 async fn a_later_page_costs_as_much_as_the_first() {
     let (registry, listings) = counting((0..500).map(|n| format!("app-{n:03}"))).await;
     let read = async |last: &str| {
-        let page = registry.catalog().list(last, 10, &All).await.unwrap();
+        let page = registry.catalog.list(last, 10, &All).await.unwrap();
         assert_eq!(page.items.len(), 10);
         listings.swap(0, Ordering::Relaxed)
     };
@@ -88,13 +88,13 @@ async fn directories_that_a_client_may_not_see_are_not_read() {
     let names = (0..500).map(|n| format!("team-{}/app-{n}", n % 10));
     let (registry, listings) = counting(names).await;
     let page = registry
-        .catalog()
+        .catalog
         .list("", 100, &Below("team-3/"))
         .await
         .unwrap();
     assert_eq!(page.items.len(), 50);
     let few = listings.swap(0, Ordering::Relaxed);
-    let page = registry.catalog().list("", 1000, &All).await.unwrap();
+    let page = registry.catalog.list("", 1000, &All).await.unwrap();
     assert_eq!(page.items.len(), 500);
     assert!(few * 5 < listings.load(Ordering::Relaxed), "{few}");
 }
@@ -116,7 +116,7 @@ proptest! {
             let registry = registry_with(&names).await;
             let (mut all, mut last) = (Vec::new(), String::new());
             loop {
-                let page = registry.catalog().list(&last, limit, &All).await.unwrap();
+                let page = registry.catalog.list(&last, limit, &All).await.unwrap();
                 all.extend(page.items.iter().cloned());
                 let Some(end) = page.items.last() else { break };
                 last = end.to_string();

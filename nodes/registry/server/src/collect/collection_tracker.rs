@@ -74,7 +74,7 @@ impl CollectionView {
 
 /// Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct CollectionTracker(Arc<CollectionTrackerState>);
+pub struct CollectionTracker(Arc<CollectionTrackerState>);
 
 struct CollectionTrackerState {
     store: Arc<dyn Driver>,
@@ -93,6 +93,55 @@ struct CollectionTrackerState {
 }
 
 impl CollectionTracker {
+    /// Follows the collections and the deletions of all nodes, until cancelled.
+    pub(crate) async fn follow(
+        &self,
+        lease: Lease,
+        metrics: CollectionMetrics,
+        cancelled: CancellationToken,
+    ) {
+        let deletions = async {
+            if !lease.is_unlimited() {
+                self.invalidation()
+                    .follow(lease.clone(), cancelled.clone())
+                    .await;
+            }
+        };
+        tokio::join!(
+            self.follow_collections(lease.clone(), metrics, cancelled.clone()),
+            deletions
+        );
+    }
+
+    /// Loads what an earlier process condemned, where this one is alone on its store. Call it before serving.
+    pub async fn begin_alone(&self) -> Result<(), Unavailable> {
+        self.begin(SINGLE_NODE_EPOCH).await
+    }
+
+    /// The last leader leads again while it holds its lease: the metadata service requires it. Otherwise any node may
+    /// finish an open run, and the node with the oldest lease begins a new one.
+    pub(crate) async fn may_lead(&self, epoch: u64) -> Result<bool, Unavailable> {
+        if epoch == SINGLE_NODE_EPOCH {
+            return Ok(true);
+        }
+        let nodes = self.0.metadata.cluster_view().await?.nodes;
+        let is_live = |holder: &u64| nodes.values().any(|node| node.epoch == *holder);
+        let leader = self.view().holder.filter(is_live);
+        let is_running = !self.view().stamp.is_over;
+        Ok(match leader {
+            Some(leader) => leader == epoch,
+            None => is_running || nodes.values().all(|node| node.epoch >= epoch),
+        })
+    }
+
+    /// Whether the holder of this lease may lead. False if that is not known.
+    pub(crate) async fn is_leader(&self, lease: &Lease) -> bool {
+        match lease.epoch() {
+            Some(epoch) => self.may_lead(epoch).await.unwrap_or(false),
+            None => false,
+        }
+    }
+
     /// An empty state. It is loaded when an epoch begins, before the first request.
     pub(crate) fn new(store: Arc<dyn Driver>, metadata: Arc<dyn Metadata>, cache: Cache) -> Self {
         let in_flight = InFlightRequests::default();
@@ -214,7 +263,7 @@ impl CollectionTracker {
     }
 
     /// Keeps the state up to date and acknowledges condemned objects, until cancelled.
-    pub(crate) async fn follow(
+    async fn follow_collections(
         &self,
         lease: Lease,
         metrics: CollectionMetrics,

@@ -5,9 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_config::GcSettings;
-use roadstead_metadata_client::{
-    CollectCommand, CollectOutcome, Lease, Metadata, SINGLE_NODE_EPOCH,
-};
+use roadstead_metadata_client::{CollectCommand, CollectOutcome, Lease, Metadata};
 use roadstead_storage_driver::Driver;
 use roadstead_telemetry::metrics::CollectionMetrics;
 use tokio::sync::mpsc;
@@ -18,9 +16,10 @@ use super::collection_tracker::CollectionTracker;
 use super::coordinator::{Coordinator, StopReason};
 use super::report::CollectObservers;
 use super::request_queue::{CancelSwitch, GcRequest, RequestQueue, WaitingRequests};
-use crate::Registry;
-use crate::damage::Repairer;
+use crate::content::Content;
+use crate::mirror::Mirrors;
 use crate::mirror::eviction::Evictor;
+use crate::repair::Repairer;
 use crate::retention::{Retention, RetentionSchedule};
 
 /// Interval of the check whether a collection is due.
@@ -38,7 +37,7 @@ const RETRY_AFTER: Duration = Duration::from_mins(1);
 pub struct Collector {
     pub(crate) store: Arc<dyn Driver>,
     pub(super) metadata: Arc<dyn Metadata>,
-    pub(super) state: CollectionTracker,
+    pub(crate) state: CollectionTracker,
     pub(crate) lease: Lease,
     pub(crate) evictor: Evictor,
     /// The doubtful settings that have switched collections off.
@@ -47,27 +46,24 @@ pub struct Collector {
     pub(super) repairer: Arc<Repairer>,
 }
 
-impl Registry {
-    pub fn collector(&self) -> Collector {
-        Collector {
-            store: Arc::clone(&self.backend.store),
-            metadata: Arc::clone(&self.backend.metadata),
-            state: self.backend.collection.clone(),
-            lease: self.backend.lease.clone(),
-            evictor: Evictor {
-                backend: self.backend.clone(),
-                eviction: Arc::clone(&self.backend.eviction),
-                manifests: Arc::clone(&self.manifests),
-                blobs: Arc::clone(&self.blobs),
-            },
-            refusal: self.config().doubts.collection(),
-            retention: self.retention(),
-            repairer: Arc::new(self.repairer()),
+impl Collector {
+    pub fn new(content: &Arc<Content>, mirrors: &Mirrors, retention: Retention) -> Self {
+        let backend = &content.backend;
+        Self {
+            store: Arc::clone(&backend.store),
+            metadata: Arc::clone(&backend.metadata),
+            state: backend.collection.clone(),
+            lease: backend.lease.clone(),
+            evictor: mirrors.evictor(),
+            refusal: backend.config.doubts.collection(),
+            retention,
+            repairer: Arc::new(Repairer {
+                content: Arc::clone(content),
+                mirrors: mirrors.clone(),
+            }),
         }
     }
-}
 
-impl Collector {
     /// Collects when it is due or requested and this node leads, until cancelled.
     pub async fn run(
         &self,
@@ -93,14 +89,9 @@ impl Collector {
     /// Follows the collections and the deletions of all nodes, and protects the objects of requests in flight, until
     /// cancelled. Saves when mirrored images were last used.
     pub async fn follow(&self, metrics: CollectionMetrics, cancelled: CancellationToken) {
-        let lease = || self.lease.clone();
-        let collections = self.state.follow(lease(), metrics, cancelled.clone());
-        let deletions = async {
-            if !self.lease.is_unlimited() {
-                let invalidation = self.state.invalidation();
-                invalidation.follow(lease(), cancelled.clone()).await;
-            }
-        };
+        let collections = self
+            .state
+            .follow(self.lease.clone(), metrics, cancelled.clone());
         let uses = async {
             let eviction = &self.evictor.eviction;
             if eviction.is_enabled() {
@@ -114,7 +105,7 @@ impl Collector {
                 eviction.share_space(&*self.store, &cancelled).await;
             }
         };
-        tokio::join!(collections, deletions, uses, space);
+        tokio::join!(collections, uses, space);
     }
 
     async fn collect_in_turn(
@@ -170,7 +161,9 @@ impl Collector {
         coordinator.settings.untagged |= request.untagged;
         coordinator.report.copy_to(Some(request.output.clone()));
         let collected = match self.lease.epoch() {
-            Some(epoch) if self.may_lead(epoch).await? => self.lead(coordinator, epoch, true).await,
+            Some(epoch) if self.state.may_lead(epoch).await? => {
+                self.lead(coordinator, epoch, true).await
+            }
             _ => Err(StopReason::NotLeading),
         };
         coordinator.report.copy_to(None);
@@ -188,7 +181,7 @@ impl Collector {
         let Some(epoch) = self.lease.epoch() else {
             return Ok(false);
         };
-        if !self.may_lead(epoch).await? {
+        if !self.state.may_lead(epoch).await? {
             coordinator.schedule.postpone();
             return Ok(is_due);
         }
@@ -209,22 +202,6 @@ impl Collector {
             }
             _busy_or_fenced => Err(StopReason::NotLeading),
         }
-    }
-
-    /// The last leader leads again while it holds its lease: the metadata service requires it. Otherwise any node may
-    /// finish an open run, and the node with the oldest lease begins a new one.
-    pub(crate) async fn may_lead(&self, epoch: u64) -> Result<bool, StopReason> {
-        if epoch == SINGLE_NODE_EPOCH {
-            return Ok(true);
-        }
-        let nodes = self.metadata.cluster_view().await?.nodes;
-        let is_live = |holder: &u64| nodes.values().any(|node| node.epoch == *holder);
-        let leader = self.state.view().holder.filter(is_live);
-        let is_running = !self.state.view().stamp.is_over;
-        Ok(match leader {
-            Some(leader) => leader == epoch,
-            None => is_running || nodes.values().all(|node| node.epoch >= epoch),
-        })
     }
 }
 

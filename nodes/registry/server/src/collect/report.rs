@@ -3,13 +3,13 @@
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
+use roadstead_events::Notifier;
 use roadstead_garbage::{DamagedEntry, MarkResult, UnneededObject};
 use roadstead_metadata_client::GcObject;
 use roadstead_telemetry::metrics::{CollectionMetrics, Phase};
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::coordinator::StopReason;
-use crate::http::Notifier;
 
 /// Damaged entries logged in one mark.
 const LOGGED: usize = 20;

@@ -1,3 +1,23 @@
+mod eviction;
 mod offline;
 mod online;
 mod requests;
+
+use std::sync::Arc;
+
+use roadstead_metadata_client::system_clock;
+use roadstead_telemetry::metrics::RetentionMetrics;
+
+use super::Collector;
+use crate::content::Content;
+use crate::mirror::{Mirrors, Upstreams};
+use crate::retention::Retention;
+
+async fn collector(content: &Arc<Content>) -> Collector {
+    let mirrors = Mirrors::open(content, &Upstreams::default(), system_clock()).await;
+    Collector::new(
+        content,
+        &mirrors,
+        Retention::new(content, RetentionMetrics::default()),
+    )
+}

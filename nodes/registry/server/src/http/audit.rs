@@ -4,13 +4,11 @@
 //! request's id.
 
 use roadstead_events::EventTarget;
-use roadstead_oci::Tag;
+use roadstead_oci::{Digest, Name, Reference, Tag};
 
-use super::notifier::ManifestEvent;
-
-pub(super) fn manifest_pushed(event: &ManifestEvent<'_>) {
+pub(super) fn manifest_pushed(name: &Name, reference: &Reference, digest: &Digest) {
     tracing::info!(
-        audit = "push", repository = %event.name, reference = %event.reference, digest = %event.digest,
+        audit = "push", repository = %name, %reference, %digest,
         "manifest pushed"
     );
 }

@@ -11,11 +11,11 @@ use roadstead_telemetry::request as telemetry;
 use serde_json::{Value, json};
 use tracing::Span;
 
-use super::Api;
 use super::error::ErrorResponse;
-use super::login;
+use super::location;
 use super::request::ApiRequest;
 use super::route::{ApiEndpoint, PathMatch};
+use super::state::Api;
 
 /// Authorizes a request, and stores the access of its client in the request.
 pub(super) async fn admit(
@@ -54,7 +54,10 @@ pub(super) fn record(request: &mut ApiRequest, granted: Granted) {
 /// The response to a request that no client without a login may make. Without authentication, there is no login, and
 /// the content does not exist for any client.
 pub(super) fn login_needed(api: &Api, request: &ApiRequest, name: &Name) -> Option<ErrorResponse> {
-    let (wanted, token_service) = (RequiredAccess::pull(name), login::url(api, request));
+    let (wanted, token_service) = (
+        RequiredAccess::pull(name),
+        location::of_token_service(api, request),
+    );
     let authorization = credentials(request);
     let authorization = authorization.as_deref();
     let asked = auth_request(request, &wanted, authorization, token_service.as_deref());
@@ -82,7 +85,10 @@ pub(super) async fn authorize(
     request: &ApiRequest,
     wanted: &RequiredAccess,
 ) -> Result<Granted, Denied> {
-    let (authorization, token_service) = (credentials(request), login::url(api, request));
+    let (authorization, token_service) = (
+        credentials(request),
+        location::of_token_service(api, request),
+    );
     let authorization = authorization.as_deref();
     let asked = auth_request(request, wanted, authorization, token_service.as_deref());
     api.options.authenticator.authorize(asked).await

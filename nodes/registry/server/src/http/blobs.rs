@@ -6,12 +6,12 @@ use roadstead_http_server::FileBody;
 use roadstead_oci::{ByteRange, ErrorCode, Name};
 use roadstead_storage_driver::{OpenFile, UrlMethod};
 
-use super::error::ErrorResponse;
+use super::error::{ErrorResponse, HandlerResult, valid_digest, valid_name};
 use super::multipart_ranges::MultipartRanges;
-use super::request::ApiRequest;
-use super::responses::{empty, set, set_digest, set_shared, with_content};
+use super::request::{ApiRequest, etag_matches};
+use super::responses::{CONTENT_DIGEST, empty, set, set_digest, set_shared, with_content};
 use super::route::RawName;
-use super::{Api, CONTENT_DIGEST, HandlerResult, etag_matches, valid_digest, valid_name};
+use super::state::Api;
 use crate::blobs::FoundBlob;
 use crate::error::RegistryError;
 
@@ -28,8 +28,14 @@ pub(super) async fn answer(
 ) -> HandlerResult {
     let (name, digest) = (valid_name(name)?, valid_digest(digest)?);
     if request.method == Method::DELETE {
-        Box::pin(api.registry.manifests().check_deletable(name, &digest)).await?;
-        Box::pin(api.registry.blobs().delete(name, &digest)).await?;
+        Box::pin(
+            api.registry
+                .content
+                .manifests
+                .check_deletable(name, &digest),
+        )
+        .await?;
+        Box::pin(api.registry.content.blobs.delete(name, &digest)).await?;
         api.notify_digest_deleted(request, name, &digest).await;
         return Ok(empty(StatusCode::ACCEPTED));
     }
@@ -63,7 +69,8 @@ async fn get(
         if is_redirected
             && let Some(url) = api
                 .registry
-                .blobs()
+                .content
+                .blobs
                 .redirect_url(&found.digest, fetch)
                 .await?
         {
@@ -71,14 +78,14 @@ async fn get(
             return Ok(redirect(url, text));
         }
         let response = if let ByteRange::Parts(parts) = range {
-            let stored = api.registry.blobs().stored_at(&found.digest);
+            let stored = api.registry.content.blobs.stored_at(&found.digest);
             let answer = MultipartRanges::new(&found.digest, size, parts);
-            answer.answer(api.registry.blobs().open(name, found).await?, stored)
+            answer.answer(api.registry.content.blobs.open(name, found).await?, stored)
         } else {
             let opened = if request.is_head() {
                 None
             } else {
-                Some(api.registry.blobs().open(name, found).await?)
+                Some(api.registry.content.blobs.open(name, found).await?)
             };
             content(range, size, opened)?
         };
@@ -101,8 +108,8 @@ async fn find(
             Box::pin(mirrored.repository.describe_blob(digest)).await
         }
         Some(mirrored) => Box::pin(mirrored.repository.blob(digest)).await,
-        None if request.is_head() => api.registry.blobs().confirm(name, digest).await,
-        None => api.registry.blobs().find(name, digest).await,
+        None if request.is_head() => api.registry.content.blobs.confirm(name, digest).await,
+        None => api.registry.content.blobs.find(name, digest).await,
     }
 }
 

@@ -24,8 +24,8 @@ use http::{HeaderValue, Method, Response, StatusCode, header};
 use serde_json::{Value, json};
 
 use super::responses::{json as json_answer, page_not_found, set};
-use crate::Registry;
 use crate::health::Health;
+use crate::registry::Registry;
 
 /// The services of the debug address.
 #[derive(Clone)]
@@ -156,12 +156,12 @@ async fn vars(State(debug): State<Debug>) -> Response<Body> {
 }
 
 async fn read_only(State(debug): State<Debug>) -> Response<Body> {
-    json_answer(&json!({ "readonly": debug.registry.is_read_only() }))
+    json_answer(&json!({ "readonly": debug.registry.content.backend.is_read_only() }))
 }
 
 async fn read_only_on(State(debug): State<Debug>) -> Response<Body> {
     tracing::warn!("registry is now read-only (/debug/readonly/on)");
-    debug.registry.set_read_only(true);
+    debug.registry.content.backend.set_read_only(true);
     read_only(State(debug)).await
 }
 
@@ -173,7 +173,7 @@ async fn read_only_off(State(debug): State<Debug>) -> Response<Body> {
         return response;
     }
     tracing::warn!("registry accepts pushes and deletions again (/debug/readonly/off)");
-    debug.registry.set_read_only(false);
+    debug.registry.content.backend.set_read_only(false);
     read_only(State(debug)).await
 }
 

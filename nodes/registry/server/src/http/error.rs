@@ -2,12 +2,13 @@
 
 use axum::body::Body;
 use http::{HeaderName, Response, StatusCode, header};
-use roadstead_oci::{ErrorCode, ErrorDocument, ErrorEntry};
+use roadstead_oci::{Digest, ErrorCode, ErrorDocument, ErrorEntry, Name};
 use roadstead_storage_driver::StoreError;
 use roadstead_upstream::PullError;
 use serde_json::{Value, json};
 
 use super::responses::{json as json_answer, set};
+use super::route::RawName;
 use crate::body::BodyError;
 use crate::error::RegistryError;
 use crate::missing::Missing;
@@ -207,7 +208,7 @@ impl From<RegistryError> for ErrorResponse {
 }
 
 impl ErrorResponse {
-    fn unknown_references(digests: &[roadstead_oci::Digest]) -> Self {
+    fn unknown_references(digests: &[Digest]) -> Self {
         let code = ErrorCode::ManifestBlobUnknown;
         let entries = digests
             .iter()
@@ -263,4 +264,18 @@ impl ErrorResponse {
 
 fn unavailable(detail: impl Into<Value>) -> ErrorResponse {
     ErrorResponse::new(ErrorCode::Unavailable, detail).with_header(header::RETRY_AFTER, RETRY_AFTER)
+}
+
+/// An error becomes a response with its status and code.
+pub(super) type HandlerResult = Result<Response<Body>, ErrorResponse>;
+
+pub(super) fn valid_name(name: &RawName) -> Result<&Name, ErrorResponse> {
+    name.as_ref().map_err(|text| {
+        ErrorResponse::new(ErrorCode::NameInvalid, serde_json::json!({ "name": text }))
+    })
+}
+
+pub(super) fn valid_digest(text: &str) -> Result<Digest, ErrorResponse> {
+    text.parse::<Digest>()
+        .map_err(|malformed| ErrorResponse::new(ErrorCode::DigestInvalid, malformed.to_string()))
 }

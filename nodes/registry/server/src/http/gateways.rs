@@ -4,13 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use roadstead_http_server::{GATEWAY_REPORT, GatewayReport};
+use roadstead_http_server::GatewayReport;
 use roadstead_ui::GatewayStatus;
 use tokio::time::Instant;
-
-use super::Api;
-use super::request::ApiRequest;
-use super::route::{ApiEndpoint, PathMatch};
 
 /// Far more than a cluster has, also while all of them are replaced.
 const MAX_GATEWAYS: usize = 256;
@@ -26,18 +22,8 @@ type GatewayReports = BTreeMap<String, (Instant, GatewayReport)>;
 #[derive(Debug, Default)]
 pub(super) struct Gateways(Mutex<GatewayReports>);
 
-pub(super) fn note_report(api: &Api, request: &ApiRequest, path: &PathMatch) {
-    if matches!(path, PathMatch::Endpoint(ApiEndpoint::Base))
-        && let Some(key) = &api.options.receipts
-        && let Some(value) = request.headers.get(GATEWAY_REPORT)
-        && let Some(report) = GatewayReport::read(value, key, api.options.telemetry.now())
-    {
-        api.gateways.note(report);
-    }
-}
-
 impl Gateways {
-    fn note(&self, report: GatewayReport) {
+    pub(super) fn record(&self, report: GatewayReport) {
         let mut reports = self.recent();
         if reports.len() < MAX_GATEWAYS || reports.contains_key(&report.name) {
             reports.insert(report.name.clone(), (Instant::now(), report));
@@ -74,7 +60,7 @@ mod tests {
     async fn gateways_are_bounded_become_silent_and_are_forgotten() {
         let gateways = Gateways::default();
         for n in 0..=MAX_GATEWAYS {
-            gateways.note(GatewayReport {
+            gateways.record(GatewayReport {
                 name: n.to_string(),
                 version: String::new(),
                 is_draining: false,

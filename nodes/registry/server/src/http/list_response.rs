@@ -5,7 +5,7 @@ use axum::body::Body;
 use http::{Response, header};
 use serde::Serialize;
 
-use super::HandlerResult;
+use super::error::HandlerResult;
 use super::responses::{json_line, set};
 use crate::error::RegistryError;
 use crate::memory_budget::{MemoryBudget, SMALL};

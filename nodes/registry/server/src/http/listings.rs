@@ -7,12 +7,12 @@ use roadstead_oci::{ErrorCode, Name, Tag};
 use serde::Serialize;
 use serde_json::json;
 
-use super::error::ErrorResponse;
+use super::error::{ErrorResponse, HandlerResult, valid_name};
 use super::mirror::VisibleContent;
 use super::request::ApiRequest;
 use super::responses::set;
 use super::route::RawName;
-use super::{Api, HandlerResult, valid_name};
+use super::state::Api;
 use crate::tags::Page;
 
 /// Default length of a page, as in the CNCF registry.
@@ -50,7 +50,11 @@ pub(super) async fn catalog(api: &Api, request: &ApiRequest) -> HandlerResult {
     let page = match request.shown() {
         Some(shown) => {
             let shown = VisibleContent::new(api, request, shown);
-            api.registry.catalog().list(last, limit, &shown).await?
+            api.registry
+                .content
+                .catalog
+                .list(last, limit, &shown)
+                .await?
         }
         None => Page::default(),
     };
@@ -81,7 +85,7 @@ pub(super) async fn tags(api: &Api, request: &ApiRequest, name: &RawName) -> Han
     let last = request.query.get("last");
     let page = match &request.mirrored {
         Some(mirrored) => mirrored.repository.tags(last, limit).await?,
-        None => api.registry.tags().list(name, last, limit).await?,
+        None => api.registry.content.tags.list(name, last, limit).await?,
     };
     let last = page
         .items

@@ -2,8 +2,9 @@
 
 use roadstead_oci::{Digest, Name};
 
-use super::Api;
 use super::request::ApiRequest;
+use super::route::TOKEN_PATH;
+use super::state::Api;
 use crate::uploads::session::UploadSession;
 
 pub(super) fn of_blob(request: &ApiRequest, name: &Name, digest: &Digest) -> String {
@@ -18,11 +19,29 @@ pub(super) fn of_manifest(request: &ApiRequest, name: &Name, reference: &str) ->
 pub(super) fn of_upload(api: &Api, request: &ApiRequest, upload: &UploadSession) -> String {
     let (name, id) = (&upload.origin.repository, upload.origin.session);
     // Of the characters of padded base64url, only the equals sign has a meaning in a query.
-    let state = api.registry.uploads().sign(upload).replace('=', "%3D");
+    let state = api
+        .registry
+        .content
+        .uploads
+        .sign(upload)
+        .replace('=', "%3D");
     at(
         request,
         &format!("{name}/blobs/uploads/{id}?_state={state}"),
     )
+}
+
+/// The URL of the token service. `None` if it is off, or if the client did not name a host.
+pub(super) fn of_token_service(api: &Api, request: &ApiRequest) -> Option<String> {
+    api.options.authenticator.token_service()?;
+    let base = match (request.base.as_str(), &request.via.host) {
+        // `relativeurls`: a challenge cannot have a relative URL.
+        ("", Some(host)) => format!("{}://{host}", request.via.scheme),
+        ("", None) => return None,
+        (base, _) => base.to_owned(),
+    };
+    let prefix = request.prefix.trim_end_matches('/');
+    Some(format!("{base}{prefix}{TOKEN_PATH}"))
 }
 
 /// A URL for notifications: with scheme and host, even if clients get relative URLs.

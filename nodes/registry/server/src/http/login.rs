@@ -15,38 +15,24 @@ use serde_json::{Value, json};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use super::Api;
 use super::authorize;
 use super::error::ErrorResponse;
 use super::query::Query;
 use super::request::ApiRequest;
 use super::responses::{self, json as json_answer, set};
+use super::route::TOKEN_PATH;
+use super::state::Api;
 use crate::body::Body as Incoming;
 use crate::error::RegistryError;
-
-const PATH: &str = "/auth/token";
 
 const METHODS: &[Method] = &[Method::GET, Method::POST];
 
 /// Length of a form: user, password, and the ignored scopes.
 const FORM_BYTES: usize = 16 << 10;
 
-/// The URL of the token service. `None` if it is off, or if the client did not name a host.
-pub(super) fn url(api: &Api, request: &ApiRequest) -> Option<String> {
-    api.options.authenticator.token_service()?;
-    let base = match (request.base.as_str(), &request.via.host) {
-        // `relativeurls`: a challenge cannot have a relative URL.
-        ("", Some(host)) => format!("{}://{host}", request.via.scheme),
-        ("", None) => return None,
-        (base, _) => base.to_owned(),
-    };
-    let prefix = request.prefix.trim_end_matches('/');
-    Some(format!("{base}{prefix}{PATH}"))
-}
-
 /// Whether the request is for the token service. Without one, the path has no special meaning.
 pub(super) fn is_asked(api: &Api, request: &ApiRequest) -> bool {
-    request.path == PATH && api.options.authenticator.token_service().is_some()
+    request.path == TOKEN_PATH && api.options.authenticator.token_service().is_some()
 }
 
 pub(super) async fn answer(api: &Api, request: ApiRequest, body: Incoming) -> Response<Body> {

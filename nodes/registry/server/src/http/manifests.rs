@@ -7,12 +7,14 @@ use roadstead_oci::{ErrorCode, Name, Reference, ReferenceError, Tag};
 use roadstead_storage_driver::OpenFile;
 
 use super::accept::{Substitute, substitute_for};
-use super::error::ErrorResponse;
+use super::error::{ErrorResponse, HandlerResult, valid_name};
 use super::notifier::ManifestEvent;
-use super::request::ApiRequest;
-use super::responses::{empty, set, set_digest, with_content};
+use super::request::{ApiRequest, etag_matches};
+use super::responses::{CONTENT_DIGEST, empty, set, set_digest, with_content};
 use super::route::RawName;
-use super::{Api, CONTENT_DIGEST, HandlerResult, etag_matches, location, quota, valid_name};
+use super::state::Api;
+use super::{location, quota};
+use crate::abandoned_requests::refuse_abandoned;
 use crate::body::Body as Incoming;
 use crate::error::RegistryError;
 use crate::manifests::push::ManifestPush;
@@ -65,11 +67,15 @@ async fn delete(
     reference: &Reference,
 ) -> HandlerResult {
     let client = request.other_end.address;
-    api.registry.backend.refuse_abandoned(client).await?;
+    refuse_abandoned(&api.registry.content.backend, client).await?;
     match reference {
         Reference::Digest(digest) => {
             let mut untagged = Vec::new();
-            let removed = api.registry.manifests().delete(name, digest, &mut untagged);
+            let removed = api
+                .registry
+                .content
+                .manifests
+                .delete(name, digest, &mut untagged);
             let removed = removed.await;
             if removed.is_ok() {
                 api.notify_digest_deleted(request, name, digest).await;
@@ -78,7 +84,7 @@ async fn delete(
             removed?;
         }
         Reference::Tag(tag) => {
-            api.registry.tags().delete(name, tag).await?;
+            api.registry.content.tags.delete(name, tag).await?;
             api.notify_tags_deleted(request, name, vec![tag.clone()])
                 .await;
         }
@@ -90,7 +96,7 @@ async fn delete(
 /// lists.
 async fn get(api: &Api, request: &ApiRequest, name: &Name, asked: &Reference) -> HandlerResult {
     let (reference, stored) = resolve(api, request, name, asked).await?;
-    let pulls = &api.registry.backend.pulls;
+    let pulls = &api.registry.content.pulls;
     pulls.record(request.granted.as_ref(), name, asked, &stored.digest);
     let mut response = if etag_matches(request, stored.digest.as_str()) {
         empty(StatusCode::NOT_MODIFIED)
@@ -108,7 +114,8 @@ async fn get(api: &Api, request: &ApiRequest, name: &Name, asked: &Reference) ->
         } else {
             let sending = api
                 .registry
-                .manifests()
+                .content
+                .manifests
                 .send(&stored.digest, stored.content);
             match sending.await? {
                 ManifestBody::Whole(bytes) => (bytes.len() as u64, Body::from(bytes)),
@@ -152,7 +159,7 @@ async fn find(
 ) -> Result<StoredManifest, RegistryError> {
     match &request.mirrored {
         Some(mirrored) => Box::pin(mirrored.repository.manifest(reference)).await,
-        None => api.registry.manifests().find(name, reference).await,
+        None => api.registry.content.manifests.find(name, reference).await,
     }
 }
 
@@ -179,7 +186,7 @@ async fn put(
     }
     let (bytes, _room) = api.manifest_bodies.read(body, length).await?;
     let client = request.other_end.address;
-    api.registry.backend.refuse_abandoned(client).await?;
+    refuse_abandoned(&api.registry.content.backend, client).await?;
     let content_type = request.header(header::CONTENT_TYPE);
     let push = ManifestPush {
         name,
@@ -188,7 +195,7 @@ async fn put(
         content_type,
         bytes: bytes.clone(),
     };
-    let pushed = api.registry.manifests().push_from(push, client).await;
+    let pushed = api.registry.content.manifests.push_from(push, client).await;
     let pushed = quota::explained(api, request, pushed).await?;
     let event = ManifestEvent {
         name,

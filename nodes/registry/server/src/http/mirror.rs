@@ -8,31 +8,23 @@ use http::{HeaderName, Method, Response, StatusCode};
 use roadstead_auth::VisibleRepositories;
 use roadstead_oci::{Digest, ErrorCode, Name, Reference};
 
-use super::Api;
 use super::authorize::login_needed;
 use super::error::ErrorResponse;
-use super::request::ApiRequest;
+use super::request::{ApiRequest, MirrorRequest};
 use super::responses::set;
 use super::route::{ApiEndpoint, PathMatch};
+use super::state::Api;
 use crate::catalog::RepositoryFilter;
 use crate::error::RegistryError;
-use crate::mirror::{MirroredRepository, Mirrors, RepositoryRoute, RequestedContent};
+use crate::mirror::{Mirrors, RepositoryRoute, RequestedContent};
 use crate::missing::Missing;
 
 /// Echoes `ns`, so that the client knows that its registry was meant.
 const OCI_NAMESPACE: HeaderName = HeaderName::from_static("oci-namespace");
 
-/// A request for another registry's repository.
-#[derive(Debug)]
-pub(super) struct MirrorRequest {
-    pub(super) repository: MirroredRepository,
-    /// The registry that the client named.
-    namespace: Option<String>,
-}
-
 /// Finds the mirror of a request, and gives the path the repository's name here.
 pub(super) fn route(api: &Api, request: &mut ApiRequest, path: PathMatch) -> PathMatch {
-    let mirrors = api.registry.mirrors();
+    let mirrors = &api.registry.mirrors;
     if mirrors.is_empty() {
         return path;
     }
@@ -161,7 +153,7 @@ fn unknown(name: &Name, content: &RequestedContent, why: Missing) -> RegistryErr
 /// Whether a client may mount blobs of this repository, or of all. A mount does not ask the mirrored registry, which
 /// decides what clients without a login may pull.
 pub(super) fn may_mount(api: &Api, request: &ApiRequest, from: Option<&Name>) -> bool {
-    let mirrors = api.registry.mirrors();
+    let mirrors = &api.registry.mirrors;
     request.user().is_some() || !mirrors.has_secrets_in(from)
 }
 
@@ -174,7 +166,7 @@ pub(super) struct VisibleContent<'a> {
 
 impl<'a> VisibleContent<'a> {
     pub(super) fn new(api: &'a Api, request: &ApiRequest, allowed: VisibleRepositories) -> Self {
-        let mirrors = request.user().is_none().then(|| api.registry.mirrors());
+        let mirrors = request.user().is_none().then_some(&api.registry.mirrors);
         Self { allowed, mirrors }
     }
 }

@@ -3,42 +3,22 @@
 //! The event of a change is on the disk before the client gets its response; the event of a pull follows a moment
 //! later.
 
-use std::fmt;
-
 use bytes::Bytes;
 use futures::future::join_all;
-use roadstead_events::{
-    Event, EventActor, EventKind, EventRequest, EventSource, EventTarget, Events,
-};
+use roadstead_events::{Event, EventActor, EventKind, EventRequest, EventTarget, Notifier};
 use roadstead_oci::{Descriptor, Digest, Manifest, Name, Reference, Tag};
 use time::OffsetDateTime;
 use uuid::Uuid;
 
-use super::request::ApiRequest;
-use super::request_log::user_agent;
-use super::{Api, audit, location};
+use super::request::{ApiRequest, user_agent};
+use super::state::Api;
+use super::{audit, location};
 
 /// The media type of blobs in events, as in the CNCF registry.
 const OCTETS: &str = "application/octet-stream";
 
 /// Deletions of tags that are recorded at a time.
 const RECORDED_AT_ONCE: usize = 256;
-
-/// Records events. Cheap to clone.
-#[derive(Clone)]
-pub struct Notifier {
-    pub events: Events,
-    /// Identifies this node.
-    pub source: EventSource,
-    /// Adds the references of a manifest to its event.
-    pub include_references: bool,
-}
-
-impl fmt::Debug for Notifier {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Notifier").finish_non_exhaustive()
-    }
-}
 
 /// The manifest of an event.
 #[derive(Debug, Clone, Copy)]
@@ -56,13 +36,13 @@ impl Api {
         request: &ApiRequest,
         event: ManifestEvent<'_>,
     ) {
-        audit::manifest_pushed(&event);
+        audit::manifest_pushed(event.name, event.reference, event.digest);
         let Some(notifier) = self.notifier_for(EventKind::Push, event.media_type) else {
             return;
         };
-        let target = notifier.manifest(request, event);
+        let target = manifest(notifier, request, event);
         notifier
-            .record(notifier.event(request, EventKind::Push, target))
+            .record(new_event(notifier, request, EventKind::Push, target))
             .await;
     }
 
@@ -70,10 +50,10 @@ impl Api {
         let Some(notifier) = self.notifier_for(EventKind::Pull, event.media_type) else {
             return;
         };
-        let target = notifier.manifest(request, event);
+        let target = manifest(notifier, request, event);
         notifier
             .events
-            .note(&notifier.event(request, EventKind::Pull, target));
+            .note(&new_event(notifier, request, EventKind::Pull, target));
     }
 
     pub(super) async fn notify_blob_pushed(
@@ -108,11 +88,17 @@ impl Api {
         let Some(notifier) = self.notifier_for(action, OCTETS) else {
             return;
         };
-        let size = self.registry.blobs().size(name, digest).await.unwrap_or(0);
+        let size = self
+            .registry
+            .content
+            .blobs
+            .size(name, digest)
+            .await
+            .unwrap_or(0);
         let mut target = blob(request, name, digest, size);
         target.from_repository = from.cloned();
         notifier
-            .record(notifier.event(request, action, target))
+            .record(new_event(notifier, request, action, target))
             .await;
     }
 
@@ -129,7 +115,7 @@ impl Api {
         let target = blob(request, name, digest, size);
         notifier
             .events
-            .note(&notifier.event(request, EventKind::Pull, target));
+            .note(&new_event(notifier, request, EventKind::Pull, target));
     }
 
     pub(super) async fn notify_digest_deleted(
@@ -171,7 +157,7 @@ impl Api {
             return;
         };
         notifier
-            .record(notifier.event(request, EventKind::Delete, target))
+            .record(new_event(notifier, request, EventKind::Delete, target))
             .await;
     }
 
@@ -184,94 +170,52 @@ impl Api {
     }
 }
 
-impl Notifier {
-    fn event(&self, request: &ApiRequest, action: EventKind, target: EventTarget) -> Event {
-        Event {
-            id: Uuid::new_v4(),
-            timestamp: OffsetDateTime::now_utc(),
-            action,
-            target,
-            request: EventRequest {
-                id: request.id.to_string(),
-                addr: request.remote(),
-                host: request.via.host.clone().unwrap_or_default(),
-                method: request.method.to_string(),
-                user_agent: user_agent(&request.headers),
-            },
-            actor: EventActor {
-                name: request.user().unwrap_or_default().to_owned(),
-                token: request.token().unwrap_or_default().to_owned(),
-            },
-            source: self.source.clone(),
-        }
+fn new_event(
+    notifier: &Notifier,
+    request: &ApiRequest,
+    action: EventKind,
+    target: EventTarget,
+) -> Event {
+    Event {
+        id: Uuid::new_v4(),
+        timestamp: OffsetDateTime::now_utc(),
+        action,
+        target,
+        request: EventRequest {
+            id: request.id.to_string(),
+            addr: request.remote(),
+            host: request.via.host.clone().unwrap_or_default(),
+            method: request.method.to_string(),
+            user_agent: user_agent(&request.headers),
+        },
+        actor: EventActor {
+            name: request.user().unwrap_or_default().to_owned(),
+            token: request.token().unwrap_or_default().to_owned(),
+        },
+        source: notifier.source.clone(),
     }
+}
 
-    /// Records that the garbage collection removed content from repositories. These events have no request, and share
-    /// the syncs of the disk.
-    pub(crate) async fn collected(&self, links: impl Iterator<Item = (&Name, &Digest)>) {
-        let targets = links.map(|(name, digest)| EventTarget {
-            digest: Some(digest.clone()),
-            ..EventTarget::in_repository(name.clone())
-        });
-        self.removed(targets).await;
-    }
-
-    /// Records that retention removed tags.
-    pub(crate) async fn untagged(&self, name: &Name, tags: impl Iterator<Item = &Tag>) {
-        let targets = tags.map(|tag| EventTarget {
-            tag: Some(tag.clone()),
-            ..EventTarget::in_repository(name.clone())
-        });
-        self.removed(targets).await;
-    }
-
-    async fn removed(&self, targets: impl Iterator<Item = EventTarget>) {
-        if !self.events.is_wanted(EventKind::Delete, "") {
-            return;
-        }
-        let records = targets.map(|target| {
-            self.record(Event {
-                id: Uuid::new_v4(),
-                timestamp: OffsetDateTime::now_utc(),
-                action: EventKind::Delete,
-                target,
-                request: EventRequest::default(),
-                actor: EventActor::default(),
-                source: self.source.clone(),
-            })
-        });
-        join_all(records).await;
-    }
-
-    fn manifest(&self, request: &ApiRequest, event: ManifestEvent<'_>) -> EventTarget {
-        let references = if self.include_references {
-            references(event.bytes)
-        } else {
-            Vec::new()
-        };
-        EventTarget {
-            media_type: event.media_type.to_owned(),
-            size: event.bytes.len() as u64,
-            digest: Some(event.digest.clone()),
-            url: location::absolute_url(
-                request,
-                &format!("{}/manifests/{}", event.name, event.digest),
-            ),
-            tag: match event.reference {
-                Reference::Tag(tag) => Some(tag.clone()),
-                Reference::Digest(_) => None,
-            },
-            references,
-            ..EventTarget::in_repository(event.name.clone())
-        }
-    }
-
-    /// The operation has succeeded, so an event that cannot be recorded is logged and counted, and the client gets no
-    /// error.
-    async fn record(&self, event: Event) {
-        if let Err(error) = self.events.record(&event).await {
-            tracing::error!(%error, action = %event.action, "an event was not recorded");
-        }
+fn manifest(notifier: &Notifier, request: &ApiRequest, event: ManifestEvent<'_>) -> EventTarget {
+    let references = if notifier.include_references {
+        references(event.bytes)
+    } else {
+        Vec::new()
+    };
+    EventTarget {
+        media_type: event.media_type.to_owned(),
+        size: event.bytes.len() as u64,
+        digest: Some(event.digest.clone()),
+        url: location::absolute_url(
+            request,
+            &format!("{}/manifests/{}", event.name, event.digest),
+        ),
+        tag: match event.reference {
+            Reference::Tag(tag) => Some(tag.clone()),
+            Reference::Digest(_) => None,
+        },
+        references,
+        ..EventTarget::in_repository(event.name.clone())
     }
 }
 

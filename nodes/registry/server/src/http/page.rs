@@ -20,16 +20,13 @@ use futures::FutureExt as _;
 use http::{HeaderName, Method, Response, StatusCode, header};
 use roadstead_ui::{Asset, CONTENT_SECURITY_POLICY, Frame, MessageView, PagePath, render};
 
-use super::Api;
 use super::error::{ErrorResponse, LoggedError};
 use super::request::ApiRequest;
 use super::responses::{self, set};
+use super::state::Api;
 use crate::body::Body as Incoming;
 use crate::error::RegistryError;
 use session::NoVisitor;
-
-/// The path of the page, below the prefix.
-pub(super) const PATH: &str = "/ui";
 
 const NO_SNIFF: HeaderName = HeaderName::from_static("x-content-type-options");
 
@@ -67,7 +64,7 @@ impl PageError {
     }
 }
 
-/// `path` is what follows [`PATH`].
+/// `path` is what follows `/ui`.
 pub(super) async fn answer(
     api: &Arc<Api>,
     mut request: ApiRequest,
@@ -120,7 +117,7 @@ async fn visit(
             _ => Ok(responses::method_not_allowed(&[Method::GET, Method::HEAD])),
         };
     }
-    let permit = api.registry.browser().begin_view().await?;
+    let permit = api.registry.browser.begin_view().await?;
     let html = match path {
         PagePath::Repositories(namespace) => {
             content::repositories(api, &request, frame, namespace.as_ref()).await?

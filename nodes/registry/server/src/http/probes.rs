@@ -5,9 +5,9 @@ use http::{Response, StatusCode, header};
 use roadstead_config::ProbeMode;
 use serde_json::json;
 
-use super::Api;
 use super::error::unhealthy;
 use super::responses::{empty, json, set, set_shared};
+use super::state::Api;
 use crate::health::storage_is_present;
 
 /// For load balancers that only know status 200.
@@ -30,11 +30,11 @@ pub(super) fn live() -> Response<Body> {
 /// Whether the node should receive requests. Lists only the names of failing checks: the debug address has the details.
 pub(super) async fn ready(api: &Api) -> Response<Body> {
     let mut failures: Vec<String> = api.options.health.failures().into_keys().collect();
-    let (name, is_there) = storage_is_present(&*api.registry.backend.store).await;
+    let (name, is_there) = storage_is_present(&*api.registry.content.backend.store).await;
     if !is_there && !failures.contains(&name) {
         failures.push(name);
     }
-    if api.options.readiness.is_draining() || api.registry.lease().is_draining() {
+    if api.options.readiness.is_draining() || api.registry.content.backend.lease.is_draining() {
         failures.push("draining".to_owned());
     }
     if failures.is_empty() {

@@ -8,13 +8,13 @@ use roadstead_util::format_size;
 use serde_json::json;
 use tokio::time::timeout;
 
-use super::Api;
 use super::error::ErrorResponse;
 use super::request::ApiRequest;
+use super::state::Api;
 use crate::error::RegistryError;
 use crate::manifests::graph::RepositoryGraph;
-use crate::usage::SpaceUsage;
 use crate::usage::untagged::{ImageHolds, UntaggedState, untagged_images};
+use crate::usage_report::SpaceUsage;
 
 /// Repositories, and tags of the largest one, in the message.
 const NAMED: usize = 3;
@@ -36,10 +36,7 @@ pub(super) async fn explained<T>(
         Err(RegistryError::QuotaExceeded(refusal)) => refusal,
         other => return Ok(other?),
     };
-    api.registry
-        .backend
-        .retention_metrics
-        .quota_refused(&refusal.prefix);
+    api.registry.metrics.quota_refused(&refusal.prefix);
     let mut message = refusal.to_string();
     if refusal.needed > 0 {
         let _infallible = write!(
@@ -63,7 +60,7 @@ pub(super) async fn explained<T>(
             ". Largest repositories: {}",
             sizes.collect::<Vec<_>>().join(", ")
         );
-        let oldest = api.registry.browser().oldest_tags(name, NAMED).await;
+        let oldest = api.registry.browser.oldest_tags(name, NAMED).await;
         if !oldest.is_empty() {
             let _infallible = write!(message, ". Oldest tags of {name}: {}", oldest.join(", "));
         }
@@ -81,10 +78,10 @@ pub(super) async fn explained<T>(
 /// Names the unused images of the first repository that has some: no list of tags leads to them, as to the platforms of
 /// a deleted index.
 async fn untagged(api: &Api, largest: &[(&Name, &SpaceUsage)]) -> Result<String, RegistryError> {
-    let _turn = api.registry.browser().begin_view().await?;
+    let _turn = api.registry.browser.begin_view().await?;
     let (store, reader) = (
-        &*api.registry.backend.store,
-        &api.registry.manifests().reader,
+        &*api.registry.content.backend.store,
+        &api.registry.content.manifests.reader,
     );
     let holds = ImageHolds::read(store).await?;
     for (name, usage) in largest {

@@ -4,11 +4,12 @@ use http::HeaderName;
 use roadstead_oci::{Descriptor, MediaType};
 use serde::Serialize;
 
+use super::error::{HandlerResult, valid_digest, valid_name};
 use super::listings::{link, number};
 use super::request::ApiRequest;
 use super::responses::set;
 use super::route::RawName;
-use super::{Api, HandlerResult, valid_digest, valid_name};
+use super::state::Api;
 use crate::referrers::ReferrersQuery;
 
 /// Referrers in one page, unless the client asks for fewer.
@@ -44,7 +45,7 @@ pub(super) async fn list(
     };
     let page = match &request.mirrored {
         Some(mirrored) => mirrored.repository.referrers(query).await?,
-        None => api.registry.referrers().list(name, query).await?,
+        None => api.registry.content.referrers.list(name, query).await?,
     };
     let end = page
         .items

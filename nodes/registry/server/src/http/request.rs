@@ -2,8 +2,8 @@
 
 use std::fmt::Write as _;
 use std::net::SocketAddr;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use axum::body::Body;
@@ -14,16 +14,16 @@ use http::{HeaderMap, HeaderName, Method, Uri, Version, header};
 use percent_encoding::percent_decode_str;
 
 use roadstead_auth::{Granted, RequiredAccess, VisibleRepositories};
-use roadstead_http_server::{ClientOrigin, ConnectionInfo, ReceiptRequest};
+use roadstead_config::Config;
+use roadstead_http_server::{ClientOrigin, ConnectionInfo, ReceiptKey, ReceiptRequest};
 use roadstead_oci::Name;
 use uuid::{Builder, Uuid};
 
-use super::Api;
-use super::mirror::MirrorRequest;
 use super::query::Query;
-use super::request_log::RequestFacts;
 use super::route::clean_path;
+use super::telemetry::RequestTelemetry;
 use crate::body::{Body as Incoming, BodyError};
+use crate::mirror::MirroredRepository;
 
 /// All of a request except its body.
 #[derive(Debug)]
@@ -58,9 +58,30 @@ pub(super) struct ApiRequest {
     pub(super) granted: Option<Granted>,
 }
 
+/// Facts about a request that become known while it is answered.
+#[derive(Debug, Default)]
+pub(super) struct RequestFacts {
+    /// The authenticated user.
+    pub(super) user: OnceLock<String>,
+    /// Received bytes of the body.
+    pub(super) received: AtomicU64,
+}
+
+/// A request for another registry's repository.
+#[derive(Debug)]
+pub(super) struct MirrorRequest {
+    pub(super) repository: MirroredRepository,
+    /// The registry that the client named.
+    pub(super) namespace: Option<String>,
+}
+
 impl ApiRequest {
-    pub(super) fn parse(api: &Api, request: Request) -> (Self, Incoming) {
-        let config = api.registry.config();
+    pub(super) fn parse(
+        config: &Config,
+        receipts: Option<&ReceiptKey>,
+        telemetry: &RequestTelemetry,
+        request: Request,
+    ) -> (Self, Incoming) {
         let (parts, body) = request.into_parts();
         let decoded = percent_decode_str(parts.uri.path()).decode_utf8();
         let decoded = decoded.unwrap_or_default();
@@ -87,7 +108,7 @@ impl ApiRequest {
             (None, Some(host)) if !config.http.relative_urls => [via.scheme, "://", host].concat(),
             (None, _) => String::new(),
         };
-        let received_at = received_at(api, &parts);
+        let received_at = receipts.and_then(|key| received_at(key, telemetry.now(), &parts));
         let facts = Arc::<RequestFacts>::default();
         let request = Self {
             method: parts.method,
@@ -187,14 +208,13 @@ fn id() -> Uuid {
 }
 
 /// The time that a gateway of the cluster signed.
-fn received_at(api: &Api, parts: &Parts) -> Option<SystemTime> {
-    let receipts = api.options.receipts.as_ref()?;
+fn received_at(receipts: &ReceiptKey, now: SystemTime, parts: &Parts) -> Option<SystemTime> {
     let request = ReceiptRequest {
         method: &parts.method,
         target: parts.uri.path_and_query()?.as_str(),
         headers: &parts.headers,
     };
-    receipts.read(request, api.options.telemetry.now())
+    receipts.read(request, now)
 }
 
 /// These paths ignore the prefix.
@@ -227,6 +247,24 @@ fn incoming(
         idle,
         is_sending,
     )
+}
+
+/// Whether the client has this content already. Clients write the digest with quotes or without; `*` matches any
+/// content (RFC 9110, section 13.1.2).
+pub(super) fn etag_matches(request: &ApiRequest, digest: &str) -> bool {
+    let held = request.header(header::IF_NONE_MATCH).unwrap_or_default();
+    held.split(',')
+        .map(|etag| etag.trim().trim_start_matches("W/").trim_matches('"'))
+        .any(|etag| etag == digest || etag == "*")
+}
+
+/// The `User-Agent` for events.
+pub(super) fn user_agent(headers: &HeaderMap) -> String {
+    let agent = headers.get(header::USER_AGENT);
+    agent
+        .and_then(|agent| agent.to_str().ok())
+        .unwrap_or_default()
+        .to_owned()
 }
 
 #[cfg(test)]

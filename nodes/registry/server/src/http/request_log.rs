@@ -2,69 +2,30 @@
 //! left.
 
 use std::borrow::Cow;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
 use axum::body::Body;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, Uri, Version, header};
+use http::{HeaderName, HeaderValue, Method, Response, Uri, Version, header};
 use http_body::Body as _;
 use roadstead_http_server::FileBody;
 use roadstead_http_server::body::count_bytes;
-use roadstead_telemetry::access::{AccessEntry, AccessLog};
-use roadstead_telemetry::metrics::{CompletedRequest, GaugeGuard, Handler, Metrics};
+use roadstead_telemetry::access::AccessEntry;
+use roadstead_telemetry::metrics::{CompletedRequest, GaugeGuard, Handler};
 use roadstead_telemetry::request::{self, ResponseError, RouteFields};
-use roadstead_telemetry::{Clock, system_clock, traces};
+use roadstead_telemetry::traces;
 use tokio::time::Instant;
 use tracing::Span;
 use uuid::Uuid;
 
-use super::Api;
 use super::error::LoggedError;
-use super::request::ApiRequest;
+use super::request::{ApiRequest, RequestFacts};
 use super::route::{ApiEndpoint, PathMatch};
+use super::state::Api;
 use crate::missing::Missing;
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
-
-/// Where requests are logged and measured.
-#[derive(Clone)]
-pub struct RequestTelemetry {
-    /// `None` if metrics are not served.
-    pub metrics: Option<Metrics>,
-    pub access_log: Option<AccessLog>,
-    clock: Clock,
-}
-
-impl std::fmt::Debug for RequestTelemetry {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("RequestTelemetry").finish_non_exhaustive()
-    }
-}
-
-impl RequestTelemetry {
-    pub fn new(metrics: Option<Metrics>, access_log: Option<AccessLog>) -> Self {
-        Self {
-            metrics,
-            access_log,
-            clock: system_clock(),
-        }
-    }
-
-    /// The time of day.
-    pub(super) fn now(&self) -> SystemTime {
-        (self.clock)()
-    }
-}
-
-/// Facts about a request that become known while it is answered.
-#[derive(Debug, Default)]
-pub(super) struct RequestFacts {
-    /// The authenticated user.
-    pub(super) user: OnceLock<String>,
-    /// Received bytes of the body.
-    pub(super) received: AtomicU64,
-}
 
 /// The log of one request. It is written when this is dropped.
 pub(super) struct RequestLog {
@@ -134,7 +95,7 @@ impl RequestLog {
             _in_flight: measured.map(|(metrics, handler)| metrics.http_started(handler)),
             handler,
             facts: Arc::clone(&request.facts),
-            received_at: (telemetry.clock)(),
+            received_at: telemetry.now(),
             began: Instant::now(),
             method: request.method.clone(),
             uri: request.uri.clone(),
@@ -337,15 +298,6 @@ fn vars(path: &PathMatch) -> RouteFields<'_> {
     };
     vars.name = name.as_ref().ok().map(roadstead_oci::Name::as_str);
     vars
-}
-
-/// The `User-Agent` for events.
-pub(super) fn user_agent(headers: &HeaderMap) -> String {
-    let agent = headers.get(header::USER_AGENT);
-    agent
-        .and_then(|agent| agent.to_str().ok())
-        .unwrap_or_default()
-        .to_owned()
 }
 
 #[cfg(test)]

@@ -8,8 +8,9 @@ use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use roadstead_oci::Digest;
 use serde::Serialize;
 
-use super::CONTENT_DIGEST;
 use super::request::ApiRequest;
+
+pub(super) const CONTENT_DIGEST: HeaderName = HeaderName::from_static("docker-content-digest");
 
 /// Characters that must be encoded in the path of a URL.
 const PATH: &AsciiSet = &CONTROLS

@@ -18,7 +18,9 @@
 use http::Method;
 use roadstead_oci::Name;
 
-use super::page;
+/// The paths of the web UI and of the token service, below the prefix.
+pub(super) const UI_PATH: &str = "/ui";
+pub(super) const TOKEN_PATH: &str = "/auth/token";
 
 /// The result of matching a path.
 #[derive(Debug, PartialEq, Eq)]
@@ -104,7 +106,7 @@ impl PathMatch {
                 "/livez" => Self::Endpoint(ApiEndpoint::Live),
                 "/readyz" => Self::Endpoint(ApiEndpoint::Ready),
                 "/v2" => Self::SlashRedirect("/v2/".to_owned()),
-                _ => match path.strip_prefix(page::PATH) {
+                _ => match path.strip_prefix(UI_PATH) {
                     Some(path) if path.is_empty() || path.starts_with('/') => {
                         Self::Endpoint(ApiEndpoint::Page {
                             path: path.to_owned(),

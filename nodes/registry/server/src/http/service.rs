@@ -9,13 +9,19 @@ use axum::body::{Body, Bytes, HttpBody};
 use futures::future::BoxFuture;
 use http::{Method, Request, Response, header};
 
-use super::{Api, answer};
+use super::dispatch::answer;
+use super::state::{Api, HttpOptions};
+use crate::registry::Registry;
 
 /// The HTTP API of a registry. Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct ApiService(pub(super) Arc<Api>);
+pub struct ApiService(Arc<Api>);
 
 impl ApiService {
+    pub fn new(registry: Arc<Registry>, options: HttpOptions) -> Self {
+        Self(Arc::new(Api::new(registry, options)))
+    }
+
     fn respond(
         &self,
         request: Request<Body>,

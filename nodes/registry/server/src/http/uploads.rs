@@ -4,13 +4,12 @@ use axum::body::Body;
 use http::{HeaderName, Method, Response, StatusCode, header};
 use roadstead_oci::{Algorithm, ContentRange, Digest, ErrorCode, Name};
 
-use super::error::ErrorResponse;
+use super::error::{ErrorResponse, HandlerResult, valid_digest, valid_name};
 use super::request::ApiRequest;
-use super::responses::with_headers;
+use super::responses::{CONTENT_DIGEST, with_headers};
 use super::route::RawName;
-use super::{
-    Api, CONTENT_DIGEST, HandlerResult, location, mirror, quota, valid_digest, valid_name,
-};
+use super::state::Api;
+use super::{location, mirror, quota};
 use crate::body::Body as Incoming;
 use crate::error::RegistryError;
 use crate::uploads::Chunk;
@@ -38,7 +37,8 @@ pub(super) async fn open(
             && mirror::may_mount(api, request, from.as_ref())
             && api
                 .registry
-                .blobs()
+                .content
+                .blobs
                 .mount(name, &digest, from.as_ref())
                 .await?
         {
@@ -47,12 +47,13 @@ pub(super) async fn open(
             return Ok(created(request, name, &digest));
         }
     }
-    let has_space = api.registry.backend.refuse_if_full(name).await;
+    let has_space = api.registry.content.quotas.refuse_if_full(name).await;
     quota::explained(api, request, has_space).await?;
     if let (None, Some(digest)) = (request.query.get("mount"), request.query.get("digest")) {
         let digest = valid_digest(digest)?;
         api.registry
-            .uploads()
+            .content
+            .uploads
             .push_whole(name, &digest, body)
             .await?;
         api.notify_blob_pushed(request, name, &digest).await;
@@ -64,7 +65,7 @@ pub(super) async fn open(
             .parse()
             .map_err(|error| ErrorResponse::new(ErrorCode::DigestInvalid, format!("{error}")))?,
     };
-    let upload = api.registry.uploads().open(name, algorithm).await?;
+    let upload = api.registry.content.uploads.open(name, algorithm).await?;
     Ok(upload_location(api, request, &upload, StatusCode::ACCEPTED))
 }
 
@@ -76,7 +77,7 @@ pub(super) async fn answer(
     id: &str,
     body: Incoming,
 ) -> HandlerResult {
-    let (name, uploads) = (valid_name(name)?, api.registry.uploads());
+    let (name, uploads) = (valid_name(name)?, &api.registry.content.uploads);
     if request.is_read() {
         let upload = uploads.status(name, id).await?;
         let status = StatusCode::NO_CONTENT;
@@ -111,7 +112,7 @@ async fn complete(
     })?;
     let digest = valid_digest(digest)?;
     let chunk = chunk(api, request, &upload, body)?;
-    let uploads = api.registry.uploads();
+    let uploads = &api.registry.content.uploads;
     let completed = uploads.complete(upload.clone(), &digest, chunk).await;
     completed.map_err(|error| with_upload_offset(api, request, &upload, error))?;
     api.notify_blob_pushed(request, name, &digest).await;

@@ -12,13 +12,13 @@ use roadstead_oci::Algorithm;
 use roadstead_storage_driver::{FileStore as _, MemoryDriver, Put, UploadStore as _};
 
 use super::*;
-use crate::Registry;
 use crate::body::Body;
+use crate::content::Content;
 use crate::uploads::Chunk;
 use crate::uploads::session::UploadSession;
 
 struct Bench {
-    registry: Registry,
+    registry: Arc<Content>,
     store: MemoryDriver,
     time: Arc<AtomicU64>,
 }
@@ -30,7 +30,7 @@ impl Bench {
         let clock: LogClock = Arc::new(move || Timestamp(told.load(Ordering::Relaxed)));
         let store = MemoryDriver::new();
         let metadata = Arc::new(LocalMetadata::open(LogLocation::Memory, clock).unwrap());
-        let registry = Registry::build(Arc::new(store.clone()), metadata, Config::default());
+        let registry = Content::open(Arc::new(store.clone()), metadata, Config::default());
         Self {
             registry: registry.await.unwrap(),
             store,
@@ -47,7 +47,7 @@ impl Bench {
         let pieces = futures::stream::iter([Ok("bytes".into())]);
         let body = Body::new(pieces, Duration::from_secs(1), false);
         self.registry
-            .uploads()
+            .uploads
             .append(upload, Chunk { range: None, body })
             .await
     }
@@ -77,7 +77,7 @@ async fn repositories_with_unserved_names_are_found_by_their_first_directory() {
         assert_eq!(
             bench
                 .registry
-                .maintenance()
+                .maintenance
                 .unserved_directory()
                 .await
                 .as_deref(),
@@ -89,7 +89,7 @@ async fn repositories_with_unserved_names_are_found_by_their_first_directory() {
 #[tokio::test]
 async fn a_dry_run_purges_no_upload() {
     let bench = Bench::new().await;
-    let uploads = bench.registry.uploads();
+    let uploads = &bench.registry.uploads;
     let upload = uploads.open(&name(), Algorithm::Sha256).await.unwrap();
     bench.append(upload).await.unwrap();
     bench.pass(Duration::from_hours(1));
@@ -98,7 +98,7 @@ async fn a_dry_run_purges_no_upload() {
         dry_run: true,
         ..UploadPurging::default()
     };
-    let maintenance = bench.registry.maintenance();
+    let maintenance = &bench.registry.maintenance;
     maintenance.purge(purging).await.unwrap();
     assert_eq!(bench.staged().await, 1);
     purging.dry_run = false;
@@ -131,26 +131,27 @@ async fn only_the_oldest_node_purges() {
         let member = member.await.unwrap();
         let service = Arc::<LocalMetadata>::clone(&metadata);
         let store = Arc::new(MemoryDriver::new());
-        let registry = Registry::build(store, service, Config::default());
-        (registry.await.unwrap().with_lease(member.lease()), member)
+        let registry = Content::open(store, service, Config::default());
+        let backend = registry.await.unwrap().backend.clone();
+        (Content::new(backend.with_lease(member.lease())), member)
     };
     let (first, first_member) = node(1).await;
     let (second, _second_member) = node(2).await;
-    assert!(first.maintenance().is_oldest_node().await);
-    assert!(!second.maintenance().is_oldest_node().await);
+    assert!(first.maintenance.is_oldest_node().await);
+    assert!(!second.maintenance.is_oldest_node().await);
     let ended = CancellationToken::new();
     ended.cancel();
     first_member.keep(ended).await;
     assert!(
-        !first.maintenance().is_oldest_node().await,
+        !first.maintenance.is_oldest_node().await,
         "the node has left the cluster"
     );
-    assert!(second.maintenance().is_oldest_node().await);
+    assert!(second.maintenance.is_oldest_node().await);
     assert!(
         Bench::new()
             .await
             .registry
-            .maintenance()
+            .maintenance
             .is_oldest_node()
             .await,
         "alone"
@@ -166,7 +167,7 @@ async fn abandoned_uploads_are_purged_with_their_bytes() {
     let bench = Bench::new().await;
     let old = bench
         .registry
-        .uploads()
+        .uploads
         .open(&name(), Algorithm::Sha256)
         .await
         .unwrap();
@@ -174,7 +175,7 @@ async fn abandoned_uploads_are_purged_with_their_bytes() {
     bench.pass(Duration::from_hours(100));
     let young = bench
         .registry
-        .uploads()
+        .uploads
         .open(&name(), Algorithm::Sha256)
         .await
         .unwrap();
@@ -184,7 +185,7 @@ async fn abandoned_uploads_are_purged_with_their_bytes() {
     assert_eq!(
         bench
             .registry
-            .maintenance()
+            .maintenance
             .purge_uploads(Duration::from_hours(168))
             .await
             .unwrap(),
@@ -204,13 +205,13 @@ async fn an_upload_without_bytes_expires_after_an_hour() {
     let (one, other) = (
         bench
             .registry
-            .uploads()
+            .uploads
             .open(&name(), Algorithm::Sha256)
             .await
             .unwrap(),
         bench
             .registry
-            .uploads()
+            .uploads
             .open(&name(), Algorithm::Sha256)
             .await
             .unwrap(),
@@ -236,7 +237,7 @@ async fn a_first_chunk_that_takes_hours_is_taken() {
     let bench = Bench::new().await;
     let upload = bench
         .registry
-        .uploads()
+        .uploads
         .open(&name(), Algorithm::Sha256)
         .await
         .unwrap();
@@ -252,7 +253,7 @@ async fn a_first_chunk_that_takes_hours_is_taken() {
     let body = Body::new(pieces, Duration::from_mins(2), false);
     let upload = bench
         .registry
-        .uploads()
+        .uploads
         .append(upload, Chunk { range: None, body })
         .await
         .unwrap();
@@ -266,7 +267,7 @@ async fn a_clock_that_was_ahead_does_not_stop_later_pushes() {
     bench.pass(Duration::from_hours(24));
     let ahead = bench
         .registry
-        .uploads()
+        .uploads
         .open(&name(), Algorithm::Sha256)
         .await
         .unwrap();
@@ -274,7 +275,7 @@ async fn a_clock_that_was_ahead_does_not_stop_later_pushes() {
     bench.time.fetch_sub(24 * 3_600_000, Ordering::Relaxed);
     let after = bench
         .registry
-        .uploads()
+        .uploads
         .open(&name(), Algorithm::Sha256)
         .await
         .unwrap();
@@ -297,7 +298,7 @@ async fn a_start_removes_staged_bytes_without_a_session() {
     let bench = Bench::new().await;
     let held = bench
         .registry
-        .uploads()
+        .uploads
         .open(&name(), Algorithm::Sha256)
         .await
         .unwrap();
@@ -306,7 +307,7 @@ async fn a_start_removes_staged_bytes_without_a_session() {
     orphan.write(vec!["bytes".into()]).await.unwrap();
     orphan.finish().await.unwrap();
     bench.time.store(u64::MAX / 4, Ordering::Relaxed);
-    let reclaimed = bench.registry.maintenance().reclaim_all().await.unwrap();
+    let reclaimed = bench.registry.maintenance.reclaim_all().await.unwrap();
     assert_eq!(
         reclaimed,
         Reclaimed {

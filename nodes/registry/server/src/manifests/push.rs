@@ -22,6 +22,7 @@ use crate::collect::admission::{
 };
 use crate::error::RegistryError;
 use crate::link::link_to;
+use crate::mirror::fetched;
 use crate::missing::Missing;
 use crate::tags::moves::{TagMove, TagMoves};
 
@@ -238,8 +239,14 @@ impl Manifests {
                 ));
             }
             let _space = if pushed.is_complete {
-                self.backend
-                    .reserve_space(name, digest, manifest, pushed.bytes.len())
+                self.quotas
+                    .reserve(
+                        &*self.backend.store,
+                        name,
+                        digest,
+                        manifest,
+                        pushed.bytes.len(),
+                    )
                     .await?
             } else {
                 None
@@ -328,10 +335,11 @@ impl Manifests {
             if pushed.is_complete || pushed.is_restored {
                 return self.backend.write_links(admission, vec![link.into()]).await;
             }
-            Box::pin(
-                self.backend
-                    .link_fetched(admission, (name, digest, pushed.tags)),
-            )
+            Box::pin(fetched::link_manifest(
+                &self.backend,
+                admission,
+                (name, digest, pushed.tags),
+            ))
             .await
         };
         tokio::try_join!(data, link)?;

@@ -10,14 +10,15 @@ use roadstead_metadata_client::{LocalMetadata, LogLocation, system_clock};
 use roadstead_oci::{Algorithm, Digest, Name, Reference};
 use roadstead_storage_driver::{Driver, MemoryDriver, MeteredDriver, OpenFile, Put, layout};
 
-use crate::Registry;
+use crate::backend::Backend;
+use crate::content::Content;
 use crate::error::RegistryError;
 use crate::link::link_to;
 use crate::manifests::push::ManifestPush;
 use crate::missing::Missing;
 
 struct Bench {
-    registry: Registry,
+    registry: Arc<Content>,
     calls: Arc<AtomicUsize>,
     name: Name,
 }
@@ -34,10 +35,13 @@ impl Bench {
         let metadata = Arc::new(LocalMetadata::open(LogLocation::Memory, system_clock()).unwrap());
         let mut config = Config::default();
         config.storage.delete_enabled = true;
-        let registry = Registry::build(driver, metadata, config);
         let cache = Cache::build(options, CacheObserver::default()).await;
         Self {
-            registry: registry.await.unwrap().with_cache(cache),
+            registry: Content::new(
+                Backend::open(driver, metadata, config, cache)
+                    .await
+                    .unwrap(),
+            ),
             calls,
             name: "team/app".parse().unwrap(),
         }
@@ -87,27 +91,23 @@ impl Bench {
             content_type: None,
             bytes: bytes.clone(),
         };
-        let pushed = self.registry.manifests().push(push).await.unwrap();
+        let pushed = self.registry.manifests.push(push).await.unwrap();
         (pushed.digest, bytes)
     }
 
     /// The size that a HEAD request returns.
     async fn size_of(&self, name: &Name, digest: &Digest) -> Result<u64, RegistryError> {
-        Ok(self.registry.blobs().find(name, digest).await?.size)
+        Ok(self.registry.blobs.find(name, digest).await?.size)
     }
 
     async fn read(&self, digest: &Digest) -> Result<OpenFile, RegistryError> {
-        let found = self.registry.blobs().find(&self.name, digest).await?;
-        self.registry.blobs().open(&self.name, found).await
+        let found = self.registry.blobs.find(&self.name, digest).await?;
+        self.registry.blobs.open(&self.name, found).await
     }
 
     async fn manifest(&self, reference: &str) -> Result<Bytes, RegistryError> {
         let reference = reference.parse().unwrap();
-        let stored = self
-            .registry
-            .manifests()
-            .find(&self.name, &reference)
-            .await?;
+        let stored = self.registry.manifests.find(&self.name, &reference).await?;
         Ok(stored.content.clone())
     }
 }
@@ -136,7 +136,7 @@ async fn a_removed_blob_is_gone_at_once_and_comes_back_when_pushed() {
     assert_eq!(size().await.unwrap(), 7);
     bench
         .registry
-        .blobs()
+        .blobs
         .delete(&bench.name, &digest)
         .await
         .unwrap();
@@ -156,7 +156,7 @@ async fn a_mounted_blob_is_cached() {
     let to: Name = "team/other".parse().unwrap();
     let mounted = bench
         .registry
-        .blobs()
+        .blobs
         .mount(&to, &digest, Some(&bench.name))
         .await;
     assert!(mounted.unwrap());
@@ -175,7 +175,7 @@ async fn a_cached_manifest_needs_one_request_for_its_tag() {
     assert_eq!((by_digest.unwrap(), asked), (bytes, 0));
     bench
         .registry
-        .manifests()
+        .manifests
         .delete(&bench.name, &digest, &mut Vec::new())
         .await
         .unwrap();

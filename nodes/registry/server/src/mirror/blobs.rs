@@ -110,7 +110,7 @@ impl MirroredRepository {
     }
 
     fn may_store(&self) -> bool {
-        let eviction = &self.mirror.local().backend.eviction;
+        let eviction = &self.mirror.shared.eviction;
         eviction.has_room(&self.name, 0) && self.mirror.shared.gate.is_open()
     }
 

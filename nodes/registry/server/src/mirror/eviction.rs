@@ -34,6 +34,8 @@ use roadstead_oci::{Digest, Name};
 
 use super::traffic::TrafficAccount;
 use super::usage::{EarlierCaches, MirrorUsage, UseKey, use_key};
+use crate::mirror_scope::mirror_scope;
+use crate::uploads::BlobObserver;
 use kept_mirror::KeptMirror;
 pub use kept_mirror::MirrorSpaceStatus;
 use pins::PinnedImages;
@@ -42,20 +44,6 @@ use plan::{KeepRules, MirrorPlan, UsedRepository};
 pub(crate) use removal::Evictor;
 use schedule::SpaceChange;
 pub use shared_space::read_mirror_space;
-
-/// The repositories that cache another registry, by the configuration.
-pub fn mirror_scope(config: &Config) -> MirrorScope {
-    if config.proxy.is_some() {
-        return MirrorScope::All;
-    }
-    let prefixes = config.mirrors.iter();
-    let prefixes: Vec<Name> = prefixes.filter_map(|it| it.prefix.clone()).collect();
-    if prefixes.is_empty() {
-        MirrorScope::None
-    } else {
-        MirrorScope::Below(prefixes)
-    }
-}
 
 /// The cached content of this registry's mirrors.
 pub(crate) struct Eviction {
@@ -174,13 +162,6 @@ impl Eviction {
     pub(crate) fn has_room(&self, repository: &Name, bytes: u64) -> bool {
         let mirror = self.mirror(repository);
         mirror.is_none_or(|mirror| mirror.space.has_room(bytes))
-    }
-
-    /// Counts a blob, if it was stored for a mirror.
-    pub(crate) fn stored(&self, repository: &Name, bytes: u64) {
-        if let Some(mirror) = self.mirror(repository) {
-            mirror.space.stored(bytes);
-        }
     }
 
     /// Whether any mirror has more content than it may.
@@ -325,6 +306,15 @@ fn combine(plans: Vec<MirrorPlan>, marker: &Marker) -> EvictionPlan {
         combined.links.extend(links);
     }
     combined
+}
+
+impl BlobObserver for Eviction {
+    /// Counts a blob, if it was stored for a mirror.
+    fn stored(&self, repository: &Name, bytes: u64) {
+        if let Some(mirror) = self.mirror(repository) {
+            mirror.space.stored(bytes);
+        }
+    }
 }
 
 impl fmt::Debug for Eviction {

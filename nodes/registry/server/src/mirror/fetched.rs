@@ -1,4 +1,4 @@
-//! Keeps the records of what mirrors have fetched in step with the links. `eviction/DESIGN.md` has the reasons.
+//! Keeps the records of what mirrors have fetched in step with the links. The mirror's `eviction/DESIGN.md` has the reasons.
 
 use roadstead_garbage::FetchRecord;
 use roadstead_metadata_client::Timestamp;
@@ -8,100 +8,75 @@ use roadstead_storage_driver::{Existing, FencedPut, StoreError, layout};
 use crate::backend::Backend;
 use crate::collect::admission::Admission;
 use crate::error::RegistryError;
-use crate::link::link_to;
+use crate::link::{link_to, record_fetched};
 
-impl Backend {
-    /// To be called before a layer is linked: clients cannot push to a mirror, so its new layers are fetched.
-    pub(crate) async fn record_layer(
-        &self,
-        name: &Name,
-        digest: &Digest,
-    ) -> Result<(), StoreError> {
-        if !self.eviction.repositories.contains(name) {
-            return Ok(());
-        }
-        let record = FetchRecord::Layer(digest.clone());
-        self.record_fetched(name, vec![record], None).await
+/// Links a fetched manifest, and records it and the tags that are about to point to it. A link that exists stays
+/// as it is, and gets no record: the manifest may have been pushed.
+pub(crate) async fn link_manifest(
+    backend: &Backend,
+    admission: &Admission,
+    (name, digest, tags): (&Name, &Digest, &[Tag]),
+) -> Result<(), RegistryError> {
+    let tags = tags.iter().cloned();
+    let mut records: Vec<_> = tags
+        .map(|tag| FetchRecord::Tag(tag, digest.clone()))
+        .collect();
+    let link = layout::revision_link(name, digest);
+    if backend.read_settled_link(&link).await?.as_ref() != Some(digest) {
+        let existing = if backend.exists(&link).await? {
+            Existing::Replace
+        } else {
+            let record = FetchRecord::Manifest(digest.clone());
+            record_fetched(&*backend.store, name, vec![record.clone()], None).await?;
+            records.push(record);
+            // Another node's link would be newer than its records.
+            Existing::Keep
+        };
+        let put = link_to(link, digest);
+        backend
+            .write_links(admission, vec![FencedPut { put, existing }])
+            .await?;
     }
+    let linked = linked_at(backend, name, digest).await?;
+    Ok(record_fetched(&*backend.store, name, records, linked).await?)
+}
 
-    /// Links a fetched manifest, and records it and the tags that are about to point to it. A link that exists stays
-    /// as it is, and gets no record: the manifest may have been pushed.
-    pub(crate) async fn link_fetched(
-        &self,
-        admission: &Admission,
-        (name, digest, tags): (&Name, &Digest, &[Tag]),
-    ) -> Result<(), RegistryError> {
-        let tags = tags.iter().cloned();
-        let mut records: Vec<_> = tags
-            .map(|tag| FetchRecord::Tag(tag, digest.clone()))
-            .collect();
-        let link = layout::revision_link(name, digest);
-        if self.read_settled_link(&link).await?.as_ref() != Some(digest) {
-            let existing = if self.exists(&link).await? {
-                Existing::Replace
-            } else {
-                let record = FetchRecord::Manifest(digest.clone());
-                self.record_fetched(name, vec![record.clone()], None)
-                    .await?;
-                records.push(record);
-                // Another node's link would be newer than its records.
-                Existing::Keep
-            };
-            let put = link_to(link, digest);
-            self.write_links(admission, vec![FencedPut { put, existing }])
-                .await?;
-        }
-        let linked = self.linked_at(name, digest).await?;
-        Ok(self.record_fetched(name, records, linked).await?)
+/// Removes the records of an evicted manifest and its tags. They are written again if a client has fetched the
+/// manifest in between.
+pub(crate) async fn forget_manifest(
+    backend: &Backend,
+    name: &Name,
+    digest: &Digest,
+    tags: Vec<Tag>,
+) -> Result<(), StoreError> {
+    let tags = tags.into_iter();
+    let tags = tags.map(|tag| FetchRecord::Tag(tag, digest.clone()));
+    let records: Vec<_> = tags
+        .chain([FetchRecord::Manifest(digest.clone())])
+        .collect();
+    for record in &records {
+        record.remove(&*backend.store, name).await?;
     }
-
-    /// Removes the records of an evicted manifest and its tags. They are written again if a client has fetched the
-    /// manifest in between.
-    pub(crate) async fn forget_fetched(
-        &self,
-        name: &Name,
-        digest: &Digest,
-        tags: Vec<Tag>,
-    ) -> Result<(), StoreError> {
-        let tags = tags.into_iter();
-        let tags = tags.map(|tag| FetchRecord::Tag(tag, digest.clone()));
-        let records: Vec<_> = tags
-            .chain([FetchRecord::Manifest(digest.clone())])
-            .collect();
-        for record in &records {
-            record.remove(&*self.store, name).await?;
-        }
-        match self.linked_at(name, digest).await? {
-            None => Ok(()),
-            linked => self.record_fetched(name, records, linked).await,
-        }
+    match linked_at(backend, name, digest).await? {
+        None => Ok(()),
+        linked => record_fetched(&*backend.store, name, records, linked).await,
     }
+}
 
-    /// The time of the link to a manifest. `None` if there is none.
-    pub(super) async fn linked_at(
-        &self,
-        name: &Name,
-        digest: &Digest,
-    ) -> Result<Option<Timestamp>, StoreError> {
-        match self.store.stat(&layout::revision_link(name, digest)).await {
-            Err(StoreError::NotFound(_)) => Ok(None),
-            stat => Ok(Some(
-                stat?.modified.map(Timestamp::from).unwrap_or_default(),
-            )),
-        }
-    }
-
-    async fn record_fetched(
-        &self,
-        name: &Name,
-        records: Vec<FetchRecord>,
-        linked: Option<Timestamp>,
-    ) -> Result<(), StoreError> {
-        let records: Vec<_> = records.into_iter().map(|it| (it, linked)).collect();
-        match FetchRecord::write(&*self.store, name, &records).await {
-            // Where only `docker` is writable, a mirror still caches.
-            Err(StoreError::ReadOnly(_)) => Ok(()),
-            written => written,
-        }
+/// The time of the link to a manifest. `None` if there is none.
+pub(crate) async fn linked_at(
+    backend: &Backend,
+    name: &Name,
+    digest: &Digest,
+) -> Result<Option<Timestamp>, StoreError> {
+    match backend
+        .store
+        .stat(&layout::revision_link(name, digest))
+        .await
+    {
+        Err(StoreError::NotFound(_)) => Ok(None),
+        stat => Ok(Some(
+            stat?.modified.map(Timestamp::from).unwrap_or_default(),
+        )),
     }
 }

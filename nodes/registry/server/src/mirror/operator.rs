@@ -1,26 +1,25 @@
 //! Commands of operators, `roadstead mirror`, and the replies to them.
 
 mod adopt;
-mod image_name;
 mod images;
 mod platform;
 mod prefetch;
 mod refresh;
 mod store_requests;
 
-use roadstead_garbage::CollectError;
 use roadstead_oci::Digest;
-use roadstead_storage_driver::StoreError;
-use roadstead_upstream::PullError;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
 use super::eviction::MirrorSpaceStatus;
 use super::eviction::requested::CachedImage;
 use super::{MirroredRepository, RepositoryRoute};
-use crate::Registry;
+use crate::backend::Backend;
 use crate::error::RegistryError;
-pub use image_name::{ImageName, ImageNameError};
+use crate::mirror::Mirrors;
+use crate::mirror::eviction::Evictor;
+use crate::mirror::image_name::ImageName;
+use crate::mirror::operator_error::OperatorError;
 pub use platform::{PlatformError, WantedPlatform};
 pub use store_requests::{MirrorRequestError, MirrorStoreRequest};
 
@@ -105,49 +104,31 @@ pub enum ImageOutcome {
     Failed,
 }
 
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum OperatorError {
-    #[error("no mirror has this repository; `roadstead mirror status` lists the mirrors")]
-    NotMirrored,
-    #[error("the setting `repositories` of this mirror excludes the repository")]
-    NotAllowed,
-    #[error("it is not cached")]
-    NotCached,
-    #[error(
-        "it is not in the cache, and images of this repository that no mirror is known to have fetched stay as they are; `roadstead mirror adopt` hands them over"
-    )]
-    Unmanaged,
-    #[error("the storage does not have it")]
-    NoImage,
-    #[error(
-        "it is pinned; use `roadstead mirror unpin`, or change the setting `pinned` of the mirror"
-    )]
-    Pinned,
-    #[error("a digest always names the same image; name a tag")]
-    DigestRefreshed,
-    #[error("there is no image for {wanted}; the index has {present}")]
-    NoPlatform { wanted: String, present: String },
-    #[error(
-        "it could not be stored: the mirror is full (`maxsize`), or the log of the registry has the reason"
-    )]
-    NotStored,
-    #[error(transparent)]
-    Pull(#[from] PullError),
-    #[error(transparent)]
-    Registry(#[from] RegistryError),
-    #[error(transparent)]
-    Store(#[from] StoreError),
-    #[error(transparent)]
-    Collect(#[from] CollectError),
-}
-
 /// The receiver of replies. A command goes on without one until its next reply.
 type Replies = mpsc::Sender<MirrorReply>;
 
-impl Registry {
+/// Carries out the commands of operators. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct MirrorAdmin {
+    mirrors: Mirrors,
+    evictor: Evictor,
+}
+
+impl MirrorAdmin {
+    pub fn new(mirrors: &Mirrors) -> Self {
+        Self {
+            mirrors: mirrors.clone(),
+            evictor: mirrors.evictor(),
+        }
+    }
+
+    fn backend(&self) -> &Backend {
+        &self.evictor.content.backend
+    }
+
     /// The space of each mirror, as far as this process knows it.
-    pub fn mirror_space(&self) -> Vec<MirrorSpaceStatus> {
-        self.backend.eviction.space()
+    pub fn space(&self) -> Vec<MirrorSpaceStatus> {
+        self.evictor.eviction.space()
     }
 
     /// Carries out a command. The last reply is `Done` or `Failed`.
@@ -200,7 +181,7 @@ impl Registry {
                 Ok(())
             }
             MirrorCommand::Evict { images } => {
-                let doubts = &self.config().doubts;
+                let doubts = &self.backend().config.doubts;
                 if let Some(refusal) = images.iter().find_map(|it| doubts.eviction(&it.repository))
                 {
                     return Err(RegistryError::SwitchedOff(refusal).into());

@@ -18,6 +18,7 @@ use super::upstream_health::UpstreamState;
 use super::{MirroredRepository, stopping};
 use crate::error::RegistryError;
 use crate::manifests::StoredManifest;
+use crate::mirror::fetched;
 
 /// Time that a client waits if the store has an image for the tag. It gets an answer within 5 s.
 const WAIT_WITH_CACHED: Duration = Duration::from_secs(4);
@@ -169,7 +170,7 @@ impl MirroredRepository {
         let backend = &self.mirror.local().backend;
         let (store, name) = (&*backend.store, &self.name);
         // The CNCF registry leaves such tags in its cache.
-        let Some(linked) = backend.linked_at(name, digest).await? else {
+        let Some(linked) = fetched::linked_at(backend, name, digest).await? else {
             return Ok(false);
         };
         let record = FetchRecord::Tag(tag.clone(), digest.clone());
@@ -181,7 +182,11 @@ impl MirroredRepository {
             return Ok(true);
         }
         let (mut marker, only) = (Marker::default(), MirrorScope::One(name.clone()));
-        let holdings = backend.eviction.read_holdings(store, &mut marker, &only);
+        let holdings = self
+            .mirror
+            .shared
+            .eviction
+            .read_holdings(store, &mut marker, &only);
         let is_pushed = !holdings.await?.iter().all(|it| it.is_fetched_tag(tag));
         if is_pushed {
             let pushed = &self.mirror.pushed_tags;

@@ -19,7 +19,6 @@ use roadstead_storage_driver::{ByteStream, Driver, MemoryDriver, StoreError};
 use roadstead_telemetry::metrics::Metrics;
 
 use super::*;
-use crate::Registry;
 use crate::blobs::FoundBlob;
 use fake_upstream::FakeUpstream;
 
@@ -33,7 +32,8 @@ fn index(which: &str) -> String {
 /// A registry that mirrors others.
 struct Bench {
     upstream: Arc<FakeUpstream>,
-    registry: Registry,
+    registry: Arc<Content>,
+    mirrors: Mirrors,
 }
 
 impl Bench {
@@ -60,6 +60,12 @@ impl Bench {
         upstream: Arc<FakeUpstream>,
         config: Config,
     ) -> Self {
+        let registry = Box::pin(Content::open(store, metadata, config)).await;
+        Self::of(registry.unwrap(), upstream).await
+    }
+
+    async fn of(registry: Arc<Content>, upstream: Arc<FakeUpstream>) -> Self {
+        let config = &registry.backend.config;
         let registries = config.proxy.iter().chain(&config.mirrors).map(|settings| {
             let upstream: Arc<dyn Upstream> = Arc::<FakeUpstream>::clone(&upstream);
             (MirrorSettings::clone(settings), upstream)
@@ -69,11 +75,10 @@ impl Bench {
             registries: registries.collect(),
             measured: Some((metrics, roadstead_telemetry::system_clock())),
         };
-        let registry = Box::pin(Registry::build(store, metadata, config)).await;
-        let registry = registry.unwrap();
         Self {
             upstream,
-            registry: Registry::over(registry.backend, registry.keys, upstreams),
+            mirrors: Mirrors::open(&registry, &upstreams, system_clock()).await,
+            registry,
         }
     }
 
@@ -84,7 +89,7 @@ impl Bench {
 
     #[track_caller]
     fn repository(&self, name: &str) -> MirroredRepository {
-        match self.registry.mirrors().route(&name.parse().unwrap(), None) {
+        match self.mirrors.route(&name.parse().unwrap(), None) {
             RepositoryRoute::Mirrored(repository) => repository,
             other => panic!("{name}: {other:?}"),
         }
@@ -113,7 +118,7 @@ impl Bench {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         let name = repository.parse().unwrap();
-        self.registry.blobs().find(&name, digest).await.is_ok()
+        self.registry.blobs.find(&name, digest).await.is_ok()
     }
 
     async fn blob(&self, repository: &str, digest: &Digest) -> Result<ByteStream, RegistryError> {
@@ -128,7 +133,7 @@ impl Bench {
         found: FoundBlob,
     ) -> Result<ByteStream, RegistryError> {
         let size = found.size;
-        let opened = self.registry.blobs().open(&repository.name, found).await?;
+        let opened = self.registry.blobs.open(&repository.name, found).await?;
         Ok(opened.object.read(0..size))
     }
 }

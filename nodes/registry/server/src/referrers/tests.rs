@@ -8,7 +8,7 @@ use roadstead_oci::Reference;
 use roadstead_storage_driver::{FileStore as _, MemoryDriver, MeteredDriver, Put};
 
 use super::*;
-use crate::Registry;
+use crate::content::Content;
 use crate::manifests::push::ManifestPush;
 
 fn index(text: &str, subject: &Digest) -> String {
@@ -45,7 +45,7 @@ async fn a_large_repository_is_not_listed_again_for_each_push() {
     });
     let driver = Arc::new(MeteredDriver::new(Arc::new(memory), meter));
     let metadata = Arc::new(LocalMetadata::open(LogLocation::Memory, system_clock()).unwrap());
-    let registry = Registry::build(driver, metadata, Config::default());
+    let registry = Content::open(driver, metadata, Config::default());
     let registry = registry.await.unwrap();
     let referrers = async || {
         let query = ReferrersQuery {
@@ -55,7 +55,7 @@ async fn a_large_repository_is_not_listed_again_for_each_push() {
             limit: 100,
         };
         registry
-            .referrers()
+            .referrers
             .list(&name, query)
             .await
             .unwrap()
@@ -74,7 +74,7 @@ async fn a_large_repository_is_not_listed_again_for_each_push() {
             content_type: None,
             bytes: index(&format!("after {n}"), &one).into(),
         };
-        registry.manifests().push(push).await.unwrap();
+        registry.manifests.push(push).await.unwrap();
         assert_eq!(referrers().await, n);
     }
     assert_eq!(listings.load(Ordering::Relaxed), first);

@@ -27,7 +27,7 @@ impl Retention {
         let mut keys = Vec::new();
         for image in images {
             let name = &image.repository;
-            match self.manifests.find(name, &image.reference).await {
+            match self.content.manifests.find(name, &image.reference).await {
                 Ok(found) => keys.push(ManifestKey::of(name, &found.digest)),
                 Err(RegistryError::ManifestUnknown { .. }) => {
                     print(format!("{image} is not in the registry"));
@@ -35,7 +35,7 @@ impl Retention {
                 Err(error) => return Err(error),
             }
         }
-        self.backend.pulls.save(&keys).await?;
+        self.content.pulls.save(&keys).await?;
         print(format!(
             "{} images marked as in use for {}",
             keys.len(),

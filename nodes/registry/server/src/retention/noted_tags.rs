@@ -2,8 +2,8 @@
 //!
 //! A list stays until the garbage collection has removed the images in it, since it reads there what it may remove.
 
-use roadstead_garbage::{CollectError, RemovedTag, removed_tags, store_time};
-use roadstead_metadata_client::{Timestamp, Unavailable};
+use roadstead_garbage::{RemovedTag, removed_tags, store_time};
+use roadstead_metadata_client::Timestamp;
 use roadstead_storage_driver::{StorePath, layout};
 
 use super::Retention;
@@ -14,7 +14,7 @@ impl Retention {
     /// the image of a signature was in the registry.
     pub(super) async fn clean_up(&self) -> Result<(), RegistryError> {
         let store = &*self.backend.store;
-        let lists = removed_tags(store).await.map_err(unreadable)?;
+        let lists = removed_tags(store).await?;
         if lists.is_empty() {
             return Ok(());
         }
@@ -49,12 +49,5 @@ impl Retention {
     async fn is_tagged(&self, tag: &RemovedTag) -> Result<bool, RegistryError> {
         let link = layout::tag_current(&tag.repository, &tag.tag);
         Ok(self.backend.read_link(&link).await?.as_ref() == Some(&tag.digest))
-    }
-}
-
-pub(crate) fn unreadable(error: CollectError) -> RegistryError {
-    match error {
-        CollectError::Store(error) => error.into(),
-        refused @ CollectError::Refused { .. } => Unavailable::because(refused).into(),
     }
 }

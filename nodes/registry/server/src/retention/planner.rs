@@ -20,12 +20,11 @@ use tokio::time::Instant;
 use super::AT_ONCE;
 use super::doubts::{DoubtRecord, RepositoryDoubts};
 use super::leftovers::{LeftoverSettings, Leftovers, UntaggedDecision};
-use super::noted_tags::unreadable;
 use super::restored::apply_restorations;
 use crate::catalog::{RepositoryFilter, RepositoryNames};
 use crate::error::RegistryError;
 use crate::manifests::reader::ManifestReader;
-use crate::mirror::eviction::mirror_scope;
+use crate::mirror_scope::mirror_scope;
 
 /// A long run reads the pull times again.
 const PULLS_VALID: Duration = Duration::from_mins(1);
@@ -104,7 +103,7 @@ struct KnownPulls {
 impl KnownPulls {
     async fn read(store: &dyn Driver) -> Result<Self, RegistryError> {
         let now = store_time(store).await?;
-        let times = PullTimes::load(store).await.map_err(unreadable)?;
+        let times = PullTimes::load(store).await?;
         let pulls_since = times.recorded_since(Timestamp::from(now)).into();
         Ok(Self {
             time: DecisionTime { now, pulls_since },

@@ -16,7 +16,6 @@ use roadstead_telemetry::system_clock;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::noted_tags::unreadable;
 use crate::error::RegistryError;
 
 /// The longest time between two saves, if there are pulls. A node that is killed loses only repeated pulls of this time.
@@ -35,7 +34,7 @@ const RELOAD_AFTER: Duration = Duration::from_secs(10);
 const LAST_SAVE_WITHIN: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
-pub(crate) struct PullRecorder {
+pub struct PullRecorder {
     store: Arc<dyn Driver>,
     rules: Option<RetentionRules>,
     in_use: Duration,
@@ -101,7 +100,7 @@ impl PullRecorder {
         // Before the store tells its time, so that a pause makes no pull older.
         let taken = Instant::now();
         let now = Timestamp::from(store_time(&*self.store).await?);
-        let mut times = PullTimes::load(&*self.store).await.map_err(unreadable)?;
+        let mut times = PullTimes::load(&*self.store).await?;
         let pulls = recent.iter().map(|(key, pull)| {
             let pulled = now.minus(taken - pull.at);
             let used = ManifestUse {
@@ -123,7 +122,7 @@ impl PullRecorder {
     }
 
     /// Saves until cancelled, and then once more. With rules, the record begins at once.
-    pub(crate) async fn keep_saving(&self, cancelled: &CancellationToken) {
+    pub async fn keep_saving(&self, cancelled: &CancellationToken) {
         let saving = async {
             let (mut last, mut has_failed) = (self.rules.is_none().then(Instant::now), false);
             loop {

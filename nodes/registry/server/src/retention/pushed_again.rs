@@ -12,7 +12,6 @@ use roadstead_oci::Digest;
 use roadstead_storage_driver::{StoreError, layout};
 use tokio::time::timeout;
 
-use super::noted_tags::unreadable;
 use super::{AT_ONCE, Retention};
 use crate::error::RegistryError;
 
@@ -34,7 +33,7 @@ impl Retention {
     /// Takes the manifests that were pushed again out of those that the garbage collection may remove.
     pub(super) async fn keep_pushed_again(&self) -> Result<(), RegistryError> {
         let store = &*self.backend.store;
-        let lists = removed_tags(store).await.map_err(unreadable)?;
+        let lists = removed_tags(store).await?;
         if lists.is_empty() {
             return Ok(());
         }

@@ -39,7 +39,8 @@ impl Retention {
             return Ok(0);
         }
         let graph =
-            RepositoryGraph::read(&*self.backend.store, &self.manifests.reader, name).await?;
+            RepositoryGraph::read(&*self.backend.store, &self.content.manifests.reader, name)
+                .await?;
         let mut removed = 0;
         for batch in going.chunks(BATCH) {
             let noted = self.noted(name, batch, &kept, &graph).await?;
@@ -65,7 +66,7 @@ impl Retention {
             if matches!(removal, Ok(true)) {
                 let (tag, digest) = (&image.tag, &image.digest);
                 tracing::info!(audit = "retention", repository = %name, %tag, %digest, %reason, "retention: removed a tag");
-                self.backend.retention_metrics.removed();
+                self.metrics.removed();
                 print(format!("{name}:{tag} removed: {reason}"));
                 gone.push(tag.clone());
             }
@@ -73,7 +74,11 @@ impl Retention {
         if let Some(notifier) = &self.notifier {
             notifier.untagged(name, gone.iter()).await;
         }
-        try_join_all(gone.iter().map(|tag| self.tags.remove_history(name, tag))).await?;
+        try_join_all(
+            gone.iter()
+                .map(|tag| self.content.tags.remove_history(name, tag)),
+        )
+        .await?;
         removals
             .into_iter()
             .try_for_each(|removal| removal.map(drop))?;
@@ -93,7 +98,7 @@ impl Retention {
             let released = if kept.contains(&image.digest) {
                 Vec::new()
             } else {
-                let tree = self.manifests.reader.tree(&image.digest).await?;
+                let tree = self.content.manifests.reader.tree(&image.digest).await?;
                 graph.below(tree).into_iter().collect()
             };
             Ok::<_, RegistryError>(RemovedTag {
@@ -113,7 +118,7 @@ impl Retention {
     /// Removes a tag, unless it was pushed since it was read. The store compares it again when it removes it.
     async fn remove_tag(&self, name: &Name, image: &TaggedImage) -> Result<bool, RegistryError> {
         let link = layout::tag_current(name, &image.tag);
-        let Some((seen, content)) = self.tags.read_version(&link).await? else {
+        let Some((seen, content)) = self.content.tags.read_version(&link).await? else {
             return Ok(false);
         };
         let pushed = match self.backend.store.stat(&link).await {

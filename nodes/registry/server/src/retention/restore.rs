@@ -12,7 +12,6 @@ use roadstead_tag_rules::Age;
 use super::Retention;
 use super::command::{RetentionCommand, TagSelection};
 use super::files;
-use super::noted_tags::unreadable;
 use super::restored::{Restoration, TAGS_IN_RECORD};
 use super::run::RetentionOutput;
 use crate::error::RegistryError;
@@ -51,7 +50,7 @@ impl Retention {
     /// The tags that can be restored, each as it was removed last.
     pub(crate) async fn restorable(&self) -> Result<Vec<RemovedTag>, RegistryError> {
         let store = &*self.backend.store;
-        let lists = removed_tags(store).await.map_err(unreadable)?;
+        let lists = removed_tags(store).await?;
         let now = Timestamp::from(store_time(store).await?);
         let mut last: BTreeMap<(Name, Tag), RemovedTag> = BTreeMap::new();
         for tag in lists.into_iter().flat_map(|list| list.tags) {
@@ -135,13 +134,18 @@ impl Retention {
         files::write_json(store, path.clone(), &record).await?;
         let mut restored = 0;
         for (at, RemovedTag { tag, digest, .. }) in removed.iter().enumerate() {
-            if let Err(error) = self.manifests.tag_again(repository, digest, tag).await {
+            if let Err(error) = self
+                .content
+                .manifests
+                .tag_again(repository, digest, tag)
+                .await
+            {
                 tracing::warn!(%error, %repository, %tag, "retention: could not restore a tag");
                 print(format!("{repository}:{tag} not restored: {error}"));
                 continue;
             }
             restored += 1;
-            self.backend.retention_metrics.restored();
+            self.metrics.restored();
             tracing::info!(audit = "restore", %repository, %tag, %digest, "retention: restored a tag");
             print(format!("{repository}:{tag} restored: {digest}"));
             // Without this time, the tag takes no place either.

@@ -58,7 +58,7 @@ impl Retention {
         let (Some(planner), Some(settings)) = (&self.planner, self.settings()) else {
             return Ok(());
         };
-        let metrics = &self.backend.retention_metrics;
+        let metrics = &self.metrics;
         if let Some(difference) = self.differences().await?.first() {
             metrics.set_waiting(planner.count().await?.going);
             tracing::warn!(
@@ -113,7 +113,7 @@ impl Retention {
         }
         state.rules = rules;
         state.add_run(result.removed);
-        self.backend.retention_metrics.set_waiting(0);
+        self.metrics.set_waiting(0);
         self.end_run(&state).await?;
         let (removed, undo) = (result.removed, Age(settings.undo));
         print(format!(
@@ -173,7 +173,7 @@ impl Retention {
     /// Saves the pulls of this node, so that they count, and returns the state for a run that begins now.
     async fn begin_run(&self) -> Result<RetentionState, RegistryError> {
         let store = &*self.backend.store;
-        self.backend.pulls.save(&[]).await?;
+        self.content.pulls.save(&[]).await?;
         StoreCopy::note(store, true).await?;
         self.keep_pushed_again().await?;
         let mut state = RetentionState::load(store).await?;
@@ -184,7 +184,7 @@ impl Retention {
     async fn end_run(&self, state: &RetentionState) -> Result<(), RegistryError> {
         self.clean_up().await?;
         state.save(&*self.backend.store).await?;
-        self.backend.retention_metrics.ran();
+        self.metrics.ran();
         Ok(())
     }
 }

@@ -99,7 +99,7 @@ impl RetentionSchedule {
             }
             Err(StopReason::NotLeading) => interval.min(POSTPONED),
             Err(reason) => {
-                self.retention.backend.retention_metrics.failed();
+                self.retention.metrics.failed();
                 let failure = reason.to_string();
                 if self.failure.as_ref() != Some(&failure) {
                     tracing::error!("retention failed, and will be tried again: {failure}");
@@ -127,7 +127,7 @@ impl RetentionSchedule {
 
     async fn check_lead(&self) -> Result<(), StopReason> {
         match self.collector.lease.epoch() {
-            Some(epoch) if self.collector.may_lead(epoch).await? => Ok(()),
+            Some(epoch) if self.collector.state.may_lead(epoch).await? => Ok(()),
             _ => Err(StopReason::NotLeading),
         }
     }

@@ -15,6 +15,7 @@ use roadstead_oci::{Digest, Name, Reference, Tag};
 use roadstead_storage_driver::{
     Driver, DriverCall, FileStore as _, Intercepted, Interceptor, MemoryDriver, StoreError, layout,
 };
+use roadstead_telemetry::metrics::RetentionMetrics;
 
 use super::*;
 use crate::error::RegistryError;
@@ -40,20 +41,20 @@ pub(super) fn settings(newest: usize) -> RetentionSettings {
     }
 }
 
-async fn registry(store: Arc<dyn Driver>, newest: usize) -> Registry {
+async fn registry(store: Arc<dyn Driver>, newest: usize) -> Arc<Content> {
     let config = Config {
         retention: Some(settings(newest)),
         ..Config::default()
     };
     let metadata = Arc::new(LocalMetadata::open(LogLocation::Memory, system_clock()).unwrap());
-    Registry::build(store, metadata, config).await.unwrap()
+    Content::open(store, metadata, config).await.unwrap()
 }
 
 pub(super) fn name() -> Name {
     "team/app".parse().unwrap()
 }
 
-async fn push(registry: &Registry, tag: &str, which: &str) -> Digest {
+async fn push(registry: &Arc<Content>, tag: &str, which: &str) -> Digest {
     let text = format!(
         r#"{{"schemaVersion":2,"mediaType":"application/vnd.oci.image.index.v1+json","manifests":[],"annotations":{{"which":"{which}"}}}}"#
     );
@@ -64,11 +65,11 @@ async fn push(registry: &Registry, tag: &str, which: &str) -> Digest {
         content_type: None,
         bytes: Bytes::from(text),
     };
-    registry.manifests().push(push).await.unwrap().digest
+    registry.manifests.push(push).await.unwrap().digest
 }
 
 /// Images with different push times, the oldest first.
-async fn push_all(registry: &Registry, tags: &[&str]) -> BTreeMap<String, Digest> {
+async fn push_all(registry: &Arc<Content>, tags: &[&str]) -> BTreeMap<String, Digest> {
     let mut pushed = BTreeMap::new();
     for tag in tags {
         pushed.insert((*tag).to_owned(), push(registry, tag, tag).await);
@@ -76,8 +77,8 @@ async fn push_all(registry: &Registry, tags: &[&str]) -> BTreeMap<String, Digest
     pushed
 }
 
-pub(super) async fn tagged(registry: &Registry) -> BTreeMap<String, Digest> {
-    let listed = registry.tags().list(&name(), None, 1000).await.unwrap();
+pub(super) async fn tagged(registry: &Arc<Content>) -> BTreeMap<String, Digest> {
+    let listed = registry.tags.list(&name(), None, 1000).await.unwrap();
     let mut tagged = BTreeMap::new();
     for tag in listed.items {
         let digest = registry.backend.tagged(&name(), &tag).await.unwrap();
@@ -88,13 +89,13 @@ pub(super) async fn tagged(registry: &Registry) -> BTreeMap<String, Digest> {
 
 /// The output of a command.
 pub(super) async fn carried_out(
-    registry: &Registry,
+    registry: &Arc<Content>,
     command: &str,
 ) -> Result<String, RegistryError> {
     let lines = Mutex::new(Vec::new());
     let print = |line| lines.lock().unwrap().push(line);
     let command = command.parse().unwrap();
-    let retention = registry.retention();
+    let retention = Retention::new(&registry, RetentionMetrics::default());
     retention.carry_out(&command, &print).await?;
     Ok(lines.into_inner().unwrap().join("\n"))
 }
@@ -138,7 +139,7 @@ async fn a_restored_tag_does_not_replace_a_newer_one() {
 async fn a_tag_that_moved_since_the_decision_stays() {
     let registry = registry(Arc::new(MemoryDriver::new()), 1).await;
     push_all(&registry, &["v1", "v2"]).await;
-    let retention = registry.retention();
+    let retention = Retention::new(&registry, RetentionMetrics::default());
     let mut walk = retention.planner.as_ref().unwrap().walk().await.unwrap();
     let decided = walk.next().await.unwrap().unwrap();
     let moved = push(&registry, "v1", "moved").await;
@@ -152,12 +153,18 @@ async fn new_rules_remove_nothing_at_first() {
     let first = registry(Arc::<MemoryDriver>::clone(&store), 2).await;
     push_all(&first, &["v1", "v2", "v3"]).await;
     for left in [3, 2] {
-        first.retention().run_scheduled().await.unwrap();
+        Retention::new(&first, RetentionMetrics::default())
+            .run_scheduled()
+            .await
+            .unwrap();
         assert_eq!(tagged(&first).await.len(), left);
     }
     let changed = registry(store, 1).await;
     for left in [2, 1] {
-        changed.retention().run_scheduled().await.unwrap();
+        Retention::new(&changed, RetentionMetrics::default())
+            .run_scheduled()
+            .await
+            .unwrap();
         assert_eq!(tagged(&changed).await.len(), left);
     }
 }
@@ -169,7 +176,10 @@ async fn an_unusually_large_run_waits_for_a_request() {
     let tags: Vec<&str> = tags.iter().map(String::as_str).collect();
     push_all(&registry, &tags).await;
     for _ in 0..3 {
-        registry.retention().run_scheduled().await.unwrap();
+        Retention::new(&registry, RetentionMetrics::default())
+            .run_scheduled()
+            .await
+            .unwrap();
         assert_eq!(tagged(&registry).await.len(), 102);
     }
     carried_out(&registry, "run").await.unwrap();
@@ -239,7 +249,7 @@ async fn signatures_go_after_their_image() {
     config.retention.as_mut().unwrap().undo = Duration::ZERO;
     let metadata = Arc::new(LocalMetadata::open(LogLocation::Memory, system_clock()).unwrap());
     let driver: Arc<dyn Driver> = Arc::<MemoryDriver>::clone(&store);
-    let registry = Registry::build(driver, metadata, config).await.unwrap();
+    let registry = Content::open(driver, metadata, config).await.unwrap();
     let old = push(&registry, "v1", "old").await;
     let signature: Tag = format!("sha256-{}.sig", old.hex()).parse().unwrap();
     push(&registry, signature.as_str(), "signature").await;

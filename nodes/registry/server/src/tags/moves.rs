@@ -14,6 +14,7 @@ use roadstead_storage_driver::{Existing, FencedPut, FileVersion, StoreError, Sto
 use tokio::task::JoinHandle;
 
 use super::Tags;
+use crate::abandoned_requests::refuse_abandoned;
 use crate::collect::admission::Admission;
 use crate::error::RegistryError;
 use crate::link::link_to;
@@ -77,7 +78,7 @@ impl Tags {
         if let Some(versions) = moves.versions.take() {
             moves.seen = versions.await.map_err(Unavailable::because)??;
             // After the versions were read: the store detects what the client pushes elsewhere from then on.
-            self.backend.refuse_abandoned(moves.client).await?;
+            refuse_abandoned(&self.backend, moves.client).await?;
         }
         let is_created = |tag: &&Tag| match moves.kind {
             TagMove::Push => self.is_immutable(name, tag),

@@ -14,7 +14,7 @@ use tempfile::TempDir;
 use tokio::time::Instant;
 
 use super::*;
-use crate::Registry;
+use crate::content::Content;
 use crate::manifests::push::ManifestPush;
 
 #[expect(clippy::disallowed_methods, reason = "sets the size of the test")]
@@ -71,7 +71,7 @@ async fn many_tags_need_few_calls_to_the_store() {
     let store = Arc::new(FilesystemDriver::open(root.path()).unwrap());
     let metadata = Arc::new(LocalMetadata::open(LogLocation::Memory, system_clock()).unwrap());
     let driver = Arc::new(MeteredDriver::new(store, meter));
-    let registry = Registry::build(driver, metadata, deleting()).await.unwrap();
+    let registry = Content::open(driver, metadata, deleting()).await.unwrap();
     let mut digests = Vec::new();
     for which in ["few", "most"] {
         let push = ManifestPush {
@@ -81,7 +81,7 @@ async fn many_tags_need_few_calls_to_the_store() {
             content_type: None,
             bytes: manifest(which).into(),
         };
-        registry.manifests().push(push).await.unwrap();
+        registry.manifests.push(push).await.unwrap();
         digests.push(Digest::of(Algorithm::Sha256, manifest(which).as_bytes()));
     }
     let count = measured_count().unwrap_or(3000);
@@ -95,7 +95,7 @@ async fn many_tags_need_few_calls_to_the_store() {
     let (began, mut last, mut listed) = (Instant::now(), None::<String>, 0);
     loop {
         let page = registry
-            .tags()
+            .tags
             .list(&name, last.as_deref(), 1000)
             .await
             .unwrap();
@@ -113,7 +113,7 @@ async fn many_tags_need_few_calls_to_the_store() {
     for (digest, what) in digests.iter().zip(["one tag in 100", "the others"]) {
         let began = Instant::now();
         let mut untagged = Vec::new();
-        let removed = registry.manifests().delete(&name, digest, &mut untagged);
+        let removed = registry.manifests.delete(&name, digest, &mut untagged);
         removed.await.unwrap();
         let (asked, took) = spent(began);
         let tags = untagged.len();
@@ -121,7 +121,7 @@ async fn many_tags_need_few_calls_to_the_store() {
         assert!(asked <= count / 32 + 40, "{asked} calls");
     }
     assert_eq!(
-        registry.tags().list(&name, None, 10).await.unwrap(),
+        registry.tags.list(&name, None, 10).await.unwrap(),
         Page::default()
     );
 }

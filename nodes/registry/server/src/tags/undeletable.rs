@@ -5,7 +5,7 @@ use roadstead_oci::{Name, Tag};
 
 use super::{STEP, Tags};
 use crate::error::RegistryError;
-use crate::mirror::eviction::mirror_scope;
+use crate::mirror_scope::mirror_scope;
 
 impl Tags {
     fn is_mirrored(&self, name: &Name) -> bool {

@@ -117,7 +117,7 @@ impl Uploads {
             tail: tail.clone(),
             digest: digest.clone(),
         };
-        let outcome = self.backend.propose_segment(command, tail.as_ref()).await?;
+        let outcome = self.propose_segment(command, tail.as_ref()).await?;
         if let Outcome::Sealed {
             segments,
             again: false,
@@ -245,7 +245,9 @@ impl Uploads {
         admission: &Admission,
     ) -> Result<(), RegistryError> {
         self.backend.link_blob(name, digest, admission).await?;
-        self.backend.eviction.stored(name, size);
+        if let Some(observer) = self.on_stored.get() {
+            observer.stored(name, size);
+        }
         let key = CacheKey::blob(name, digest);
         self.backend
             .cache

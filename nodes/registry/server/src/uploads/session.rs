@@ -73,7 +73,7 @@ impl Uploads {
     }
 
     pub(crate) fn sign(&self, upload: &UploadSession) -> String {
-        self.keys.sign(&upload.origin, &upload.state)
+        self.backend.keys.sign(&upload.origin, &upload.state)
     }
 
     /// The session that a path names, if a registry with the same secret created it.
@@ -81,7 +81,7 @@ impl Uploads {
         let origin = token::parse_id(id)
             .map(|id| token::origin(id, name))
             .ok_or(RegistryError::UploadUnknown(Missing::UploadNeverBegun))?;
-        if self.keys.is_minted(&origin) {
+        if self.backend.keys.is_minted(&origin) {
             Ok(origin)
         } else {
             Err(RegistryError::UploadUnknown(Missing::UploadSignature))
@@ -99,7 +99,7 @@ impl Uploads {
         let state = state.ok_or(RegistryError::UploadInvalid(
             "the upload's _state is missing: use the Location header unchanged",
         ))?;
-        let state = self.keys.verify(&origin, state);
+        let state = self.backend.keys.verify(&origin, state);
         let state = state.ok_or(RegistryError::UploadInvalid(
             "the upload's _state was not issued by this registry for this upload",
         ))?;

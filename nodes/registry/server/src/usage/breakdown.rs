@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, HashMap};
 
 use roadstead_oci::Name;
 
+use super::UsageCounter;
 use super::untagged::{ImageHolds, UntaggedImage, UntaggedState, untagged_images};
-use super::{ContentId, UsageCounter};
 use crate::catalog::RepositoryNames;
 use crate::error::RegistryError;
 use crate::manifests::graph::RepositoryGraph;
+use crate::usage_report::ContentId;
 
 /// Bytes that no tagged image needs. Shared content counts for the first of these that has it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

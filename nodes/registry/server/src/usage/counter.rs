@@ -9,12 +9,12 @@ use roadstead_garbage::MirrorScope;
 use roadstead_oci::{Digest, Manifest, Name, References};
 use roadstead_storage_driver::{Driver, StoreError, layout};
 
-use super::{ContentId, ContentSizes, SpaceUsage, UsageReport};
 use crate::catalog::{RepositoryFilter, RepositoryNames};
 use crate::error::RegistryError;
 use crate::manifests::graph::revisions;
 use crate::manifests::reader::ManifestReader;
-use crate::mirror::eviction::mirror_scope;
+use crate::mirror_scope::mirror_scope;
+use crate::usage_report::{ContentId, ContentSizes, SpaceUsage, UsageReport};
 
 /// Requests to the store at a time.
 const AT_ONCE: usize = 16;

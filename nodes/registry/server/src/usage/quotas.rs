@@ -7,16 +7,16 @@ use parking_lot::Mutex;
 use roadstead_config::{Config, QuotaSettings};
 use roadstead_oci::{Digest, Manifest, Name};
 use roadstead_storage_driver::Driver;
-use roadstead_ui::QuotaRow;
-use roadstead_util::format_size;
+use roadstead_telemetry::metrics::RetentionMetrics;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::counter::{UsageScope, children, stored_sizes};
 use super::tracker::TimedCount;
-use super::{ContentId, ContentSizes, UsageCounter, UsageReport, UsageTracker};
-use crate::backend::Backend;
+use super::{UsageCounter, UsageTracker};
 use crate::catalog::RepositoryFilter as _;
+use crate::collect::collection_tracker::CollectionTracker;
 use crate::error::RegistryError;
+use crate::usage_report::{ContentId, ContentSizes, QuotaRefusal};
 
 /// Without counting again, a node admits this part of the free space: other nodes admit pushes, too.
 const SHARES: u64 = 10;
@@ -33,7 +33,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const FAILURE_PAUSE: Duration = Duration::from_mins(1);
 
 #[derive(Debug)]
-pub(crate) struct Quotas(Vec<Quota>);
+pub struct Quotas(Vec<Quota>);
 
 #[derive(Debug)]
 struct Quota {
@@ -60,15 +60,12 @@ impl Drop for SpaceReservation {
     }
 }
 
-#[derive(Debug, thiserror::Error)]
-#[error("quota of {prefix} exceeded: {} used of {} allowed", format_size(.used), format_size(.limit))]
-pub struct QuotaRefusal {
-    pub(crate) prefix: String,
-    pub(crate) used: u64,
-    pub(crate) limit: u64,
-    /// The new bytes of the image; 0 for an upload.
-    pub(crate) needed: u64,
-    pub(crate) report: Arc<UsageReport>,
+#[derive(Debug)]
+pub struct QuotaStatus {
+    pub prefix: String,
+    /// `None` until the registry has counted it.
+    pub used: Option<u64>,
+    pub limit: u64,
 }
 
 impl Quotas {
@@ -88,22 +85,21 @@ impl Quotas {
         self.0.iter().filter(|it| it.scope.has(name)).collect()
     }
 
-    pub(crate) async fn rows(&self, patience: Duration) -> Vec<QuotaRow> {
-        let rows = self.0.iter().map(|quota| quota.row(patience));
+    pub(crate) async fn status(&self, patience: Duration) -> Vec<QuotaStatus> {
+        let rows = self.0.iter().map(|quota| quota.status(patience));
         futures::future::join_all(rows).await
     }
-}
 
-impl Backend {
     /// Admits a manifest of this length, whose references exist. `None` without a quota.
-    pub(crate) async fn reserve_space(
+    pub(crate) async fn reserve(
         &self,
+        store: &dyn Driver,
         name: &Name,
         digest: &Digest,
         manifest: &Manifest,
         length: usize,
     ) -> Result<Option<SpaceReservation>, RegistryError> {
-        let quotas = self.quotas.of(name);
+        let quotas = self.of(name);
         let Some(first) = quotas.first() else {
             return Ok(None);
         };
@@ -112,7 +108,7 @@ impl Backend {
             .latest()
             .map(|it| Arc::clone(&it.report))
             .unwrap_or_default();
-        let mut content = stored_sizes(&*self.store, &children(manifest), &known.content).await?;
+        let mut content = stored_sizes(store, &children(manifest), &known.content).await?;
         content.push((ContentId::of(digest), length as u64));
         let ended = OnceLock::new();
         let reservation = SpaceReservation(Arc::new(QuotaPush { content, ended }));
@@ -131,7 +127,7 @@ impl Backend {
 
     /// Spares a client the upload of layers whose manifest would be refused.
     pub(crate) async fn refuse_if_full(&self, name: &Name) -> Result<(), RegistryError> {
-        for quota in self.quotas.of(name) {
+        for quota in self.of(name) {
             if quota.full().is_some() {
                 quota.count_again().await?;
                 if let Some(count) = quota.full() {
@@ -143,12 +139,12 @@ impl Backend {
     }
 
     /// Counts at the start, after each garbage collection and now and then, and reports the counts as metrics.
-    pub(crate) async fn keep_counting(&self) {
-        let mut collected = self.collection.view().stamp;
-        while !self.quotas.0.is_empty() {
-            let stamp = self.collection.view().stamp;
+    pub async fn keep_counting(&self, collection: &CollectionTracker, metrics: &RetentionMetrics) {
+        let mut collected = collection.view().stamp;
+        while !self.0.is_empty() {
+            let stamp = collection.view().stamp;
             let is_collected = stamp.is_over && std::mem::replace(&mut collected, stamp) != stamp;
-            for quota in &self.quotas.0 {
+            for quota in &self.0 {
                 let is_old = quota
                     .tracker
                     .latest()
@@ -158,7 +154,7 @@ impl Backend {
                 }
                 if let Some(used) = quota.used() {
                     let (prefix, limit) = (quota.settings.label(), quota.settings.limit);
-                    self.retention_metrics.set_quota(&prefix, used, limit);
+                    metrics.set_quota(&prefix, used, limit);
                 }
             }
             sleep(CHECK_INTERVAL).await;
@@ -216,9 +212,9 @@ impl Quota {
         })
     }
 
-    async fn row(&self, patience: Duration) -> QuotaRow {
+    async fn status(&self, patience: Duration) -> QuotaStatus {
         self.tracker.recent(patience).await;
-        QuotaRow {
+        QuotaStatus {
             prefix: self.settings.label(),
             used: self.used(),
             limit: self.settings.limit,

@@ -7,8 +7,9 @@ use parking_lot::Mutex;
 use roadstead_metadata_client::Unavailable;
 use tokio::time::{Instant, timeout};
 
-use super::{UsageCounter, UsageReport};
+use super::UsageCounter;
 use crate::error::RegistryError;
+use crate::usage_report::UsageReport;
 
 /// Unless a quota is nearly reached, counting takes at most this part of the time.
 const REUSE: u32 = 20;

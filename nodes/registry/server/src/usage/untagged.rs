@@ -14,7 +14,6 @@ use roadstead_tag_rules::Age;
 
 use crate::error::RegistryError;
 use crate::manifests::graph::RepositoryGraph;
-use crate::retention::unreadable;
 
 /// Why a manifest without a tag is still there. Times are those that are left.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,12 +60,12 @@ pub(crate) type UntaggedStates = HashMap<Digest, UntaggedState>;
 impl ImageHolds {
     pub(crate) async fn read(store: &dyn Driver) -> Result<Self, RegistryError> {
         let mut removed: HashMap<Name, Vec<RemovedTag>> = HashMap::new();
-        let lists = removed_tags(store).await.map_err(unreadable)?;
+        let lists = removed_tags(store).await?;
         for tag in lists.into_iter().flat_map(|list| list.tags) {
             removed.entry(tag.repository.clone()).or_default().push(tag);
         }
         Ok(Self {
-            pulls: PullTimes::load(store).await.map_err(unreadable)?,
+            pulls: PullTimes::load(store).await?,
             now: Timestamp::from(store_time(store).await?),
             removed,
         })

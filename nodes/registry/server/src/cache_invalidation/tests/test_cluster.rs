@@ -17,9 +17,10 @@ use roadstead_telemetry::metrics::Metrics;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::Registry;
+use crate::backend::Backend;
 use crate::body::Body;
 use crate::collect::admission::Admission;
+use crate::content::Content;
 use crate::error::RegistryError;
 use crate::manifests::push::ManifestPush;
 
@@ -33,7 +34,7 @@ pub(crate) struct TestCluster {
 }
 
 pub(crate) struct Node {
-    pub(crate) registry: Arc<Registry>,
+    pub(crate) registry: Arc<Content>,
     id: NodeId,
     /// Seconds on its clock.
     pub(crate) clock: Arc<AtomicU64>,
@@ -67,18 +68,18 @@ impl TestCluster {
         let metadata = || Arc::<LocalMetadata>::clone(&self.metadata);
         let mut config = Config::default();
         config.storage.delete_enabled = true;
-        let registry = Registry::build(Arc::clone(&self.store), metadata(), config);
         let cache = CacheOptions {
             descriptors: Some(Descriptors::default()),
             ..CacheOptions::default()
         };
         let cache = Cache::build(cache, CacheObserver::default()).await;
-        let registry = registry.await.unwrap().with_cache(cache);
+        let backend = Backend::open(Arc::clone(&self.store), metadata(), config, cache);
+        let backend = backend.await.unwrap();
         let clock = Arc::new(AtomicU64::new(100));
         let seconds = Arc::clone(&clock);
         let hearing = LeaseHooks {
             secrets: None,
-            epochs: Some(registry.follows()),
+            epochs: Some(Arc::new(backend.collection.clone())),
             has_ended: None,
         };
         let joining = NodeDescription {
@@ -96,7 +97,7 @@ impl TestCluster {
         let member = LeaseKeeper::join(metadata(), id, joining, elapsed, hearing).await;
         let member = member.unwrap();
         Node {
-            registry: Arc::new(registry.with_lease(member.lease())),
+            registry: Content::new(backend.with_lease(member.lease())),
             id,
             clock,
             _member: member,
@@ -113,7 +114,13 @@ impl TestCluster {
     fn follow(&self, node: &Node) {
         let metrics = Metrics::new("1", roadstead_telemetry::system_clock()()).collection();
         let (registry, cancelled) = (Arc::clone(&node.registry), self.cancelled.clone());
-        tokio::spawn(async move { registry.collector().follow(metrics, cancelled).await });
+        tokio::spawn(async move {
+            registry
+                .backend
+                .collection
+                .follow(registry.backend.lease.clone(), metrics, cancelled)
+                .await
+        });
     }
 
     /// Ends the lease of a node, which does not know it.
@@ -145,7 +152,7 @@ impl Node {
         let body = Body::new(pieces, SOON, false);
         let pushed = self
             .registry
-            .uploads()
+            .uploads
             .push_whole(&name(), &digest(content), body)
             .await;
         pushed.unwrap();
@@ -163,7 +170,7 @@ impl Node {
             content_type: None,
             bytes: index,
         };
-        self.registry.manifests().push(push).await.unwrap().digest
+        self.registry.manifests.push(push).await.unwrap().digest
     }
 
     /// An admitted request that has not written yet.
@@ -177,7 +184,7 @@ impl Node {
     }
 
     pub(crate) async fn has(&self, content: &str) -> bool {
-        match self.registry.blobs().find(&name(), &digest(content)).await {
+        match self.registry.blobs.find(&name(), &digest(content)).await {
             Ok(_found) => true,
             Err(RegistryError::BlobUnknown { .. }) => false,
             Err(error) => panic!("{error}"),
@@ -185,10 +192,7 @@ impl Node {
     }
 
     pub(crate) async fn remove(&self, content: &str) -> Result<(), RegistryError> {
-        self.registry
-            .blobs()
-            .delete(&name(), &digest(content))
-            .await
+        self.registry.blobs.delete(&name(), &digest(content)).await
     }
 }
 

@@ -7,9 +7,10 @@ use super::CollectionTracker;
 use crate::error::RegistryError;
 
 impl CollectionTracker {
-    /// Sets the cluster to which this node's epochs belong.
-    pub(crate) fn set_group(&self, group: u32) {
-        let _at_most_once = self.0.group.set(group);
+    /// Sets the cluster to which this node's epochs belong. Call it before the node joins.
+    pub fn set_cluster_id(&self, id: [u8; 16]) {
+        let [a, b, c, d, ..] = id;
+        let _at_most_once = self.0.group.set(u32::from_be_bytes([a, b, c, d]));
     }
 
     /// The store's number for an epoch. A new cluster counts its epochs from one again, and a paused node of an earlier

@@ -67,7 +67,7 @@ impl Collector {
         let Some(epoch) = self.lease.epoch() else {
             return Ok(());
         };
-        if epoch != SINGLE_NODE_EPOCH && !self.may_lead(epoch).await? {
+        if epoch != SINGLE_NODE_EPOCH && !self.state.may_lead(epoch).await? {
             return Ok(());
         }
         self.check_cancellation(requests).await?;

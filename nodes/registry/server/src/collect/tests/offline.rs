@@ -10,13 +10,13 @@ use roadstead_metadata_client::{LocalMetadata, LogLocation, system_clock};
 use roadstead_oci::{Algorithm, Digest, Name, Reference};
 use roadstead_storage_driver::{FileStore as _, MemoryDriver, Put, layout};
 
-use crate::Registry;
 use crate::body::Body;
+use crate::content::Content;
 use crate::manifests::push::ManifestPush;
 
 struct TestStore {
     store: MemoryDriver,
-    registry: Registry,
+    registry: Arc<Content>,
     output: Vec<String>,
 }
 
@@ -39,7 +39,7 @@ impl TestStore {
         let store = MemoryDriver::new();
         let metadata = Arc::new(LocalMetadata::open(LogLocation::Memory, system_clock()).unwrap());
         let driver = Arc::new(store.clone());
-        let registry = Registry::build(driver, metadata, Config::default());
+        let registry = Content::open(driver, metadata, Config::default());
         Self {
             store,
             registry: registry.await.unwrap(),
@@ -52,11 +52,7 @@ impl TestStore {
         let pieces = futures::stream::iter([Ok(Bytes::from(content.to_owned()))]);
         let body = Body::new(pieces, Duration::from_secs(1), false);
         let name = name(to);
-        let pushed = self
-            .registry
-            .uploads()
-            .push_whole(&name, &digest, body)
-            .await;
+        let pushed = self.registry.uploads.push_whole(&name, &digest, body).await;
         pushed.unwrap();
         digest
     }
@@ -70,7 +66,7 @@ impl TestStore {
             content_type: None,
             bytes: json.into(),
         };
-        self.registry.manifests().push(push).await.unwrap();
+        self.registry.manifests.push(push).await.unwrap();
         digest
     }
 
@@ -106,7 +102,7 @@ impl TestStore {
 
     async fn serves(&self, from: &str, reference: Reference) -> bool {
         self.registry
-            .manifests()
+            .manifests
             .find(&name(from), &reference)
             .await
             .is_ok()

@@ -16,15 +16,17 @@ use roadstead_telemetry::metrics::Metrics;
 use tokio_util::sync::CancellationToken;
 
 use super::super::admission::blob_objects;
+use crate::backend::Backend;
 use crate::body::Body;
+use crate::collect::CollectObservers;
+use crate::content::Content;
 use crate::error::RegistryError;
 use crate::manifests::push::ManifestPush;
-use crate::{CollectObservers, Registry};
 
 const SOON: Duration = Duration::from_mins(1);
 
 struct TestRegistry {
-    registry: Arc<Registry>,
+    registry: Arc<Content>,
     metadata: Arc<LocalMetadata>,
     ended: CancellationToken,
 }
@@ -42,14 +44,19 @@ impl TestRegistry {
     async fn new() -> Self {
         let metadata = Arc::new(LocalMetadata::open(LogLocation::Memory, system_clock()).unwrap());
         let service = Arc::<LocalMetadata>::clone(&metadata);
-        let registry = Registry::build(Arc::new(MemoryDriver::new()), service, Config::default());
         let options = CacheOptions {
             descriptors: Some(Descriptors::default()),
             ..CacheOptions::default()
         };
         let cache = Cache::build(options, CacheObserver::default()).await;
-        let registry = Arc::new(registry.await.unwrap().with_cache(cache));
-        registry.begin_alone().await.unwrap();
+        let backend = Backend::open(
+            Arc::new(MemoryDriver::new()),
+            service,
+            Config::default(),
+            cache,
+        );
+        let registry = Content::new(backend.await.unwrap());
+        registry.backend.collection.begin_alone().await.unwrap();
         Self {
             registry,
             metadata,
@@ -60,7 +67,12 @@ impl TestRegistry {
     fn follow(&self) {
         let metrics = Metrics::new("1", roadstead_telemetry::system_clock()()).collection();
         let (registry, ended) = (Arc::clone(&self.registry), self.ended.clone());
-        tokio::spawn(async move { registry.collector().follow(metrics, ended).await });
+        tokio::spawn(async move {
+            super::collector(&registry)
+                .await
+                .follow(metrics, ended)
+                .await
+        });
     }
 
     async fn propose(&self, command: CollectCommand) -> CollectOutcome {
@@ -136,7 +148,7 @@ impl TestRegistry {
         let body = Body::new(pieces, SOON, false);
         let digest = digest(content);
         self.registry
-            .uploads()
+            .uploads
             .push_whole(&name(), &digest, body)
             .await
     }
@@ -153,7 +165,7 @@ impl TestRegistry {
             content_type: None,
             bytes: json.into(),
         };
-        self.registry.manifests().push(push).await.map(|_pushed| ())
+        self.registry.manifests.push(push).await.map(|_pushed| ())
     }
 }
 
@@ -171,12 +183,12 @@ async fn requests_that_reference_a_condemned_blob_rescue_it() {
         assert_eq!(test.condemned().await.len(), 2);
         let (name, digest) = (name(), digest("blob"));
         match round {
-            0 => drop(test.registry.blobs().find(&name, &digest).await.unwrap()),
+            0 => drop(test.registry.blobs.find(&name, &digest).await.unwrap()),
             1 => test.push("blob").await.unwrap(),
             2 => test.put("blob").await.unwrap(),
             _ => assert!(
                 test.registry
-                    .blobs()
+                    .blobs
                     .mount(&name, &digest, None)
                     .await
                     .unwrap()
@@ -252,12 +264,12 @@ async fn an_object_being_removed_counts_as_missing_and_can_be_pushed_afterwards(
     let version = test.condemn("blob").await;
     test.reap("blob", version).await;
     let (name, digest) = (name(), digest("blob"));
-    let looked = test.registry.blobs().find(&name, &digest).await;
+    let looked = test.registry.blobs.find(&name, &digest).await;
     assert!(matches!(looked, Err(RegistryError::BlobUnknown { .. })));
     assert!(
         !test
             .registry
-            .blobs()
+            .blobs
             .mount(&name, &digest, None)
             .await
             .unwrap()
@@ -290,7 +302,7 @@ async fn a_dropped_request_leaves_no_removed_blob_in_the_cache() {
     let version = test.condemn("blob").await;
     registry.backend.collection.refresh().await.unwrap();
     let found = registry
-        .blobs()
+        .blobs
         .look_up(&name, &digest, admission.ticket())
         .await;
     assert!(found.is_ok(), "not removed yet");
@@ -309,10 +321,10 @@ async fn a_dropped_request_leaves_no_removed_blob_in_the_cache() {
         objects: blob_objects(&name, &digest),
     };
     assert_eq!(test.propose(removed).await, CollectOutcome::Removed);
-    let looked = registry.blobs().find(&name, &digest).await;
+    let looked = registry.blobs.find(&name, &digest).await;
     assert!(matches!(looked, Err(RegistryError::BlobUnknown { .. })));
     test.push("blob").await.unwrap();
-    assert!(registry.blobs().find(&name, &digest).await.is_ok());
+    assert!(registry.blobs.find(&name, &digest).await.is_ok());
 }
 
 #[tokio::test]
@@ -343,8 +355,8 @@ async fn a_run_removes_unreferenced_content_and_repairs_torn_links() {
     let (registry, ended) = (Arc::clone(&test.registry), test.ended.clone());
     let (_requests, requests) = tokio::sync::mpsc::channel(1);
     let collecting = tokio::spawn(async move {
-        registry
-            .collector()
+        super::collector(&registry)
+            .await
             .run(settings, requests, observers, ended)
             .await;
     });
@@ -364,7 +376,7 @@ async fn a_run_removes_unreferenced_content_and_repairs_torn_links() {
     .await;
     test.ended.cancel();
     collecting.await.unwrap();
-    let named = test.registry.blobs().find(&name(), &digest("named")).await;
+    let named = test.registry.blobs.find(&name(), &digest("named")).await;
     assert!(named.is_ok());
     test.push("lost").await.unwrap();
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use roadstead_config::{Config, GcSettings};
 use roadstead_metadata_client::{
-    LocalMetadata, LogLocation, Metadata as _, SINGLE_NODE_EPOCH, system_clock,
+    EpochHook as _, LocalMetadata, LogLocation, Metadata as _, SINGLE_NODE_EPOCH, system_clock,
 };
 use roadstead_oci::{Algorithm, Digest, Name};
 use roadstead_storage_driver::{Driver, FilesystemDriver, MemoryDriver, Put, layout};
@@ -18,8 +18,8 @@ use tokio_util::sync::CancellationToken;
 use super::super::report::CollectObservers;
 use super::super::request_queue::{DONE, FAILED, GcCommand, GcRequest};
 use super::super::store_requests::{StoreRequest, StoreRequestError, cancel_collection};
-use crate::Registry;
 use crate::body::Body;
+use crate::content::Content;
 
 const SOON: Duration = Duration::from_mins(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -27,7 +27,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// A registry with an unreferenced blob that collects on request.
 struct TestRegistry {
     store: Arc<dyn Driver>,
-    registry: Arc<Registry>,
+    registry: Arc<Content>,
     metadata: Arc<LocalMetadata>,
     requests: mpsc::Sender<GcRequest>,
     cancelled: CancellationToken,
@@ -51,9 +51,9 @@ impl TestRegistry {
         let metadata = Arc::new(LocalMetadata::open(LogLocation::Memory, system_clock()).unwrap());
         let store: Arc<dyn Driver> = Arc::new(MemoryDriver::new());
         let service = Arc::<LocalMetadata>::clone(&metadata);
-        let registry = Registry::build(Arc::clone(&store), service, Config::default());
-        let registry = Arc::new(registry.await.unwrap());
-        registry.begin_alone().await.unwrap();
+        let registry = Content::open(Arc::clone(&store), service, Config::default());
+        let registry = registry.await.unwrap();
+        registry.backend.collection.begin_alone().await.unwrap();
         let (requests, receiver) = mpsc::channel(1);
         let mut this = Self {
             store,
@@ -78,7 +78,7 @@ impl TestRegistry {
     async fn push(&self, content: &'static str) {
         let pieces = futures::stream::iter([Ok(Bytes::from(content))]);
         let body = Body::new(pieces, SOON, false);
-        let uploads = self.registry.uploads();
+        let uploads = &self.registry.uploads;
         let pushed = uploads.push_whole(&name(), &digest(content), body).await;
         pushed.unwrap();
     }
@@ -95,9 +95,10 @@ impl TestRegistry {
             metrics: metrics(),
             notifier: None,
         };
-        let (collector, sender) = (self.registry.collector(), self.requests.clone());
+        let (registry, sender) = (Arc::clone(&self.registry), self.requests.clone());
         let cancelled = self.cancelled.clone();
         self.tasks.spawn(async move {
+            let collector = super::collector(&registry).await;
             tokio::join!(
                 collector.run(settings, requests, observers, cancelled.clone()),
                 collector.follow(metrics(), cancelled.clone()),
@@ -262,10 +263,10 @@ async fn epochs_of_an_earlier_cluster_over_the_same_store_are_ended() {
     let store: Arc<dyn Driver> = Arc::new(FilesystemDriver::open(root.path()).unwrap());
     let join = async |group: u8| {
         let metadata = Arc::new(LocalMetadata::open(LogLocation::Memory, system_clock()).unwrap());
-        let registry = Registry::build(Arc::clone(&store), metadata, Config::default());
+        let registry = Content::open(Arc::clone(&store), metadata, Config::default());
         let registry = registry.await.unwrap();
-        registry.in_group([group; 16]);
-        let begun = registry.follows().begin(1).await;
+        registry.backend.collection.set_cluster_id([group; 16]);
+        let begun = registry.backend.collection.begin(1).await;
         assert!(begun.is_err(), "there is no such lease");
         registry
     };

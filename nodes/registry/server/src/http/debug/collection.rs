@@ -23,11 +23,12 @@ pub(super) async fn state(State(debug): State<Debug>) -> Response<Body> {
     let registry = &debug.registry;
     let asked = async {
         let collection = registry
+            .content
             .backend
             .metadata
             .collection(None, Duration::ZERO)
             .await?;
-        let now = registry.backend.metadata.now().await?;
+        let now = registry.content.backend.metadata.now().await?;
         let collection = collection.unwrap_or_default();
         Ok::<_, Unavailable>(document(&collection, now))
     };
@@ -70,7 +71,7 @@ pub(super) async fn start(State(debug): State<Debug>, request: Request) -> Respo
         untagged,
         "garbage collection requested (/debug/collect/start)"
     );
-    let store = Arc::clone(&debug.registry.backend.store);
+    let store = Arc::clone(&debug.registry.content.backend.store);
     match StoreRequest::send(store, false, untagged).await {
         Ok(_asked) => collection_response(StatusCode::ACCEPTED, "is asked for"),
         Err(error) => error_response(&error),
@@ -82,7 +83,7 @@ pub(super) async fn end(State(debug): State<Debug>, request: Request) -> Respons
         return refused;
     }
     tracing::warn!("cancellation of the garbage collection requested (/debug/collect/cancel)");
-    match request_cancellation(&*debug.registry.backend.store).await {
+    match request_cancellation(&*debug.registry.content.backend.store).await {
         Ok(()) => collection_response(StatusCode::ACCEPTED, "is to end"),
         Err(error) => error_response(&error),
     }

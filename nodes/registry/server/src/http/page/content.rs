@@ -8,13 +8,13 @@ use roadstead_ui::{
     Frame, ImageView, NamespaceSum, RepositoriesView, RepositoryGroup, RepositoryView, render,
 };
 
-use super::super::Api;
 use super::super::mirror::VisibleContent;
 use super::super::request::ApiRequest;
+use super::super::state::Api;
 use super::PageError;
 use crate::browse::{ROWS, RepositoryLevel, SearchResult, TagQuery};
 use crate::mirror::RepositoryRoute;
-use crate::usage::SpaceUsage;
+use crate::usage_report::SpaceUsage;
 
 /// A list waits this long for new sizes, and then shows the last ones.
 const SIZES_WITHIN: Duration = Duration::from_millis(20);
@@ -27,7 +27,7 @@ pub(super) async fn repositories(
     namespace: Option<&Name>,
 ) -> Result<String, PageError> {
     let shown = visible(api, request)?;
-    let browser = api.registry.browser();
+    let browser = &api.registry.browser;
     let search = request.query.get("q").unwrap_or_default().replace('+', " ");
     let search = search.trim();
     let after = request.query.get("after").unwrap_or_default();
@@ -93,7 +93,7 @@ pub(super) async fn repository(
     frame: &Frame,
     name: &Name,
 ) -> Result<String, PageError> {
-    let browser = api.registry.browser();
+    let browser = &api.registry.browser;
     let has_children = browser.has_children(name, &visible(api, request)?).await?;
     let mut allowed = check_pull(api, request, name);
     if allowed.is_ok() && !browser.is_repository(name).await? {
@@ -132,7 +132,7 @@ pub(super) async fn image(
     reference: &Reference,
 ) -> Result<String, PageError> {
     check_pull(api, request, name)?;
-    let image = api.registry.browser().image(name, reference).await?;
+    let image = api.registry.browser.image(name, reference).await?;
     Ok(render(&ImageView {
         frame,
         name: name.clone(),
@@ -158,7 +158,7 @@ fn visible<'a>(api: &'a Api, request: &ApiRequest) -> Result<VisibleContent<'a>,
 /// As for pulls: without access, a repository looks as if it did not exist. A mirror shows what it has stored, without
 /// asking the other registry, so anonymous visitors see nothing of one that needs a login.
 pub(super) fn check_pull(api: &Api, request: &ApiRequest, name: &Name) -> Result<(), PageError> {
-    let mirrors = api.registry.mirrors();
+    let mirrors = &api.registry.mirrors;
     let is_mirrored = match mirrors.route(name, None) {
         RepositoryRoute::Mirrored(repository) => repository.is_allowed(),
         RepositoryRoute::Own => true,
@@ -178,10 +178,13 @@ pub(super) fn check_pull(api: &Api, request: &ApiRequest, name: &Name) -> Result
 pub(super) fn may_delete(api: &Api, request: &ApiRequest, name: &Name) -> bool {
     let is_granted = request.granted.as_ref();
     let is_granted = is_granted.is_some_and(|granted| granted.may(&RequiredAccess::delete(name)));
-    let is_whole_mirror = match api.registry.mirrors().route(name, None) {
+    let is_whole_mirror = match api.registry.mirrors.route(name, None) {
         RepositoryRoute::Mirrored(repository) => repository.is_proxy(),
         RepositoryRoute::Own | RepositoryRoute::UnknownNamespace => false,
     };
     let config = api.registry.config();
-    is_granted && !is_whole_mirror && config.storage.delete_enabled && !api.registry.is_read_only()
+    is_granted
+        && !is_whole_mirror
+        && config.storage.delete_enabled
+        && !api.registry.content.backend.is_read_only()
 }

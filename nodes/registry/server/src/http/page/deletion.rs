@@ -11,11 +11,12 @@ use roadstead_ui::{
 use tokio::time::timeout;
 use tracing::Instrument as _;
 
-use super::super::Api;
 use super::super::error;
 use super::super::request::ApiRequest;
+use super::super::state::Api;
 use super::form::Form;
 use super::{PageError, PageResult, content, html_response};
+use crate::abandoned_requests::refuse_abandoned;
 use crate::body::Body as Incoming;
 use crate::browse::TagQuery;
 use crate::error::RegistryError;
@@ -41,7 +42,7 @@ pub(super) async fn answer(
         let text = "You may not delete from this repository, or deletion is off.";
         return Err(refused("Nothing was deleted", text));
     }
-    if !api.registry.lease().is_held() {
+    if !api.registry.content.backend.lease.is_held() {
         return Ok(error::no_lease());
     }
     let is_sure = form.field("sure") == "yes";
@@ -59,7 +60,7 @@ pub(super) async fn answer(
     let tags: Option<Vec<SelectedTag>> = form.all("tag").map(doomed).collect();
     let tags = tags.filter(|tags| !tags.is_empty());
     let tags = tags.ok_or_else(|| refused("No tag is selected", "Go back and select some."))?;
-    let rules = api.registry.tags();
+    let rules = &api.registry.content.tags;
     let immutable = tags.iter().map(|it| it.tag.clone());
     let immutable = immutable.filter(|it| rules.is_protected(&name, it));
     let immutable: Vec<Tag> = immutable.collect();
@@ -83,7 +84,7 @@ pub(super) async fn answer(
 }
 
 fn check_deletable(api: &Api, name: &Name, tags: &[Tag]) -> Result<(), PageError> {
-    let rules = api.registry.tags();
+    let rules = &api.registry.content.tags;
     let checked = tags
         .iter()
         .try_for_each(|it| rules.check_deletable(name, it));
@@ -115,9 +116,9 @@ async fn repository_question<'a>(
     frame: &'a Frame,
     name: Name,
 ) -> Result<DeletionQuestion<'a>, PageError> {
-    let immutable = api.registry.tags().immutable_tags(&name).await?;
+    let immutable = api.registry.content.tags.immutable_tags(&name).await?;
     check_deletable(api, &name, &immutable)?;
-    let browser = api.registry.browser();
+    let browser = &api.registry.browser;
     let page = browser.tag_page(&name, &TagQuery::default()).await?;
     let count = match page.order {
         TagOrder::ByTime { all, .. } => Amount {
@@ -155,12 +156,13 @@ async fn delete_tags(
     tags: Vec<SelectedTag>,
 ) -> PageResult {
     let client = request.other_end.address;
-    api.registry.backend.refuse_abandoned(client).await?;
+    refuse_abandoned(&api.registry.content.backend, client).await?;
     let (mut deleted, mut failed) = (Vec::new(), Vec::new());
     for SelectedTag { tag, digest } in tags {
         match api
             .registry
-            .tags()
+            .content
+            .tags
             .delete_unmoved(&name, &tag, &digest)
             .await
         {
@@ -178,7 +180,7 @@ async fn delete_tags(
             }
         }
     }
-    api.registry.browser().tags_changed(&name);
+    api.registry.browser.tags_changed(&name);
     let notified = api.notify_tags_deleted(request, &name, deleted.clone());
     notified.await;
     let view = DeletionAnswer {
@@ -199,17 +201,17 @@ async fn delete_repository(
     name: Name,
 ) -> PageResult {
     let client = request.other_end.address;
-    api.registry.backend.refuse_abandoned(client).await?;
+    refuse_abandoned(&api.registry.content.backend, client).await?;
     let (api, of) = (Arc::clone(api), name.clone());
-    let background = api.registry.backend.background.clone();
+    let background = api.registry.content.backend.background.clone();
     let deletion = async move {
         let mut deleted = DeletedContent::default();
         let readiness = &api.options.readiness;
-        let manifests = api.registry.manifests();
+        let manifests = &api.registry.content.manifests;
         let result = manifests
             .delete_repository(&of, &mut deleted, &|| readiness.is_stopping())
             .await;
-        api.registry.browser().tags_changed(&of);
+        api.registry.browser.tags_changed(&of);
         api.notify_tags_deleted(&request, &of, deleted.tags).await;
         for digest in &deleted.manifests {
             api.notify_digest_deleted(&request, &of, digest).await;

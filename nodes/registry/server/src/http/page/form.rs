@@ -10,10 +10,10 @@ use http::{HeaderName, StatusCode, header};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use sha2::Sha256;
 
-use super::super::Api;
 use super::super::login;
 use super::super::query::Query;
 use super::super::request::ApiRequest;
+use super::super::state::Api;
 use super::PageError;
 use crate::body::Body as Incoming;
 
@@ -86,7 +86,7 @@ fn is_same_origin(api: &Api, request: &ApiRequest) -> bool {
 /// Proves that the user of a form got it from this registry. All nodes accept it.
 pub(super) fn form_token(api: &Api, user: Option<&str>) -> String {
     let expires = now(api).saturating_add(LIFETIME.as_secs());
-    let keys = api.registry.keys().keys_for(KEY);
+    let keys = api.registry.content.backend.keys.keys_for(KEY);
     let key = keys.first().copied().unwrap_or_default();
     let mac = signature(&key, user, expires).finalize().into_bytes();
     URL_SAFE_NO_PAD.encode([&expires.to_be_bytes()[..], &mac].concat())
@@ -98,7 +98,7 @@ fn is_valid(api: &Api, user: Option<&str>, token: &str) -> bool {
         return false;
     };
     let expires = u64::from_be_bytes(*expires);
-    let keys = api.registry.keys().keys_for(KEY);
+    let keys = api.registry.content.backend.keys.keys_for(KEY);
     let mut keys = keys.iter();
     now(api) < expires && keys.any(|key| signature(key, user, expires).verify_slice(mac).is_ok())
 }

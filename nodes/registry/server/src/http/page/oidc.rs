@@ -5,9 +5,9 @@ use http::{Response, StatusCode, header};
 use roadstead_auth::{OidcCallback, OidcError, OidcLogin};
 use roadstead_ui::{Frame, PagePath};
 
-use super::super::Api;
 use super::super::request::ApiRequest;
 use super::super::responses::{self, set};
+use super::super::state::Api;
 use super::session::{self, set_cookie};
 use super::{PageError, PageResult};
 
@@ -56,7 +56,8 @@ async fn open_session(
     // Sessions end first, so that none creates a token after the comparison.
     let ending = api
         .registry
-        .ended_sessions()
+        .logins
+        .ended_sessions
         .end_outside(&name, &user.groups);
     let ended = tokio::time::timeout(session::CHECK_WITHIN, ending).await;
     let ended = ended.map_or_else(
@@ -66,7 +67,7 @@ async fn open_session(
     if let Err(error) = ended {
         tracing::warn!(user = name, %error, "could not compare the user's sessions with their groups; the next login does");
     }
-    let tokens = api.registry.access_token_cache();
+    let tokens = &api.registry.logins.access_tokens;
     if let Err(error) = tokens.revoke_outside(&name, &user.groups).await {
         tracing::warn!(user = name, %error, "could not compare the user's access tokens with their groups; the next login does");
     }

@@ -9,8 +9,9 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::Instrument as _;
 
+use super::super::error;
 use super::super::request::ApiRequest;
-use super::super::{Api, error};
+use super::super::state::Api;
 use super::deletion::ANSWER_WITHIN;
 use super::form::Form;
 use super::{PageError, PageResult, html_response, message, redirect};
@@ -31,7 +32,7 @@ pub(super) async fn preview(
     request: &ApiRequest,
     frame: &Frame,
 ) -> Result<String, PageError> {
-    let retention = api.registry.retention();
+    let retention = api.registry.retention.clone();
     let filter = request.query.get("removed").unwrap_or_default().trim();
     let mut removed = retention.restorable().await?;
     removed.retain(|it| format!("{}:{}", it.repository, it.tag).contains(filter));
@@ -93,7 +94,7 @@ async fn add_decisions(
 
 /// A registry without a login has only this setting to keep its visitors from removing tags.
 fn may_run(api: &Api) -> bool {
-    api.registry.config().storage.delete_enabled && !api.registry.is_read_only()
+    api.registry.config().storage.delete_enabled && !api.registry.content.backend.is_read_only()
 }
 
 /// Restores a tag, or asks for the confirmation of a run, or runs.
@@ -104,13 +105,13 @@ pub(super) async fn answer(
     body: Incoming,
 ) -> PageResult {
     let form = Form::read(api, request, body).await?;
-    if api.registry.is_read_only() {
+    if api.registry.content.backend.is_read_only() {
         return Ok(error::read_only());
     }
-    if !api.registry.lease().is_held() {
+    if !api.registry.content.backend.lease.is_held() {
         return Ok(error::no_lease());
     }
-    let retention = api.registry.retention();
+    let retention = api.registry.retention.clone();
     if let Ok(tag) = form.field("restore").parse() {
         retention
             .carry_out(&RetentionCommand::Restore(vec![tag]), &drop)
@@ -148,6 +149,7 @@ pub(super) async fn answer(
     }
     let running = api
         .registry
+        .content
         .backend
         .background
         .spawn(run(Arc::clone(api)).in_current_span());
@@ -183,7 +185,8 @@ async fn check_settings(retention: &Retention, previewed: &str) -> Result<(), Pa
 async fn run(api: Arc<Api>) -> Result<String, RegistryError> {
     let retention = api
         .registry
-        .retention()
+        .retention
+        .clone()
         .notifying(api.options.notifier.clone());
     let last_line = watch::Sender::new(String::new());
     let print = |line| drop(last_line.send_replace(line));

@@ -7,12 +7,13 @@ use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header};
 use roadstead_auth::{Denied, Granted, IssuedToken, RequiredAccess, SessionStamp};
 use roadstead_ui::{Frame, LoginView, PagePath, render};
 
-use super::super::Api;
 use super::super::authorize;
 use super::super::error::ErrorResponse;
 use super::super::request::ApiRequest;
+use super::super::route::UI_PATH;
+use super::super::state::Api;
 use super::form::{Form, form_token};
-use super::{PATH, PageResult, html_response, message, redirect};
+use super::{PageResult, html_response, message, redirect};
 use crate::body::Body as Incoming;
 use crate::error::RegistryError;
 
@@ -79,7 +80,12 @@ async fn has_ended(
     granted: &Granted,
     session: SessionStamp,
 ) -> Result<bool, RegistryError> {
-    let asked = Box::pin(api.registry.ended_sessions().has_ended(granted, session));
+    let asked = Box::pin(
+        api.registry
+            .logins
+            .ended_sessions
+            .has_ended(granted, session),
+    );
     let answer = tokio::time::timeout(CHECK_WITHIN, asked).await;
     Ok(answer.map_err(|_elapsed| RegistryError::Busy("the storage does not answer"))??)
 }
@@ -103,7 +109,7 @@ pub(super) fn frame(api: &Api, request: &ApiRequest) -> Frame {
     });
     let has_login = api.options.authenticator.sessions().is_some();
     Frame {
-        base: format!("{}{PATH}", request.prefix.trim_end_matches('/')),
+        base: format!("{}{UI_PATH}", request.prefix.trim_end_matches('/')),
         host: host.to_owned(),
         is_plain_http: scheme == "http",
         user: request.user().map(str::to_owned),
@@ -224,7 +230,13 @@ pub(super) async fn log_out(
         let _verified = Form::read(api, request, body).await?;
         if let Some((granted, session)) = session_of(api, request).await {
             let user = granted.user();
-            match api.registry.ended_sessions().end(&granted, session).await {
+            match api
+                .registry
+                .logins
+                .ended_sessions
+                .end(&granted, session)
+                .await
+            {
                 Ok(()) => tracing::info!(user, "logged out on the page"),
                 Err(error) => {
                     tracing::warn!(user, %error, "could not record a logout in the storage; a copy of the session's cookie works at other nodes until it expires");

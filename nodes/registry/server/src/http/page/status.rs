@@ -2,20 +2,23 @@
 
 use std::time::Duration;
 
+use roadstead_config::MirrorSettings;
 use roadstead_metadata_client::{
     ClusterView, CollectionRun, CollectionState, MemberAnswer, StatusResponse, Timestamp,
     Unavailable,
 };
-use roadstead_ui::{CollectionStatus, Frame, MemberStatus, NodeStatus, StatusView, render};
+use roadstead_ui::{
+    CollectionStatus, Frame, MemberStatus, MirrorStatus, NodeStatus, StatusView, render,
+};
 use tokio::time::timeout;
 
-use super::super::Api;
+use super::super::state::Api;
 
 /// Without a quorum, the metadata service takes longer to answer than a visitor waits.
 const WITHIN: Duration = Duration::from_secs(3);
 
 pub(super) async fn status(api: &Api, frame: &Frame) -> String {
-    let metadata = &*api.registry.backend.metadata;
+    let metadata = &*api.registry.content.backend.metadata;
     let (uploads, collection, view, now, members) = tokio::join!(
         answer(metadata.open_sessions()),
         answer(metadata.collection(None, Duration::ZERO)),
@@ -28,10 +31,10 @@ pub(super) async fn status(api: &Api, frame: &Frame) -> String {
     let members = members.unwrap_or_default();
     render(&StatusView {
         frame,
-        is_read_only: api.registry.is_read_only(),
+        is_read_only: api.registry.content.backend.is_read_only(),
         uploads,
         collection: collection.map(|state| collection_status(state.as_ref(), interval, now)),
-        mirrors: api.registry.mirrors().states(),
+        mirrors: api.registry.mirrors.states().map(mirror).collect(),
         gateways: api.gateways.states(),
         nodes: nodes(&view.unwrap_or_default(), now),
         members: members.iter().map(member).collect(),
@@ -105,5 +108,14 @@ fn role(status: &StatusResponse) -> (String, bool) {
         (None, _) => ("knows no leader".to_owned(), true),
         (Some(_), Some(own)) if own.voter => ("voter".to_owned(), false),
         (Some(_), _) => ("learner".to_owned(), false),
+    }
+}
+
+fn mirror((settings, works): (&MirrorSettings, bool)) -> MirrorStatus {
+    let prefix = settings.prefix.as_ref().map(ToString::to_string);
+    MirrorStatus {
+        prefix: prefix.unwrap_or_default(),
+        url: settings.remote_url.to_string(),
+        works,
     }
 }

@@ -12,8 +12,8 @@ use roadstead_ui::{
     Frame, PagePath, TokenForm, TokenRow, TokenSecretView, TokenStatus, TokensView, render,
 };
 
-use super::super::Api;
 use super::super::request::ApiRequest;
+use super::super::state::Api;
 use super::form::Form;
 use super::{PageError, PageResult, html_response, redirect, session};
 use crate::access_tokens::{AccessTokenError, NewAccessToken, TokenList};
@@ -51,7 +51,7 @@ pub(super) async fn answer(
         None
     };
     // Each of these reads all tokens.
-    let _permit = api.registry.browser().begin_view().await?;
+    let _permit = api.registry.browser.begin_view().await?;
     match form {
         None => page.list(request.query.get("from")).await,
         Some(form) if form.field("revoke").is_empty() => page.create(request, &form).await,
@@ -104,7 +104,8 @@ impl<'a> TokenPage<'a> {
         let mut tokens = self
             .api
             .registry
-            .access_token_cache()
+            .logins
+            .access_tokens
             .admin()
             .list()
             .await?;
@@ -122,7 +123,7 @@ impl<'a> TokenPage<'a> {
             days: sent.field("days").to_owned(),
             is_robot: sent.field("robot") == "yes",
         };
-        let admin = self.api.registry.access_token_cache().admin();
+        let admin = self.api.registry.logins.access_tokens.admin();
         let tokens = self.tokens().await?;
         let new = match self.new_token(&form, &tokens) {
             Ok(new) => new,
@@ -211,7 +212,7 @@ impl<'a> TokenPage<'a> {
 
     async fn revoke(&self, id: &str) -> PageResult {
         let owner = (!self.granted.administers()).then_some(self.user);
-        let admin = self.api.registry.access_token_cache().admin();
+        let admin = self.api.registry.logins.access_tokens.admin();
         admin.revoke(id, owner, self.user, self.frame.now).await?;
         Ok(redirect(self.frame, &PagePath::Tokens.to_string()))
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use roadstead_ui::{Frame, UsageRow, UsageView, render};
 
-use super::super::Api;
+use super::super::state::Api;
 use crate::browse::ROWS;
 
 /// The visitor came for these numbers, so the page waits longer for them than a list does.
@@ -12,8 +12,8 @@ const PATIENCE: Duration = Duration::from_secs(3);
 
 pub(super) async fn usage(api: &Api, frame: &Frame) -> String {
     let (report, quotas) = tokio::join!(
-        api.registry.browser().usage.recent(PATIENCE),
-        api.registry.backend.quotas.rows(PATIENCE),
+        api.registry.browser.usage.recent(PATIENCE),
+        api.registry.content.quotas.status(PATIENCE),
     );
     let largest = report.iter().flat_map(|report| report.largest_first());
     let largest = largest.take(ROWS).map(|(name, usage)| UsageRow {
@@ -25,7 +25,14 @@ pub(super) async fn usage(api: &Api, frame: &Frame) -> String {
     render(&UsageView {
         frame,
         total: report.as_ref().map(|report| report.total.bytes),
-        quotas,
+        quotas: quotas
+            .into_iter()
+            .map(|it| roadstead_ui::QuotaRow {
+                prefix: it.prefix,
+                used: it.used,
+                limit: it.limit,
+            })
+            .collect(),
         largest: largest.collect(),
     })
 }

@@ -12,7 +12,7 @@ use roadstead_storage_driver::{
 use tokio::sync::Notify;
 
 use super::*;
-use crate::Registry;
+use crate::content::Content;
 use crate::manifests::push::ManifestPush;
 
 /// Stops in one call, after it has read.
@@ -53,7 +53,7 @@ impl Interceptor for Stopping {
 }
 
 struct Bench {
-    registry: Arc<Registry>,
+    registry: Arc<Content>,
     store: Arc<Intercepted<Stopping>>,
 }
 
@@ -87,7 +87,7 @@ impl Bench {
         let driver: Arc<dyn Driver> = Arc::<Intercepted<Stopping>>::clone(&store);
         let mut config = Config::default();
         config.storage.delete_enabled = true;
-        let registry = Arc::new(Registry::build(driver, metadata, config).await.unwrap());
+        let registry = Content::open(driver, metadata, config).await.unwrap();
         Self { registry, store }
     }
 
@@ -99,7 +99,7 @@ impl Bench {
             content_type: None,
             bytes: manifest(which).0,
         };
-        self.registry.manifests().push(push).await.unwrap();
+        self.registry.manifests.push(push).await.unwrap();
     }
 
     /// Deletes the manifest, and runs `meanwhile` when the deletion reaches the moment.
@@ -110,7 +110,7 @@ impl Bench {
         let digest = manifest(which).1;
         let deletion = tokio::spawn(async move {
             registry
-                .manifests()
+                .manifests
                 .delete(&name(), &digest, &mut Vec::new())
                 .await
         });
@@ -129,7 +129,7 @@ impl Bench {
     }
 
     async fn is_listed(&self, listed: &str) -> bool {
-        let page = self.registry.tags().list(&name(), None, 100).await.unwrap();
+        let page = self.registry.tags.list(&name(), None, 100).await.unwrap();
         page.items.contains(&tag(listed))
     }
 }

@@ -12,10 +12,10 @@ use roadstead_metadata_client::{
 use roadstead_storage_driver::{Driver, MemoryDriver, MeteredDriver};
 
 use super::*;
-use crate::Registry;
+use crate::content::Content;
 
 /// A node that, once it is paused, needs longer than a lease for each call to the store.
-async fn node(sleeps: &Arc<AtomicBool>) -> Registry {
+async fn node(sleeps: &Arc<AtomicBool>) -> Arc<Content> {
     let seconds = Arc::new(AtomicU64::new(100));
     let (clock, sleeping) = (Arc::clone(&seconds), Arc::clone(sleeps));
     let meter = Arc::new(move |_driver, _action, _took| {
@@ -47,8 +47,8 @@ async fn node(sleeps: &Arc<AtomicBool>) -> Registry {
     );
     let lease = joined.await.unwrap().lease();
     driver.begin_epoch(lease.epoch().unwrap()).await.unwrap();
-    let registry = Registry::build(driver, metadata, Config::default()).await;
-    registry.unwrap().with_lease(lease)
+    let registry = Content::open(driver, metadata, Config::default()).await;
+    Content::new(registry.unwrap().backend.clone().with_lease(lease))
 }
 
 #[tokio::test]
@@ -61,7 +61,7 @@ async fn a_paused_node_moves_no_tag() {
         let bytes = format!(
             r#"{{"schemaVersion":2,"mediaType":"application/vnd.oci.image.index.v1+json","manifests":[],"annotations":{{"a":"{annotation}"}}}}"#
         );
-        registry.manifests().push(ManifestPush {
+        registry.manifests.push(ManifestPush {
             name: &name,
             reference: &reference,
             tags: Vec::new(),

@@ -13,7 +13,7 @@ use roadstead_garbage::{DigestId, Marker};
 use roadstead_oci::{Algorithm, Digest, Name, Reference};
 use roadstead_storage_driver::{Driver, PathError, Put, StoreError, StorePath, layout};
 
-use crate::mirror::operator::ImageName;
+use crate::mirror::image_name::ImageName;
 
 const DIRECTORY: &str = "/roadstead/mirror/pins";
 const HEADER: &str = "roadstead pin 1\n";

@@ -1,27 +1,23 @@
 //! Removes evicted links, as the API removes them: no node serves one from its cache afterwards.
 
-use std::fmt;
 use std::sync::Arc;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_garbage::FetchRecord;
 
 use super::{EvictedRepository, Eviction};
-use crate::backend::Backend;
-use crate::blobs::Blobs;
+use crate::content::Content;
 use crate::error::RegistryError;
-use crate::manifests::Manifests;
+use crate::mirror::fetched;
 
 /// Links removed at a time. In a cluster, each removal waits for all nodes.
 const AT_ONCE: usize = 16;
 
 /// Carries out evictions. Cheap to clone.
-#[derive(Clone)]
+#[derive(Debug, Clone)]
 pub(crate) struct Evictor {
-    pub(crate) backend: Backend,
+    pub(crate) content: Arc<Content>,
     pub(crate) eviction: Arc<Eviction>,
-    pub(crate) manifests: Arc<Manifests>,
-    pub(crate) blobs: Arc<Blobs>,
 }
 
 impl Evictor {
@@ -55,15 +51,18 @@ impl Evictor {
         } = links;
         let removals = manifests.iter().map(|digest| async move {
             let mut untagged = Vec::new();
-            self.manifests.remove(name, digest, &mut untagged).await?;
-            self.backend.forget_fetched(name, digest, untagged).await?;
+            self.content
+                .manifests
+                .remove(name, digest, &mut untagged)
+                .await?;
+            fetched::forget_manifest(&self.content.backend, name, digest, untagged).await?;
             Ok::<_, RegistryError>(())
         });
         all(removals.collect()).await?;
         let removals = layers.iter().map(|digest| async move {
-            self.blobs.remove(name, digest).await?;
+            self.content.blobs.remove(name, digest).await?;
             let record = FetchRecord::Layer(digest.clone());
-            record.remove(&*self.backend.store, name).await?;
+            record.remove(&*self.content.backend.store, name).await?;
             Ok::<_, RegistryError>(())
         });
         all(removals.collect()).await
@@ -77,12 +76,4 @@ async fn all(
     let mut removals = stream::iter(removals).buffer_unordered(AT_ONCE);
     while removals.try_next().await?.is_some() {}
     Ok(())
-}
-
-impl fmt::Debug for Evictor {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Evictor")
-            .field("eviction", &self.eviction)
-            .finish_non_exhaustive()
-    }
 }

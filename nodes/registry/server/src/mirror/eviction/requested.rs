@@ -12,7 +12,8 @@ use super::image_graph::{ImageGraph, UsedSpace};
 use super::pins::PinnedImages;
 use super::plan::UsedRepository;
 use super::{CachedAmount, EvictedRepository, Eviction, Evictor, evicted_data};
-use crate::mirror::operator::{ImageName, OperatorError};
+use crate::mirror::image_name::ImageName;
+use crate::mirror::operator_error::OperatorError;
 
 /// The tags of a repository, with the digests of their manifests.
 pub(crate) type TaggedImages = Vec<(Tag, Digest)>;

@@ -132,6 +132,7 @@ mod tests {
     use super::*;
     use crate::mirror::eviction::CachedAmount;
     use crate::mirror::eviction::tests::{config, name};
+    use crate::uploads::BlobObserver as _;
 
     #[tokio::test]
     async fn reports_have_a_frozen_format_and_reach_the_other_nodes() {

@@ -5,13 +5,13 @@ use std::collections::HashSet;
 use roadstead_garbage::{DigestId, FetchRecord, Marker, MirrorHoldings, MirrorScope};
 use roadstead_oci::Reference;
 
+use super::MirrorAdmin;
 use super::{ImageName, ImageOutcome, ImageResult, OperatorError, Replies, done, report};
-use crate::Registry;
 
-impl Registry {
+impl MirrorAdmin {
     /// Adopts all content of all mirrors.
     pub(super) async fn adopt_all(&self, replies: &Replies) -> Result<(), OperatorError> {
-        let (eviction, store) = (&self.backend.eviction, &*self.backend.store);
+        let (eviction, store) = (&self.evictor.eviction, &*self.backend().store);
         let mut marker = Marker::default();
         let all = eviction.read_holdings(store, &mut marker, &eviction.repositories);
         for holdings in all.await? {
@@ -29,7 +29,7 @@ impl Registry {
 
     pub(super) async fn adopt(&self, image: &ImageName) -> Result<ImageResult, OperatorError> {
         let (_, image) = self.mirrored(image)?;
-        let (eviction, store) = (&self.backend.eviction, &*self.backend.store);
+        let (eviction, store) = (&self.evictor.eviction, &*self.backend().store);
         let (name, mut marker) = (&image.repository, Marker::default());
         let only = MirrorScope::One(name.clone());
         let holdings = eviction.read_holdings(store, &mut marker, &only).await?;
@@ -58,7 +58,7 @@ impl Registry {
         marker: &Marker,
     ) -> Result<HashSet<DigestId>, OperatorError> {
         let digest = match &image.reference {
-            Some(Reference::Tag(tag)) => self.backend.tagged(&image.repository, tag).await?,
+            Some(Reference::Tag(tag)) => self.backend().tagged(&image.repository, tag).await?,
             Some(Reference::Digest(digest)) => Some(digest.clone()),
             None => None,
         };

@@ -4,8 +4,8 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_garbage::{Marker, MirrorScope};
 use roadstead_oci::{Name, Reference};
 
+use super::MirrorAdmin;
 use super::{ImageName, ImageOutcome, ImageResult, MirrorReply, OperatorError, Replies, done};
-use crate::Registry;
 use crate::error::RegistryError;
 use crate::mirror::eviction::pins::{self, PinnedImages};
 use crate::mirror::eviction::requested::{
@@ -16,17 +16,23 @@ use crate::mirror::eviction::{CachedAmount, MirrorSpaceStatus};
 /// Tags whose links are read at a time.
 const TAGS_AT_ONCE: usize = 16;
 
-impl Registry {
+impl MirrorAdmin {
     pub(super) async fn tagged_images(
         &self,
         repository: &Name,
     ) -> Result<TaggedImages, RegistryError> {
-        let tags = match self.tags.list(repository, None, usize::MAX).await {
+        let tags = match self
+            .evictor
+            .content
+            .tags
+            .list(repository, None, usize::MAX)
+            .await
+        {
             Err(RegistryError::NameUnknown(_)) => return Ok(Vec::new()),
             tags => tags?.items,
         };
         let reads = tags.into_iter().map(|tag| async move {
-            let digest = self.backend.tagged(repository, &tag).await?;
+            let digest = self.backend().tagged(repository, &tag).await?;
             Ok::<_, RegistryError>(digest.map(|digest| (tag, digest)))
         });
         let reads: Vec<_> = reads.collect();
@@ -37,7 +43,7 @@ impl Registry {
 
     /// The present space of each mirror.
     pub(super) async fn count_cached(&self) -> Result<Vec<MirrorSpaceStatus>, OperatorError> {
-        let (eviction, store) = (&self.backend.eviction, &*self.backend.store);
+        let (eviction, store) = (&self.evictor.eviction, &*self.backend().store);
         let mut marker = Marker::default();
         let content = eviction.read_content(store, &mut marker, &eviction.repositories);
         let content = content.await?.cached;
@@ -57,7 +63,7 @@ impl Registry {
         only: Option<ImageName>,
         replies: &Replies,
     ) -> Result<(), OperatorError> {
-        let (eviction, store) = (&self.backend.eviction, &*self.backend.store);
+        let (eviction, store) = (&self.evictor.eviction, &*self.backend().store);
         let only = only.map(|image| self.mirrored(&image)).transpose()?;
         let only = only.map(|(_, image)| image);
         let scope = match &only {
@@ -99,15 +105,15 @@ impl Registry {
 
     pub(super) async fn pin(&self, image: &ImageName) -> Result<ImageResult, OperatorError> {
         let (_, image) = self.mirrored(image)?;
-        let eviction = &self.backend.eviction;
+        let eviction = &self.evictor.eviction;
         let removal = eviction.removals.lock().await;
-        pins::add(&*self.backend.store, &image).await?;
+        pins::add(&*self.backend().store, &image).await?;
         drop(removal);
         let is_cached = match &image.reference {
-            Some(Reference::Tag(tag)) => self.backend.tagged(&image.repository, tag).await?,
+            Some(Reference::Tag(tag)) => self.backend().tagged(&image.repository, tag).await?,
             Some(Reference::Digest(digest)) => {
                 let name = &image.repository;
-                self.backend.linked_manifest(name, digest).await?
+                self.backend().linked_manifest(name, digest).await?
             }
             None => {
                 return Ok(done(
@@ -127,7 +133,7 @@ impl Registry {
 
     pub(super) async fn unpin(&self, image: &ImageName) -> Result<ImageResult, OperatorError> {
         let (_, image) = self.mirrored(image)?;
-        Ok(if pins::remove(&*self.backend.store, &image).await? {
+        Ok(if pins::remove(&*self.backend().store, &image).await? {
             done(image, ImageOutcome::Unpinned, "unpinned")
         } else {
             done(image, ImageOutcome::Unchanged, "was not pinned")
@@ -137,7 +143,7 @@ impl Registry {
     pub(super) async fn evict(&self, image: &ImageName) -> Result<ImageResult, OperatorError> {
         let (_, image) = self.mirrored(image)?;
         let tags = self.tagged_images(&image.repository).await?;
-        let (evictor, store) = (self.collector().evictor, &*self.backend.store);
+        let (evictor, store) = (&self.evictor, &*self.backend().store);
         let wanted = (&image.repository, image.reference.as_ref());
         let RequestedEviction {
             evicted: CachedAmount { images, bytes },

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_oci::{Child, Digest, Manifest, Reference, Shape};
 
+use super::MirrorAdmin;
 use super::platform::{WantedPlatform, images_of};
 use super::{ImageName, ImageOutcome, ImageResult, MirrorReply, OperatorError, Replies, done};
-use crate::Registry;
 use crate::mirror::MirroredRepository;
 
 /// Blobs that are downloaded at a time, as by docker.
@@ -16,7 +16,7 @@ const AT_ONCE: usize = 3;
 /// The tag that docker assumes.
 const LATEST: &str = "latest";
 
-impl Registry {
+impl MirrorAdmin {
     pub(super) async fn prefetch(
         &self,
         image: &ImageName,

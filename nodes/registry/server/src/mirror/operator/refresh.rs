@@ -2,11 +2,11 @@
 
 use roadstead_oci::{Digest, Reference, Tag};
 
+use super::MirrorAdmin;
 use super::{ImageName, ImageOutcome, ImageResult, OperatorError};
-use crate::Registry;
 use crate::mirror::MirroredRepository;
 
-impl Registry {
+impl MirrorAdmin {
     /// A repository stands for its cached tags.
     pub(super) async fn with_tags(
         &self,
@@ -63,14 +63,14 @@ impl Registry {
         repository: &MirroredRepository,
         tag: &Tag,
     ) -> Result<(Option<Digest>, Digest), OperatorError> {
-        let before = self.backend.tagged(&repository.name, tag).await?;
+        let before = self.backend().tagged(&repository.name, tag).await?;
         if let Some(before) = &before
             && repository.is_pushed_tag(tag, before).await?
         {
             return Err(OperatorError::Unmanaged);
         }
         let digest = repository.ask_for_tag(tag).await?.digest;
-        let now = self.backend.tagged(&repository.name, tag).await?;
+        let now = self.backend().tagged(&repository.name, tag).await?;
         if now.as_ref() == Some(&digest) {
             Ok((before, digest))
         } else {

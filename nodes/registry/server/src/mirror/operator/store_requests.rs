@@ -18,8 +18,8 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 
+use super::MirrorAdmin;
 use super::{MirrorCommand, MirrorReply};
-use crate::Registry;
 
 const REQUESTS: &str = "/roadstead/mirror/requests";
 const REPLIES: &str = "/roadstead/mirror/replies";
@@ -62,10 +62,10 @@ pub enum MirrorRequestError {
     Interrupted,
 }
 
-impl Registry {
+impl MirrorAdmin {
     /// Carries out commands from the store until cancelled.
-    pub async fn answer_mirror_requests(self: Arc<Self>, cancelled: CancellationToken) {
-        let eviction = &self.backend.eviction;
+    pub async fn answer_mirror_requests(self, cancelled: CancellationToken) {
+        let eviction = &self.evictor.eviction;
         if !eviction.is_enabled() {
             return;
         }
@@ -86,7 +86,7 @@ impl Registry {
                 None => break,
                 Some(Ok(requests)) => {
                     for (id, command) in requests {
-                        answers.spawn(Arc::clone(&self).answer_request(id, command));
+                        answers.spawn(self.clone().answer_request(id, command));
                     }
                 }
                 Some(Err(error)) => {
@@ -99,10 +99,11 @@ impl Registry {
 
     /// Removes commands from the store, which this node then carries out.
     async fn take_requests(&self, most: usize) -> Result<Vec<(String, MirrorCommand)>, StoreError> {
-        let (store, directory) = (&*self.backend.store, path(REQUESTS)?);
+        let backend = self.backend();
+        let (store, directory) = (&*backend.store, path(REQUESTS)?);
         let waiting = list(store, &directory).await?;
         let mut taken = Vec::new();
-        if waiting.is_empty() || !self.leads_collection().await {
+        if waiting.is_empty() || !backend.collection.is_leader(&backend.lease).await {
             return Ok(taken);
         }
         for id in waiting.into_iter().take(most) {
@@ -126,23 +127,15 @@ impl Registry {
         Ok(taken)
     }
 
-    pub(crate) async fn leads_collection(&self) -> bool {
-        let Some(epoch) = self.backend.lease.epoch() else {
-            return false;
-        };
-        let leads = self.collector().may_lead(epoch).await;
-        leads.unwrap_or(false)
-    }
-
     fn is_older(&self, written: Option<SystemTime>, lifetime: Duration) -> bool {
-        let now = SystemTime::from(self.backend.eviction.usage.now());
+        let now = SystemTime::from(self.evictor.eviction.usage.now());
         let age = written.and_then(|written| now.duration_since(written).ok());
         age.is_some_and(|age| age > lifetime)
     }
 
-    async fn answer_request(self: Arc<Self>, id: String, command: MirrorCommand) {
+    async fn answer_request(self, id: String, command: MirrorCommand) {
         let (sender, replies) = mpsc::channel(64);
-        let store = Arc::clone(&self.backend.store);
+        let store = Arc::clone(&self.backend().store);
         let writing = async {
             let written = write_replies(&*store, &id, replies).await;
             if let Err(error) = &written {
@@ -162,7 +155,8 @@ impl Registry {
     }
 
     async fn remove_old_replies(&self) -> Result<(), StoreError> {
-        let (store, directory) = (&*self.backend.store, path(REPLIES)?);
+        let backend = self.backend();
+        let (store, directory) = (&*backend.store, path(REPLIES)?);
         for id in list(store, &directory).await? {
             let replies = directory.join(&id).map_err(damaged)?;
             let first = page_path(&id, 0)?;

@@ -38,7 +38,7 @@ async fn a_range_waits_until_its_bytes_arrive() {
         let found = repository.blob(&digest).await.unwrap();
         let opened = bench
             .registry
-            .blobs()
+            .blobs
             .open(&repository.name, found)
             .await
             .unwrap();
@@ -170,7 +170,7 @@ async fn a_download_goes_on_without_its_client_for_some_time() {
 #[tokio::test(start_paused = true)]
 async fn a_read_only_registry_passes_verified_blobs_on() {
     let (bench, content) = (Bench::proxy().await, content(3 * MIB));
-    bench.registry.set_read_only(true);
+    bench.registry.backend.set_read_only(true);
     let digest = bench.upstream.add("a/b", content.clone());
     bench.upstream.break_next_at(MIB);
     let mut client = bench.blob("a/b", &digest).await.unwrap();

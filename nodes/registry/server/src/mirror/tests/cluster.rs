@@ -46,10 +46,12 @@ impl TestCluster {
         let config = Config::load(&format!("version: 0.1\nstorage: inmemory\n{yaml}\n"), []);
         let (store, upstream) = (Arc::clone(&self.store), Arc::clone(upstream));
         let config = config.unwrap().config;
-        let Bench { upstream, registry } = Bench::with(store, metadata, upstream, config).await;
+        let registry = Box::pin(Content::open(store, metadata, config))
+            .await
+            .unwrap();
         let hooks = LeaseHooks {
             secrets: None,
-            epochs: Some(registry.follows()),
+            epochs: Some(Arc::new(registry.backend.collection.clone())),
             has_ended: None,
         };
         let description = NodeDescription {
@@ -65,9 +67,9 @@ impl TestCluster {
         let (id, metadata) = (NodeId([n; 16]), Arc::<LocalMetadata>::clone(&self.metadata));
         let member = LeaseKeeper::join(metadata, id, description, boot_clock(), hooks).await;
         let member = member.unwrap();
-        let registry = registry.with_lease(member.lease());
+        let registry = Content::new(registry.backend.clone().with_lease(member.lease()));
         Node {
-            bench: Bench { upstream, registry },
+            bench: Bench::of(registry, upstream).await,
             id,
             _member: member,
         }
@@ -123,7 +125,7 @@ async fn nodes_share_a_download_and_continue_that_of_a_stopped_one() {
         nodes.push(node);
     }
     assert_eq!(downloads(&upstream), ["GET blob from 0"]);
-    nodes[0].bench.registry.mirrors().stop();
+    nodes[0].bench.mirrors.stop();
     cluster.expire(&nodes[0]).await;
     upstream.hold_blobs_at(usize::MAX);
     for (n, mut client, mut seen) in clients {

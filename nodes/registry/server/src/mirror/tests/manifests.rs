@@ -126,7 +126,7 @@ async fn stored_manifests_belong_to_their_repositories() {
 #[tokio::test]
 async fn a_read_only_registry_passes_manifests_on() {
     let bench = Bench::proxy().await;
-    bench.registry.set_read_only(true);
+    bench.registry.backend.set_read_only(true);
     let digest = bench.upstream.tag("a/b", "v1", &index("one"));
     bench.manifest("a/b", "v1").await.unwrap();
     assert_eq!(bench.manifest("a/b", "v1").await.unwrap(), digest);
@@ -138,7 +138,7 @@ async fn a_read_only_registry_passes_manifests_on() {
     ];
     assert_eq!(bench.upstream.requests(), heads, "one pull");
     let (name, reference) = ("a/b".parse().unwrap(), Reference::Digest(digest));
-    let found = bench.registry.manifests().find(&name, &reference);
+    let found = bench.registry.manifests.find(&name, &reference);
     assert!(found.await.is_err(), "nothing is stored");
 }
 

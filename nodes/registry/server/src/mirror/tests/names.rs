@@ -2,10 +2,7 @@ use super::*;
 
 /// The name here and in the mirrored registry, or why there is none.
 fn route(bench: &Bench, name: &str, namespace: Option<&str>) -> String {
-    let route = bench
-        .registry
-        .mirrors()
-        .route(&name.parse().unwrap(), namespace);
+    let route = bench.mirrors.route(&name.parse().unwrap(), namespace);
     match route {
         RepositoryRoute::Own => "own".to_owned(),
         RepositoryRoute::UnknownNamespace => "unknown".to_owned(),

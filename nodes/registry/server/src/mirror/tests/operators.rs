@@ -4,9 +4,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::super::eviction::evicted_data;
 use super::super::operator::{
-    ImageName, ImageOutcome, ImageResult, MirrorCommand, MirrorReply, MirrorStoreRequest,
+    ImageOutcome, ImageResult, MirrorCommand, MirrorReply, MirrorStoreRequest,
 };
 use super::*;
+use crate::mirror::image_name::ImageName;
+use crate::mirror::operator::MirrorAdmin;
 
 const HUB: &str = "mirrors: {hub: {remoteurl: 'https://upstream.example', freshness: 1h}}";
 
@@ -45,7 +47,9 @@ fn names(images: &[&str]) -> Vec<ImageName> {
 impl Bench {
     async fn replies(&self, command: MirrorCommand) -> Vec<MirrorReply> {
         let (sender, mut replies) = mpsc::channel(64);
-        self.registry.manage_mirrors(command, sender).await;
+        MirrorAdmin::new(&self.mirrors)
+            .manage_mirrors(command, sender)
+            .await;
         let mut all = Vec::new();
         while let Some(reply) = replies.recv().await {
             all.push(reply);
@@ -202,9 +206,9 @@ async fn the_mirrored_registry_may_be_named() {
 async fn commands_come_through_the_store() {
     let bench = Bench::new(HUB).await;
     bench.upstream.tag("a/b", "v1", &index("one"));
-    let registry = Arc::new(bench.registry);
+    let registry = bench.registry;
     let ended = CancellationToken::new();
-    let answering = Arc::clone(&registry).answer_mirror_requests(ended.clone());
+    let answering = MirrorAdmin::new(&bench.mirrors).answer_mirror_requests(ended.clone());
     let answering = tokio::spawn(answering);
     let store = Arc::clone(&registry.backend.store);
     for command in [

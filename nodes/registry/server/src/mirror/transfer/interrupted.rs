@@ -2,12 +2,12 @@
 
 use roadstead_metadata_client::{Command, SessionId, SessionOrigin, SessionStatus, Timestamp};
 
-use crate::Registry;
 use crate::error::RegistryError;
+use crate::mirror::Mirrors;
 use crate::uploads::Chunk;
 use crate::uploads::session::UploadSession;
 
-impl Registry {
+impl Mirrors {
     /// Removes the bytes of downloads that an earlier process has not finished, and publishes those that are complete.
     /// Clients cannot push to mirrors, so each of their sessions is a download.
     pub async fn end_interrupted_downloads(&self, sessions: Vec<(SessionId, SessionStatus)>) {
@@ -17,7 +17,7 @@ impl Registry {
             else {
                 continue;
             };
-            if !self.backend.eviction.repositories.contains(repository) {
+            if !self.shared.eviction.repositories.contains(repository) {
                 continue;
             }
             let origin = SessionOrigin {
@@ -40,10 +40,20 @@ impl Registry {
         match status {
             SessionStatus::Sealed { digest, .. } => {
                 let upload = UploadSession::at(0, origin, digest.algorithm());
-                let completed = self.uploads.complete(upload, &digest, Chunk::empty());
+                let completed = self
+                    .shared
+                    .local
+                    .uploads
+                    .complete(upload, &digest, Chunk::empty());
                 completed.await
             }
-            _unverified => self.uploads.end(Command::Cancel { origin }).await,
+            _unverified => {
+                self.shared
+                    .local
+                    .uploads
+                    .end(Command::Cancel { origin })
+                    .await
+            }
         }
     }
 }

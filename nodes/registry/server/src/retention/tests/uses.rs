@@ -14,8 +14,8 @@ use roadstead_storage_driver::{MemoryDriver, layout};
 use serde_json::{Value, json};
 
 use super::{carried_out, name, settings, tagged};
-use crate::Registry;
 use crate::body::Body;
+use crate::content::Content;
 use crate::manifests::push::ManifestPush;
 
 const IMAGE: &str = "application/vnd.oci.image.manifest.v1+json";
@@ -36,7 +36,11 @@ fn descriptor(media_type: &str, bytes: &[u8]) -> (Value, Digest) {
     (descriptor, digest)
 }
 
-async fn push_manifest(registry: &Registry, manifest: Value, tag: Option<&str>) -> (Value, Digest) {
+async fn push_manifest(
+    registry: &Arc<Content>,
+    manifest: Value,
+    tag: Option<&str>,
+) -> (Value, Digest) {
     let bytes = Bytes::from(manifest.to_string());
     let described = descriptor(manifest["mediaType"].as_str().unwrap(), &bytes);
     let push = ManifestPush {
@@ -46,12 +50,12 @@ async fn push_manifest(registry: &Registry, manifest: Value, tag: Option<&str>) 
         content_type: None,
         bytes,
     };
-    registry.manifests().push(push).await.unwrap();
+    registry.manifests.push(push).await.unwrap();
     described
 }
 
 /// Returns all digests of the image: a layer, its manifest, further platforms, the index and its signature.
-async fn push_image(registry: &Registry, tag: &str, image: &RandomImage) -> Vec<Digest> {
+async fn push_image(registry: &Arc<Content>, tag: &str, image: &RandomImage) -> Vec<Digest> {
     let (mut all, mut platforms) = (Vec::new(), Vec::new());
     for layer in &image.layers {
         let bytes = Bytes::from(vec![*layer]);
@@ -62,7 +66,7 @@ async fn push_image(registry: &Registry, tag: &str, image: &RandomImage) -> Vec<
             false,
         );
         registry
-            .uploads()
+            .uploads
             .push_whole(&name(), &blob, body)
             .await
             .unwrap();
@@ -88,7 +92,7 @@ async fn check(images: Vec<RandomImage>, has_undo: bool, delete_untagged: bool) 
         ..Config::default()
     };
     let metadata = Arc::new(LocalMetadata::open(LogLocation::Memory, system_clock()).unwrap());
-    let registry = Registry::build(Arc::new(MemoryDriver::new()), metadata, config);
+    let registry = Content::open(Arc::new(MemoryDriver::new()), metadata, config);
     let registry = registry.await.unwrap();
     let (store, mut pushed) = (&*registry.backend.store, Vec::new());
     for (n, image) in images.iter().enumerate() {
@@ -102,10 +106,7 @@ async fn check(images: Vec<RandomImage>, has_undo: bool, delete_untagged: bool) 
         }
         if image.is_pulled_by_digest {
             let asked = Reference::Digest(platform.clone());
-            registry
-                .backend
-                .pulls
-                .record(None, &name(), &asked, platform);
+            registry.pulls.record(None, &name(), &asked, platform);
         }
         pushed.push((tag, image, digests));
     }

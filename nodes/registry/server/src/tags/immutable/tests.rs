@@ -11,11 +11,11 @@ use roadstead_oci::Reference;
 use roadstead_storage_driver::{Driver, FileStore as _, MemoryDriver, Put};
 
 use super::*;
-use crate::Registry;
+use crate::content::Content;
 use crate::manifests::DeletedContent;
 use crate::manifests::push::{ManifestPush, PushedManifest};
 
-async fn registry(store: &Arc<MemoryDriver>) -> Registry {
+async fn registry(store: &Arc<MemoryDriver>) -> Arc<Content> {
     let mut config = Config::default();
     config.storage.delete_enabled = true;
     config.immutable.push(ImmutableRule {
@@ -30,7 +30,7 @@ async fn registry(store: &Arc<MemoryDriver>) -> Registry {
     });
     let metadata = Arc::new(LocalMetadata::open(LogLocation::Memory, system_clock()).unwrap());
     let store: Arc<dyn Driver> = Arc::<MemoryDriver>::clone(store);
-    Registry::build(store, metadata, config).await.unwrap()
+    Content::open(store, metadata, config).await.unwrap()
 }
 
 fn name() -> Name {
@@ -45,7 +45,7 @@ fn image(which: &str) -> Bytes {
 }
 
 async fn push(
-    registry: &Registry,
+    registry: &Arc<Content>,
     tag: &str,
     more: &[&str],
     which: &str,
@@ -57,10 +57,10 @@ async fn push(
         content_type: None,
         bytes: image(which),
     };
-    registry.manifests().push(push).await
+    registry.manifests.push(push).await
 }
 
-async fn tagged(registry: &Registry, tag: &str) -> Option<Digest> {
+async fn tagged(registry: &Arc<Content>, tag: &str) -> Option<Digest> {
     let tag = tag.parse().unwrap();
     registry.backend.tagged(&name(), &tag).await.unwrap()
 }
@@ -88,7 +88,7 @@ async fn a_deleted_immutable_tag_may_get_another_image() {
     let registry = registry(&Arc::default()).await;
     push(&registry, "v1", &[], "a").await.unwrap();
     let tag = "v1".parse().unwrap();
-    registry.tags().delete(&name(), &tag).await.unwrap();
+    registry.tags.delete(&name(), &tag).await.unwrap();
     let second = push(&registry, "v1", &[], "b").await.unwrap().digest;
     assert_eq!(tagged(&registry, "v1").await, Some(second));
 }
@@ -99,7 +99,7 @@ async fn an_admitted_deletion_stops_at_an_undeletable_tag() {
     let registry = registry(&Arc::default()).await;
     let digest = push(&registry, "release", &[], "a").await.unwrap().digest;
     let removed = registry
-        .manifests()
+        .manifests
         .remove(&name(), &digest, &mut Vec::new())
         .await;
     assert!(
@@ -124,7 +124,7 @@ async fn the_deletion_of_a_repository_stops_at_a_new_tag() {
     };
     let (name, mut deleted) = (name(), DeletedContent::default());
     let deletion = registry
-        .manifests()
+        .manifests
         .delete_repository(&name, &mut deleted, &is_stopping);
     assert!(deletion.await.is_err());
     assert_eq!(tagged(&registry, "v2").await, Some(digest));

@@ -9,20 +9,20 @@ use roadstead_storage_driver::{
 use tokio::sync::Mutex;
 
 use super::*;
-use crate::Registry;
+use crate::content::Content;
 
 const BYTES: Bytes = Bytes::from_static(b"a small layer");
 
-async fn opened() -> (Registry, UploadSession, Digest) {
+async fn opened() -> (Arc<Content>, UploadSession, Digest) {
     opened_on(Arc::new(MemoryDriver::new())).await
 }
 
-async fn opened_on(store: Arc<dyn Driver>) -> (Registry, UploadSession, Digest) {
+async fn opened_on(store: Arc<dyn Driver>) -> (Arc<Content>, UploadSession, Digest) {
     let metadata = Arc::new(LocalMetadata::open(LogLocation::Memory, system_clock()).unwrap());
-    let registry = Registry::build(store, metadata, Config::default());
+    let registry = Content::open(store, metadata, Config::default());
     let registry = registry.await.unwrap();
     let upload = registry
-        .uploads()
+        .uploads
         .open(&"app".parse().unwrap(), Algorithm::Sha256)
         .await;
     (
@@ -37,9 +37,9 @@ fn chunk() -> Chunk {
     Chunk { range: None, body }
 }
 
-async fn served(registry: &Registry, digest: &Digest) -> Option<Bytes> {
+async fn served(registry: &Arc<Content>, digest: &Digest) -> Option<Bytes> {
     registry
-        .blobs()
+        .blobs
         .find(&"app".parse().unwrap(), digest)
         .await
         .ok()?;
@@ -63,7 +63,7 @@ async fn existing_bytes_are_linked_and_torn_ones_replaced() {
             .await
             .unwrap();
         registry
-            .uploads()
+            .uploads
             .complete(upload, &digest, chunk())
             .await
             .unwrap();
@@ -79,7 +79,7 @@ async fn a_repeated_request_finishes_an_upload_that_was_sealed_before_a_crash() 
         digest: &digest,
         bytes: BYTES,
     };
-    registry.uploads().store_small(&blob).await.unwrap();
+    registry.uploads.store_small(&blob).await.unwrap();
     registry
         .backend
         .metadata
@@ -88,7 +88,7 @@ async fn a_repeated_request_finishes_an_upload_that_was_sealed_before_a_crash() 
         .unwrap();
     assert_eq!(served(&registry, &digest).await, None);
     registry
-        .uploads()
+        .uploads
         .complete(upload, &digest, Chunk::empty())
         .await
         .unwrap();
@@ -99,7 +99,7 @@ async fn a_repeated_request_finishes_an_upload_that_was_sealed_before_a_crash() 
 async fn an_upload_that_is_cancelled_or_continued_meanwhile_publishes_nothing() {
     for is_cancelled in [true, false] {
         let (registry, upload, digest) = opened().await;
-        let uploads = registry.uploads();
+        let uploads = &registry.uploads;
         if is_cancelled {
             uploads.cancel(upload.clone()).await.unwrap();
         } else {
@@ -118,7 +118,7 @@ async fn an_upload_that_is_cancelled_or_continued_meanwhile_publishes_nothing() 
 async fn an_expired_upload_stores_no_bytes() {
     let (registry, mut upload, digest) = opened().await;
     upload.origin.opened = upload.origin.opened.minus(EMPTY_SESSION_LIFETIME);
-    let refused = registry.uploads().complete(upload, &digest, chunk()).await;
+    let refused = registry.uploads.complete(upload, &digest, chunk()).await;
     assert!(
         matches!(refused, Err(RegistryError::UploadUnknown(_))),
         "{refused:?}"
@@ -146,7 +146,7 @@ async fn a_repeated_request_brings_the_bytes_of_an_upload_that_was_sealed_before
             digest: &digest,
             bytes: BYTES,
         };
-        let (uploads, metadata) = (registry.uploads(), &registry.backend.metadata);
+        let (uploads, metadata) = (&registry.uploads, &registry.backend.metadata);
         metadata.propose(blob.seal()).await.unwrap();
         let chunk = |bytes| Chunk {
             range: None,
@@ -166,7 +166,7 @@ async fn a_repeated_request_brings_the_bytes_of_an_upload_that_was_sealed_before
             .await
             .unwrap();
         assert_eq!(served(&registry, &digest).await, Some(BYTES));
-        registry.quiesce().await;
+        registry.backend.quiesce().await;
         assert_eq!(metadata.open_sessions().await.unwrap(), 0);
     }
 }
@@ -186,7 +186,7 @@ async fn a_staged_request_publishes_its_bytes_if_a_seal_without_bytes_overtakes_
     });
     let body = Body::new(overtaken, Duration::from_mins(1), false);
     let chunk = Chunk { range: None, body };
-    let uploads = registry.uploads();
+    let uploads = &registry.uploads;
     uploads.complete(upload, &digest, chunk).await.unwrap();
     assert_eq!(served(&registry, &digest).await, Some(BYTES));
 }
@@ -212,7 +212,7 @@ async fn a_seal_that_is_logged_during_a_failing_write_acknowledges_nothing() {
         FailingWrite(Arc::clone(&fails)),
     );
     let (registry, upload, digest) = opened_on(Arc::new(store)).await;
-    let (uploads, metadata) = (registry.uploads(), &registry.backend.metadata);
+    let (uploads, metadata) = (&registry.uploads, &registry.backend.metadata);
     let delayed = fails.lock().await;
     let other_proposals = async {
         while metadata.open_sessions().await.unwrap() == 0 {

@@ -4,11 +4,10 @@
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use roadstead_metadata_client::{Command, Outcome, Segment};
+use roadstead_metadata_client::{Command, Metadata, Outcome, Segment};
 use tokio_util::sync::CancellationToken;
 
-use crate::Registry;
-use crate::backend::Backend;
+use super::Uploads;
 use crate::error::RegistryError;
 
 /// More segments are left to the clean-up of old uploads.
@@ -33,12 +32,12 @@ impl UnresolvedSegments {
     }
 }
 
-impl Registry {
+impl Uploads {
     /// Resolves segments until cancelled.
     pub async fn resolve_segments(&self, cancelled: CancellationToken) {
         let pause = || tokio::time::sleep(RETRY_INTERVAL);
         while cancelled.run_until_cancelled(pause()).await.is_some() {
-            match self.backend.resolve_segments().await {
+            match self.resolve_once().await {
                 Ok(0) => {}
                 Ok(segments) => {
                     tracing::info!(segments, "discarded stored segments that no upload holds");
@@ -49,49 +48,50 @@ impl Registry {
             }
         }
     }
-}
 
-impl Backend {
     /// Proposes a command that adds a stored segment to an upload.
     pub(crate) async fn propose_segment(
         &self,
         command: Command,
         segment: Option<&Segment>,
     ) -> Result<Outcome, RegistryError> {
-        let proposed = self.metadata.propose(command).await;
+        let proposed = self.backend.metadata.propose(command).await;
         if let (Err(_), Some(segment)) = (&proposed, segment) {
-            self.unresolved_segments.add(segment.place.clone());
+            self.unresolved.add(segment.place.clone());
         }
         Ok(proposed?)
     }
 
     /// Returns the number of discarded segments.
-    async fn resolve_segments(&self) -> Result<usize, RegistryError> {
-        let places = self.unresolved_segments.take();
+    async fn resolve_once(&self) -> Result<usize, RegistryError> {
+        let places = self.unresolved.take();
         if places.is_empty() {
             return Ok(0);
         }
         let discarded = self.discard_unheld(&places).await;
         if discarded.is_err() {
             for place in places {
-                self.unresolved_segments.add(place);
+                self.unresolved.add(place);
             }
         }
         discarded
     }
 
     async fn discard_unheld(&self, places: &[String]) -> Result<usize, RegistryError> {
-        let unheld = self.renounce(places.to_vec()).await?;
-        self.store.discard(&unheld).await?;
+        let unheld = renounce(&*self.backend.metadata, places.to_vec()).await?;
+        self.backend.store.discard(&unheld).await?;
         Ok(unheld.len())
     }
+}
 
-    /// Returns the segments that no upload holds. No upload can add them afterwards.
-    pub(crate) async fn renounce(&self, places: Vec<String>) -> Result<Vec<String>, RegistryError> {
-        match self.metadata.propose(Command::Renounce { places }).await? {
-            Outcome::Unheld { places } => Ok(places),
-            _other => Ok(Vec::new()),
-        }
+/// Returns the segments that no upload holds. No upload can add them afterwards.
+pub(crate) async fn renounce(
+    metadata: &dyn Metadata,
+    places: Vec<String>,
+) -> Result<Vec<String>, RegistryError> {
+    match metadata.propose(Command::Renounce { places }).await? {
+        Outcome::Unheld { places } => Ok(places),
+        _other => Ok(Vec::new()),
     }
 }
 
@@ -113,6 +113,7 @@ mod tests {
 
     use super::*;
     use crate::body::Body;
+    use crate::content::Content;
     use crate::uploads::Chunk;
     use crate::uploads::session::UploadSession;
 
@@ -189,13 +190,13 @@ mod tests {
     }
 
     async fn append(
-        registry: &Registry,
+        registry: &Arc<Content>,
         upload: UploadSession,
     ) -> Result<UploadSession, RegistryError> {
         let pieces = futures::stream::iter([Ok("bytes".into())]);
         let body = Body::new(pieces, Duration::from_secs(1), false);
         registry
-            .uploads()
+            .uploads
             .append(upload, Chunk { range: None, body })
             .await
     }
@@ -208,17 +209,17 @@ mod tests {
             logs,
         });
         let service: Arc<dyn Metadata> = Arc::<FailingMetadata>::clone(&metadata);
-        let registry = Registry::build(Arc::new(store.clone()), service, Config::default());
+        let registry = Content::open(Arc::new(store.clone()), service, Config::default());
         let registry = registry.await.unwrap();
         let name: Name = "unresolved".parse().unwrap();
         let upload = registry
-            .uploads()
+            .uploads
             .open(&name, Algorithm::Sha256)
             .await
             .unwrap();
         metadata.fails.store(true, Ordering::Relaxed);
         assert!(append(&registry, upload.clone()).await.is_err());
-        assert!(registry.backend.resolve_segments().await.is_err());
+        assert!(registry.uploads.resolve_once().await.is_err());
         let later = SystemTime::from(Timestamp(u64::MAX / 4));
         assert_eq!(
             store.staged(later, None, 9).await.unwrap().len(),
@@ -226,9 +227,9 @@ mod tests {
             "the outcome is unknown"
         );
         metadata.fails.store(false, Ordering::Relaxed);
-        registry.backend.resolve_segments().await.unwrap();
+        registry.uploads.resolve_once().await.unwrap();
         let id = upload.origin.session.to_string();
-        let stands = registry.uploads().status(&name, &id).await.unwrap();
+        let stands = registry.uploads.status(&name, &id).await.unwrap();
         (
             store.staged(later, None, 9).await.unwrap().len(),
             stands.state.offset,

@@ -1,39 +1,23 @@
 //! Repairs that `roadstead verify --repair` asks for. Each is admitted like a push, and checks its premises again.
 
-use std::fmt;
 use std::sync::Arc;
 
 use roadstead_oci::{Digest, Name, Reference, Tag};
 use roadstead_storage_driver::layout;
 use roadstead_verify::{ContentState, Repair, intended_target};
 
-use crate::Registry;
-use crate::backend::Backend;
-use crate::blobs::Blobs;
 use crate::collect::admission::manifest_objects;
+use crate::content::Content;
 use crate::error::RegistryError;
 use crate::link::link_to;
 use crate::mirror::{Mirrors, RepositoryRoute};
 use crate::retention::keeping_push_time;
-use crate::tags::Tags;
 
 /// Carries out repairs.
+#[derive(Debug, Clone)]
 pub struct Repairer {
-    backend: Backend,
-    blobs: Arc<Blobs>,
-    tags: Tags,
-    mirrors: Mirrors,
-}
-
-impl Registry {
-    pub fn repairer(&self) -> Repairer {
-        Repairer {
-            backend: self.backend.clone(),
-            blobs: Arc::clone(&self.blobs),
-            tags: self.tags.clone(),
-            mirrors: self.mirrors.clone(),
-        }
-    }
+    pub content: Arc<Content>,
+    pub mirrors: Mirrors,
 }
 
 impl Repairer {
@@ -51,13 +35,13 @@ impl Repairer {
     }
 
     async fn repair(&self, repair: &Repair) -> Result<bool, RegistryError> {
-        if self.backend.is_read_only() {
+        if self.content.backend.is_read_only() {
             return Err(RegistryError::Unsupported("the registry is read-only"));
         }
-        self.backend.damage.refresh().await?;
+        self.content.backend.damage.refresh().await?;
         match repair {
             Repair::LinkBlob { repository, digest } => Ok(self.is_sound(digest).await?
-                && Box::pin(self.blobs.mount(repository, digest, None)).await?),
+                && Box::pin(self.content.blobs.mount(repository, digest, None)).await?),
             Repair::LinkManifest { repository, digest } => {
                 self.link_manifest(repository, digest).await
             }
@@ -83,13 +67,14 @@ impl Repairer {
     }
 
     async fn is_sound(&self, digest: &Digest) -> Result<bool, RegistryError> {
-        Ok(self.backend.damage.examine(digest).await? == ContentState::Sound)
+        Ok(self.content.backend.damage.examine(digest).await? == ContentState::Sound)
     }
 
     /// With the time of its new file, an old tag would push a release out of the newest.
     async fn rewrite_tag(&self, name: &Name, tag: &Tag) -> Result<bool, RegistryError> {
-        let store = &*self.backend.store;
+        let store = &*self.content.backend.store;
         let current = self
+            .content
             .backend
             .read_link(&layout::tag_current(name, tag))
             .await?;
@@ -97,25 +82,22 @@ impl Repairer {
         else {
             return Ok(false);
         };
-        let rewrite = Box::pin(self.tags.repair_link(name, tag, None));
+        let rewrite = Box::pin(self.content.tags.repair_link(name, tag, None));
         keeping_push_time(store, (name, tag, digest), rewrite).await
     }
 
     async fn link_manifest(&self, name: &Name, digest: &Digest) -> Result<bool, RegistryError> {
-        let mut admission = self.backend.promise(manifest_objects(name, digest));
-        if !self.backend.admit(&mut admission).await?.is_empty() || !self.is_sound(digest).await? {
+        let mut admission = self.content.backend.promise(manifest_objects(name, digest));
+        if !self.content.backend.admit(&mut admission).await?.is_empty()
+            || !self.is_sound(digest).await?
+        {
             return Ok(false);
         }
         let link = link_to(layout::revision_link(name, digest), digest);
-        self.backend
+        self.content
+            .backend
             .write_links(&admission, vec![link.into()])
             .await?;
-        self.backend.is_valid(&admission)
-    }
-}
-
-impl fmt::Debug for Repairer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Repairer").finish_non_exhaustive()
+        self.content.backend.is_valid(&admission)
     }
 }

@@ -6,12 +6,14 @@ use std::time::Duration;
 
 use roadstead_telemetry::metrics::VerifyMetrics;
 use roadstead_verify::{
-    ContentCheck, HashProgress, ScheduledRun, StoreVerifier, VerifyError, VerifyReport,
+    ContentCheck, HashProgress, REFRESH_INTERVAL, ScheduledRun, StoreVerifier, VerifyError,
+    VerifyReport,
 };
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::{Registry, mirror_scope};
+use crate::backend::Backend;
+use crate::mirror_scope::mirror_scope;
 
 /// Interval of the checks whether a verification is due, and whether this node leads.
 const CHECK_INTERVAL: Duration = Duration::from_mins(1);
@@ -21,10 +23,41 @@ const RETRY_AFTER: Duration = Duration::from_hours(1);
 const LOGGED_FINDINGS: usize = 100;
 const LOGGED_IMAGES: usize = 20;
 
-impl Registry {
+/// Keeps the records of damaged content up to date.
+#[derive(Debug)]
+pub struct Verification {
+    backend: Backend,
+}
+
+impl Verification {
+    /// Reads the records. Call it before serving.
+    pub async fn load(backend: Backend) -> Self {
+        if let Err(error) = backend.damage.refresh().await {
+            tracing::warn!(%error, "could not read which content is damaged; trying again");
+        }
+        Self { backend }
+    }
+
+    /// Follows the damage that other processes record, until cancelled.
+    pub async fn follow_damage(&self, metrics: VerifyMetrics, cancelled: CancellationToken) {
+        let records = &self.backend.damage;
+        let turn = || async {
+            metrics.set_damage(records.count(), records.broken_references());
+            sleep(REFRESH_INTERVAL).await;
+            if let Err(error) = records.refresh().await {
+                tracing::debug!(%error, "could not read which content is damaged");
+            }
+        };
+        while cancelled.run_until_cancelled(turn()).await.is_some() {}
+    }
+
+    async fn leads_collection(&self) -> bool {
+        self.backend.collection.is_leader(&self.backend.lease).await
+    }
+
     /// Verifies the storage whenever that is due and this node leads, until cancelled.
     pub async fn verify_periodically(&self, metrics: VerifyMetrics, cancelled: CancellationToken) {
-        let Some(interval) = self.config().verify.interval else {
+        let Some(interval) = self.backend.config.verify.interval else {
             return;
         };
         let mut pause = CHECK_INTERVAL;
@@ -50,7 +83,7 @@ impl Registry {
         metrics: &VerifyMetrics,
         cancelled: &CancellationToken,
     ) -> Result<(), VerifyError> {
-        let (store, config) = (&self.backend.store, self.config());
+        let (store, config) = (&self.backend.store, &*self.backend.config);
         let due = async {
             if self.leads_collection().await {
                 ScheduledRun::due(&**store, interval).await
