@@ -30,10 +30,14 @@ const ALLOWED: &str = "
     garbage: machine oci storage-driver
     tag-rules: auth config oci
     upstream: config http-client oci
-    ui: oci
     verify: config garbage oci storage-driver
-    registry: auth cache config events garbage http-server metadata-client oci storage-driver tag-rules telemetry ui upstream verify
-    roadstead: acme auth cache clouds config events garbage gateway http-client http-server listen metadata-client metadata-server pem registry s3 storage-driver tag-rules telemetry verify
+    content: auth cache config garbage http-server metadata-client oci storage-driver tag-rules telemetry upstream verify
+    logins: auth config metadata-client storage-driver telemetry
+    mirror: auth config content garbage http-server metadata-client oci storage-driver telemetry upstream
+    jobs: config content events garbage metadata-client mirror oci storage-driver tag-rules telemetry verify
+    ui: content garbage oci storage-driver tag-rules
+    api: auth config content events http-server jobs logins metadata-client mirror oci storage-driver telemetry ui upstream
+    roadstead: acme api auth cache clouds config content events garbage gateway http-client http-server jobs listen logins metadata-client metadata-server mirror pem s3 storage-driver tag-rules telemetry verify
     gateway: config http-server metadata-client oci pem telemetry
     powercut:
     bench:
@@ -43,7 +47,7 @@ const ALLOWED: &str = "
 
 /// Libraries that only these crates may depend on, apart from tests.
 const ONLY_IN: &str = "
-    axum: gateway http-server registry
+    axum: api gateway http-server
     hyper: gateway http-client http-server
     hyper-util: gateway http-client http-server metadata-client
     hyper-rustls: http-client

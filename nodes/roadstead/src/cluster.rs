@@ -12,11 +12,12 @@ use std::time::Duration;
 use anyhow::{Result, anyhow, bail};
 use clap::{Args, Subcommand};
 use roadstead_config::Config;
+use roadstead_jobs::retention_differences;
 use roadstead_metadata_client::{
     AdminError, BUDGET, ClusterCommand, ClusterOutcome, Command as Proposal, Metadata as _, Nodes,
     Outcome, RemoteMetadata, RemoteOptions, boot_clock,
 };
-use roadstead_registry::{MirrorSpaceStatus, read_mirror_space, retention_differences};
+use roadstead_mirror::{MirrorSpaceStatus, read_mirror_space};
 
 use crate::wiring::storage;
 use crate::{configuration, metadata};

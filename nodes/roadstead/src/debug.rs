@@ -5,14 +5,13 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use parking_lot::Mutex;
+use roadstead_api::{Debug, Health, ProcessStatus, Registry};
 use roadstead_cache::Cache;
 use roadstead_config::{DebugServer, HostPort};
 use roadstead_events::{EndpointStats, Events};
 use roadstead_listen::Listener;
 use roadstead_metadata_server::MemberMonitor;
-use roadstead_registry::health::Health;
-use roadstead_registry::http::{self, Debug, ProcessStatus};
-use roadstead_registry::{MirrorAdmin, Registry};
+use roadstead_mirror::MirrorAdmin;
 use roadstead_telemetry::metrics::{LeaseStatus, Metrics, MirrorSpace};
 use roadstead_telemetry::startup;
 use tokio_util::sync::CancellationToken;
@@ -25,7 +24,6 @@ pub(crate) struct DebugSources {
     pub(crate) health: Health,
     pub(crate) metrics: Metrics,
     pub(crate) events: Events,
-    pub(crate) cache: Cache,
     /// The lease of the node, in a cluster.
     pub(crate) place: Option<LeaseReader>,
 }
@@ -48,16 +46,16 @@ pub(crate) async fn serve(
         health,
         metrics,
         events,
-        cache,
         place,
     } = subject;
+    let cache = registry.content.backend.cache.clone();
     let reported = events.clone();
     let metrics = debug.metrics_path.clone().map(|path| {
         startup::metrics_on(&path);
         let mirrors = Arc::clone(&registry);
         (path, exposition(metrics, events, cache, place, mirrors))
     });
-    let service = http::debug_router(Debug {
+    let service = roadstead_api::debug_router(Debug {
         registry,
         health,
         metrics,
@@ -75,7 +73,7 @@ pub(crate) async fn serve_member(
 ) -> Result<()> {
     let listeners = listen("metadata.debug.addr", addr).await?;
     let health = monitor.clone();
-    let service = http::status_router(ProcessStatus {
+    let service = roadstead_api::status_router(ProcessStatus {
         metrics: Arc::new(move || monitor.metrics()),
         problem: Arc::new(move || health.problem()),
     });
@@ -104,7 +102,7 @@ fn exposition(
     cache: Cache,
     place: Option<LeaseReader>,
     registry: Arc<Registry>,
-) -> http::MetricsText {
+) -> roadstead_api::MetricsText {
     let reported: Mutex<HashMap<String, EndpointStats>> = Mutex::default();
     Arc::new(move || {
         let mut reported = reported.lock();

@@ -10,8 +10,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use roadstead_config::{Config, DriverKind};
+use roadstead_content::mirror_scope;
 use roadstead_garbage::{CollectError, CollectOptions, CollectSummary, MirrorScope, collect};
-use roadstead_registry::{DONE, FAILED, StoreRequest, cancel_collection, mirror_scope};
+use roadstead_jobs::{DONE, FAILED, StoreRequest, cancel_collection};
 use roadstead_storage_driver::claim::Claim;
 use roadstead_storage_driver::{Driver, layout};
 use tokio::runtime::Runtime;

@@ -12,10 +12,11 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result, anyhow, bail};
 use clap::{Args, Subcommand};
 use roadstead_config::{Config, DriverKind};
+use roadstead_content::mirror_scope;
 use roadstead_garbage::MirrorScope;
-use roadstead_registry::{
+use roadstead_mirror::{
     ImageName, MirrorCommand, MirrorReply, MirrorStoreRequest, UnmanagedRepository, WantedPlatform,
-    mirror_scope, read_unmanaged,
+    read_unmanaged,
 };
 use roadstead_storage_driver::{Driver, FilesystemDriver};
 

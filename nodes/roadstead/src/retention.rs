@@ -14,12 +14,14 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
 use roadstead_config::{Config, DriverKind};
-use roadstead_registry::{
-    Content, ImageReference, RepositoryDecisions, Retention, RetentionCommand,
-    RetentionFingerprint, RetentionPlanner, StoreRequest, TagSelection,
+use roadstead_content::Content;
+use roadstead_jobs::{
+    ImageReference, RepositoryDecisions, Retention, RetentionCommand, RetentionFingerprint,
+    RetentionPlanner, StoreRequest, TagSelection,
 };
 use roadstead_storage_driver::Driver;
 use roadstead_tag_rules::Decision;
+use roadstead_telemetry::metrics::RetentionMetrics;
 use serde_json::json;
 
 use crate::garbage_collect::{UNASKED, check_is_store, served};
@@ -28,7 +30,6 @@ use crate::table::columns;
 use crate::wiring::storage::{self, OpenStorage};
 use crate::{configuration, log, untagged};
 use answer::{RetentionAnswer, warn};
-use roadstead_telemetry::metrics::RetentionMetrics;
 
 /// Hex digits of a digest in the table.
 const SHORT: usize = 12;

@@ -5,14 +5,15 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
+use roadstead_api::{ApiService, Health, Registry};
 use roadstead_config::{
     Config, DriverKind, LoadedConfig, UploadPurging, Warning, systemd_variables,
 };
+use roadstead_content::{Backend, Content, first_purge};
 use roadstead_http_server::{self as http_server, DrainOutcome};
 use roadstead_listen::{ServerTls, SystemdSockets};
 use roadstead_metadata_client::LocalMetadata;
-use roadstead_registry::health::Health;
-use roadstead_registry::{Backend, Content, Registry, Upstreams, first_purge, http};
+use roadstead_mirror::Upstreams;
 use roadstead_storage_driver::claim::Claim;
 use roadstead_telemetry::log::LogHandle;
 use roadstead_telemetry::metrics::Metrics;
@@ -27,6 +28,10 @@ use crate::wiring::cluster;
 use crate::wiring::storage::{self, OpenStorage};
 use crate::wiring::{self, listeners, notifications};
 use crate::{configuration, log, memory, open_files};
+use claim_task::ClaimTask;
+use gc_tasks::GcTasks;
+use membership::ClusterMembership;
+use telemetry::Telemetry;
 
 mod access_reload;
 pub(crate) mod certificates;
@@ -38,11 +43,7 @@ mod membership;
 mod startup_report;
 mod telemetry;
 
-use claim_task::ClaimTask;
-use gc_tasks::GcTasks;
-use membership::ClusterMembership;
 pub(crate) use startup_report::place;
-use telemetry::Telemetry;
 
 /// Threads for blocking operations, if the storage driver has no setting for them.
 const DISK_THREADS: usize = 100;
@@ -159,26 +160,23 @@ async fn serve_from(
     let cache = wiring::cache::build(config, metrics.clone(), lease, role).await?;
     let shared = Arc::clone(&store.metadata);
     let metadata = telemetry.metered_metadata(store.metadata);
-    let backend =
-        Backend::open(Arc::clone(&driver), metadata, config.clone(), cache.clone()).await?;
+    let backend = Backend::open(Arc::clone(&driver), metadata, config.clone(), cache).await?;
     let upstreams = upstreams(config, metrics).await?;
     let log = logins::read_only_log(config, role).await?;
     let (deliveries, events) = notifications::build(config, process.file.as_deref(), store.events)?;
-    let health = Health::default();
     let listeners = listeners::bind_http(&config.http, process.inherited).await?;
     let (backend, mut membership) =
         ClusterMembership::join(store.node, backend, config, &listeners).await?;
-    let registry =
-        Arc::new(Registry::new(Content::new(backend), &upstreams, metrics.retention(), log).await);
+    let content = Content::new(backend);
+    let registry = Arc::new(Registry::new(content, &upstreams, metrics.retention(), log).await);
     let notifier = notifications::notifier(config, &process.instance, &listeners, events.clone());
     let options = server_options(config, &signals, metrics);
+    let (health, requests) = (Health::default(), telemetry.requests());
     let ready = (health.clone(), options.readiness.clone());
-    let requests = telemetry.requests();
-    let http_options = wiring::http_options(config, ready, &registry, requests, notifier.clone());
-    let http_options = http_options.await?;
-    let rules = http_options.authenticator.access_rules();
+    let api = wiring::http_options(config, ready, &registry, requests, notifier.clone()).await?;
+    let rules = api.authenticator.access_rules();
     access_reload::start(process.file.as_deref(), config, rules, &drain)?;
-    logins::start(config, role, &registry, &http_options, &drain).await;
+    logins::start(config, role, &registry, &api, &drain).await;
     // Scripts send commands as soon as the log says that the registry listens.
     let socket = collect_socket::open(config, &registry);
     startup_report::log(config, role, &listeners, process.file.is_some());
@@ -193,7 +191,6 @@ async fn serve_from(
         health,
         metrics: metrics.clone(),
         events,
-        cache,
         place: member.and_then(ClusterMembership::take_lease_reader),
     };
     debug::serve(config.http.debug.as_ref(), subject, drain.clone()).await?;
@@ -201,7 +198,7 @@ async fn serve_from(
     let collections = collections.after_crash(&registry, store.own.as_deref());
     let delivered = CancellationToken::new();
     let deliveries = tokio::spawn(deliveries.run(delivered.clone()));
-    let service = http::ApiService::new(Arc::clone(&registry), http_options);
+    let service = ApiService::new(Arc::clone(&registry), api);
     let drained = http_server::serve(listeners, tls, service, options, drain).await;
     collections.end().await;
     if let Some(ordered) = ordered {
@@ -264,7 +261,7 @@ async fn start_maintenance(
                 .content
                 .maintenance
                 .count_uploads(metrics, until)
-                .await
+                .await;
         });
     }
 }

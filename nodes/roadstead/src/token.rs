@@ -16,7 +16,7 @@ use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
 use roadstead_auth::AccountSource;
 use roadstead_config::{AuthSettings, Config, parse_period};
-use roadstead_registry::{EndedSessions, NewAccessToken, TokenFiles};
+use roadstead_logins::{EndedSessions, NewAccessToken, TokenFiles};
 use roadstead_telemetry::system_clock;
 
 use crate::{configuration, wiring};

@@ -4,7 +4,8 @@ use std::io::Write as _;
 
 use anyhow::{Context as _, Result};
 use roadstead_config::Config;
-use roadstead_registry::{UntaggedDecision, UsageCounter};
+use roadstead_content::UsageCounter;
+use roadstead_jobs::UntaggedDecision;
 use serde_json::json;
 
 use crate::wiring::storage;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result};
 use clap::Args;
 use roadstead_config::{Config, QuotaSettings};
-use roadstead_registry::{SpaceUsage, UntaggedBytes, UntaggedReport, UsageCounter, UsageReport};
+use roadstead_content::{SpaceUsage, UntaggedBytes, UntaggedReport, UsageCounter, UsageReport};
 use serde_json::{Value, json};
 
 use crate::table::{columns, size};

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use roadstead_config::{Config, DriverKind};
-use roadstead_registry::mirror_scope;
+use roadstead_content::mirror_scope;
 use roadstead_storage_driver::Driver;
 use roadstead_verify::{
     ContentCheck, Finding, KNOWN_WITHIN, StoreVerifier, VerifyError, VerifyReport,

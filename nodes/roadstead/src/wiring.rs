@@ -12,13 +12,11 @@ pub(crate) mod storage;
 
 use anyhow::{Context as _, Result};
 use http::{HeaderName, HeaderValue};
+use roadstead_api::{Health, HttpOptions, Registry, RequestTelemetry};
 use roadstead_auth::Authenticator;
 use roadstead_config::{ClusterCredentials, Config};
 use roadstead_events::Notifier;
 use roadstead_http_server::{Readiness, ReceiptKey};
-use roadstead_registry::Registry;
-use roadstead_registry::health::Health;
-use roadstead_registry::http::{HttpOptions, RequestTelemetry};
 
 /// The name of this machine.
 pub(crate) fn host_name() -> String {

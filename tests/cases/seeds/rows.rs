@@ -156,7 +156,7 @@ const ROWS: &[(&str, Shown)] = &[
     (
         "A407",
         There(
-            "nodes/registry/server/src/maintenance/tests.rs",
+            "nodes/registry/content/src/maintenance/tests.rs",
             "a_first_chunk_that_takes_hours_is_taken",
         ),
     ),

@@ -29,7 +29,7 @@ static ALL: [Asset; 3] = [
 ];
 
 impl Asset {
-    pub(crate) fn find(name: &str) -> Option<&'static Self> {
+    pub fn find(name: &str) -> Option<&'static Self> {
         ALL.iter().find(|asset| asset.name == name)
     }
 

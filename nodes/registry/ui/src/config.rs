@@ -85,7 +85,7 @@ impl ImageProperty {
         }
     }
 
-    pub(crate) fn all(values: BTreeMap<String, String>) -> Vec<Self> {
+    pub fn all(values: BTreeMap<String, String>) -> Vec<Self> {
         let values = values.into_iter();
         values
             .map(|(name, value)| Self::new(&cut(name, SHOWN), value))

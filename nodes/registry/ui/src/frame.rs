@@ -30,7 +30,7 @@ pub struct Frame {
 }
 
 impl Frame {
-    pub(crate) fn asset(&self, name: &str) -> String {
+    pub fn asset(&self, name: &str) -> String {
         let version = Asset::find(name).map(Asset::version).unwrap_or_default();
         format!("{}/-/{name}?v={version}", self.base)
     }

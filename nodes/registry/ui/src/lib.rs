@@ -4,6 +4,7 @@
 //! what [`render`] returns. Templates escape all values, so names, tags, labels and annotations stay text.
 
 mod asset;
+mod browse;
 mod commands;
 mod config;
 mod format;
@@ -13,6 +14,9 @@ mod path;
 mod views;
 
 pub use asset::Asset;
+pub use browse::manifest::ImageContent;
+pub use browse::tag_page::TagPage;
+pub use browse::{Browser, ROWS, RepositoryLevel, SearchResult, TagQuery};
 pub use config::{ImageConfig, ImageProperty};
 pub use frame::Frame;
 pub use manifest::{ArtifactKind, ContentLink, ImageLink, PageManifest};
@@ -29,7 +33,7 @@ pub use views::status::{
     CollectionStatus, GatewayStatus, MemberStatus, MirrorStatus, NodeStatus, StatusView,
 };
 pub use views::tokens::{TokenForm, TokenRow, TokenSecretView, TokenStatus, TokensView};
-pub use views::usage::{QuotaRow, UsageRow, UsageView};
+pub use views::usage::{UsageRow, UsageView};
 
 /// The Content-Security-Policy of all pages: only this registry's own style, script and icon, and no frames.
 pub const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; \

@@ -3,7 +3,7 @@
 //! - [`DamageRecords`] knows the content that does not match its digest, and examines suspects.
 //! - [`StoreVerifier`] checks a whole store, and names the affected images and the [`Repair`]s.
 //!
-//! This crate writes only below `/roadstead`. It knows no requests and no nodes: `nodes/registry/server/src/damage.rs`
+//! This crate writes only below `/roadstead`. It knows no requests and no nodes: `nodes/registry/content/src/backend/damage.rs`
 //! denies and replaces content, and carries out repairs.
 
 mod content;

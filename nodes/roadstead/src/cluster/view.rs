@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use roadstead_metadata_client::{
     AdminError, Certificate, Member, Node, NodeId, Nodes, StatusResponse, decode_nodes,
 };
-use roadstead_registry::MirrorSpaceStatus;
+use roadstead_mirror::MirrorSpaceStatus;
 
 /// The answers of the members, by address.
 pub(super) type MemberAnswers = Vec<(String, Result<StatusResponse, AdminError>)>;

@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::process::ExitCode;
 
 use anyhow::Result;
-use roadstead_registry::{CachedImage, ImageOutcome, ImageResult, MirrorReply, MirrorSpaceStatus};
+use roadstead_mirror::{CachedImage, ImageOutcome, ImageResult, MirrorReply, MirrorSpaceStatus};
 use serde_json::json;
 
 use crate::table::{columns, period, size};
@@ -213,7 +213,7 @@ docker.io/library/redis:8           -  not cached  yes";
             images: 12,
             bytes: 1_234_567_890,
             limit,
-            traffic: roadstead_registry::MirrorTraffic {
+            traffic: roadstead_mirror::MirrorTraffic {
                 hits: 940,
                 fetched_bytes: 74_200_000,
                 pulls_remaining: limit.and(Some(76)),

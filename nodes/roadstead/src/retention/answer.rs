@@ -7,7 +7,7 @@ use std::io::Write as _;
 
 use anyhow::{Result, anyhow, bail};
 use roadstead_config::Config;
-use roadstead_registry::{DONE, FAILED, RetentionCommand, RetentionFingerprint};
+use roadstead_jobs::{DONE, FAILED, RetentionCommand, RetentionFingerprint};
 
 const RESTART: &str = "restart the registry (in a cluster: every node) with this file, or name the file and the variables that it runs with";
 

@@ -9,8 +9,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use roadstead_api::Registry;
 use roadstead_config::{Config, DriverKind};
-use roadstead_registry::{GcCommand, GcRequest, MirrorAdmin, Registry, RetentionCommand};
+use roadstead_jobs::{GcCommand, GcRequest, RetentionCommand};
+use roadstead_mirror::MirrorAdmin;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::unix::OwnedWriteHalf;
 use tokio::net::{UnixListener, UnixStream};

@@ -5,10 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
+use roadstead_api::Registry;
 use roadstead_config::Config;
 use roadstead_events::Notifier;
+use roadstead_jobs::{CollectObservers, Collector, Verification};
 use roadstead_metadata_client::LocalMetadata;
-use roadstead_registry::{CollectObservers, Collector, MirrorAdmin, Registry, Verification};
+use roadstead_mirror::MirrorAdmin;
 use roadstead_telemetry::metrics::Metrics;
 use tokio::net::UnixListener;
 use tokio::sync::mpsc;

@@ -4,10 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
+use roadstead_api::{HttpOptions, Registry};
 use roadstead_config::{AuthSettings, Config};
 use roadstead_metadata_client::Metadata;
-use roadstead_registry::Registry;
-use roadstead_registry::http::HttpOptions;
 use tokio_util::sync::CancellationToken;
 
 use super::ServerRole;

@@ -2,8 +2,8 @@
 
 use anyhow::Result;
 use roadstead_config::Config;
+use roadstead_content::Backend;
 use roadstead_listen::Listener;
-use roadstead_registry::Backend;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 

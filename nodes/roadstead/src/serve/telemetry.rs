@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
+use roadstead_api::RequestTelemetry;
 use roadstead_config::Config;
 use roadstead_metadata_client::{Metadata, ProposalSample};
-use roadstead_registry::http::RequestTelemetry;
 use roadstead_storage_driver::{Driver, DriverMeter, MeteredDriver};
 use roadstead_telemetry::access::AccessLog;
 use roadstead_telemetry::metrics::Metrics;

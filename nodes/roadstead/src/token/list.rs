@@ -2,8 +2,8 @@
 
 use std::time::SystemTime;
 
+use roadstead_logins::TokenList;
 use roadstead_metadata_client::{AccessTokenId, AccessTokenRecord, Timestamp};
-use roadstead_registry::TokenList;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 

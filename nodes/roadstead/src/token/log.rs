@@ -7,11 +7,11 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result, bail};
 use roadstead_auth::HtpasswdFile;
 use roadstead_config::{AuthSettings, Config, OIDC_PREFIX};
+use roadstead_logins::{AccessTokenAdmin, AccessTokenLog, TokenFiles};
 use roadstead_metadata_client::{
     BUDGET, LocalMetadata, LogLocation, Metadata, RemoteMetadata, RemoteOptions, boot_clock,
     system_clock,
 };
-use roadstead_registry::{AccessTokenAdmin, AccessTokenLog, TokenFiles};
 
 use super::socket::{self, SocketLog};
 use crate::metadata;

@@ -10,12 +10,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use roadstead_logins::AccessTokenLog;
 use roadstead_metadata_client::{
     AccessTokenCommand, AccessTokenOutcome, AccessTokens, Command, Metadata, Outcome, Unavailable,
     decode_access_tokens, decode_command, decode_outcome, encode_access_tokens, encode_command,
     encode_outcome,
 };
-use roadstead_registry::AccessTokenLog;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::task::JoinSet;

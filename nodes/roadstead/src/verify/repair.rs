@@ -7,7 +7,9 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use roadstead_config::{Config, DriverKind};
-use roadstead_registry::{Content, DONE, FAILED, Mirrors, Repairer, StoreRequest, Upstreams};
+use roadstead_content::Content;
+use roadstead_jobs::{DONE, FAILED, Repairer, StoreRequest};
+use roadstead_mirror::{Mirrors, Upstreams};
 use roadstead_storage_driver::Driver;
 use roadstead_telemetry::metrics::Metrics;
 use roadstead_verify::Repair;

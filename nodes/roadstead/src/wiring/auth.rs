@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use roadstead_api::Registry;
 use roadstead_auth::{AuthOptions, TokenKey, TokenKeys};
 use roadstead_config::Config;
-use roadstead_registry::Registry;
 
 /// The label under which the key of this registry's own tokens is derived. A change would invalidate every token.
 const TOKEN_KEY: &str = "tokens that say who somebody is, 1";

@@ -6,13 +6,13 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;
 use roadstead_config::{AuthSettings, Config, DriverKind};
+use roadstead_content::Backend;
 use roadstead_listen::Listener;
 use roadstead_metadata_client::{
     BUDGET, ClusterCommand, ClusterId, ClusterOutcome, Command, ConfigFingerprint, JoinError,
     Lease, LeaseHooks, LeaseKeeper, Metadata, NodeDescription, Outcome, RemoteMetadata,
     RemoteOptions, SecretsHook, boot_clock,
 };
-use roadstead_registry::Backend;
 use roadstead_storage_driver::claim::{Claim, Claimant, ClaimedDriver, Liveness};
 use roadstead_storage_driver::{Driver, Put, StoreError, StorePath};
 use roadstead_telemetry::metrics::LeaseStatus;

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
+use roadstead_api::health::{file, storage, tcp};
+use roadstead_api::{HealthCheck, HealthProbe};
 use roadstead_config::{CheckSchedule, HealthSettings, HttpCheck};
 use roadstead_http_client::{Client, ClientOptions, ServerUrl, TlsTrust};
-use roadstead_registry::health::{HealthCheck, HealthProbe, file, storage, tcp};
 use roadstead_storage_driver::Driver;
 
 /// The configured health checks.

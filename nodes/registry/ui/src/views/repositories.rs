@@ -71,7 +71,7 @@ pub struct RepositoriesView<'a> {
 }
 
 impl Amount {
-    pub(crate) fn text(self) -> String {
+    pub fn text(self) -> String {
         let more = if self.more { "+" } else { "" };
         format!("{}{more}", format::number(self.counted))
     }

@@ -1,17 +1,10 @@
 //! Quotas and the largest repositories.
 
 use askama::Template;
+use roadstead_content::QuotaStatus;
 use roadstead_oci::Name;
 
 use crate::frame::Frame;
-
-#[derive(Debug)]
-pub struct QuotaRow {
-    pub prefix: String,
-    /// `None` until the registry has counted it.
-    pub used: Option<u64>,
-    pub limit: u64,
-}
 
 #[derive(Debug)]
 pub struct UsageRow {
@@ -27,6 +20,6 @@ pub struct UsageView<'a> {
     pub frame: &'a Frame,
     /// `None` until the registry has counted it.
     pub total: Option<u64>,
-    pub quotas: Vec<QuotaRow>,
+    pub quotas: Vec<QuotaStatus>,
     pub largest: Vec<UsageRow>,
 }

@@ -188,13 +188,13 @@ fn the_space_of_mirrors_is_shown_or_explained() {
         let reported = vec![("meta-1".to_owned(), Ok(status(1, Some(1))))];
         ClusterReport::new(reported, Some(nodes())).with_mirrors(mirrors)
     };
-    let mirror = roadstead_registry::MirrorSpaceStatus {
+    let mirror = roadstead_mirror::MirrorSpaceStatus {
         mirror: "docker.io".to_owned(),
         upstream: "https://registry-1.docker.io".to_owned(),
         images: 12,
         bytes: 1_234_567_890,
         limit: None,
-        traffic: roadstead_registry::MirrorTraffic::default(),
+        traffic: roadstead_mirror::MirrorTraffic::default(),
         unmanaged: Vec::new(),
         evicted_images: 0,
         evicted_bytes: 0,

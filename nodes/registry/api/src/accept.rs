@@ -1,0 +1,58 @@
+//! Docker's manifest lists for clients that accept only single images: such a client gets the image for linux/amd64,
+//! the only platform before there were lists.
+
+use http::header;
+use roadstead_content::StoredManifest;
+use roadstead_oci::{Digest, Manifest, MediaType, Platform, Reference, Shape, essence};
+
+use crate::request::ApiRequest;
+
+const ARCHITECTURE: &str = "amd64";
+const SYSTEM: &str = "linux";
+
+/// The response in place of a stored manifest.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Substitute {
+    Nothing,
+    Image(Digest),
+    /// The list has no image for that platform.
+    NoImage,
+}
+
+/// Chooses like the CNCF registry, if `Accept` names docker's images and not its lists. A client that names neither
+/// gets the stored manifest.
+pub(crate) fn substitute_for(
+    request: &ApiRequest,
+    reference: &Reference,
+    stored: &StoredManifest,
+) -> Substitute {
+    let is_list = stored.media_type == MediaType::DockerList.as_str();
+    if !is_list || matches!(reference, Reference::Digest(_)) {
+        return Substitute::Nothing;
+    }
+    let values = request.headers.get_all(header::ACCEPT).iter();
+    let accepted: Vec<MediaType> = values
+        .filter_map(|value| value.to_str().ok())
+        .flat_map(|value| value.split(','))
+        .filter_map(|one| MediaType::of_manifest(essence(one)))
+        .collect();
+    if !accepted.contains(&MediaType::DockerManifest) || accepted.contains(&MediaType::DockerList) {
+        return Substitute::Nothing;
+    }
+    image_of(&stored.content)
+}
+
+fn image_of(list: &[u8]) -> Substitute {
+    let Ok(Manifest {
+        shape: Shape::Index { manifests },
+        ..
+    }) = Manifest::parse(list, None)
+    else {
+        return Substitute::Nothing;
+    };
+    let is_for_all =
+        |platform: &Platform| platform.architecture == ARCHITECTURE && platform.os == SYSTEM;
+    let mut images = manifests.into_iter();
+    let image = images.find(|image| image.platform.as_ref().is_some_and(is_for_all));
+    image.map_or(Substitute::NoImage, |image| Substitute::Image(image.digest))
+}

@@ -1,0 +1,181 @@
+//! `/v2/<name>/blobs/<digest>`.
+
+use axum::body::Body;
+use http::{Method, Response, StatusCode, header};
+use roadstead_content::{FoundBlob, RegistryError};
+use roadstead_http_server::FileBody;
+use roadstead_oci::{ByteRange, ErrorCode, Name};
+use roadstead_storage_driver::{OpenFile, UrlMethod};
+
+use crate::error::{ErrorResponse, HandlerResult, valid_digest, valid_name};
+use crate::multipart_ranges::MultipartRanges;
+use crate::request::{ApiRequest, etag_matches};
+use crate::responses::{CONTENT_DIGEST, empty, set, set_digest, set_shared, with_content};
+use crate::route::RawName;
+use crate::state::Api;
+
+/// The content of a digest never changes: a year, as in the CNCF registry.
+const ONE_YEAR: &str = "max-age=31536000";
+
+const BLOB_TYPE: &str = "application/octet-stream";
+
+pub(crate) async fn answer(
+    api: &Api,
+    request: &ApiRequest,
+    name: &RawName,
+    digest: &str,
+) -> HandlerResult {
+    let (name, digest) = (valid_name(name)?, valid_digest(digest)?);
+    if request.method == Method::DELETE {
+        Box::pin(
+            api.registry
+                .content
+                .manifests
+                .check_deletable(name, &digest),
+        )
+        .await?;
+        Box::pin(api.registry.content.blobs.delete(name, &digest)).await?;
+        api.notify_digest_deleted(request, name, &digest).await;
+        return Ok(empty(StatusCode::ACCEPTED));
+    }
+    get(api, request, name, &digest).await
+}
+
+async fn get(
+    api: &Api,
+    request: &ApiRequest,
+    name: &Name,
+    digest: &roadstead_oci::Digest,
+) -> HandlerResult {
+    let text = digest.as_str();
+    let found = find(api, request, name, digest).await?;
+    let mut response = if etag_matches(request, text) {
+        empty(StatusCode::NOT_MODIFIED)
+    } else {
+        let size = found.size;
+        let fetch = if request.is_head() {
+            UrlMethod::Head
+        } else {
+            UrlMethod::Get
+        };
+        let range = match requested_range(request, text, size) {
+            // A blob that arrives has one reader for each client.
+            ByteRange::Parts(_) if !found.is_stored() => ByteRange::Whole,
+            range => range,
+        };
+        // Buckets do not serve several ranges.
+        let is_redirected = found.is_stored() && !matches!(range, ByteRange::Parts(_));
+        if is_redirected
+            && let Some(url) = api
+                .registry
+                .content
+                .blobs
+                .redirect_url(&found.digest, fetch)
+                .await?
+        {
+            api.notify_blob_pulled(request, name, digest, size);
+            return Ok(redirect(url, text));
+        }
+        let response = if let ByteRange::Parts(parts) = range {
+            let stored = api.registry.content.blobs.stored_at(&found.digest);
+            let answer = MultipartRanges::new(&found.digest, size, parts);
+            answer.answer(api.registry.content.blobs.open(name, found).await?, stored)
+        } else {
+            let opened = if request.is_head() {
+                None
+            } else {
+                Some(api.registry.content.blobs.open(name, found).await?)
+            };
+            content(range, size, opened)?
+        };
+        api.notify_blob_pulled(request, name, digest, size);
+        response
+    };
+    set_shared(&mut response, header::CACHE_CONTROL, ONE_YEAR);
+    set_digest(&mut response, digest);
+    Ok(response)
+}
+
+async fn find(
+    api: &Api,
+    request: &ApiRequest,
+    name: &Name,
+    digest: &roadstead_oci::Digest,
+) -> Result<FoundBlob, RegistryError> {
+    match &request.mirrored {
+        Some(mirrored) if request.is_head() => {
+            Box::pin(mirrored.repository.describe_blob(digest)).await
+        }
+        Some(mirrored) => Box::pin(mirrored.repository.blob(digest)).await,
+        None if request.is_head() => api.registry.content.blobs.confirm(name, digest).await,
+        None => api.registry.content.blobs.find(name, digest).await,
+    }
+}
+
+/// Redirects to the store, also for ranges. The URL expires, so the response must not be cached.
+fn redirect(url: String, digest: &str) -> Response<Body> {
+    let mut response = empty(StatusCode::TEMPORARY_REDIRECT);
+    set(&mut response, header::LOCATION, url);
+    set(&mut response, header::CACHE_CONTROL, "no-store");
+    set(&mut response, CONTENT_DIGEST, digest);
+    response
+}
+
+fn content(range: ByteRange, size: u64, opened: Option<OpenFile>) -> HandlerResult {
+    let (status, range) = match range {
+        ByteRange::Whole | ByteRange::Parts(_) => (StatusCode::OK, 0..size),
+        ByteRange::Part(range) => (StatusCode::PARTIAL_CONTENT, range),
+        ByteRange::Unsatisfiable => {
+            return Err(ErrorResponse::new(
+                ErrorCode::RangeInvalid,
+                format!("the blob has {size} bytes"),
+            )
+            .with_header(header::CONTENT_RANGE, format!("bytes */{size}")));
+        }
+    };
+    let length = range.end - range.start;
+    let mut response = match opened {
+        Some(opened) if !range.is_empty() => streamed(opened, range.clone()),
+        _ => with_content(Body::empty(), BLOB_TYPE.into(), length),
+    };
+    *response.status_mut() = status;
+    if status == StatusCode::PARTIAL_CONTENT {
+        let last = range.end.saturating_sub(1);
+        set(
+            &mut response,
+            header::CONTENT_RANGE,
+            format!("bytes {}-{last}/{size}", range.start),
+        );
+    }
+    set_shared(&mut response, header::ACCEPT_RANGES, "bytes");
+    Ok(response)
+}
+
+/// Below this size, sending head and bytes in one call costs less than avoiding the copy.
+const SENDFILE_ABOVE: u64 = 32 * 1024;
+
+fn streamed(opened: OpenFile, range: std::ops::Range<u64>) -> Response<Body> {
+    let file = opened.object.file();
+    let file = file.filter(|_| range.end - range.start > SENDFILE_ABOVE);
+    let body = Body::from_stream(opened.object.read(range.clone()));
+    let mut response = with_content(body, BLOB_TYPE.into(), range.end - range.start);
+    if let Some(file) = file {
+        response.extensions_mut().insert(FileBody::new(file, range));
+    }
+    response
+}
+
+/// Only GET has ranges; with `If-Range`, only if the client has a part of the same content.
+fn requested_range(request: &ApiRequest, digest: &str, size: u64) -> ByteRange {
+    let Some(range) = request.header(header::RANGE) else {
+        return ByteRange::Whole;
+    };
+    let same = request
+        .header(header::IF_RANGE)
+        .is_none_or(|etag| etag.trim() == format!("\"{digest}\""));
+    if request.is_head() || !same {
+        ByteRange::Whole
+    } else {
+        ByteRange::parse(range, size)
+    }
+}

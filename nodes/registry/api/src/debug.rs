@@ -1,0 +1,185 @@
+//! The debug address (`http.debug.addr`): for operators only, since it needs no login.
+//!
+//! ```text
+//! GET  /debug/health              200 {} or 503 with the failing checks
+//! POST /debug/health/down, /up    takes the node out of service, and back
+//! GET  /debug/vars                variables as JSON
+//! GET  /debug/readonly            whether pushes and deletions are refused
+//! POST /debug/readonly/on, /off   refuses them, or accepts them again
+//! GET  /debug/collect             progress of the garbage collection
+//! POST /debug/collect/start       starts one; ?untagged=true
+//! POST /debug/collect/cancel      cancels it
+//! GET  /metrics                   metrics for Prometheus, at the configured path
+//! ```
+
+mod collection;
+
+use std::fmt;
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::extract::{Request, State};
+use axum::routing::{get, post};
+use http::{HeaderValue, Method, Response, StatusCode, header};
+use serde_json::{Value, json};
+
+use crate::health::Health;
+use crate::registry::Registry;
+use crate::responses::{json as json_answer, page_not_found, set};
+
+/// The services of the debug address.
+#[derive(Clone)]
+pub struct Debug {
+    pub registry: Arc<Registry>,
+    pub health: Health,
+    /// The path of the metrics, and the function that renders them.
+    pub metrics: Option<(String, MetricsText)>,
+    pub vars: DebugVars,
+}
+
+/// Renders metrics for a request.
+pub type MetricsText = Arc<dyn Fn() -> String + Send + Sync>;
+
+/// Collects the variables for a request.
+pub type DebugVars = Arc<dyn Fn() -> Value + Send + Sync>;
+
+impl fmt::Debug for Debug {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Debug").finish_non_exhaustive()
+    }
+}
+
+/// The debug address as an HTTP service.
+pub fn debug_router(debug: Debug) -> axum::Router {
+    axum::Router::new()
+        .route("/debug/health", get(health))
+        .route("/debug/health/down", post(down))
+        .route("/debug/health/up", post(up))
+        .route("/debug/vars", get(vars))
+        .route("/debug/readonly", get(read_only))
+        .route("/debug/readonly/on", post(read_only_on))
+        .route("/debug/readonly/off", post(read_only_off))
+        .route("/debug/collect", get(collection::state))
+        .route("/debug/collect/start", post(collection::start))
+        .route("/debug/collect/cancel", post(collection::end))
+        .fallback(metrics)
+        .with_state(debug)
+}
+
+/// The state of a process that is not a registry.
+#[derive(Clone)]
+pub struct ProcessStatus {
+    /// Renders `/metrics`.
+    pub metrics: MetricsText,
+    /// Reports at `/readyz` why the process is not ready.
+    pub problem: ReadinessProblem,
+}
+
+/// Returns the reason why a process is not ready.
+pub type ReadinessProblem = Arc<dyn Fn() -> Option<String> + Send + Sync>;
+
+impl fmt::Debug for ProcessStatus {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ProcessStatus").finish_non_exhaustive()
+    }
+}
+
+/// `/metrics`, `/livez` and `/readyz` of a process that is not a registry.
+pub fn status_router(status: ProcessStatus) -> axum::Router {
+    axum::Router::new()
+        .route("/livez", get(|| async { Response::new(Body::empty()) }))
+        .route("/readyz", get(ready))
+        .route(
+            "/metrics",
+            get(
+                |State(status): State<ProcessStatus>| async move { exposition((status.metrics)()) },
+            ),
+        )
+        .fallback(|| async { page_not_found() })
+        .with_state(status)
+}
+
+async fn ready(State(status): State<ProcessStatus>) -> Response<Body> {
+    let problem = (status.problem)();
+    let mut response = json_answer(&match &problem {
+        Some(problem) => json!({ "metadata": problem }),
+        None => json!({}),
+    });
+    if problem.is_some() {
+        *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
+    }
+    response
+}
+
+/// Serves the metrics at the configured path.
+async fn metrics(State(debug): State<Debug>, request: Request) -> Response<Body> {
+    match &debug.metrics {
+        Some((path, text)) if path == request.uri().path() => match *request.method() {
+            Method::GET | Method::HEAD => exposition(text()),
+            _ => method_not_allowed(),
+        },
+        _ => page_not_found(),
+    }
+}
+
+fn method_not_allowed() -> Response<Body> {
+    let mut response = Response::new(Body::empty());
+    *response.status_mut() = StatusCode::METHOD_NOT_ALLOWED;
+    let allowed = HeaderValue::from_static("GET,HEAD");
+    response.headers_mut().insert(header::ALLOW, allowed);
+    response
+}
+
+async fn health(State(debug): State<Debug>) -> Response<Body> {
+    let failures = debug.health.failures();
+    let mut response = json_answer(&failures);
+    if !failures.is_empty() {
+        *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
+    }
+    response
+}
+
+async fn down(State(debug): State<Debug>) -> Response<Body> {
+    tracing::warn!("taken out of service by an operator (/debug/health/down)");
+    debug.health.down();
+    Response::new(Body::empty())
+}
+
+async fn up(State(debug): State<Debug>) -> Response<Body> {
+    tracing::warn!("back in service by an operator (/debug/health/up)");
+    debug.health.up();
+    Response::new(Body::empty())
+}
+
+async fn vars(State(debug): State<Debug>) -> Response<Body> {
+    json_answer(&(debug.vars)())
+}
+
+async fn read_only(State(debug): State<Debug>) -> Response<Body> {
+    json_answer(&json!({ "readonly": debug.registry.content.backend.is_read_only() }))
+}
+
+async fn read_only_on(State(debug): State<Debug>) -> Response<Body> {
+    tracing::warn!("registry is now read-only (/debug/readonly/on)");
+    debug.registry.content.backend.set_read_only(true);
+    read_only(State(debug)).await
+}
+
+async fn read_only_off(State(debug): State<Debug>) -> Response<Body> {
+    if debug.registry.config().storage.read_only {
+        let why = "storage.maintenance.readonly makes the storage read-only: change it and restart";
+        let mut response = json_answer(&json!({ "readonly": true, "error": why }));
+        *response.status_mut() = StatusCode::CONFLICT;
+        return response;
+    }
+    tracing::warn!("registry accepts pushes and deletions again (/debug/readonly/off)");
+    debug.registry.content.backend.set_read_only(false);
+    read_only(State(debug)).await
+}
+
+fn exposition(text: String) -> Response<Body> {
+    let mut response = Response::new(Body::from(text));
+    let media_type = "text/plain; version=0.0.4; charset=utf-8";
+    set(&mut response, header::CONTENT_TYPE, media_type);
+    response
+}

@@ -1,0 +1,129 @@
+//! Starting, watching and cancelling a garbage collection at the debug address.
+//!
+//! Only a process on this machine may start or cancel one: the address has no login, and a removal is final. Commands
+//! go through the store, so that any node accepts them, and the leading node answers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::{Request, State};
+use http::{Response, StatusCode, header};
+use roadstead_http_server::ConnectionInfo;
+use roadstead_jobs::{StoreRequest, StoreRequestError, request_cancellation};
+use roadstead_metadata_client::{CollectionRun, CollectionState, Timestamp, Unavailable};
+use serde_json::{Value, json};
+
+use super::Debug;
+use crate::query::Query;
+use crate::responses::json as json_answer;
+
+/// The progress, as recorded by the metadata service.
+pub(super) async fn state(State(debug): State<Debug>) -> Response<Body> {
+    let registry = &debug.registry;
+    let asked = async {
+        let collection = registry
+            .content
+            .backend
+            .metadata
+            .collection(None, Duration::ZERO)
+            .await?;
+        let now = registry.content.backend.metadata.now().await?;
+        let collection = collection.unwrap_or_default();
+        Ok::<_, Unavailable>(document(&collection, now))
+    };
+    match asked.await {
+        Ok(document) => json_answer(&document),
+        Err(error) => collection_response(StatusCode::SERVICE_UNAVAILABLE, &error.to_string()),
+    }
+}
+
+fn document(collection: &CollectionState, now: Timestamp) -> Value {
+    let phase = match collection.run() {
+        None => "none",
+        Some(run) if !run.reaping().is_empty() => "removes",
+        Some(_) => "waits",
+    };
+    let left = |run: &CollectionRun| {
+        let ripe = run.reap_after()?;
+        Some(ripe.0.saturating_sub(now.0).div_ceil(1000))
+    };
+    json!({
+        "phase": phase,
+        "condemned": collection.run().map_or(0, |run| run.condemned().len()),
+        "removing": collection.run().map_or(0, |run| run.reaping().len()),
+        "awaited_nodes": collection.run().map_or(0, |run| run.awaited().len()),
+        "seconds_left": collection.run().and_then(left),
+    })
+}
+
+/// `?untagged=true` also removes manifests without a tag.
+pub(super) async fn start(State(debug): State<Debug>, request: Request) -> Response<Body> {
+    if let Some(refused) = refuse(&debug, &request) {
+        return refused;
+    }
+    if let Some(refusal) = debug.registry.config().doubts.collection() {
+        return collection_response(StatusCode::CONFLICT, &refusal);
+    }
+    let query = Query::parse(request.uri().query().unwrap_or_default());
+    let untagged = query.get("untagged") == Some("true");
+    tracing::warn!(
+        untagged,
+        "garbage collection requested (/debug/collect/start)"
+    );
+    let store = Arc::clone(&debug.registry.content.backend.store);
+    match StoreRequest::send(store, false, untagged).await {
+        Ok(_asked) => collection_response(StatusCode::ACCEPTED, "is asked for"),
+        Err(error) => error_response(&error),
+    }
+}
+
+pub(super) async fn end(State(debug): State<Debug>, request: Request) -> Response<Body> {
+    if let Some(refused) = refuse(&debug, &request) {
+        return refused;
+    }
+    tracing::warn!("cancellation of the garbage collection requested (/debug/collect/cancel)");
+    match request_cancellation(&*debug.registry.content.backend.store).await {
+        Ok(()) => collection_response(StatusCode::ACCEPTED, "is to end"),
+        Err(error) => error_response(&error),
+    }
+}
+
+fn error_response(error: &StoreRequestError) -> Response<Body> {
+    let status = match error {
+        StoreRequestError::Conflict => StatusCode::CONFLICT,
+        StoreRequestError::Store(_)
+        | StoreRequestError::NoResponse
+        | StoreRequestError::Interrupted => StatusCode::SERVICE_UNAVAILABLE,
+    };
+    collection_response(status, &error.to_string())
+}
+
+/// Refuses requests of other machines and of browsers.
+fn refuse(debug: &Debug, request: &Request) -> Option<Response<Body>> {
+    let is_local = match request.extensions().get::<ConnectionInfo>() {
+        Some(ConnectionInfo {
+            address: Some(address),
+            ..
+        }) => address.ip().to_canonical().is_loopback(),
+        Some(ConnectionInfo { address: None, .. }) => true,
+        None => false,
+    };
+    if !is_local || request.headers().contains_key(header::ORIGIN) {
+        let only = "only processes on this machine may start or cancel it";
+        return Some(collection_response(StatusCode::FORBIDDEN, only));
+    }
+    if debug.registry.config().storage.read_only {
+        return Some(collection_response(
+            StatusCode::CONFLICT,
+            "the storage is read-only",
+        ));
+    }
+    None
+}
+
+fn collection_response(status: StatusCode, collection: &str) -> Response<Body> {
+    let mut response = json_answer(&json!({ "collection": collection }));
+    *response.status_mut() = status;
+    response
+}

@@ -1,0 +1,230 @@
+//! The path of a request: parse, authorize, call a handler, respond.
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::extract::Request;
+use http::{HeaderValue, Method, Response};
+use roadstead_config::ProbeMode;
+use roadstead_content::client;
+use roadstead_http_server::body::Body as Incoming;
+use roadstead_http_server::{GATEWAY_REPORT, GatewayReport};
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+
+use crate::error::ErrorResponse;
+use crate::request::ApiRequest;
+use crate::request_log::RequestLog;
+use crate::route::{ApiEndpoint, PathMatch};
+use crate::state::{Api, HttpOptions};
+use crate::{
+    authorize, blobs, error, listings, login, manifests, mirror, probes, referrers, responses,
+    uploads, web_ui,
+};
+
+const API_VERSION: http::HeaderName =
+    http::HeaderName::from_static("docker-distribution-api-version");
+
+/// Parses a request, responds to it and logs it.
+pub(crate) async fn answer(api: Arc<Api>, request: Request) -> Response<Body> {
+    let has_host = roadstead_http_server::names_its_host(&request);
+    let HttpOptions {
+        receipts,
+        telemetry,
+        ..
+    } = &api.options;
+    let (mut request, body) =
+        ApiRequest::parse(api.registry.config(), receipts.as_ref(), telemetry, request);
+    let path = match &request.clean_path {
+        Some(path) => PathMatch::CleanRedirect(path.clone()),
+        None => PathMatch::parse(&request.path),
+    };
+    let path = mirror::route(&api, &mut request, path);
+    let namespace = mirror::namespace(&request);
+    let request_log = RequestLog::open(&api, &request, &path);
+    let mut response = if has_host {
+        let responding = std::pin::pin!(respond(&api, request, path, body));
+        tracing::Instrument::instrument(responding, request_log.span()).await
+    } else {
+        responses::no_host()
+    };
+    if let Some(namespace) = namespace {
+        mirror::answer_for(&namespace, &mut response);
+    }
+    add_common_headers(&api, &mut response);
+    request_log.attach_to(response)
+}
+
+/// The path of a request to its handler.
+async fn respond(
+    api: &Arc<Api>,
+    mut request: ApiRequest,
+    path: PathMatch,
+    body: Incoming,
+) -> Response<Body> {
+    record_gateway(api, &request, &path);
+    if api.is_out_of_service(&path) {
+        return error::unhealthy();
+    }
+    if let PathMatch::CleanRedirect(path) = &path {
+        return responses::moved(&request, path);
+    }
+    if let PathMatch::Endpoint(endpoint) = &path
+        && request.is_preflight()
+    {
+        return responses::options(endpoint.methods());
+    }
+    if login::is_asked(api, &request) {
+        return Box::pin(login::answer(api, request, body)).await;
+    }
+    if let Err(denied) = authorize::admit(api, &mut request, &path).await {
+        return denied.into_response();
+    }
+    let endpoint = match path {
+        PathMatch::Endpoint(endpoint) => endpoint,
+        PathMatch::SlashRedirect(path) => {
+            let prefix = request.prefix.trim_end_matches('/');
+            return responses::moved(&request, &format!("{prefix}{path}"));
+        }
+        PathMatch::CleanRedirect(path) => return responses::moved(&request, &path),
+        PathMatch::UnknownNamespace(namespace) => return mirror::unknown_namespace(&namespace),
+        PathMatch::NotFound => return responses::page_not_found(),
+    };
+    if let Some(refused) = refuse(api, &request, &endpoint) {
+        return refused;
+    }
+    if let Some(refused) = mirror::refuse(api, &request, &endpoint).await {
+        return refused.into_response();
+    }
+    if endpoint.is_list() && request.is_read() {
+        let client = request.other_end.address;
+        let listing = Box::pin(handle(api, request, endpoint, body));
+        let listed = client::while_connected(client, listing).await;
+        return listed.unwrap_or_else(responses::client_closed);
+    }
+    if request.is_read() || endpoint.answers_every_method() {
+        return handle(api, request, endpoint, body).await;
+    }
+    write(api, request, endpoint, body).await
+}
+
+/// Gateways report their state with each health check.
+fn record_gateway(api: &Api, request: &ApiRequest, path: &PathMatch) {
+    if matches!(path, PathMatch::Endpoint(ApiEndpoint::Base))
+        && let Some(key) = &api.options.receipts
+        && let Some(value) = request.headers.get(GATEWAY_REPORT)
+        && let Some(report) = GatewayReport::read(value, key, api.options.telemetry.now())
+    {
+        api.gateways.record(report);
+    }
+}
+
+impl Api {
+    /// Whether a failing health check refuses the request, as in the CNCF registry.
+    fn is_out_of_service(&self, path: &PathMatch) -> bool {
+        let is_probe = matches!(path, PathMatch::Endpoint(endpoint) if endpoint.is_probe());
+        self.registry.config().probes.requests == ProbeMode::Health
+            && !is_probe
+            && !self.options.health.is_healthy()
+    }
+}
+
+/// Refuses a request whose method the endpoint lacks, or that this node may not carry out now.
+fn refuse(api: &Api, request: &ApiRequest, endpoint: &ApiEndpoint) -> Option<Response<Body>> {
+    if endpoint.answers_every_method() {
+        return None;
+    }
+    let allowed = endpoint.methods();
+    if request.method == Method::OPTIONS {
+        return Some(responses::options(allowed));
+    }
+    if !allowed.contains(&request.method) {
+        return Some(responses::method_not_allowed(allowed));
+    }
+    if endpoint.admits_itself() {
+        return None;
+    }
+    if !request.is_read() && api.registry.content.backend.is_read_only() {
+        return Some(error::read_only());
+    }
+    // Only the metadata service knows the offset of an upload.
+    let needs_lease = !request.is_read() || matches!(endpoint, ApiEndpoint::Upload { .. });
+    (needs_lease && !api.registry.content.backend.lease.is_held()).then(error::no_lease)
+}
+
+/// Runs a write to its end even if the client leaves, so that the handler releases what it holds.
+async fn write(
+    api: &Arc<Api>,
+    request: ApiRequest,
+    endpoint: ApiEndpoint,
+    body: Incoming,
+) -> Response<Body> {
+    let left = CancellationToken::new();
+    let _until_answered = left.clone().drop_guard();
+    let written = spawn_write(Arc::clone(api), request, endpoint, body, left).await;
+    written.unwrap_or_else(|error| {
+        tracing::error!(%error, "a request handler failed");
+        error::internal()
+    })
+}
+
+/// `left` is cancelled when the client leaves.
+fn spawn_write(
+    api: Arc<Api>,
+    request: ApiRequest,
+    endpoint: ApiEndpoint,
+    body: Incoming,
+    left: CancellationToken,
+) -> JoinHandle<Response<Body>> {
+    let tracker = api.registry.content.backend.background.clone();
+    let work = async move { handle(&api, request, endpoint, body).await };
+    let work = client::with_client(left, work);
+    tracker.spawn(tracing::Instrument::instrument(
+        work,
+        tracing::Span::current(),
+    ))
+}
+
+/// The handler of each endpoint. They are boxed, or each request would copy the state of the largest.
+async fn handle(
+    api: &Arc<Api>,
+    request: ApiRequest,
+    endpoint: ApiEndpoint,
+    body: Incoming,
+) -> Response<Body> {
+    let answered = match endpoint {
+        ApiEndpoint::Root => Ok(probes::root(api)),
+        ApiEndpoint::Live => Ok(probes::live()),
+        ApiEndpoint::Ready => Ok(probes::ready(api).await),
+        ApiEndpoint::Page { path } => Ok(Box::pin(web_ui::answer(api, request, &path, body)).await),
+        ApiEndpoint::Base => Ok(probes::base()),
+        ApiEndpoint::Catalog => Box::pin(listings::catalog(api, &request)).await,
+        ApiEndpoint::Tags { name } => Box::pin(listings::tags(api, &request, &name)).await,
+        ApiEndpoint::Referrers { name, digest } => {
+            Box::pin(referrers::list(api, &request, &name, &digest)).await
+        }
+        ApiEndpoint::Manifest { name, reference } => {
+            Box::pin(manifests::answer(api, &request, &name, &reference, body)).await
+        }
+        ApiEndpoint::Blob { name, digest } => {
+            Box::pin(blobs::answer(api, &request, &name, &digest)).await
+        }
+        ApiEndpoint::Uploads { name } => Box::pin(uploads::open(api, &request, &name, body)).await,
+        ApiEndpoint::Upload { name, id } => {
+            Box::pin(uploads::answer(api, &request, &name, &id, body)).await
+        }
+    };
+    answered.unwrap_or_else(ErrorResponse::into_response)
+}
+
+/// Headers of every response.
+fn add_common_headers(api: &Api, response: &mut Response<Body>) {
+    let headers = response.headers_mut();
+    headers.insert(
+        API_VERSION,
+        const { HeaderValue::from_static("registry/2.0") },
+    );
+    for (name, value) in &api.options.headers {
+        headers.append(name, value.clone());
+    }
+}

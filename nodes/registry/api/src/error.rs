@@ -1,0 +1,280 @@
+//! Errors as HTTP responses: the only place that chooses their status and code.
+
+use axum::body::Body;
+use http::{HeaderName, Response, StatusCode, header};
+use roadstead_content::{Missing, RegistryError};
+use roadstead_http_server::body::BodyError;
+use roadstead_oci::{Digest, ErrorCode, ErrorDocument, ErrorEntry, Name};
+use roadstead_storage_driver::StoreError;
+use roadstead_upstream::PullError;
+use serde_json::{Value, json};
+
+use crate::responses::{json as json_answer, set};
+use crate::route::RawName;
+
+/// The status that nginx logs for a client that closed the connection.
+pub(crate) const CLIENT_CLOSED: u16 = 499;
+
+/// Seconds after which a client may repeat a request that failed through no fault of its own.
+const RETRY_AFTER: &str = "5";
+
+/// Seconds for which a mirrored registry refuses pulls, if it does not say.
+const LIMITED_FOR: u64 = 60;
+
+/// A response with errors.
+#[derive(Debug)]
+pub(crate) struct ErrorResponse {
+    status: u16,
+    entries: Vec<ErrorEntry>,
+    headers: Vec<(HeaderName, String)>,
+    /// Only for the log.
+    missing: Option<Missing>,
+}
+
+impl ErrorResponse {
+    pub(crate) fn new(code: ErrorCode, detail: impl Into<Value>) -> Self {
+        Self {
+            status: code.status(),
+            entries: vec![ErrorEntry::new(code, detail)],
+            headers: Vec::new(),
+            missing: None,
+        }
+    }
+
+    pub(crate) fn with_status(self, status: StatusCode) -> Self {
+        Self {
+            status: status.as_u16(),
+            ..self
+        }
+    }
+
+    /// Replaces the code's message. docker shows that, and not the detail.
+    pub(crate) fn with_message(self, message: &str) -> Self {
+        let entries = self.entries.into_iter();
+        Self {
+            entries: entries
+                .map(|entry| entry.with_message(message.to_owned()))
+                .collect(),
+            ..self
+        }
+    }
+
+    fn with_missing(mut self, missing: Missing) -> Self {
+        self.missing = Some(missing);
+        match missing {
+            Missing::Damaged => self.with_message(missing.explanation()),
+            _ => self,
+        }
+    }
+
+    pub(crate) fn with_header(mut self, name: HeaderName, value: impl Into<String>) -> Self {
+        self.headers.push((name, value.into()));
+        self
+    }
+
+    pub(crate) fn into_response(self) -> Response<Body> {
+        let status = StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        self.response(status)
+    }
+
+    fn response(self, status: StatusCode) -> Response<Body> {
+        let missing = self.missing;
+        let reported = self.entries.first();
+        let reported = reported.map(|entry| LoggedError::of(entry, missing));
+        let mut response = json_answer(&ErrorDocument {
+            errors: self.entries,
+        });
+        *response.status_mut() = status;
+        for (name, value) in self.headers {
+            set(&mut response, name, value);
+        }
+        if let Some(reported) = reported {
+            response.extensions_mut().insert(reported);
+        }
+        response
+    }
+}
+
+/// The first error of a response, for the log.
+#[derive(Debug, Clone)]
+pub(crate) struct LoggedError {
+    pub(crate) code: String,
+    pub(crate) message: String,
+    pub(crate) detail: Option<String>,
+    pub(crate) missing: Option<Missing>,
+}
+
+impl LoggedError {
+    fn of(entry: &ErrorEntry, missing: Option<Missing>) -> Self {
+        // The spelling of the CNCF registry's log: `manifest unknown`.
+        let code = entry.code().to_ascii_lowercase().replace('_', " ");
+        let message = entry.message().to_owned();
+        let detail = match entry.detail() {
+            Value::Null => None,
+            Value::String(text) => Some(text.clone()),
+            other => Some(other.to_string()),
+        };
+        Self {
+            code,
+            message,
+            detail,
+            missing,
+        }
+    }
+}
+
+pub(crate) fn unsupported(why: &str) -> Response<Body> {
+    ErrorResponse::new(ErrorCode::Unsupported, why).response(StatusCode::METHOD_NOT_ALLOWED)
+}
+
+pub(crate) fn read_only() -> Response<Body> {
+    unsupported("the registry is read-only")
+}
+
+/// The response while a health check fails.
+pub(crate) fn unhealthy() -> Response<Body> {
+    let detail = "health check failed: please see /debug/health";
+    unavailable(detail).response(StatusCode::SERVICE_UNAVAILABLE)
+}
+
+/// Without a lease, other nodes may treat this one as gone.
+pub(crate) fn no_lease() -> Response<Body> {
+    let detail = "this node cannot reach the cluster's metadata service: try again";
+    unavailable(detail).response(StatusCode::SERVICE_UNAVAILABLE)
+}
+
+pub(crate) fn internal() -> Response<Body> {
+    ErrorResponse::new(ErrorCode::Unknown, Value::Null).response(StatusCode::INTERNAL_SERVER_ERROR)
+}
+
+impl From<RegistryError> for ErrorResponse {
+    fn from(error: RegistryError) -> Self {
+        let detail = error.to_string();
+        match error {
+            RegistryError::NameUnknown(name) => {
+                Self::new(ErrorCode::NameUnknown, json!({ "name": name.as_str() }))
+            }
+            RegistryError::ManifestUnknown { why, .. } => {
+                Self::new(ErrorCode::ManifestUnknown, detail).with_missing(why)
+            }
+            RegistryError::BlobUnknown { digest, why, .. } => {
+                Self::new(ErrorCode::BlobUnknown, digest.to_string()).with_missing(why)
+            }
+            RegistryError::UploadUnknown(why) => {
+                Self::new(ErrorCode::BlobUploadUnknown, detail).with_missing(why)
+            }
+            RegistryError::UploadInvalid(_) => Self::new(ErrorCode::BlobUploadInvalid, detail),
+            RegistryError::RangeInvalid { .. } => Self::new(ErrorCode::RangeInvalid, detail),
+            RegistryError::SizeInvalid => Self::new(ErrorCode::SizeInvalid, detail),
+            RegistryError::DigestInvalid(_) => Self::new(ErrorCode::DigestInvalid, detail),
+            RegistryError::ManifestInvalid(_) | RegistryError::ManifestRefused(_) => {
+                Self::new(ErrorCode::ManifestInvalid, detail)
+            }
+            RegistryError::ManifestTooLarge { .. } => Self::new(ErrorCode::ManifestInvalid, detail)
+                .with_status(StatusCode::PAYLOAD_TOO_LARGE),
+            RegistryError::ReferencesUnknown(digests) => Self::unknown_references(&digests),
+            RegistryError::ReferencesDamaged(digests) => {
+                Self::unknown_references(&digests).with_message(&detail)
+            }
+            RegistryError::TooManyTags { .. } => {
+                Self::new(ErrorCode::ManifestInvalid, detail).with_status(StatusCode::URI_TOO_LONG)
+            }
+            RegistryError::TagImmutable { tag, current, .. }
+            | RegistryError::TagRestorable { tag, current, .. } => {
+                let about = json!({ "tag": tag.as_str(), "digest": current.to_string() });
+                Self::new(ErrorCode::TagInvalid, about).with_message(&detail)
+            }
+            RegistryError::TagUndeletable { .. } => {
+                Self::new(ErrorCode::Denied, detail.clone()).with_message(&detail)
+            }
+            RegistryError::QuotaExceeded(_) => Self::new(ErrorCode::Denied, detail),
+            RegistryError::Unsupported(_) | RegistryError::SwitchedOff(_) => {
+                Self::new(ErrorCode::Unsupported, detail)
+            }
+            RegistryError::Body(BodyError::Aborted) => Self {
+                status: CLIENT_CLOSED,
+                ..Self::new(ErrorCode::BlobUploadInvalid, detail)
+            },
+            RegistryError::Body(BodyError::Idle(_)) => {
+                Self::new(ErrorCode::BlobUploadInvalid, detail)
+                    .with_status(StatusCode::REQUEST_TIMEOUT)
+            }
+            RegistryError::Upstream(error) => Self::upstream(&error),
+            RegistryError::Store(error) => Self::store(&error),
+            RegistryError::Metadata(_) | RegistryError::Busy(_) => unavailable(detail),
+        }
+    }
+}
+
+impl ErrorResponse {
+    fn unknown_references(digests: &[Digest]) -> Self {
+        let code = ErrorCode::ManifestBlobUnknown;
+        let entries = digests
+            .iter()
+            .map(|digest| ErrorEntry::new(code, json!({ "digest": digest.to_string() })));
+        Self {
+            status: code.status(),
+            entries: entries.collect(),
+            headers: Vec::new(),
+            missing: None,
+        }
+    }
+
+    /// Content that a mirror does not have. The log has the cause, which may name hosts that clients do not know.
+    fn upstream(error: &PullError) -> Self {
+        match error {
+            PullError::RateLimited { retry_after } => {
+                let seconds = retry_after.map_or(LIMITED_FOR, |wait| wait.as_secs().max(1));
+                let detail = "the mirrored registry limits the number of pulls";
+                Self::new(ErrorCode::TooManyRequests, detail)
+                    .with_header(header::RETRY_AFTER, seconds.to_string())
+            }
+            PullError::LoginRefused(_) => {
+                unavailable("the mirrored registry refuses the mirror's login")
+            }
+            PullError::Invalid(_) => unavailable("the mirrored registry sent wrong content"),
+            PullError::NotFound | PullError::Denied(_) | PullError::Unavailable(_) => {
+                unavailable("the mirrored registry is unavailable")
+            }
+        }
+    }
+
+    /// Tells clients what helps them to inform an operator; the log has the rest.
+    fn store(error: &StoreError) -> Self {
+        tracing::error!(%error, "a storage operation failed");
+        match error {
+            StoreError::Full(_) => unavailable("the registry's storage is full"),
+            StoreError::ReadOnly(_) => unavailable("the registry's storage is read-only"),
+            StoreError::Vanished => unavailable("the registry's storage has disappeared"),
+            StoreError::Fenced => unavailable("the node lost its lease during the request"),
+            StoreError::NotBegun => {
+                unavailable("the registry's storage was emptied during the request")
+            }
+            StoreError::Damaged => Self::new(
+                ErrorCode::BlobUploadUnknown,
+                "the upload's bytes are lost: push the blob again",
+            ),
+            StoreError::NotFound(_) | StoreError::TooLarge { .. } | StoreError::Io { .. } => {
+                unavailable("the registry's storage failed")
+            }
+        }
+    }
+}
+
+fn unavailable(detail: impl Into<Value>) -> ErrorResponse {
+    ErrorResponse::new(ErrorCode::Unavailable, detail).with_header(header::RETRY_AFTER, RETRY_AFTER)
+}
+
+/// An error becomes a response with its status and code.
+pub(crate) type HandlerResult = Result<Response<Body>, ErrorResponse>;
+
+pub(crate) fn valid_name(name: &RawName) -> Result<&Name, ErrorResponse> {
+    name.as_ref().map_err(|text| {
+        ErrorResponse::new(ErrorCode::NameInvalid, serde_json::json!({ "name": text }))
+    })
+}
+
+pub(crate) fn valid_digest(text: &str) -> Result<Digest, ErrorResponse> {
+    text.parse::<Digest>()
+        .map_err(|malformed| ErrorResponse::new(ErrorCode::DigestInvalid, malformed.to_string()))
+}

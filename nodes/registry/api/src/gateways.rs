@@ -1,0 +1,79 @@
+//! The gateways in front of this node, known by the reports in their health checks.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
+use roadstead_http_server::GatewayReport;
+use roadstead_ui::GatewayStatus;
+use tokio::time::Instant;
+
+/// Far more than a cluster has, also while all of them are replaced.
+const MAX_GATEWAYS: usize = 256;
+
+/// A gateway is silent after three intervals and this time, which a slow check may take.
+const GRACE: Duration = Duration::from_secs(5);
+
+/// Long enough for an operator to look after an alert. Replaced pods never return under their names.
+const SHOWN_FOR: Duration = Duration::from_mins(15);
+
+type GatewayReports = BTreeMap<String, (Instant, GatewayReport)>;
+
+#[derive(Debug, Default)]
+pub(crate) struct Gateways(Mutex<GatewayReports>);
+
+impl Gateways {
+    pub(crate) fn record(&self, report: GatewayReport) {
+        let mut reports = self.recent();
+        if reports.len() < MAX_GATEWAYS || reports.contains_key(&report.name) {
+            reports.insert(report.name.clone(), (Instant::now(), report));
+        }
+    }
+
+    pub(crate) fn states(&self) -> Vec<GatewayStatus> {
+        let status = |(heard, report): &(Instant, GatewayReport)| {
+            let overdue = report.interval.saturating_mul(3).saturating_add(GRACE);
+            GatewayStatus {
+                name: report.name.clone(),
+                version: report.version.clone(),
+                is_draining: report.is_draining,
+                healthy_nodes: report.healthy_nodes,
+                nodes: report.nodes,
+                silent: Some(heard.elapsed()).filter(|since| *since > overdue),
+            }
+        };
+        self.recent().values().map(status).collect()
+    }
+
+    fn recent(&self) -> MutexGuard<'_, GatewayReports> {
+        let mut reports = self.0.lock();
+        reports.retain(|_, (heard, _)| heard.elapsed() < SHOWN_FOR);
+        reports
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn gateways_are_bounded_become_silent_and_are_forgotten() {
+        let gateways = Gateways::default();
+        for n in 0..=MAX_GATEWAYS {
+            gateways.record(GatewayReport {
+                name: n.to_string(),
+                version: String::new(),
+                is_draining: false,
+                healthy_nodes: 1,
+                nodes: 1,
+                interval: Duration::from_secs(1),
+            });
+        }
+        assert_eq!(gateways.states().len(), MAX_GATEWAYS);
+        assert_eq!(gateways.states()[0].silent, None);
+        tokio::time::advance(GRACE * 2).await;
+        assert_eq!(gateways.states()[0].silent, Some(GRACE * 2));
+        tokio::time::advance(SHOWN_FOR).await;
+        assert!(gateways.states().is_empty());
+    }
+}

@@ -1,0 +1,46 @@
+//! The HTTP API of the distribution specification and of the CNCF registry, and the routes of the web UI.
+//!
+//! `dispatch` shows the path of a request. Handlers translate between HTTP and the features of a [`Registry`], which know
+//! nothing of HTTP.
+
+mod accept;
+mod audit;
+mod authorize;
+mod blobs;
+mod debug;
+mod dispatch;
+mod error;
+mod gateways;
+pub mod health;
+mod list_response;
+mod listings;
+mod location;
+mod login;
+mod manifest_body;
+mod manifests;
+mod mirror;
+mod multipart_ranges;
+mod notifier;
+mod probes;
+mod query;
+mod quota;
+mod referrers;
+mod registry;
+mod request;
+mod request_log;
+mod responses;
+mod route;
+mod service;
+mod state;
+mod telemetry;
+mod uploads;
+mod web_ui;
+
+pub use debug::{
+    Debug, DebugVars, MetricsText, ProcessStatus, ReadinessProblem, debug_router, status_router,
+};
+pub use health::{Health, HealthCheck, HealthProbe};
+pub use registry::Registry;
+pub use service::ApiService;
+pub use state::HttpOptions;
+pub use telemetry::RequestTelemetry;

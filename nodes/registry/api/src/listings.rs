@@ -1,0 +1,138 @@
+//! `/v2/_catalog` and `/v2/<name>/tags/list`.
+
+use axum::body::Body;
+use http::{Response, header};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use roadstead_content::Page;
+use roadstead_oci::{ErrorCode, Name, Tag};
+use serde::Serialize;
+use serde_json::json;
+
+use crate::error::{ErrorResponse, HandlerResult, valid_name};
+use crate::mirror::VisibleContent;
+use crate::request::ApiRequest;
+use crate::responses::set;
+use crate::route::RawName;
+use crate::state::Api;
+
+/// Default length of a page, as in the CNCF registry.
+const CATALOG_PAGE: usize = 100;
+
+/// Tags for a client that asks for all of them. A longer list has a link to the rest.
+const ALL_TAGS: usize = 100_000;
+
+/// Characters that need no encoding in a query value.
+const VALUE: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'~')
+    .remove(b':');
+
+const JSON: &str = "application/json";
+
+#[derive(Serialize)]
+struct CatalogDocument<'a> {
+    repositories: &'a [Name],
+}
+
+#[derive(Serialize)]
+struct TagsDocument<'a> {
+    name: &'a str,
+    tags: Vec<&'a str>,
+}
+
+pub(crate) async fn catalog(api: &Api, request: &ApiRequest) -> HandlerResult {
+    let maximum = api.registry.config().catalog_max_entries;
+    // A shorter page than requested has a link to the rest.
+    let limit = number(request)?.unwrap_or(CATALOG_PAGE).min(maximum);
+    let last = request.query.get("last").unwrap_or_default();
+    let page = match request.shown() {
+        Some(shown) => {
+            let shown = VisibleContent::new(api, request, shown);
+            api.registry
+                .content
+                .catalog
+                .list(last, limit, &shown)
+                .await?
+        }
+        None => Page::default(),
+    };
+    let last = page
+        .items
+        .last()
+        .filter(|_| page.more)
+        .map(ToString::to_string);
+    let repositories = CatalogDocument {
+        repositories: &page.items,
+    };
+    let mut response = api.lists.json(&repositories, JSON)?;
+    if let Some(last) = last {
+        link(
+            &mut response,
+            request,
+            &[("last", &last), ("n", &limit.to_string())],
+        );
+    }
+    Ok(response)
+}
+
+pub(crate) async fn tags(api: &Api, request: &ApiRequest, name: &RawName) -> HandlerResult {
+    let name = valid_name(name)?;
+    let maximum = api.registry.config().tags_max;
+    let asked = number(request)?;
+    let limit = asked.map_or(ALL_TAGS, |asked| asked.min(maximum));
+    let last = request.query.get("last");
+    let page = match &request.mirrored {
+        Some(mirrored) => mirrored.repository.tags(last, limit).await?,
+        None => api.registry.content.tags.list(name, last, limit).await?,
+    };
+    let last = page
+        .items
+        .last()
+        .filter(|_| page.more)
+        .map(ToString::to_string);
+    let tags = TagsDocument {
+        name: name.as_str(),
+        tags: page.items.iter().map(Tag::as_str).collect(),
+    };
+    let mut response = api.lists.json(&tags, JSON)?;
+    if let Some(last) = last {
+        let n = asked.map(|_| limit.to_string());
+        let pairs: Vec<(&str, &str)> = std::iter::once(("last", last.as_str()))
+            .chain(n.as_deref().map(|n| ("n", n)))
+            .collect();
+        link(&mut response, request, &pairs);
+    }
+    Ok(response)
+}
+
+/// The `n` parameter.
+pub(crate) fn number(request: &ApiRequest) -> Result<Option<usize>, ErrorResponse> {
+    let Some(text) = request.query.get("n").filter(|text| !text.is_empty()) else {
+        return Ok(None);
+    };
+    let digits = text.bytes().all(|b| b.is_ascii_digit());
+    let number = digits.then(|| text.parse().ok()).flatten();
+    number
+        .map(Some)
+        .ok_or_else(|| ErrorResponse::new(ErrorCode::PaginationNumberInvalid, json!({ "n": text })))
+}
+
+/// Links to the next page (RFC 8288), relative to the registry's host.
+pub(crate) fn link(response: &mut Response<Body>, request: &ApiRequest, query: &[(&str, &str)]) {
+    let prefix = request.prefix.trim_end_matches('/');
+    let namespace = request.query.get("ns").map(|namespace| ("ns", namespace));
+    let pairs: Vec<String> = query
+        .iter()
+        .copied()
+        .chain(namespace)
+        .map(|(key, value)| format!("{key}={}", utf8_percent_encode(value, VALUE)))
+        .collect();
+    let value = format!(
+        "<{prefix}{}?{}>; rel=\"next\"",
+        request.path,
+        pairs.join("&")
+    );
+    set(response, header::LINK, value);
+}

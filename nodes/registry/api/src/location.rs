@@ -1,0 +1,58 @@
+//! URLs of blobs, manifests and uploads.
+
+use roadstead_content::UploadSession;
+use roadstead_oci::{Digest, Name};
+
+use crate::request::ApiRequest;
+use crate::route::TOKEN_PATH;
+use crate::state::Api;
+
+pub(crate) fn of_blob(request: &ApiRequest, name: &Name, digest: &Digest) -> String {
+    at(request, &format!("{name}/blobs/{digest}"))
+}
+
+pub(crate) fn of_manifest(request: &ApiRequest, name: &Name, reference: &str) -> String {
+    at(request, &format!("{name}/manifests/{reference}"))
+}
+
+/// The URL at which the client continues an upload, with its signed state.
+pub(crate) fn of_upload(api: &Api, request: &ApiRequest, upload: &UploadSession) -> String {
+    let (name, id) = (&upload.origin.repository, upload.origin.session);
+    // Of the characters of padded base64url, only the equals sign has a meaning in a query.
+    let state = api
+        .registry
+        .content
+        .uploads
+        .sign(upload)
+        .replace('=', "%3D");
+    at(
+        request,
+        &format!("{name}/blobs/uploads/{id}?_state={state}"),
+    )
+}
+
+/// The URL of the token service. `None` if it is off, or if the client did not name a host.
+pub(crate) fn of_token_service(api: &Api, request: &ApiRequest) -> Option<String> {
+    api.options.authenticator.token_service()?;
+    let base = match (request.base.as_str(), &request.via.host) {
+        // `relativeurls`: a challenge cannot have a relative URL.
+        ("", Some(host)) => format!("{}://{host}", request.via.scheme),
+        ("", None) => return None,
+        (base, _) => base.to_owned(),
+    };
+    let prefix = request.prefix.trim_end_matches('/');
+    Some(format!("{base}{prefix}{TOKEN_PATH}"))
+}
+
+/// A URL for notifications: with scheme and host, even if clients get relative URLs.
+pub(crate) fn absolute_url(request: &ApiRequest, path: &str) -> String {
+    let base = match &request.via.host {
+        Some(host) if request.base.is_empty() => format!("{}://{host}", request.via.scheme),
+        _ => request.base.clone(),
+    };
+    format!("{base}{}v2/{path}", request.prefix)
+}
+
+fn at(request: &ApiRequest, path: &str) -> String {
+    format!("{}{}v2/{path}", request.base, request.prefix)
+}

@@ -1,0 +1,251 @@
+//! `/v2/<name>/manifests/<reference>`.
+
+use axum::body::Body;
+use http::{HeaderName, Method, StatusCode, header};
+use roadstead_config::DriverKind;
+use roadstead_content::{
+    ManifestBody, ManifestPush, Missing, RegistryError, StoredManifest, refuse_abandoned,
+};
+use roadstead_http_server::body::Body as Incoming;
+use roadstead_oci::{ErrorCode, Name, Reference, ReferenceError, Tag};
+use roadstead_storage_driver::OpenFile;
+
+use crate::accept::{Substitute, substitute_for};
+use crate::error::{ErrorResponse, HandlerResult, valid_name};
+use crate::notifier::ManifestEvent;
+use crate::request::{ApiRequest, etag_matches};
+use crate::responses::{CONTENT_DIGEST, empty, set, set_digest, with_content};
+use crate::route::RawName;
+use crate::state::Api;
+use crate::{location, quota};
+
+const OCI_SUBJECT: HeaderName = HeaderName::from_static("oci-subject");
+const OCI_TAG: HeaderName = HeaderName::from_static("oci-tag");
+
+pub(crate) async fn answer(
+    api: &Api,
+    request: &ApiRequest,
+    name: &RawName,
+    reference: &str,
+    body: Incoming,
+) -> HandlerResult {
+    let name = valid_name(name)?;
+    let reference = match (reference.parse::<Reference>(), &request.method) {
+        (Ok(reference), _) => reference,
+        (Err(ReferenceError::Digest(malformed)), _) => {
+            return Err(ErrorResponse::new(
+                ErrorCode::DigestInvalid,
+                malformed.to_string(),
+            ));
+        }
+        (Err(ReferenceError::Tag(malformed)), &Method::PUT) => {
+            return Err(ErrorResponse::new(
+                ErrorCode::TagInvalid,
+                malformed.to_string(),
+            ));
+        }
+        // A malformed tag does not exist.
+        (Err(ReferenceError::Tag(_)), _) => {
+            return Err(
+                RegistryError::manifest_unknown(name, &reference, Missing::TagMalformed).into(),
+            );
+        }
+    };
+    match request.method {
+        Method::PUT => Box::pin(put(api, request, name, &reference, body)).await,
+        Method::DELETE => Box::pin(delete(api, request, name, &reference)).await,
+        _ => get(api, request, name, &reference).await,
+    }
+}
+
+async fn delete(
+    api: &Api,
+    request: &ApiRequest,
+    name: &Name,
+    reference: &Reference,
+) -> HandlerResult {
+    let client = request.other_end.address;
+    refuse_abandoned(&api.registry.content.backend, client).await?;
+    match reference {
+        Reference::Digest(digest) => {
+            let mut untagged = Vec::new();
+            let removed = api
+                .registry
+                .content
+                .manifests
+                .delete(name, digest, &mut untagged);
+            let removed = removed.await;
+            if removed.is_ok() {
+                api.notify_digest_deleted(request, name, digest).await;
+            }
+            api.notify_tags_deleted(request, name, untagged).await;
+            removed?;
+        }
+        Reference::Tag(tag) => {
+            api.registry.content.tags.delete(name, tag).await?;
+            api.notify_tags_deleted(request, name, vec![tag.clone()])
+                .await;
+        }
+    }
+    Ok(empty(StatusCode::ACCEPTED))
+}
+
+/// Serves the stored type, also to a client that accepts no type or only `*/*`. `Accept` matters only for docker's
+/// lists.
+async fn get(api: &Api, request: &ApiRequest, name: &Name, asked: &Reference) -> HandlerResult {
+    let (reference, stored) = resolve(api, request, name, asked).await?;
+    let pulls = &api.registry.content.pulls;
+    pulls.record(request.granted.as_ref(), name, asked, &stored.digest);
+    let mut response = if etag_matches(request, stored.digest.as_str()) {
+        empty(StatusCode::NOT_MODIFIED)
+    } else {
+        let event = ManifestEvent {
+            name,
+            reference: &reference,
+            digest: &stored.digest,
+            media_type: &stored.media_type,
+            bytes: &stored.content,
+        };
+        api.notify_manifest_pulled(request, event);
+        let (length, body) = if request.is_head() {
+            (stored.content.len() as u64, Body::empty())
+        } else {
+            let sending = api
+                .registry
+                .content
+                .manifests
+                .send(&stored.digest, stored.content);
+            match sending.await? {
+                ManifestBody::Whole(bytes) => (bytes.len() as u64, Body::from(bytes)),
+                ManifestBody::Stream(OpenFile { size, object, .. }) => {
+                    (size, Body::from_stream(object.read(0..size)))
+                }
+            }
+        };
+        with_content(body, stored.media_type, length)
+    };
+    set_digest(&mut response, &stored.digest);
+    Ok(response)
+}
+
+/// The manifest for this client, and the reference for its event.
+async fn resolve(
+    api: &Api,
+    request: &ApiRequest,
+    name: &Name,
+    reference: &Reference,
+) -> Result<(Reference, StoredManifest), ErrorResponse> {
+    let stored = find(api, request, name, reference).await?;
+    match substitute_for(request, reference, &stored) {
+        Substitute::Nothing => Ok((reference.clone(), stored)),
+        Substitute::NoImage => {
+            Err(RegistryError::manifest_unknown(name, reference, Missing::NoImageForClient).into())
+        }
+        Substitute::Image(digest) => {
+            let image = Reference::Digest(digest);
+            let stored = find(api, request, name, &image).await?;
+            Ok((image, stored))
+        }
+    }
+}
+
+async fn find(
+    api: &Api,
+    request: &ApiRequest,
+    name: &Name,
+    reference: &Reference,
+) -> Result<StoredManifest, RegistryError> {
+    match &request.mirrored {
+        Some(mirrored) => Box::pin(mirrored.repository.manifest(reference)).await,
+        None => api.registry.content.manifests.find(name, reference).await,
+    }
+}
+
+async fn put(
+    api: &Api,
+    request: &ApiRequest,
+    name: &Name,
+    reference: &Reference,
+    body: Incoming,
+) -> HandlerResult {
+    let limit = api.registry.config().limits.manifest_size;
+    let too_large = || RegistryError::ManifestTooLarge { limit };
+    let tags = request
+        .query
+        .all("tag")
+        .map(str::parse::<Tag>)
+        .collect::<Result<Vec<_>, _>>();
+    let tags =
+        tags.map_err(|malformed| ErrorResponse::new(ErrorCode::TagInvalid, malformed.to_string()))?;
+    refuse_unstorable(&api.registry.config().storage.driver, reference, &tags)?;
+    let length = request.content_length();
+    if length.is_some_and(|length| length > limit as u64) {
+        return Err(too_large().into());
+    }
+    let (bytes, _room) = api.manifest_bodies.read(body, length).await?;
+    let client = request.other_end.address;
+    refuse_abandoned(&api.registry.content.backend, client).await?;
+    let content_type = request.header(header::CONTENT_TYPE);
+    let push = ManifestPush {
+        name,
+        reference,
+        tags: tags.clone(),
+        content_type,
+        bytes: bytes.clone(),
+    };
+    let pushed = api.registry.content.manifests.push_from(push, client).await;
+    let pushed = quota::explained(api, request, pushed).await?;
+    let event = ManifestEvent {
+        name,
+        reference,
+        digest: &pushed.digest,
+        media_type: pushed.media_type.as_str(),
+        bytes: &bytes,
+    };
+    api.notify_manifest_pushed(request, event).await;
+    for (at, tag) in tags.iter().enumerate() {
+        let reference = &Reference::Tag(tag.clone());
+        if reference != event.reference && !tags[..at].contains(tag) {
+            api.notify_manifest_pushed(request, ManifestEvent { reference, ..event })
+                .await;
+        }
+    }
+    let mut response = empty(StatusCode::CREATED);
+    set(
+        &mut response,
+        header::LOCATION,
+        location::of_manifest(request, name, &pushed.digest.to_string()),
+    );
+    set(&mut response, CONTENT_DIGEST, pushed.digest.to_string());
+    if let Some(subject) = pushed.subject {
+        set(&mut response, OCI_SUBJECT, subject.to_string());
+    }
+    for tag in tags {
+        if let Ok(value) = tag.as_str().parse() {
+            response.headers_mut().append(OCI_TAG, value);
+        }
+    }
+    Ok(response)
+}
+
+/// Azure would store the tag `stable.` as `stable`.
+fn refuse_unstorable(
+    driver: &DriverKind,
+    reference: &Reference,
+    tags: &[Tag],
+) -> Result<(), ErrorResponse> {
+    let in_path = match reference {
+        Reference::Tag(tag) => Some(tag),
+        Reference::Digest(_) => None,
+    };
+    let mut tags = tags.iter().chain(in_path);
+    match (driver, tags.find(|tag| tag.as_str().ends_with('.'))) {
+        (DriverKind::Azure(_), Some(tag)) => {
+            let why = format!(
+                "tag {tag} ends with a dot, which Azure Blob Storage cannot store: push under another tag"
+            );
+            Err(ErrorResponse::new(ErrorCode::TagInvalid, tag.as_str()).with_message(&why))
+        }
+        _ => Ok(()),
+    }
+}

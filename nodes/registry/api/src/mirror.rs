@@ -1,0 +1,183 @@
+//! Requests for repositories of other registries, which `proxy` or `mirrors` name.
+//!
+//! The mirror is found before the access is checked, and the request goes on with the repository's name here: access
+//! rules apply to that.
+
+use axum::body::Body;
+use http::{HeaderName, Method, Response, StatusCode};
+use roadstead_auth::VisibleRepositories;
+use roadstead_content::{Missing, RegistryError, RepositoryFilter};
+use roadstead_mirror::{Mirrors, RepositoryRoute, RequestedContent};
+use roadstead_oci::{Digest, ErrorCode, Name, Reference};
+
+use crate::authorize::login_needed;
+use crate::error::ErrorResponse;
+use crate::request::{ApiRequest, MirrorRequest};
+use crate::responses::set;
+use crate::route::{ApiEndpoint, PathMatch};
+use crate::state::Api;
+
+/// Echoes `ns`, so that the client knows that its registry was meant.
+const OCI_NAMESPACE: HeaderName = HeaderName::from_static("oci-namespace");
+
+/// Finds the mirror of a request, and gives the path the repository's name here.
+pub(crate) fn route(api: &Api, request: &mut ApiRequest, path: PathMatch) -> PathMatch {
+    let mirrors = &api.registry.mirrors;
+    if mirrors.is_empty() {
+        return path;
+    }
+    let PathMatch::Endpoint(mut endpoint) = path else {
+        return path;
+    };
+    let named = request.query.get("ns").filter(|named| !named.is_empty());
+    let namespace = named.filter(|named| !is_own(api, request, named));
+    let namespace = namespace.map(str::to_owned);
+    if let Some(Ok(name)) = endpoint.repository() {
+        match mirrors.route(name, namespace.as_deref()) {
+            RepositoryRoute::Own => {}
+            RepositoryRoute::Mirrored(repository) => {
+                name.clone_from(&repository.name);
+                request.mirrored = Some(MirrorRequest {
+                    repository,
+                    namespace,
+                });
+            }
+            RepositoryRoute::UnknownNamespace => {
+                return PathMatch::UnknownNamespace(namespace.unwrap_or_default());
+            }
+        }
+    }
+    PathMatch::Endpoint(endpoint)
+}
+
+/// Whether a client means this registry: some send `ns` with any request.
+fn is_own(api: &Api, request: &ApiRequest, namespace: &str) -> bool {
+    let configured = api.registry.config().http.host.as_deref();
+    let configured = configured.and_then(|url| url.split_once("://"));
+    let configured = configured.map(|(_, host)| host.trim_end_matches('/'));
+    let hosts = [request.via.host.as_deref(), configured];
+    let mut hosts = hosts.into_iter().flatten();
+    hosts.any(|host| host.eq_ignore_ascii_case(namespace))
+}
+
+/// The registry that the client named, if it is mirrored.
+pub(crate) fn namespace(request: &ApiRequest) -> Option<String> {
+    request.mirrored.as_ref()?.namespace.clone()
+}
+
+/// Completes the response to a client that named the registry. It goes on with the next host after any error, but
+/// repeats a request that is limited, without a pause.
+pub(crate) fn answer_for(namespace: &str, response: &mut Response<Body>) {
+    if response.status() == StatusCode::TOO_MANY_REQUESTS {
+        *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
+    }
+    set(response, OCI_NAMESPACE, namespace);
+}
+
+pub(crate) fn unknown_namespace(namespace: &str) -> Response<Body> {
+    let detail = format!("this registry does not mirror {namespace}");
+    ErrorResponse::new(ErrorCode::NameUnknown, detail).into_response()
+}
+
+/// Refuses writes to mirrors, and content that a client without a login may not pull.
+pub(crate) async fn refuse(
+    api: &Api,
+    request: &ApiRequest,
+    endpoint: &ApiEndpoint,
+) -> Option<ErrorResponse> {
+    let repository = &request.mirrored.as_ref()?.repository;
+    let is_upload = matches!(
+        endpoint,
+        ApiEndpoint::Uploads { .. } | ApiEndpoint::Upload { .. }
+    );
+    // Deletions free the space of cached images.
+    let is_deletion = request.method == Method::DELETE && !repository.is_proxy();
+    if is_upload || !(request.is_read() || is_deletion) {
+        let why = "this repository mirrors another registry: push there, or to another repository";
+        let refused = ErrorResponse::new(ErrorCode::Unsupported, why);
+        return Some(refused.with_status(StatusCode::METHOD_NOT_ALLOWED));
+    }
+    if is_deletion {
+        return None;
+    }
+    let content = requested_content(endpoint)?;
+    if !repository.is_allowed() {
+        let name = &repository.name;
+        return Some(unknown(name, &content, Missing::NotMirrored).into());
+    }
+    if request.user().is_some() {
+        return None;
+    }
+    match repository.is_public(&content).await {
+        Ok(true) => None,
+        Ok(false) => {
+            let name = &repository.name;
+            let unknown = || unknown(name, &content, Missing::DeniedUpstream).into();
+            Some(login_needed(api, request, name).unwrap_or_else(unknown))
+        }
+        Err(error) => Some(error.into()),
+    }
+}
+
+/// `None` if the reference is malformed, which has an error of its own.
+fn requested_content(endpoint: &ApiEndpoint) -> Option<RequestedContent> {
+    match endpoint {
+        ApiEndpoint::Manifest { reference, .. } => {
+            let reference = reference.parse::<Reference>().ok()?;
+            Some(RequestedContent::Manifest(reference))
+        }
+        ApiEndpoint::Blob { digest, .. } => {
+            Some(RequestedContent::Blob(digest.parse::<Digest>().ok()?))
+        }
+        ApiEndpoint::Referrers { digest, .. } => {
+            let subject = digest.parse::<Digest>().ok()?;
+            Some(RequestedContent::Manifest(Reference::Digest(subject)))
+        }
+        ApiEndpoint::Tags { .. } => Some(RequestedContent::Tags),
+        _without_content => None,
+    }
+}
+
+fn unknown(name: &Name, content: &RequestedContent, why: Missing) -> RegistryError {
+    match content {
+        RequestedContent::Manifest(reference) => {
+            RegistryError::manifest_unknown(name, reference, why)
+        }
+        RequestedContent::Blob(digest) => RegistryError::blob_unknown(name, digest, why),
+        RequestedContent::Tags => RegistryError::NameUnknown(name.clone()),
+    }
+}
+
+/// Whether a client may mount blobs of this repository, or of all. A mount does not ask the mirrored registry, which
+/// decides what clients without a login may pull.
+pub(crate) fn may_mount(api: &Api, request: &ApiRequest, from: Option<&Name>) -> bool {
+    let mirrors = &api.registry.mirrors;
+    request.user().is_some() || !mirrors.has_secrets_in(from)
+}
+
+/// The repositories that a client may see in the catalog.
+pub(crate) struct VisibleContent<'a> {
+    allowed: VisibleRepositories,
+    /// Set for clients without a login.
+    mirrors: Option<&'a Mirrors>,
+}
+
+impl<'a> VisibleContent<'a> {
+    pub(crate) fn new(api: &'a Api, request: &ApiRequest, allowed: VisibleRepositories) -> Self {
+        let mirrors = request.user().is_none().then_some(&api.registry.mirrors);
+        Self { allowed, mirrors }
+    }
+}
+
+impl RepositoryFilter for VisibleContent<'_> {
+    fn has(&self, name: &Name) -> bool {
+        self.allowed.has(name)
+            && self
+                .mirrors
+                .is_none_or(|mirrors| !mirrors.has_secrets_in(Some(name)))
+    }
+
+    fn may_have(&self, beginning: &str) -> bool {
+        self.allowed.may_have(beginning)
+    }
+}

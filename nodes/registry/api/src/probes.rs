@@ -1,0 +1,59 @@
+//! `/`, `/livez`, `/readyz` and `/v2/`.
+
+use axum::body::Body;
+use http::{Response, StatusCode, header};
+use roadstead_config::ProbeMode;
+use serde_json::json;
+
+use crate::error::unhealthy;
+use crate::health::storage_is_present;
+use crate::responses::{empty, json, set, set_shared};
+use crate::state::Api;
+
+/// For load balancers that only know status 200.
+pub(crate) fn root(api: &Api) -> Response<Body> {
+    let reports_health = api.registry.config().probes.root == ProbeMode::Health;
+    let mut response = if reports_health && !api.options.health.is_healthy() {
+        unhealthy()
+    } else {
+        empty(StatusCode::OK)
+    };
+    set(&mut response, header::CACHE_CONTROL, "no-cache");
+    response
+}
+
+/// Always succeeds: a restart would not help a process that answers.
+pub(crate) fn live() -> Response<Body> {
+    status_document(&json!({ "status": "live" }), StatusCode::OK)
+}
+
+/// Whether the node should receive requests. Lists only the names of failing checks: the debug address has the details.
+pub(crate) async fn ready(api: &Api) -> Response<Body> {
+    let mut failures: Vec<String> = api.options.health.failures().into_keys().collect();
+    let (name, is_there) = storage_is_present(&*api.registry.content.backend.store).await;
+    if !is_there && !failures.contains(&name) {
+        failures.push(name);
+    }
+    if api.options.readiness.is_draining() || api.registry.content.backend.lease.is_draining() {
+        failures.push("draining".to_owned());
+    }
+    if failures.is_empty() {
+        return status_document(&json!({ "status": "ready" }), StatusCode::OK);
+    }
+    let failing = json!({ "status": "not ready", "failing": failures });
+    status_document(&failing, StatusCode::SERVICE_UNAVAILABLE)
+}
+
+fn status_document(document: &serde_json::Value, status: StatusCode) -> Response<Body> {
+    let mut response = json(document);
+    *response.status_mut() = status;
+    set(&mut response, header::CACHE_CONTROL, "no-cache");
+    response
+}
+
+/// Two bytes of JSON without a newline, as in the CNCF registry.
+pub(crate) fn base() -> Response<Body> {
+    let mut response = Response::new(Body::from("{}"));
+    set_shared(&mut response, header::CONTENT_TYPE, "application/json");
+    response
+}

@@ -1,0 +1,110 @@
+//! The answer to a push beyond a quota: clients show its message, so that has the remedy.
+
+use std::fmt::Write as _;
+use std::time::Duration;
+
+use roadstead_content::{
+    ImageHolds, RegistryError, RepositoryGraph, SpaceUsage, UntaggedState, untagged_images,
+};
+use roadstead_oci::{ErrorCode, Name};
+use roadstead_util::format_size;
+use serde_json::json;
+use tokio::time::timeout;
+
+use crate::error::ErrorResponse;
+use crate::request::ApiRequest;
+use crate::state::Api;
+
+/// Repositories, and tags of the largest one, in the message.
+const NAMED: usize = 3;
+
+/// Untagged images in the message: enough for the platforms of most indexes.
+const NAMED_UNTAGGED: usize = 8;
+
+/// The search for them reads each manifest of a repository: so it has a time, and a number of manifests, at most.
+const SEARCH_TIME: Duration = Duration::from_secs(3);
+const SEARCHED_MANIFESTS: usize = 10_000;
+
+/// Adds what the client could delete, as far as it may see it. Other results stay as they are.
+pub(crate) async fn explained<T>(
+    api: &Api,
+    request: &ApiRequest,
+    result: Result<T, RegistryError>,
+) -> Result<T, ErrorResponse> {
+    let refusal = match result {
+        Err(RegistryError::QuotaExceeded(refusal)) => refusal,
+        other => return Ok(other?),
+    };
+    api.registry.metrics.quota_refused(&refusal.prefix);
+    let mut message = refusal.to_string();
+    if refusal.needed > 0 {
+        let _infallible = write!(
+            message,
+            ", and this image needs {} more",
+            format_size(refusal.needed)
+        );
+    }
+    message.push_str(". Delete images by digest, or ask for a higher quota");
+    let visible = refusal.report.largest_first().into_iter();
+    let largest: Vec<_> = visible
+        .filter(|(name, _)| request.may_pull(Some(name)))
+        .take(NAMED)
+        .collect();
+    if let Some((name, _)) = largest.first() {
+        let sizes = largest
+            .iter()
+            .map(|(name, it)| format!("{name} ({})", format_size(it.bytes)));
+        let _infallible = write!(
+            message,
+            ". Largest repositories: {}",
+            sizes.collect::<Vec<_>>().join(", ")
+        );
+        let oldest = api.registry.browser.oldest_tags(name, NAMED).await;
+        if !oldest.is_empty() {
+            let _infallible = write!(message, ". Oldest tags of {name}: {}", oldest.join(", "));
+        }
+    }
+    match timeout(SEARCH_TIME, Box::pin(untagged(api, &largest))).await {
+        Ok(Ok(untagged)) => message.push_str(&untagged),
+        Ok(Err(_)) | Err(_) => {
+            message.push_str(". `roadstead usage --untagged` lists images without a tag");
+        }
+    }
+    let detail = json!({"prefix": refusal.prefix, "used": refusal.used, "limit": refusal.limit, "needed": refusal.needed});
+    Err(ErrorResponse::new(ErrorCode::Denied, detail).with_message(&message))
+}
+
+/// Names the unused images of the first repository that has some: no list of tags leads to them, as to the platforms of
+/// a deleted index.
+async fn untagged(api: &Api, largest: &[(&Name, &SpaceUsage)]) -> Result<String, RegistryError> {
+    let _turn = api.registry.browser.begin_view().await?;
+    let (store, reader) = (
+        &*api.registry.content.backend.store,
+        &api.registry.content.manifests.reader,
+    );
+    let holds = ImageHolds::read(store).await?;
+    for (name, usage) in largest {
+        if usage.manifests > SEARCHED_MANIFESTS {
+            return Err(RegistryError::Busy("the repository has too many manifests"));
+        }
+        let graph = RepositoryGraph::read_whole(store, reader, name).await?;
+        let mut images = untagged_images(&graph, &holds.states(name, &graph));
+        images.retain(|it| matches!(it.state, UntaggedState::Unused | UntaggedState::Released));
+        if images.is_empty() || graph.is_damaged {
+            continue;
+        }
+        let named = images
+            .iter()
+            .take(NAMED_UNTAGGED)
+            .map(|it| it.digest.as_str());
+        let mut text = format!(
+            ". Untagged images of {name}: {}",
+            named.collect::<Vec<_>>().join(", ")
+        );
+        if images.len() > NAMED_UNTAGGED {
+            let _infallible = write!(text, ", and {} more", images.len() - NAMED_UNTAGGED);
+        }
+        return Ok(text);
+    }
+    Ok(String::new())
+}

@@ -1,0 +1,317 @@
+//! Log line, access log and metrics of each request, written once the last byte of the response was sent or the client
+//! left.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::SystemTime;
+
+use axum::body::Body;
+use http::{HeaderName, HeaderValue, Method, Response, Uri, Version, header};
+use http_body::Body as _;
+use roadstead_content::Missing;
+use roadstead_http_server::FileBody;
+use roadstead_http_server::body::count_bytes;
+use roadstead_telemetry::access::AccessEntry;
+use roadstead_telemetry::metrics::{CompletedRequest, GaugeGuard, Handler};
+use roadstead_telemetry::request::{self, ResponseError, RouteFields};
+use roadstead_telemetry::traces;
+use tokio::time::Instant;
+use tracing::Span;
+use uuid::Uuid;
+
+use crate::error::LoggedError;
+use crate::request::{ApiRequest, RequestFacts};
+use crate::route::{ApiEndpoint, PathMatch};
+use crate::state::Api;
+
+const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
+
+/// The log of one request. It is written when this is dropped.
+pub(crate) struct RequestLog {
+    api: Arc<Api>,
+    span: Span,
+    handler: Option<Handler>,
+    facts: Arc<RequestFacts>,
+    received_at: SystemTime,
+    began: Instant,
+    method: Method,
+    uri: Uri,
+    version: Version,
+    headers: LoggedHeaders,
+    id: Uuid,
+    /// With the port, if the client connected directly.
+    remote: String,
+    _in_flight: Option<GaugeGuard>,
+    /// Set once there is a response.
+    answer: Option<LoggedResponse>,
+}
+
+/// Headers that the log needs at the end.
+struct LoggedHeaders {
+    referer: Option<HeaderValue>,
+    user_agent: Option<HeaderValue>,
+}
+
+struct LoggedResponse {
+    status: u16,
+    content_type: Option<HeaderValue>,
+    error: Option<LoggedError>,
+    /// Sent bytes of the body.
+    written: u64,
+    /// Bytes that are sent directly from a file.
+    in_file: Option<FileBody>,
+}
+
+impl LoggedResponse {
+    fn written(&self) -> u64 {
+        self.written + self.in_file.as_ref().map_or(0, FileBody::sent)
+    }
+}
+
+impl RequestLog {
+    pub(crate) fn open(api: &Arc<Api>, request: &ApiRequest, path: &PathMatch) -> Self {
+        let (telemetry, handler) = (&api.options.telemetry, handler(path));
+        let measured = telemetry.metrics.as_ref().zip(handler);
+        let header = |name: HeaderName| request.headers.get(name).cloned();
+        let remote = request.remote();
+        let request_log = Self {
+            span: request::RequestFields {
+                host: request.via.host.as_deref().unwrap_or_default(),
+                id: request
+                    .id
+                    .hyphenated()
+                    .encode_lower(&mut Uuid::encode_buffer()),
+                method: request.method.as_str(),
+                remote_addr: &remote,
+                uri: &target(&request.uri),
+                user_agent: request.header(header::USER_AGENT),
+                referer: request.header(header::REFERER),
+                content_type: request.header(header::CONTENT_TYPE),
+                route: vars(path),
+            }
+            .span(),
+            api: Arc::clone(api),
+            _in_flight: measured.map(|(metrics, handler)| metrics.http_started(handler)),
+            handler,
+            facts: Arc::clone(&request.facts),
+            received_at: telemetry.now(),
+            began: Instant::now(),
+            method: request.method.clone(),
+            uri: request.uri.clone(),
+            version: request.version,
+            headers: LoggedHeaders {
+                referer: header(header::REFERER),
+                user_agent: header(header::USER_AGENT),
+            },
+            id: request.id,
+            remote,
+            answer: None,
+        };
+        traces::continue_from(&request_log.span, &request.headers);
+        request_log
+    }
+
+    pub(crate) fn span(&self) -> Span {
+        self.span.clone()
+    }
+
+    /// Attaches the log to the body of the response, so that it is written at its end.
+    pub(crate) fn attach_to(mut self, mut answer: Response<Body>) -> Response<Body> {
+        if let Ok(id) = self
+            .id
+            .hyphenated()
+            .encode_lower(&mut Uuid::encode_buffer())
+            .parse()
+        {
+            answer.headers_mut().insert(REQUEST_ID, id);
+        }
+        self.answer = Some(LoggedResponse {
+            status: answer.status().as_u16(),
+            content_type: answer.headers().get(header::CONTENT_TYPE).cloned(),
+            error: answer.extensions_mut().remove::<LoggedError>(),
+            written: 0,
+            in_file: answer.extensions().get::<FileBody>().cloned(),
+        });
+        if answer.body().is_end_stream() {
+            return answer;
+        }
+        answer.map(|body| {
+            count_bytes(body, self, |request_log, bytes| {
+                if let Some(answer) = &mut request_log.answer {
+                    answer.written += bytes;
+                }
+            })
+        })
+    }
+
+    fn log(&self, answer: &LoggedResponse) {
+        let content_type = answer.content_type.as_ref();
+        let response = request::ResponseFields {
+            status: answer.status,
+            written: answer.written(),
+            content_type: content_type.and_then(|value| value.to_str().ok()),
+            duration: self.began.elapsed(),
+        };
+        self.span.in_scope(|| match &answer.error {
+            None => response.completed(),
+            Some(error) => response.completed_with_error(&ResponseError {
+                code: &error.code,
+                message: &error.message,
+                detail: error.detail.as_deref(),
+                cause: error.missing.map(Missing::cause),
+                explanation: error.missing.map(Missing::explanation),
+            }),
+        });
+    }
+
+    fn log_access(&self, answer: &LoggedResponse) {
+        let Some(log) = &self.api.options.telemetry.access_log else {
+            return;
+        };
+        let LoggedHeaders {
+            referer,
+            user_agent,
+        } = &self.headers;
+        log.log(&AccessEntry {
+            remote: without_port(&self.remote),
+            user: self.facts.user.get().map(String::as_str),
+            time: self.received_at,
+            method: self.method.as_str(),
+            uri: &target(&self.uri),
+            version: self.version,
+            status: answer.status,
+            written: answer.written(),
+            referer: referer.as_ref().map_or(&[], HeaderValue::as_bytes),
+            user_agent: user_agent.as_ref().map_or(&[], HeaderValue::as_bytes),
+            more: "",
+        });
+    }
+}
+
+impl Drop for RequestLog {
+    fn drop(&mut self) {
+        // Without a response, the client closed the connection before.
+        let answer = self.answer.take().unwrap_or(LoggedResponse {
+            status: super::error::CLIENT_CLOSED,
+            content_type: None,
+            error: None,
+            written: 0,
+            in_file: None,
+        });
+        if let (Some(metrics), Some(handler)) = (&self.api.options.telemetry.metrics, self.handler)
+        {
+            let finished = CompletedRequest {
+                status: answer.status,
+                took: self.began.elapsed(),
+                received: self.facts.received.load(Ordering::Relaxed),
+                sent: answer.written(),
+            };
+            metrics.http_finished(handler, self.method.as_str(), &finished);
+        }
+        self.log(&answer);
+        self.log_access(&answer);
+    }
+}
+
+/// The request target as received.
+fn target(uri: &Uri) -> Cow<'_, str> {
+    match (uri.authority(), uri.path_and_query()) {
+        (None, Some(target)) => target.as_str().into(),
+        _ => uri.to_string().into(),
+    }
+}
+
+fn without_port(remote: &str) -> &str {
+    match remote.rsplit_once(':') {
+        Some((address, _)) if address.ends_with(']') => address.trim_matches(['[', ']']),
+        Some((address, _)) if !address.contains(':') => address,
+        _ => remote,
+    }
+}
+
+/// The name of the CNCF registry for an endpoint. Probes have none: they would outnumber all other requests.
+pub(crate) fn handler(path: &PathMatch) -> Option<Handler> {
+    let PathMatch::Endpoint(endpoint) = path else {
+        return None;
+    };
+    match endpoint {
+        ApiEndpoint::Root | ApiEndpoint::Live | ApiEndpoint::Ready => None,
+        ApiEndpoint::Page { .. } => Some(Handler::Page),
+        ApiEndpoint::Base => Some(Handler::Base),
+        ApiEndpoint::Catalog => Some(Handler::Catalog),
+        ApiEndpoint::Tags { .. } => Some(Handler::Tags),
+        ApiEndpoint::Manifest { .. } => Some(Handler::Manifest),
+        ApiEndpoint::Blob { .. } => Some(Handler::Blob),
+        ApiEndpoint::Uploads { .. } => Some(Handler::BlobUpload),
+        ApiEndpoint::Upload { .. } => Some(Handler::BlobUploadChunk),
+        ApiEndpoint::Referrers { .. } => Some(Handler::Referrers),
+    }
+}
+
+fn vars(path: &PathMatch) -> RouteFields<'_> {
+    let PathMatch::Endpoint(endpoint) = path else {
+        return RouteFields::default();
+    };
+    let (name, mut vars) = match endpoint {
+        ApiEndpoint::Root
+        | ApiEndpoint::Live
+        | ApiEndpoint::Ready
+        | ApiEndpoint::Page { .. }
+        | ApiEndpoint::Base
+        | ApiEndpoint::Catalog => {
+            return RouteFields::default();
+        }
+        ApiEndpoint::Tags { name } | ApiEndpoint::Uploads { name } => {
+            (name, RouteFields::default())
+        }
+        ApiEndpoint::Manifest { name, reference } => {
+            let reference = Some(reference.as_str());
+            (
+                name,
+                RouteFields {
+                    reference,
+                    ..RouteFields::default()
+                },
+            )
+        }
+        ApiEndpoint::Blob { name, digest } | ApiEndpoint::Referrers { name, digest } => {
+            let digest = Some(digest.as_str());
+            (
+                name,
+                RouteFields {
+                    digest,
+                    ..RouteFields::default()
+                },
+            )
+        }
+        ApiEndpoint::Upload { name, id } => {
+            let uuid = Some(id.as_str());
+            (
+                name,
+                RouteFields {
+                    uuid,
+                    ..RouteFields::default()
+                },
+            )
+        }
+    };
+    vars.name = name.as_ref().ok().map(roadstead_oci::Name::as_str);
+    vars
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_access_log_has_addresses_without_ports() {
+        for (remote, logged) in [
+            ("10.0.0.1:80", "10.0.0.1"),
+            ("10.0.0.1", "10.0.0.1"),
+            ("[::1]:80", "::1"),
+            ("::1", "::1"),
+            ("", ""),
+        ] {
+            assert_eq!(super::without_port(remote), logged);
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! Responses that need no service, and helpers for all responses.
+
+use std::borrow::Cow;
+
+use axum::body::{Body, Bytes};
+use http::{HeaderName, HeaderValue, Method, Response, StatusCode, header};
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use roadstead_oci::Digest;
+use serde::Serialize;
+
+use crate::request::ApiRequest;
+
+pub(crate) const CONTENT_DIGEST: HeaderName = HeaderName::from_static("docker-content-digest");
+
+/// Characters that must be encoded in the path of a URL.
+const PATH: &AsciiSet = &CONTROLS
+    .add(b' ')
+    .add(b'"')
+    .add(b'#')
+    .add(b'%')
+    .add(b'<')
+    .add(b'>')
+    .add(b'?')
+    .add(b'\\')
+    .add(b'`')
+    .add(b'{')
+    .add(b'}');
+
+/// A response without a body.
+pub(crate) fn empty(status: StatusCode) -> Response<Body> {
+    let mut response = Response::new(Body::empty());
+    *response.status_mut() = status;
+    response
+}
+
+/// A response with these headers and without a body.
+pub(crate) fn with_headers<const N: usize>(
+    status: StatusCode,
+    headers: [(HeaderName, String); N],
+) -> Response<Body> {
+    let mut response = empty(status);
+    for (name, value) in headers {
+        set(&mut response, name, value);
+    }
+    response
+}
+
+/// 200 with a JSON document.
+pub(crate) fn json(document: &impl Serialize) -> Response<Body> {
+    let mut response = Response::new(Body::from(json_line(document)));
+    set(&mut response, header::CONTENT_TYPE, "application/json");
+    response
+}
+
+/// A JSON document with a newline at its end, as in the CNCF registry.
+pub(crate) fn json_line(document: &impl Serialize) -> Vec<u8> {
+    let mut bytes = serde_json::to_vec(document).unwrap_or_default();
+    bytes.push(b'\n');
+    bytes
+}
+
+/// Sets a header, unless the value is invalid: no value of this registry has control characters.
+pub(crate) fn set(response: &mut Response<Body>, name: HeaderName, value: impl AsRef<str>) {
+    if let Ok(value) = HeaderValue::from_str(value.as_ref()) {
+        response.headers_mut().insert(name, value);
+    }
+}
+
+/// Sets a header without copying its value.
+pub(crate) fn set_shared(response: &mut Response<Body>, name: HeaderName, value: impl Into<Bytes>) {
+    if let Ok(value) = HeaderValue::from_maybe_shared(value.into()) {
+        response.headers_mut().insert(name, value);
+    }
+}
+
+/// A response with stored content, and with room for its headers, which would otherwise be moved as they grow.
+pub(crate) fn with_content(
+    body: Body,
+    media_type: Cow<'static, str>,
+    length: u64,
+) -> Response<Body> {
+    let mut response = Response::new(body);
+    response.headers_mut().reserve(9);
+    match media_type {
+        Cow::Borrowed(known) => set_shared(&mut response, header::CONTENT_TYPE, known),
+        Cow::Owned(other) => set_shared(&mut response, header::CONTENT_TYPE, other),
+    }
+    response
+        .headers_mut()
+        .insert(header::CONTENT_LENGTH, length.into());
+    response
+}
+
+/// Sets the headers that identify content.
+pub(crate) fn set_digest(response: &mut Response<Body>, digest: &Digest) {
+    set_shared(
+        response,
+        header::ETAG,
+        ["\"", digest.as_str(), "\""].concat(),
+    );
+    set(response, CONTENT_DIGEST, digest.as_str());
+}
+
+/// For the log: the client closed the connection before the response.
+pub(crate) fn client_closed() -> Response<Body> {
+    let mut response = Response::new(Body::empty());
+    *response.status_mut() = StatusCode::from_u16(499).unwrap_or(StatusCode::BAD_REQUEST);
+    response
+}
+
+pub(crate) fn page_not_found() -> Response<Body> {
+    plain(StatusCode::NOT_FOUND, "404 page not found\n")
+}
+
+/// Closes the connection: its sender and this registry may disagree on where the next request begins.
+pub(crate) fn no_host() -> Response<Body> {
+    let mut response = plain(
+        StatusCode::BAD_REQUEST,
+        "400 Bad Request: one Host header is required\n",
+    );
+    set(&mut response, header::CONNECTION, "close");
+    response
+}
+
+fn plain(status: StatusCode, text: &'static str) -> Response<Body> {
+    let mut response = Response::new(Body::from(text));
+    *response.status_mut() = status;
+    set(
+        &mut response,
+        header::CONTENT_TYPE,
+        "text/plain; charset=utf-8",
+    );
+    response
+}
+
+/// Redirects to another path on this host.
+pub(crate) fn moved(request: &ApiRequest, path: &str) -> Response<Body> {
+    let mut response = empty(StatusCode::MOVED_PERMANENTLY);
+    let mut location = utf8_percent_encode(path, PATH).to_string();
+    if let Some(query) = &request.query_text {
+        location.push('?');
+        location.extend(utf8_percent_encode(query, CONTROLS));
+    }
+    set(&mut response, header::LOCATION, location);
+    response
+}
+
+pub(crate) fn options(allowed: &[Method]) -> Response<Body> {
+    let mut response = empty(StatusCode::OK);
+    set(&mut response, header::ALLOW, method_list(allowed));
+    response
+}
+
+pub(crate) fn method_not_allowed(allowed: &[Method]) -> Response<Body> {
+    let mut response = super::error::unsupported("this path does not support the method");
+    set(&mut response, header::ALLOW, method_list(allowed));
+    response
+}
+
+fn method_list(methods: &[Method]) -> String {
+    methods
+        .iter()
+        .map(Method::as_str)
+        .collect::<Vec<_>>()
+        .join(", ")
+}

@@ -1,0 +1,62 @@
+//! The API as a service. A router would only add its cost: names contain slashes, so paths are matched in `route.rs`.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use axum::BoxError;
+use axum::body::{Body, Bytes, HttpBody};
+use futures::future::BoxFuture;
+use http::{Method, Request, Response, header};
+
+use crate::dispatch::answer;
+use crate::registry::Registry;
+use crate::state::{Api, HttpOptions};
+
+/// The HTTP API of a registry. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct ApiService(Arc<Api>);
+
+impl ApiService {
+    pub fn new(registry: Arc<Registry>, options: HttpOptions) -> Self {
+        Self(Arc::new(Api::new(registry, options)))
+    }
+
+    fn respond(
+        &self,
+        request: Request<Body>,
+    ) -> BoxFuture<'static, Result<Response<Body>, Infallible>> {
+        let (api, method) = (Arc::clone(&self.0), request.method().clone());
+        Box::pin(async move { Ok(framed(&method, answer(api, request).await)) })
+    }
+}
+
+impl<B> tower::Service<Request<B>> for ApiService
+where
+    B: HttpBody<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
+{
+    type Response = Response<Body>;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<Response<Body>, Infallible>>;
+
+    fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request<B>) -> Self::Future {
+        self.respond(request.map(Body::new))
+    }
+}
+
+/// `HEAD` gets the length without the body, a successful `CONNECT` neither (RFC 9110, sections 9.3.2 and 9.3.6).
+fn framed(method: &Method, mut response: Response<Body>) -> Response<Body> {
+    let is_tunnel = method == Method::CONNECT && response.status().is_success();
+    if let Some(length) = response.size_hint().exact().filter(|_| !is_tunnel) {
+        let header = response.headers_mut().entry(header::CONTENT_LENGTH);
+        header.or_insert_with(|| length.into());
+    }
+    if is_tunnel || method == Method::HEAD {
+        *response.body_mut() = Body::empty();
+    }
+    response
+}

@@ -1,0 +1,55 @@
+//! The options and the state that all handlers share.
+
+use std::sync::Arc;
+
+use http::HeaderValue;
+use roadstead_auth::Authenticator;
+use roadstead_events::Notifier;
+use roadstead_http_server::{Readiness, ReceiptKey};
+
+use crate::gateways::Gateways;
+use crate::health::Health;
+use crate::list_response::ListResponses;
+use crate::manifest_body::ManifestBodies;
+use crate::registry::Registry;
+use crate::telemetry::RequestTelemetry;
+
+/// How the HTTP API of a registry behaves.
+#[derive(Debug)]
+pub struct HttpOptions {
+    /// Decides about access.
+    pub authenticator: Authenticator,
+    /// Added to every response.
+    pub headers: Vec<(http::HeaderName, HeaderValue)>,
+    pub health: Health,
+    /// Reports whether the process is shutting down.
+    pub readiness: Readiness,
+    /// Verifies at what time a gateway of the cluster received a request.
+    pub receipts: Option<ReceiptKey>,
+    /// Logs and measures each request.
+    pub telemetry: RequestTelemetry,
+    /// Records events for notification endpoints.
+    pub notifier: Option<Notifier>,
+}
+
+/// Shared by all handlers.
+#[derive(Debug)]
+pub(crate) struct Api {
+    pub(crate) registry: Arc<Registry>,
+    pub(crate) options: HttpOptions,
+    pub(crate) manifest_bodies: ManifestBodies,
+    pub(crate) lists: ListResponses,
+    pub(crate) gateways: Gateways,
+}
+
+impl Api {
+    pub(crate) fn new(registry: Arc<Registry>, options: HttpOptions) -> Self {
+        Self {
+            manifest_bodies: ManifestBodies::for_manifests(registry.config().limits.manifest_size),
+            registry,
+            options,
+            lists: ListResponses::new(),
+            gateways: Gateways::default(),
+        }
+    }
+}

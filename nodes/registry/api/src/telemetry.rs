@@ -1,0 +1,36 @@
+//! Where requests are logged and measured.
+
+use std::time::SystemTime;
+
+use roadstead_telemetry::access::AccessLog;
+use roadstead_telemetry::metrics::Metrics;
+use roadstead_telemetry::{Clock, system_clock};
+
+#[derive(Clone)]
+pub struct RequestTelemetry {
+    /// `None` if metrics are not served.
+    pub metrics: Option<Metrics>,
+    pub access_log: Option<AccessLog>,
+    clock: Clock,
+}
+
+impl std::fmt::Debug for RequestTelemetry {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("RequestTelemetry").finish_non_exhaustive()
+    }
+}
+
+impl RequestTelemetry {
+    pub fn new(metrics: Option<Metrics>, access_log: Option<AccessLog>) -> Self {
+        Self {
+            metrics,
+            access_log,
+            clock: system_clock(),
+        }
+    }
+
+    /// The time of day.
+    pub(crate) fn now(&self) -> SystemTime {
+        (self.clock)()
+    }
+}

@@ -1,0 +1,191 @@
+//! `/v2/<name>/blobs/uploads/` and the sessions below it.
+
+use axum::body::Body;
+use http::{HeaderName, Method, Response, StatusCode, header};
+use roadstead_content::{Chunk, RegistryError, UploadSession};
+use roadstead_http_server::body::Body as Incoming;
+use roadstead_oci::{Algorithm, ContentRange, Digest, ErrorCode, Name};
+
+use crate::error::{ErrorResponse, HandlerResult, valid_digest, valid_name};
+use crate::request::ApiRequest;
+use crate::responses::{CONTENT_DIGEST, with_headers};
+use crate::route::RawName;
+use crate::state::Api;
+use crate::{location, mirror, quota};
+
+const UPLOAD_UUID: HeaderName = HeaderName::from_static("docker-upload-uuid");
+
+/// `POST` mounts a blob, uploads one in this request, or starts a session.
+pub(crate) async fn open(
+    api: &Api,
+    request: &ApiRequest,
+    name: &RawName,
+    body: Incoming,
+) -> HandlerResult {
+    let name = valid_name(name)?;
+    if let Some(digest) = request.query.get("mount") {
+        let digest = valid_digest(digest)?;
+        let from = request
+            .query
+            .get("from")
+            .map(|from| valid_name(&from.parse().map_err(|_malformed| from.to_owned())).cloned());
+        let from = from.transpose()?;
+        // A client must not learn by a mount what a repository contains that it may not pull from.
+        if request.may_pull(from.as_ref())
+            && mirror::may_mount(api, request, from.as_ref())
+            && api
+                .registry
+                .content
+                .blobs
+                .mount(name, &digest, from.as_ref())
+                .await?
+        {
+            api.notify_blob_mounted(request, name, &digest, from.as_ref())
+                .await;
+            return Ok(created(request, name, &digest));
+        }
+    }
+    let has_space = api.registry.content.quotas.refuse_if_full(name).await;
+    quota::explained(api, request, has_space).await?;
+    if let (None, Some(digest)) = (request.query.get("mount"), request.query.get("digest")) {
+        let digest = valid_digest(digest)?;
+        api.registry
+            .content
+            .uploads
+            .push_whole(name, &digest, body)
+            .await?;
+        api.notify_blob_pushed(request, name, &digest).await;
+        return Ok(created(request, name, &digest));
+    }
+    let algorithm = match request.query.get("digest-algorithm") {
+        None | Some("") => Algorithm::CANONICAL,
+        Some(named) => named
+            .parse()
+            .map_err(|error| ErrorResponse::new(ErrorCode::DigestInvalid, format!("{error}")))?,
+    };
+    let upload = api.registry.content.uploads.open(name, algorithm).await?;
+    Ok(upload_location(api, request, &upload, StatusCode::ACCEPTED))
+}
+
+/// All requests of a session.
+pub(crate) async fn answer(
+    api: &Api,
+    request: &ApiRequest,
+    name: &RawName,
+    id: &str,
+    body: Incoming,
+) -> HandlerResult {
+    let (name, uploads) = (valid_name(name)?, &api.registry.content.uploads);
+    if request.is_read() {
+        let upload = uploads.status(name, id).await?;
+        let status = StatusCode::NO_CONTENT;
+        return Ok(upload_location(api, request, &upload, status));
+    }
+    let upload = uploads.resume(name, id, request.query.get("_state"))?;
+    match request.method {
+        Method::PATCH => {
+            let chunk = chunk(api, request, &upload, body)?;
+            let appended = uploads.append(upload.clone(), chunk).await;
+            let upload =
+                appended.map_err(|error| with_upload_offset(api, request, &upload, error))?;
+            Ok(upload_location(api, request, &upload, StatusCode::ACCEPTED))
+        }
+        Method::PUT => complete(api, request, name, upload, body).await,
+        _ => {
+            let id = uploads.cancel(upload).await?.to_string();
+            Ok(with_headers(StatusCode::NO_CONTENT, [(UPLOAD_UUID, id)]))
+        }
+    }
+}
+
+async fn complete(
+    api: &Api,
+    request: &ApiRequest,
+    name: &Name,
+    upload: UploadSession,
+    body: Incoming,
+) -> HandlerResult {
+    let digest = request.query.get("digest").ok_or_else(|| {
+        ErrorResponse::new(ErrorCode::DigestInvalid, "the digest parameter is missing")
+    })?;
+    let digest = valid_digest(digest)?;
+    let chunk = chunk(api, request, &upload, body)?;
+    let uploads = &api.registry.content.uploads;
+    let completed = uploads.complete(upload.clone(), &digest, chunk).await;
+    completed.map_err(|error| with_upload_offset(api, request, &upload, error))?;
+    api.notify_blob_pushed(request, name, &digest).await;
+    Ok(created(request, name, &digest))
+}
+
+/// The body as a chunk, if the headers are consistent.
+fn chunk(
+    api: &Api,
+    request: &ApiRequest,
+    upload: &UploadSession,
+    body: Incoming,
+) -> Result<Chunk, ErrorResponse> {
+    let range = match request
+        .header(header::CONTENT_RANGE)
+        .map(str::parse::<ContentRange>)
+    {
+        None => None,
+        Some(Ok(range)) => Some(range),
+        Some(Err(_malformed)) => {
+            let error = RegistryError::RangeInvalid {
+                offset: upload.state.offset,
+            };
+            return Err(with_upload_offset(api, request, upload, error));
+        }
+    };
+    if let (Some(range), Some(length)) = (range, request.content_length())
+        && range.length() != length
+    {
+        return Err(RegistryError::SizeInvalid.into());
+    }
+    Ok(Chunk { range, body })
+}
+
+/// Adds the offset of the upload to a range error, so that the client can continue.
+fn with_upload_offset(
+    api: &Api,
+    request: &ApiRequest,
+    upload: &UploadSession,
+    error: RegistryError,
+) -> ErrorResponse {
+    let RegistryError::RangeInvalid { offset } = error else {
+        return error.into();
+    };
+    let mut now = upload.clone();
+    now.state.offset = offset;
+    ErrorResponse::from(error)
+        .with_header(header::LOCATION, location::of_upload(api, request, &now))
+        .with_header(header::RANGE, range(offset))
+        .with_header(UPLOAD_UUID, upload.origin.session.to_string())
+}
+
+fn upload_location(
+    api: &Api,
+    request: &ApiRequest,
+    upload: &UploadSession,
+    status: StatusCode,
+) -> Response<Body> {
+    let headers = [
+        (header::LOCATION, location::of_upload(api, request, upload)),
+        (header::RANGE, range(upload.state.offset)),
+        (UPLOAD_UUID, upload.origin.session.to_string()),
+    ];
+    with_headers(status, headers)
+}
+
+/// First and last byte, both inclusive; like the CNCF registry, `0-0` for no byte as well as for one.
+fn range(offset: u64) -> String {
+    format!("0-{}", offset.saturating_sub(1))
+}
+
+fn created(request: &ApiRequest, name: &Name, digest: &Digest) -> Response<Body> {
+    let headers = [
+        (header::LOCATION, location::of_blob(request, name, digest)),
+        (CONTENT_DIGEST, digest.to_string()),
+    ];
+    with_headers(StatusCode::CREATED, headers)
+}

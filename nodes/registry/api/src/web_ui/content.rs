@@ -1,0 +1,190 @@
+//! The views of repositories, tags and images.
+
+use std::time::Duration;
+
+use roadstead_auth::RequiredAccess;
+use roadstead_content::SpaceUsage;
+use roadstead_mirror::RepositoryRoute;
+use roadstead_oci::{Name, Reference};
+use roadstead_ui::{
+    Frame, ImageView, NamespaceSum, ROWS, RepositoriesView, RepositoryGroup, RepositoryLevel,
+    RepositoryView, SearchResult, TagQuery, render,
+};
+
+use super::PageError;
+use crate::mirror::VisibleContent;
+use crate::request::ApiRequest;
+use crate::state::Api;
+
+/// A list waits this long for new sizes, and then shows the last ones.
+const SIZES_WITHIN: Duration = Duration::from_millis(20);
+
+/// Repositories: of a namespace, or with `?q=` those that a search finds.
+pub(super) async fn repositories(
+    api: &Api,
+    request: &ApiRequest,
+    frame: &Frame,
+    namespace: Option<&Name>,
+) -> Result<String, PageError> {
+    let shown = visible(api, request)?;
+    let browser = &api.registry.browser;
+    let search = request.query.get("q").unwrap_or_default().replace('+', " ");
+    let search = search.trim();
+    let after = request.query.get("after").unwrap_or_default();
+    let (level, is_partial) = if search.is_empty() {
+        (browser.level(namespace, after, &shown).await?, false)
+    } else {
+        let found = browser.search(search, after, &shown).await?;
+        let SearchResult {
+            repositories,
+            next,
+            is_partial,
+        } = found;
+        let level = RepositoryLevel {
+            repositories,
+            next,
+            ..RepositoryLevel::default()
+        };
+        (level, is_partial)
+    };
+    let is_empty = level.folders.is_empty() && level.repositories.is_empty();
+    if is_empty && request.user().is_none() && frame.has_login {
+        return Err(PageError::LoginNeeded);
+    }
+    let usage = browser.usage.recent(SIZES_WITHIN).await.unwrap_or_default();
+    let mut groups = Vec::new();
+    for (namespace, names) in RepositoryLevel::by_namespace(level.repositories) {
+        let repositories = browser.repository_rows(names, &usage).await?;
+        groups.push(RepositoryGroup {
+            namespace,
+            repositories,
+        });
+    }
+    let namespaces = groups.iter().filter_map(|group| group.namespace.as_ref());
+    let namespaces = namespaces.chain(level.folders.iter().map(|folder| &folder.namespace));
+    // A sum includes repositories that other visitors may not see.
+    let namespaces = namespaces.filter(|_| frame.shows_status);
+    let sums = namespaces.filter_map(|it| Some((it.clone(), sum(usage.namespaces.get(it)?))));
+    Ok(render(&RepositoriesView {
+        sums: sums.collect(),
+        frame,
+        namespace: namespace.cloned(),
+        search: search.to_owned(),
+        folders: level.folders,
+        groups,
+        next: level.next,
+        is_first: after.is_empty(),
+        is_partial,
+    }))
+}
+
+fn sum(usage: &SpaceUsage) -> NamespaceSum {
+    NamespaceSum {
+        bytes: usage.bytes,
+        tags: usage.tags,
+        pushed: usage.pushed,
+    }
+}
+
+/// The tags of a repository, newest first.
+pub(super) async fn repository(
+    api: &Api,
+    request: &ApiRequest,
+    frame: &Frame,
+    name: &Name,
+) -> Result<String, PageError> {
+    let browser = &api.registry.browser;
+    let has_children = browser.has_children(name, &visible(api, request)?).await?;
+    let mut allowed = check_pull(api, request, name);
+    if allowed.is_ok() && !browser.is_repository(name).await? {
+        allowed = Err(PageError::not_found());
+    }
+    // The name may be that of a namespace, whose path has a slash at its end.
+    if allowed.is_err() && has_children {
+        return Err(PageError::Elsewhere(format!("/{name}/")));
+    }
+    allowed?;
+    let filter = request.query.get("tag").unwrap_or_default().trim();
+    let from = request.query.get("from");
+    let query = TagQuery {
+        filter,
+        from: from.and_then(|from| from.parse().ok()).unwrap_or_default(),
+        after: request.query.get("after"),
+    };
+    let page = browser.tag_page(name, &query).await?;
+    Ok(render(&RepositoryView {
+        frame,
+        name: name.clone(),
+        filter: filter.to_owned(),
+        tags: page.tags,
+        order: page.order,
+        page: ROWS,
+        has_children,
+        may_delete: may_delete(api, request, name),
+    }))
+}
+
+pub(super) async fn image(
+    api: &Api,
+    request: &ApiRequest,
+    frame: &Frame,
+    name: &Name,
+    reference: &Reference,
+) -> Result<String, PageError> {
+    check_pull(api, request, name)?;
+    let image = api.registry.browser.image(name, reference).await?;
+    Ok(render(&ImageView {
+        frame,
+        name: name.clone(),
+        reference: reference.clone(),
+        digest: image.digest,
+        media_type: image.media_type,
+        pushed: image.pushed,
+        manifest: image.manifest,
+        config: image.config,
+        image_sizes: image.image_sizes,
+        referrers: image.referrers,
+        more_referrers: image.more_referrers,
+        may_delete: may_delete(api, request, name),
+    }))
+}
+
+/// The repositories that the visitor may see.
+fn visible<'a>(api: &'a Api, request: &ApiRequest) -> Result<VisibleContent<'a>, PageError> {
+    let shown = request.shown().ok_or(PageError::LoginNeeded)?;
+    Ok(VisibleContent::new(api, request, shown))
+}
+
+/// As for pulls: without access, a repository looks as if it did not exist. A mirror shows what it has stored, without
+/// asking the other registry, so anonymous visitors see nothing of one that needs a login.
+pub(super) fn check_pull(api: &Api, request: &ApiRequest, name: &Name) -> Result<(), PageError> {
+    let mirrors = &api.registry.mirrors;
+    let is_mirrored = match mirrors.route(name, None) {
+        RepositoryRoute::Mirrored(repository) => repository.is_allowed(),
+        RepositoryRoute::Own => true,
+        RepositoryRoute::UnknownNamespace => false,
+    };
+    let is_known = request.user().is_some() || !mirrors.has_secrets_in(Some(name));
+    if is_mirrored && is_known && request.may_pull(Some(name)) {
+        return Ok(());
+    }
+    if request.user().is_none() && api.options.authenticator.sessions().is_some() {
+        return Err(PageError::LoginNeeded);
+    }
+    Err(PageError::not_found())
+}
+
+/// Whether the page offers to delete. The deletion itself is checked again.
+pub(super) fn may_delete(api: &Api, request: &ApiRequest, name: &Name) -> bool {
+    let is_granted = request.granted.as_ref();
+    let is_granted = is_granted.is_some_and(|granted| granted.may(&RequiredAccess::delete(name)));
+    let is_whole_mirror = match api.registry.mirrors.route(name, None) {
+        RepositoryRoute::Mirrored(repository) => repository.is_proxy(),
+        RepositoryRoute::Own | RepositoryRoute::UnknownNamespace => false,
+    };
+    let config = api.registry.config();
+    is_granted
+        && !is_whole_mirror
+        && config.storage.delete_enabled
+        && !api.registry.content.backend.is_read_only()
+}

@@ -1,0 +1,205 @@
+//! The commands of retention, for visitors who may do everything.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::StatusCode;
+use roadstead_content::RegistryError;
+use roadstead_http_server::body::Body as Incoming;
+use roadstead_jobs::{Retention, RetentionCommand, RetentionPlanner};
+use roadstead_ui::{
+    DecisionRow, Frame, ROWS, RestorableRow, RetentionQuestion, RetentionView, render,
+};
+use tokio::sync::watch;
+use tokio::time::timeout;
+use tracing::Instrument as _;
+
+use super::deletion::ANSWER_WITHIN;
+use super::form::Form;
+use super::{PageError, PageResult, html_response, message, redirect};
+use crate::error;
+use crate::request::ApiRequest;
+use crate::state::Api;
+
+/// Interval at which a run looks whether the registry is stopping.
+const DRAIN_CHECK: Duration = Duration::from_millis(200);
+
+/// The preview is shown without the metadata service, too.
+const COMPARED_WITHIN: Duration = Duration::from_secs(1);
+
+/// The decisions, a page at a time, and the tags that can be restored.
+pub(super) async fn preview(
+    api: &Api,
+    request: &ApiRequest,
+    frame: &Frame,
+) -> Result<String, PageError> {
+    let retention = api.registry.retention.clone();
+    let filter = request.query.get("removed").unwrap_or_default().trim();
+    let mut removed = retention.restorable().await?;
+    removed.retain(|it| format!("{}:{}", it.repository, it.tag).contains(filter));
+    let rows = removed.iter().take(ROWS).map(|it| RestorableRow {
+        image: format!("{}:{}", it.repository, it.tag),
+        digest: it.digest.clone(),
+        until: it.until.into(),
+    });
+    let differences = timeout(COMPARED_WITHIN, retention.differences()).await;
+    let mut view = RetentionView {
+        frame,
+        has_rules: retention.planner.is_some(),
+        problem: api.registry.config().doubts.retention(),
+        may_run: may_run(api),
+        settings: retention.fingerprint().to_string(),
+        warnings: differences.ok().and_then(Result::ok).unwrap_or_default(),
+        decisions: Vec::new(),
+        next: None,
+        filter: filter.to_owned(),
+        restorable: rows.collect(),
+        all_restorable: removed.len(),
+    };
+    if let Some(planner) = &retention.planner {
+        add_decisions(&mut view, planner, request).await?;
+    }
+    Ok(render(&view))
+}
+
+/// A page begins `from` tags into the repository that follows `after`.
+async fn add_decisions(
+    view: &mut RetentionView<'_>,
+    planner: &RetentionPlanner,
+    request: &ApiRequest,
+) -> Result<(), RegistryError> {
+    let mut after = request.query.get("after").unwrap_or_default().to_owned();
+    let from = request.query.get("from").and_then(|from| from.parse().ok());
+    let (mut walk, mut from) = (planner.walk_after(&after).await?, from.unwrap_or(0));
+    let is_first_page = after.is_empty();
+    while let Some(decided) = walk.next().await? {
+        view.warnings.extend(decided.warning());
+        for (at, (image, decision)) in decided.images.iter().enumerate().skip(from) {
+            if view.decisions.len() == ROWS {
+                view.next = Some((after, at));
+                return Ok(());
+            }
+            view.decisions.push(DecisionRow {
+                image: format!("{}:{}", decided.name, image.tag),
+                removes: decision.removes(),
+                reason: decision.reason(),
+            });
+        }
+        (after, from) = (decided.name.to_string(), 0);
+    }
+    if is_first_page {
+        view.warnings.extend(walk.unmatched_patterns());
+    }
+    Ok(())
+}
+
+/// A registry without a login has only this setting to keep its visitors from removing tags.
+fn may_run(api: &Api) -> bool {
+    api.registry.config().storage.delete_enabled && !api.registry.content.backend.is_read_only()
+}
+
+/// Restores a tag, or asks for the confirmation of a run, or runs.
+pub(super) async fn answer(
+    api: &Arc<Api>,
+    request: &ApiRequest,
+    frame: &Frame,
+    body: Incoming,
+) -> PageResult {
+    let form = Form::read(api, request, body).await?;
+    if api.registry.content.backend.is_read_only() {
+        return Ok(error::read_only());
+    }
+    if !api.registry.content.backend.lease.is_held() {
+        return Ok(error::no_lease());
+    }
+    let retention = api.registry.retention.clone();
+    if let Ok(tag) = form.field("restore").parse() {
+        retention
+            .carry_out(&RetentionCommand::Restore(vec![tag]), &drop)
+            .await?;
+        return Ok(redirect(frame, &format!("/{}", form.field("restore"))));
+    }
+    if let Some(refusal) = api.registry.config().doubts.retention() {
+        return Err(PageError::Refused(
+            StatusCode::CONFLICT,
+            "Retention",
+            refusal,
+        ));
+    }
+    check_settings(&retention, form.field("settings")).await?;
+    let planner = retention.planner.as_ref().filter(|_| may_run(api));
+    let counted = planner.ok_or_else(PageError::not_found)?.count().await?;
+    let (all, going) = (counted.all, counted.going);
+    // The visitor is asked again if more tags would go than the page named.
+    if !form
+        .field("sure")
+        .parse()
+        .is_ok_and(|named: usize| going <= named)
+    {
+        let settings = api.registry.config().retention.as_ref();
+        let undo = settings.map(|it| it.undo).unwrap_or_default();
+        let question = RetentionQuestion {
+            frame,
+            all,
+            going,
+            undo,
+            settings: retention.fingerprint().to_string(),
+            warnings: [counted.warnings, counted.unmatched].concat(),
+        };
+        return Ok(html_response(StatusCode::OK, render(&question)));
+    }
+    let running = api
+        .registry
+        .content
+        .backend
+        .background
+        .spawn(run(Arc::clone(api)).in_current_span());
+    let text = match timeout(ANSWER_WITHIN, running).await {
+        Ok(Ok(summary)) => format!("{}.", summary?),
+        Ok(Err(_stopping)) => return Err(RegistryError::Busy("the registry is stopping").into()),
+        Err(_elapsed) => "The run goes on in the background.".to_owned(),
+    };
+    Ok(message(frame, StatusCode::OK, "Retention", &text))
+}
+
+/// Refuses a run by other settings than those of the preview, which another node may have shown, or this one before a
+/// restart. Pages of earlier releases name no settings.
+async fn check_settings(retention: &Retention, previewed: &str) -> Result<(), PageError> {
+    let text = match retention.differences().await?.first() {
+        Some(difference) => format!("The {difference}. Restart them with the same settings."),
+        None if previewed.is_empty() || previewed == retention.fingerprint().to_string() => {
+            return Ok(());
+        }
+        None => {
+            "The preview was made with other settings than this process has. Go back and reload it."
+                .to_owned()
+        }
+    };
+    Err(PageError::Refused(
+        StatusCode::CONFLICT,
+        "Nothing was removed",
+        text,
+    ))
+}
+
+/// Returns the last line of the output. A run may end anywhere, and does when the registry stops.
+async fn run(api: Arc<Api>) -> Result<String, RegistryError> {
+    let retention = api
+        .registry
+        .retention
+        .clone()
+        .notifying(api.options.notifier.clone());
+    let last_line = watch::Sender::new(String::new());
+    let print = |line| drop(last_line.send_replace(line));
+    let command = RetentionCommand::Run;
+    let mut running = Box::pin(retention.carry_out(&command, &print));
+    while !api.options.readiness.is_draining() {
+        if let Ok(ended) = timeout(DRAIN_CHECK, &mut running).await {
+            ended.inspect_err(
+                |error| tracing::error!(%error, "a requested run of retention failed"),
+            )?;
+            return Ok(last_line.borrow().clone());
+        }
+    }
+    Err(RegistryError::Busy("the registry is stopping"))
+}

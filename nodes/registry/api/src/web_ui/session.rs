@@ -1,0 +1,298 @@
+//! The visitor of a page, and the login.
+
+use std::time::Duration;
+
+use axum::body::Body;
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header};
+use roadstead_auth::{Denied, Granted, IssuedToken, RequiredAccess, SessionStamp};
+use roadstead_content::RegistryError;
+use roadstead_http_server::body::Body as Incoming;
+use roadstead_ui::{Frame, LoginView, PagePath, render};
+
+use super::form::{Form, form_token};
+use super::{PageResult, html_response, message, redirect};
+use crate::authorize;
+use crate::error::ErrorResponse;
+use crate::request::ApiRequest;
+use crate::route::UI_PATH;
+use crate::state::Api;
+
+const COOKIE: &str = "roadstead-session";
+
+/// The time for the storage to say whether a session has ended. The status page waits no longer in an outage.
+pub(super) const CHECK_WITHIN: Duration = Duration::from_secs(5);
+
+/// Why a visitor sees no content.
+#[derive(Debug)]
+pub(super) enum NoVisitor {
+    LoginNeeded,
+    /// The registry has users, but none with a password here.
+    NoLogin,
+    /// The credentials in the request are wrong.
+    Denied(ErrorResponse),
+    /// The session is genuine, but the storage does not say whether it was ended.
+    Unchecked(RegistryError),
+}
+
+/// Finds the user of a request and their permissions: by its credentials, as for the API, or by its session.
+pub(super) async fn admit(api: &Api, request: &mut ApiRequest) -> Result<(), NoVisitor> {
+    let authenticator = &api.options.authenticator;
+    let granted = if request.headers.contains_key(header::AUTHORIZATION) {
+        let admitted = authorize::authorize(api, request, &RequiredAccess::nothing()).await;
+        let denied = |denied| NoVisitor::Denied(authorize::denial_response(request, denied));
+        Some(admitted.map_err(denied)?)
+    } else {
+        match session_of(api, request).await {
+            None => authenticator.anonymous(),
+            Some((granted, session)) => match has_ended(api, &granted, session).await {
+                Ok(true) => authenticator.anonymous(),
+                Ok(false) => Some(granted),
+                Err(error) => {
+                    authorize::record(request, granted);
+                    return Err(NoVisitor::Unchecked(error));
+                }
+            },
+        }
+    };
+    let Some(granted) = granted else {
+        return Err(match authenticator.sessions() {
+            Some(_) => NoVisitor::LoginNeeded,
+            None => NoVisitor::NoLogin,
+        });
+    };
+    authorize::record(request, granted);
+    Ok(())
+}
+
+/// The genuine session in the cookie, which may have been ended.
+async fn session_of(api: &Api, request: &ApiRequest) -> Option<(Granted, SessionStamp)> {
+    let (sessions, session) = api
+        .options
+        .authenticator
+        .sessions()
+        .zip(cookie(&request.headers, COOKIE))?;
+    let granted = sessions.resume(session, authorize::client(request)).await?;
+    Some((granted, SessionStamp::of(session)?))
+}
+
+async fn has_ended(
+    api: &Api,
+    granted: &Granted,
+    session: SessionStamp,
+) -> Result<bool, RegistryError> {
+    let asked = Box::pin(
+        api.registry
+            .logins
+            .ended_sessions
+            .has_ended(granted, session),
+    );
+    let answer = tokio::time::timeout(CHECK_WITHIN, asked).await;
+    Ok(answer.map_err(|_elapsed| RegistryError::Busy("the storage does not answer"))??)
+}
+
+/// Whether the session by which the request was admitted, if any, has not ended since.
+pub(super) async fn stands(api: &Api, request: &ApiRequest) -> bool {
+    if request.headers.contains_key(header::AUTHORIZATION) {
+        return true;
+    }
+    match session_of(api, request).await {
+        Some((granted, session)) => matches!(has_ended(api, &granted, session).await, Ok(false)),
+        None => false,
+    }
+}
+
+pub(super) fn frame(api: &Api, request: &ApiRequest) -> Frame {
+    let configured = request.base.split_once("://");
+    let (scheme, host) = configured.unwrap_or_else(|| {
+        let host = request.via.host.as_deref().unwrap_or_default();
+        (request.via.scheme, host)
+    });
+    let has_login = api.options.authenticator.sessions().is_some();
+    Frame {
+        base: format!("{}{UI_PATH}", request.prefix.trim_end_matches('/')),
+        host: host.to_owned(),
+        is_plain_http: scheme == "http",
+        user: request.user().map(str::to_owned),
+        has_login,
+        shows_tokens: has_login
+            && request
+                .granted
+                .as_ref()
+                .and_then(Granted::token_owner)
+                .is_some(),
+        shows_status: request.granted.as_ref().is_some_and(Granted::administers),
+        form_token: form_token(api, request.user()),
+        now: api.options.telemetry.now(),
+    }
+}
+
+pub(super) fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+    let cookies = headers.get_all(header::COOKIE).iter();
+    let cookies = cookies.filter_map(|cookies| cookies.to_str().ok());
+    let mut pairs = cookies.flat_map(|cookies| cookies.split(';'));
+    pairs.find_map(|pair| pair.trim().strip_prefix(name)?.strip_prefix('='))
+}
+
+/// The form, and the answer to it.
+pub(super) async fn log_in(
+    api: &Api,
+    request: &ApiRequest,
+    frame: &Frame,
+    body: Incoming,
+) -> PageResult {
+    let Some(sessions) = api.options.authenticator.sessions() else {
+        return Ok(redirect(frame, "/"));
+    };
+    let form = |status, problem: Option<String>, user: &str, then: &str| {
+        login_form(api, frame, status, problem, user, then)
+    };
+    if request.method != Method::POST {
+        let then = request.query.get("then").unwrap_or_default();
+        return Ok(form(StatusCode::OK, None, "", then));
+    }
+    let sent = Form::read(api, request, body).await?;
+    let (user, then) = (sent.field("user"), sent.field("then"));
+    let client = authorize::client(request);
+    match sessions.open(user, sent.field("password"), client).await {
+        Ok(session) => {
+            tracing::info!(user, "logged in on the page");
+            Ok(logged_in(frame, &session, then))
+        }
+        Err(denied) => {
+            let (status, problem) = login_problem(&denied);
+            Ok(form(status, Some(problem), user, then))
+        }
+    }
+}
+
+pub(super) fn login_form(
+    api: &Api,
+    frame: &Frame,
+    status: StatusCode,
+    problem: Option<String>,
+    user: &str,
+    then: &str,
+) -> Response<Body> {
+    let oidc = api.registry.config().ui.oidc.as_ref();
+    let view = LoginView {
+        frame,
+        problem,
+        user: user.to_owned(),
+        then: then.to_owned(),
+        provider: oidc.map(|oidc| oidc.name.as_str()),
+    };
+    html_response(status, render(&view))
+}
+
+/// Only a path of this page: a link to the login must not lead to another site.
+pub(super) fn destination(then: &str) -> String {
+    let path = PagePath::parse(then);
+    if path.is_content() {
+        path.to_string()
+    } else {
+        "/".to_owned()
+    }
+}
+
+pub(super) fn logged_in(frame: &Frame, session: &IssuedToken, then: &str) -> Response<Body> {
+    let mut response = redirect(frame, &destination(then));
+    set_cookie(&mut response, frame, COOKIE, Some(session));
+    response
+}
+
+/// No 401: a browser would need a challenge, and ask for the password itself.
+fn login_problem(denied: &Denied) -> (StatusCode, String) {
+    match denied {
+        Denied::Challenge { .. } | Denied::Forbidden { .. } => (
+            StatusCode::FORBIDDEN,
+            "The user or the password is wrong.".to_owned(),
+        ),
+        Denied::Throttled { retry_after } => {
+            let seconds = retry_after.as_secs().max(1);
+            let text = format!("Too many wrong passwords. Try again in {seconds} s.");
+            (StatusCode::TOO_MANY_REQUESTS, text)
+        }
+        Denied::Unavailable(_) => (
+            StatusCode::SERVICE_UNAVAILABLE,
+            "Too many logins at once. Try again in a moment.".to_owned(),
+        ),
+    }
+}
+
+pub(super) async fn log_out(
+    api: &Api,
+    request: &ApiRequest,
+    frame: &Frame,
+    body: Incoming,
+) -> PageResult {
+    let mut response = redirect(frame, "/");
+    if request.method == Method::POST {
+        let _verified = Form::read(api, request, body).await?;
+        if let Some((granted, session)) = session_of(api, request).await {
+            let user = granted.user();
+            match api
+                .registry
+                .logins
+                .ended_sessions
+                .end(&granted, session)
+                .await
+            {
+                Ok(()) => tracing::info!(user, "logged out on the page"),
+                Err(error) => {
+                    tracing::warn!(user, %error, "could not record a logout in the storage; a copy of the session's cookie works at other nodes until it expires");
+                    let text = "You are logged out in this browser, but the storage did not record it. A copy of this login may work until it expires.";
+                    response = message(
+                        frame,
+                        StatusCode::FAILED_DEPENDENCY,
+                        "Logged out here only",
+                        text,
+                    );
+                }
+            }
+        }
+        set_cookie(&mut response, frame, COOKIE, None);
+    }
+    Ok(response)
+}
+
+/// Sets a cookie, or removes it.
+///
+/// `Lax` sends the cookie with links from other sites, so that they open without a login, and never with their forms.
+pub(super) fn set_cookie(
+    response: &mut Response<Body>,
+    frame: &Frame,
+    name: &str,
+    token: Option<&IssuedToken>,
+) {
+    let (value, age) = token.map_or(("", 0), |token| {
+        (token.token.as_str(), token.expires_in.as_secs())
+    });
+    let secure = if frame.is_plain_http { "" } else { "; Secure" };
+    let path = &frame.base;
+    let cookie =
+        format!("{name}={value}; Path={path}; Max-Age={age}; HttpOnly; SameSite=Lax{secure}");
+    if let Ok(cookie) = HeaderValue::try_from(cookie) {
+        response.headers_mut().append(header::SET_COOKIE, cookie);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_session_is_found_among_other_cookies() {
+        let session_in = |cookies: &[&'static str]| {
+            let mut headers = HeaderMap::new();
+            for cookie in cookies {
+                headers.append(header::COOKIE, cookie.parse().unwrap());
+            }
+            cookie(&headers, COOKIE).map(str::to_owned)
+        };
+        assert_eq!(session_in(&[]), None);
+        assert_eq!(session_in(&["a=b; roadstead-sessions=x"]), None);
+        let found = Some("t_-1".to_owned());
+        assert_eq!(session_in(&["a=b; roadstead-session=t_-1; c"]), found);
+        assert_eq!(session_in(&["a=b", "roadstead-session=t_-1"]), found);
+    }
+}

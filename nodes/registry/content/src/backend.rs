@@ -1,0 +1,164 @@
+//! Shared by the services of the registry.
+
+pub(crate) mod admission;
+mod damage;
+pub(crate) mod links;
+pub(crate) mod removal;
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use roadstead_cache::{Cache, CacheKey, CachedDescriptor, Ticket, TrustedWhile};
+use roadstead_config::Config;
+use roadstead_garbage::MirrorScope;
+use roadstead_metadata_client::{Lease, Metadata, SINGLE_NODE_EPOCH, Unavailable};
+use roadstead_oci::{Digest, Name};
+use roadstead_storage_driver::{Driver, StorePath, layout};
+use roadstead_tag_rules::ImmutableTags;
+use roadstead_verify::DamageRecords;
+use tokio_util::task::TaskTracker;
+
+use crate::collection_tracker::CollectionTracker;
+use crate::error::RegistryError;
+use crate::keys::SigningKeys;
+use crate::memory_budget::Slots;
+use crate::mirror_scope::mirror_scope;
+
+/// Storage, metadata service, cache and lease of this process. Its methods read and write links, so that they are safe
+/// from garbage collection, deletions at other nodes, and damage. Cheap to clone.
+#[derive(Clone)]
+pub struct Backend {
+    pub store: Arc<dyn Driver>,
+    pub metadata: Arc<dyn Metadata>,
+    pub cache: Cache,
+    pub config: Arc<Config>,
+    /// Derived from the secret that all nodes share.
+    pub keys: SigningKeys,
+    /// This node writes only while it holds the lease.
+    pub lease: Lease,
+    /// The garbage collection, as far as this process knows it.
+    pub collection: CollectionTracker,
+    /// The content that is known to be damaged.
+    pub damage: Arc<DamageRecords>,
+    /// Work that continues after its request was answered or its client left.
+    pub background: TaskTracker,
+    pub immutable: Arc<ImmutableTags>,
+    pub mirrored: Arc<MirrorScope>,
+    /// Bounds the number of long lists that are made at a time.
+    pub slots: Arc<Slots>,
+    /// Set by operators at the debug address.
+    refuses_writes: Arc<AtomicBool>,
+}
+
+impl Backend {
+    /// The backend of a process that is alone on its store.
+    pub async fn open(
+        store: Arc<dyn Driver>,
+        metadata: Arc<dyn Metadata>,
+        config: Config,
+        cache: Cache,
+    ) -> Result<Self, Unavailable> {
+        let keys = match &config.http.secret {
+            Some(secret) => SigningKeys::new(secret.expose().as_bytes()),
+            None => SigningKeys::adopt(&*metadata).await?,
+        };
+        if !config.storage.read_only {
+            // Nodes of a cluster begin other epochs when they join.
+            let begun = store.begin_epoch(SINGLE_NODE_EPOCH).await;
+            begun.map_err(Unavailable::because)?;
+        }
+        Ok(Self {
+            collection: CollectionTracker::new(
+                Arc::clone(&store),
+                Arc::clone(&metadata),
+                cache.clone(),
+            ),
+            damage: damage::records(&store, &config, &cache),
+            immutable: Arc::new(ImmutableTags::new(&config.immutable)),
+            mirrored: Arc::new(mirror_scope(&config)),
+            store,
+            metadata,
+            cache,
+            config: Arc::new(config),
+            keys,
+            lease: Lease::unlimited(),
+            background: TaskTracker::new(),
+            slots: Arc::new(Slots::new()),
+            refuses_writes: Arc::default(),
+        })
+    }
+
+    /// The backend of one of several nodes that serve the same store: it writes only while it holds this lease.
+    #[must_use]
+    pub fn with_lease(self, lease: Lease) -> Self {
+        let (held, invalidation) = (lease.clone(), self.collection.invalidation().clone());
+        let holds =
+            move || held.is_unlimited() || (held.is_held() && invalidation.is_cache_trusted());
+        self.cache.trust_while(TrustedWhile::new(holds));
+        Self { lease, ..self }
+    }
+
+    /// Whether all writes are refused.
+    pub fn is_read_only(&self) -> bool {
+        self.config.storage.read_only || self.refuses_writes.load(Ordering::Relaxed)
+    }
+
+    /// Refuses new writes from now on, or accepts them again. Writes in progress are finished.
+    pub fn set_read_only(&self, read_only: bool) {
+        self.refuses_writes.store(read_only, Ordering::Relaxed);
+    }
+
+    /// Waits for background work to end.
+    pub async fn quiesce(&self) {
+        self.background.close();
+        self.background.wait().await;
+    }
+
+    /// Describes content that the cache knows, if its link and its bytes still exist as far as the store can tell for
+    /// free: a client that is told of them does not upload them again.
+    pub(crate) async fn known_to_exist(
+        &self,
+        ticket: Ticket,
+        key: &CacheKey,
+        link: StorePath,
+    ) -> Result<Option<CachedDescriptor>, RegistryError> {
+        let Some(known) = self.cache.find(ticket, key).await else {
+            return Ok(None);
+        };
+        let paths = [link, layout::blob_data(&key.digest)];
+        if self.store.are_still_there(&paths).await? {
+            return Ok(Some(known));
+        }
+        self.forget(key).await;
+        Ok(None)
+    }
+
+    /// Removes content from the cache that a push refers to and the store lacks, so that the client can push it again.
+    pub(crate) async fn forget_missing(&self, name: &Name, missing: &[Digest]) {
+        for digest in missing {
+            for key in [
+                CacheKey::blob(name, digest),
+                CacheKey::manifest(name, digest),
+            ] {
+                if self.cache.describe(&key).await.is_some() {
+                    self.forget(&key).await;
+                }
+            }
+        }
+    }
+
+    /// Removes content from the cache that another program has deleted from the store.
+    pub async fn forget(&self, key: &CacheKey) {
+        tracing::warn!(name = %key.name, digest = %key.digest, "removed from the cache: it is no longer in the storage");
+        self.cache.begin_removal(key).await.end().await;
+    }
+}
+
+impl fmt::Debug for Backend {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Backend")
+            .field("store", &self.store)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,248 @@
+//! Admits requests past the garbage collection: it must not remove an object while a request references it.
+//!
+//! ```text
+//! register (1) ──▶ admit (2) ──▶ act (3) ──▶ is_valid (4) ──▶ respond
+//!                    ▲                          │
+//!                    └──────────────────────────┘ an object was condemned in between
+//! ```
+//! While nothing is condemned, this costs an entry in a table and two loads. (4) does not read the store again: an
+//! object that existed in (3) is removed only after this node has acknowledged that it is condemned, or has lost its
+//! lease, and (4) sees both. The cache is filled with a ticket from before (2): a request that ends without a response
+//! no longer protects its objects, and must not leave them in the cache.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use roadstead_cache::Ticket;
+use roadstead_metadata_client::{CollectOutcome, GcObject, Unavailable};
+use roadstead_oci::{Child, Digest, Manifest, Name};
+use tokio::time::Instant;
+
+use crate::backend::Backend;
+use crate::error::RegistryError;
+use crate::in_flight::InFlightGuard;
+
+/// Attempts of a request whose objects are condemned in between. A run condemns an object once.
+pub(crate) const ADMISSION_ATTEMPTS: usize = 8;
+
+/// How long a push waits for the removal of content that it uploads. Proxies wait for a minute.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(25);
+
+/// Interval of the question whether that content is removed, while the run removes other objects.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum AdmissionKind {
+    /// Sends existing content. It goes on without a lease, so that pulls outlive the metadata service.
+    Lookup,
+    /// Writes, or confirms that content exists to a client that does not upload it then.
+    Promise,
+}
+
+/// A request in flight, with its objects.
+#[derive(Debug)]
+pub struct Admission {
+    kind: AdmissionKind,
+    objects: Arc<[GcObject]>,
+    in_flight: Arc<InFlightGuard>,
+    /// The epoch of the lease in (2).
+    epoch: Option<u64>,
+    /// The version of the collection in (2).
+    version: u64,
+    /// From before (2). Without a lease it is void, since no admission followed.
+    ticket: Ticket,
+}
+
+impl Admission {
+    /// Adds objects that the request references. Returns whether any is new: then the request has to be admitted again.
+    pub(crate) fn add_objects(&mut self, more: impl IntoIterator<Item = GcObject>) -> bool {
+        let mut objects = self.objects.to_vec();
+        objects.extend(more);
+        objects.sort_unstable();
+        objects.dedup();
+        if objects.len() == self.objects.len() {
+            return false;
+        }
+        self.objects = objects.into();
+        self.in_flight.replace_objects(Arc::clone(&self.objects));
+        true
+    }
+
+    /// The ticket to fill the cache with.
+    pub fn ticket(&self) -> Ticket {
+        self.ticket
+    }
+
+    /// The request counts as in flight while a clone of this guard exists.
+    pub fn in_flight(&self) -> Arc<InFlightGuard> {
+        Arc::clone(&self.in_flight)
+    }
+
+    /// The epoch under which the admitted request writes links and tags.
+    pub fn epoch(&self) -> Result<u64, RegistryError> {
+        self.epoch.ok_or_else(no_lease)
+    }
+}
+
+impl Backend {
+    /// (1) of a request that sends existing content.
+    pub fn lookup(&self, objects: Vec<GcObject>) -> Admission {
+        self.register(AdmissionKind::Lookup, objects)
+    }
+
+    /// (1) of a request that writes, or whose client relies on the response.
+    pub fn promise(&self, objects: Vec<GcObject>) -> Admission {
+        self.register(AdmissionKind::Promise, objects)
+    }
+
+    fn register(&self, kind: AdmissionKind, mut objects: Vec<GcObject>) -> Admission {
+        objects.sort_unstable();
+        objects.dedup();
+        let objects: Arc<[GcObject]> = objects.into();
+        let in_flight = self.collection.in_flight();
+        let in_flight = in_flight.register(Arc::clone(&objects), kind == AdmissionKind::Promise);
+        Admission {
+            kind,
+            objects,
+            in_flight: Arc::new(in_flight),
+            epoch: None,
+            version: 0,
+            ticket: Ticket::default(),
+        }
+    }
+
+    /// (2). Returns the request's objects that are being removed and count as missing: a lookup does not find them, and
+    /// a write has to wait.
+    pub async fn admit(&self, request: &mut Admission) -> Result<Vec<GcObject>, RegistryError> {
+        for _ in 0..ADMISSION_ATTEMPTS {
+            request.ticket = self.cache.ticket();
+            request.epoch = self.lease.epoch();
+            if request.epoch.is_none() {
+                request.ticket = Ticket::default();
+                return match request.kind {
+                    AdmissionKind::Lookup => Ok(Vec::new()),
+                    AdmissionKind::Promise => Err(no_lease()),
+                };
+            }
+            let (version, has_condemned) = self.collection.version();
+            request.version = version;
+            if !has_condemned || !self.has_condemned(request) {
+                return Ok(Vec::new());
+            }
+            match self.collection.rescue(version, &request.objects).await {
+                Ok(CollectOutcome::Rescued) => return Ok(Vec::new()),
+                Ok(CollectOutcome::Gone { objects }) => {
+                    self.collection.refresh().await?;
+                    return Ok(objects);
+                }
+                Ok(_stale) => self.collection.refresh().await?,
+                // Without a lease, a lookup goes on: the next attempt admits it.
+                Err(error) if self.lease.is_held() => return Err(error.into()),
+                Err(_unavailable) => {}
+            }
+        }
+        Err(attempts_exhausted())
+    }
+
+    /// (2) of an upload. Waits until content that is being removed is gone, and can be stored again.
+    pub(crate) async fn admit_upload(&self, request: &mut Admission) -> Result<(), RegistryError> {
+        let deadline = Instant::now() + REMOVAL_TIMEOUT;
+        while !self.admit(request).await?.is_empty() {
+            let left = deadline.saturating_duration_since(Instant::now());
+            if left.is_zero() {
+                return Err(RegistryError::Busy(
+                    "the garbage collection is removing an earlier copy of this content",
+                ));
+            }
+            let version = self.collection.view().stamp.version;
+            let wait = left.min(POLL_INTERVAL);
+            let _polled_again = self.collection.moved_past(version, wait).await;
+        }
+        Ok(())
+    }
+
+    /// (4). Whether the request may be answered. If not, it has to be admitted again.
+    pub fn is_valid(&self, request: &Admission) -> Result<bool, RegistryError> {
+        let epoch = self.lease.epoch();
+        match request.kind {
+            // The response comes from the store, and the client does not rely on it.
+            AdmissionKind::Lookup if request.epoch.is_none() || epoch.is_none() => return Ok(true),
+            AdmissionKind::Lookup if request.epoch != epoch => return Ok(false),
+            // Another node may have acknowledged a newer push in between.
+            AdmissionKind::Promise if epoch.is_none() || request.epoch != epoch => {
+                let lost = Unavailable::because("this node lost its lease during the request");
+                return Err(lost.into());
+            }
+            AdmissionKind::Lookup | AdmissionKind::Promise => {}
+        }
+        let (version, has_condemned) = self.collection.version();
+        Ok(version == request.version || !has_condemned || !self.has_condemned(request))
+    }
+
+    fn has_condemned(&self, request: &Admission) -> bool {
+        let view = self.collection.view();
+        request
+            .objects
+            .iter()
+            .any(|object| view.is_condemned(object))
+    }
+}
+
+fn no_lease() -> RegistryError {
+    Unavailable::because("this node has no lease").into()
+}
+
+pub(crate) fn attempts_exhausted() -> RegistryError {
+    Unavailable::because("the garbage collection condemned the content again and again").into()
+}
+
+/// The objects of a request for a blob of a repository.
+pub fn blob_objects(name: &Name, digest: &Digest) -> Vec<GcObject> {
+    vec![layer(name, digest), data(digest)]
+}
+
+/// The objects of a request for a manifest.
+pub fn manifest_objects(name: &Name, digest: &Digest) -> Vec<GcObject> {
+    vec![revision(name, digest), data(digest)]
+}
+
+/// The objects of a pushed manifest: itself and its children. Clients may have pushed child manifests as blobs.
+pub(crate) fn push_objects(name: &Name, digest: &Digest, manifest: &Manifest) -> Vec<GcObject> {
+    let mut objects = manifest_objects(name, digest);
+    for child in manifest.children() {
+        let digest = &child.descriptor().digest;
+        objects.extend(blob_objects(name, digest));
+        if matches!(child, Child::Manifest(_)) {
+            objects.push(revision(name, digest));
+        }
+    }
+    objects
+}
+
+pub(crate) fn data(digest: &Digest) -> GcObject {
+    GcObject::Data {
+        digest: digest.clone(),
+    }
+}
+
+pub(crate) fn layer(name: &Name, digest: &Digest) -> GcObject {
+    GcObject::Layer {
+        repository: name.clone(),
+        digest: digest.clone(),
+    }
+}
+
+pub(crate) fn revision(name: &Name, digest: &Digest) -> GcObject {
+    GcObject::Revision {
+        repository: name.clone(),
+        digest: digest.clone(),
+    }
+}
+
+pub(crate) fn object_digest(object: &GcObject) -> &Digest {
+    match object {
+        GcObject::Revision { digest, .. }
+        | GcObject::Layer { digest, .. }
+        | GcObject::Data { digest } => digest,
+    }
+}

@@ -1,0 +1,108 @@
+//! Damaged content: requests do not find it, and uploads replace it.
+//!
+//! `roadstead_verify` finds and records it; its `DESIGN.md` has the decisions.
+
+use std::sync::Arc;
+
+use roadstead_cache::Cache;
+use roadstead_config::Config;
+use roadstead_oci::Digest;
+use roadstead_storage_driver::{
+    Driver, PublishAttempt, PublishOutcome, StagedUpload, StoreError, layout,
+};
+use roadstead_verify::{ContentState, DamageRecords};
+
+use crate::backend::Backend;
+use crate::error::RegistryError;
+use crate::missing::Missing;
+
+/// The cache knows content by repository, and many repositories share a blob: so all of it goes when a record changes.
+pub(crate) fn records(
+    store: &Arc<dyn Driver>,
+    config: &Config,
+    cache: &Cache,
+) -> Arc<DamageRecords> {
+    let cache = cache.clone();
+    let clear = move || {
+        cache.clear();
+        cache.clear_manifests();
+    };
+    Arc::new(DamageRecords::new(
+        Arc::clone(store),
+        !config.storage.read_only,
+        clear,
+    ))
+}
+
+impl Backend {
+    /// Whether stored content of this size must not be confirmed to a client. `stated` is the size in a manifest.
+    pub async fn is_damaged(
+        &self,
+        digest: &Digest,
+        stored: u64,
+        stated: Option<u64>,
+    ) -> Result<bool, RegistryError> {
+        Ok(self.damage.is_damaged(digest).await?
+            || self.damage.has_wrong_size(digest, stored, stated).await?)
+    }
+
+    /// Call it when a read gave wrong bytes, or another size than before. Fails unless the content is damaged or gone.
+    pub(crate) async fn confirm_damage(&self, digest: &Digest) -> Result<Missing, RegistryError> {
+        match self.damage.examine(digest).await? {
+            ContentState::Damaged => Ok(Missing::Damaged),
+            ContentState::Missing => Ok(Missing::NoBytes),
+            ContentState::Sound => Err(RegistryError::Busy(
+                "the content changed in the storage during the request",
+            )),
+        }
+    }
+
+    /// Makes verified places the content of their digest. A file that is there stays only if it is sound.
+    pub(crate) async fn publish_verified(
+        &self,
+        digest: &Digest,
+        staged: &[StagedUpload],
+        attempt: PublishAttempt,
+    ) -> Result<(), RegistryError> {
+        match self
+            .store
+            .publish(staged, &layout::blob_data(digest), attempt)
+            .await?
+        {
+            PublishOutcome::New => self.damage.remove_record(digest).await,
+            PublishOutcome::Replaced => {
+                tracing::warn!(%digest, "an upload has replaced stored content of the wrong size");
+                self.damage.remove_record(digest).await;
+                // Caches may have the wrong size.
+                Box::pin(self.damage.announce()).await;
+            }
+            PublishOutcome::Identical if !self.damage.is_recorded(digest) => {}
+            PublishOutcome::Identical | PublishOutcome::Existed => {
+                Box::pin(self.replace_unless_sound(digest, staged)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// A file that cannot be read is replaced, too. Another request may replace it at the same time, and move the places:
+    /// so the bytes decide whether it succeeded.
+    pub(crate) async fn replace_unless_sound(
+        &self,
+        digest: &Digest,
+        staged: &[StagedUpload],
+    ) -> Result<(), RegistryError> {
+        let path = layout::blob_data(digest);
+        if !matches!(self.damage.examine(digest).await, Ok(ContentState::Sound)) {
+            let replaced = self
+                .store
+                .publish(staged, &path, PublishAttempt::Replace)
+                .await;
+            if self.damage.examine(digest).await? != ContentState::Sound {
+                replaced?;
+                return Err(StoreError::Damaged.into());
+            }
+        }
+        self.store.settle(&[path]).await?;
+        Ok(())
+    }
+}

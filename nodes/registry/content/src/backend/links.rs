@@ -1,0 +1,204 @@
+//! Links: small files that assign content to a repository, or a manifest to a tag.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use roadstead_garbage::FetchRecord;
+use roadstead_metadata_client::{Timestamp, Unavailable};
+use roadstead_oci::{Digest, Name, Tag};
+use roadstead_storage_driver::{
+    Driver, Existing, FencedPut, FencingToken, Put, StoreError, StorePath, layout,
+};
+
+use crate::backend::Backend;
+use crate::backend::admission::Admission;
+use crate::error::RegistryError;
+
+impl Backend {
+    /// The digest that a link contains, which need not match its name. A link without a digest counts as absent, and the
+    /// next push repairs it: a registry that writes in place leaves such links in a crash.
+    pub async fn read_link(&self, link: &StorePath) -> Result<Option<Digest>, RegistryError> {
+        let content = self.store.get(link, layout::LINK_LIMIT).await;
+        link_digest(link, content)
+    }
+
+    /// The digest under which the blob is stored.
+    pub async fn linked_blob(
+        &self,
+        name: &Name,
+        digest: &Digest,
+    ) -> Result<Option<Digest>, RegistryError> {
+        self.read_link(&layout::layer_link(name, digest)).await
+    }
+
+    /// The digest under which the manifest is stored.
+    pub async fn linked_manifest(
+        &self,
+        name: &Name,
+        digest: &Digest,
+    ) -> Result<Option<Digest>, RegistryError> {
+        self.read_link(&layout::revision_link(name, digest)).await
+    }
+
+    /// The manifest of a tag, if the repository still contains it.
+    pub async fn tagged(&self, name: &Name, tag: &Tag) -> Result<Option<Digest>, RegistryError> {
+        match self.read_link(&layout::tag_current(name, tag)).await? {
+            Some(digest) => self.linked_manifest(name, &digest).await,
+            None => Ok(None),
+        }
+    }
+
+    /// Links a stored, durable blob to the repository, unless the epoch has ended. The link is durable afterwards.
+    pub async fn link_blob(
+        &self,
+        name: &Name,
+        digest: &Digest,
+        admission: &Admission,
+    ) -> Result<(), RegistryError> {
+        // Clients cannot push to a mirror, so its new layers are fetched.
+        if self.mirrored.contains(name) {
+            let record = FetchRecord::Layer(digest.clone());
+            record_fetched(&*self.store, name, vec![record], None).await?;
+        }
+        let link = FencedPut {
+            put: link_to(layout::layer_link(name, digest), digest),
+            existing: Existing::KeepEqual,
+        };
+        self.write_links(admission, vec![link]).await
+    }
+
+    /// Writes links or tags, unless the epoch of the request has ended. The request stays registered as in flight until
+    /// the store has answered, even if its client leaves.
+    pub async fn write_links(
+        &self,
+        admission: &Admission,
+        writes: Vec<FencedPut>,
+    ) -> Result<(), RegistryError> {
+        let (epoch, entered) = (admission.epoch()?, admission.in_flight());
+        let in_store = self.collection.store_epoch(epoch);
+        let (store, lease) = (Arc::clone(&self.store), self.lease.clone());
+        let writing = tokio::spawn(async move {
+            let is_held = || lease.epoch() == Some(epoch);
+            let token = FencingToken {
+                epoch: in_store,
+                is_held: &is_held,
+            };
+            let written = match store.put_fenced(token, writes.clone()).await {
+                // The storage was emptied, or its disk replaced, under a running process. No other process uses it.
+                Err(StoreError::NotBegun) if lease.is_unlimited() => {
+                    store.begin_epoch(in_store).await?;
+                    store.put_fenced(token, writes).await
+                }
+                Err(error @ (StoreError::NotBegun | StoreError::Fenced)) if is_held() => {
+                    lease.renounce(epoch);
+                    Err(error)
+                }
+                written => written,
+            };
+            drop(entered);
+            written
+        });
+        Ok(writing.await.map_err(Unavailable::because)??)
+    }
+
+    /// The digest that a link contains. The link is durable afterwards, even if another request has just written it.
+    pub(crate) async fn read_settled_link(
+        &self,
+        link: &StorePath,
+    ) -> Result<Option<Digest>, RegistryError> {
+        let got = self.store.get_settled(link, layout::LINK_LIMIT).await;
+        link_digest(link, got)
+    }
+
+    pub async fn exists(&self, path: &StorePath) -> Result<bool, RegistryError> {
+        exists(&*self.store, path).await
+    }
+
+    pub(crate) async fn settle_blob(
+        &self,
+        name: &Name,
+        digest: &Digest,
+    ) -> Result<Option<(Digest, u64)>, RegistryError> {
+        self.settle_linked(layout::layer_link(name, digest)).await
+    }
+
+    pub(crate) async fn settle_manifest(
+        &self,
+        name: &Name,
+        digest: &Digest,
+    ) -> Result<Option<(Digest, u64)>, RegistryError> {
+        self.settle_linked(layout::revision_link(name, digest))
+            .await
+    }
+
+    /// The digest that a link contains, with the size of its bytes, if they exist. Both are durable afterwards.
+    pub(crate) async fn settle_linked(
+        &self,
+        link: StorePath,
+    ) -> Result<Option<(Digest, u64)>, RegistryError> {
+        match self.read_settled_link(&link).await? {
+            Some(found) => Ok(self.settled_size(&found).await?.map(|size| (found, size))),
+            None => Ok(None),
+        }
+    }
+
+    /// The size of content, if it exists. It is durable afterwards.
+    pub(crate) async fn settled_size(&self, digest: &Digest) -> Result<Option<u64>, RegistryError> {
+        match self.store.settle(&[layout::blob_data(digest)]).await {
+            Ok(sizes) => Ok(sizes.first().copied()),
+            Err(StoreError::NotFound(_)) => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+/// Records that a mirror has fetched content, with the time of its link if that exists.
+pub(crate) async fn record_fetched(
+    store: &dyn Driver,
+    name: &Name,
+    records: Vec<FetchRecord>,
+    linked: Option<Timestamp>,
+) -> Result<(), StoreError> {
+    let records: Vec<_> = records.into_iter().map(|it| (it, linked)).collect();
+    match FetchRecord::write(store, name, &records).await {
+        // Where only `docker` is writable, a mirror still caches.
+        Err(StoreError::ReadOnly(_)) => Ok(()),
+        written => written,
+    }
+}
+
+pub fn link_digest(
+    link: &StorePath,
+    got: Result<Bytes, StoreError>,
+) -> Result<Option<Digest>, RegistryError> {
+    match got {
+        Ok(content) => {
+            let digest = layout::link_target(&content);
+            if digest.is_none() {
+                tracing::warn!(%link, "a link contains no digest, and is ignored");
+            }
+            Ok(digest)
+        }
+        Err(StoreError::NotFound(_)) => Ok(None),
+        Err(StoreError::TooLarge { .. }) => {
+            tracing::warn!(%link, "a link is too large, and is ignored");
+            Ok(None)
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+pub async fn exists(store: &dyn Driver, path: &StorePath) -> Result<bool, RegistryError> {
+    match store.stat(path).await {
+        Ok(_) => Ok(true),
+        Err(StoreError::NotFound(_)) => Ok(false),
+        Err(error) => Err(error.into()),
+    }
+}
+
+pub fn link_to(path: StorePath, digest: &Digest) -> Put {
+    Put {
+        path,
+        content: Bytes::from(digest.to_string()),
+    }
+}

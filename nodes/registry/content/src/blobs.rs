@@ -1,0 +1,259 @@
+//! Blobs: found, sent, mounted from other repositories and deleted.
+
+mod held;
+mod mount;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use roadstead_cache::{CacheKey, CachedDescriptor, Ticket};
+use roadstead_oci::{Digest, Name};
+use roadstead_storage_driver::{
+    Driver, FileContent, OpenFile, StoreError, StorePath, UrlMethod, layout,
+};
+
+use crate::backend::Backend;
+use crate::backend::admission::{
+    ADMISSION_ATTEMPTS, Admission, attempts_exhausted, blob_objects, data, layer,
+};
+use crate::backend::removal::end_announced_removal;
+use crate::error::RegistryError;
+use crate::in_flight::InFlightGuard;
+use crate::missing::Missing;
+use held::held;
+
+/// Time in which a client may begin to read at the URL of a redirect, as in the CNCF registry.
+const REDIRECT_FOR: Duration = Duration::from_mins(20);
+
+/// The blobs of all repositories: `/v2/<name>/blobs/<digest>`.
+#[derive(Debug)]
+pub struct Blobs {
+    backend: Backend,
+}
+
+/// A blob of a repository.
+#[derive(Debug)]
+pub struct FoundBlob {
+    /// The digest under which the blob is stored.
+    pub digest: Digest,
+    /// Length in bytes.
+    pub size: u64,
+    /// Set if the store was asked.
+    opened: Option<OpenFile>,
+    /// Whether the repository has it. A mirror also finds blobs that are about to arrive.
+    is_stored: bool,
+    /// Set for a download, which keeps the blob until its end.
+    in_flight: Option<Arc<InFlightGuard>>,
+}
+
+impl FoundBlob {
+    /// A blob of a mirror that the repository does not have yet. `content` is absent if no client reads it.
+    pub fn elsewhere(digest: &Digest, size: u64, content: Option<Box<dyn FileContent>>) -> Self {
+        let opened = content.map(|object| OpenFile {
+            size,
+            modified: None,
+            object,
+        });
+        Self {
+            digest: digest.clone(),
+            size,
+            opened,
+            is_stored: false,
+            in_flight: None,
+        }
+    }
+
+    /// Whether clients can be redirected to it, and read several ranges.
+    pub fn is_stored(&self) -> bool {
+        self.is_stored
+    }
+}
+
+impl Blobs {
+    pub(crate) fn new(backend: Backend) -> Self {
+        Self { backend }
+    }
+
+    /// Finds a blob for a download.
+    pub async fn find(&self, name: &Name, digest: &Digest) -> Result<FoundBlob, RegistryError> {
+        let mut admission = self.backend.lookup(blob_objects(name, digest));
+        let mut found = self.find_admitted(&mut admission, name, digest).await?;
+        found.in_flight = Some(admission.in_flight());
+        Ok(found)
+    }
+
+    /// Finds a blob for a client that asks whether it exists. The client relies on the answer and does not upload the
+    /// blob: so this needs a lease.
+    pub async fn confirm(&self, name: &Name, digest: &Digest) -> Result<FoundBlob, RegistryError> {
+        let mut admission = self.backend.promise(blob_objects(name, digest));
+        self.find_admitted(&mut admission, name, digest).await
+    }
+
+    async fn find_admitted(
+        &self,
+        admission: &mut Admission,
+        name: &Name,
+        digest: &Digest,
+    ) -> Result<FoundBlob, RegistryError> {
+        for _ in 0..ADMISSION_ATTEMPTS {
+            if !self.backend.admit(admission).await?.is_empty() {
+                return Err(RegistryError::blob_unknown(
+                    name,
+                    digest,
+                    Missing::BeingCollected,
+                ));
+            }
+            let found = self.look_up(name, digest, admission.ticket()).await?;
+            let is_wider = found.digest != *digest && admission.add_objects([data(&found.digest)]);
+            if !is_wider && self.backend.is_valid(admission)? {
+                return Ok(found);
+            }
+        }
+        Err(attempts_exhausted())
+    }
+
+    pub async fn look_up(
+        &self,
+        name: &Name,
+        digest: &Digest,
+        ticket: Ticket,
+    ) -> Result<FoundBlob, RegistryError> {
+        let key = CacheKey::blob(name, digest);
+        let link = layout::layer_link(name, digest);
+        // The cache knows nothing of damage, and may have the size of bytes that have been replaced.
+        let damage = &self.backend.damage;
+        if !damage.is_recorded(digest)
+            && let Some(known) = self.backend.known_to_exist(ticket, &key, link).await?
+            && !damage.is_size_suspect(digest, known.size, None)
+        {
+            return Ok(FoundBlob {
+                digest: digest.clone(),
+                size: known.size,
+                opened: None,
+                is_stored: true,
+                in_flight: None,
+            });
+        }
+        let (digest, opened) = self.stored_blob(&key, ticket).await?;
+        Ok(FoundBlob {
+            digest,
+            size: opened.size,
+            opened: Some(opened),
+            is_stored: true,
+            in_flight: None,
+        })
+    }
+
+    /// Opens the bytes of a blob.
+    pub async fn open(&self, name: &Name, mut found: FoundBlob) -> Result<OpenFile, RegistryError> {
+        let in_flight = found.in_flight.take();
+        Ok(held(self.open_found(name, found).await?, in_flight))
+    }
+
+    async fn open_found(&self, name: &Name, found: FoundBlob) -> Result<OpenFile, RegistryError> {
+        if let Some(opened) = found.opened {
+            return Ok(opened);
+        }
+        match self
+            .backend
+            .store
+            .open(&layout::blob_data(&found.digest))
+            .await
+        {
+            Err(StoreError::NotFound(_)) => {
+                let key = CacheKey::blob(name, &found.digest);
+                self.backend.forget(&key).await;
+                // The request is no longer registered as in flight, so it must not add to the cache.
+                let (_, opened) = self.stored_blob(&key, Ticket::default()).await?;
+                Ok(opened)
+            }
+            Ok(opened) if opened.size != found.size => {
+                self.backend
+                    .forget(&CacheKey::blob(name, &found.digest))
+                    .await;
+                let why = self.backend.confirm_damage(&found.digest).await?;
+                Err(RegistryError::blob_unknown(name, &found.digest, why))
+            }
+            opened => Ok(opened?),
+        }
+    }
+
+    /// The place of a blob's bytes, for readers that open them repeatedly.
+    pub fn stored_at(&self, digest: &Digest) -> (Arc<dyn Driver>, StorePath) {
+        (Arc::clone(&self.backend.store), layout::blob_data(digest))
+    }
+
+    /// Asks the store, and adds the answer to the cache. Returns the digest under which the blob is stored.
+    async fn stored_blob(
+        &self,
+        key: &CacheKey,
+        ticket: Ticket,
+    ) -> Result<(Digest, OpenFile), RegistryError> {
+        let CacheKey { name, digest, .. } = key;
+        let unknown = |why| RegistryError::blob_unknown(name, digest, why);
+        let linked = self.backend.linked_blob(name, digest).await?;
+        let linked = linked.ok_or_else(|| unknown(Missing::NotInRepository))?;
+        let opened = match self.backend.store.open(&layout::blob_data(&linked)).await {
+            Err(StoreError::NotFound(_)) => return Err(unknown(Missing::NoBytes)),
+            opened => opened?,
+        };
+        if self.backend.is_damaged(&linked, opened.size, None).await? {
+            return Err(unknown(Missing::Damaged));
+        }
+        if linked == *digest {
+            self.backend
+                .cache
+                .insert(ticket, key, &CachedDescriptor::of_blob(opened.size));
+        }
+        Ok((linked, opened))
+    }
+
+    /// The URL at which the store serves the blob itself, if it does and redirects are on.
+    pub async fn redirect_url(
+        &self,
+        digest: &Digest,
+        fetch: UrlMethod,
+    ) -> Result<Option<String>, RegistryError> {
+        if self.backend.config.storage.redirect_disabled {
+            return Ok(None);
+        }
+        let data = layout::blob_data(digest);
+        Ok(self
+            .backend
+            .store
+            .redirect(&data, fetch, REDIRECT_FOR)
+            .await?)
+    }
+
+    /// The size of a blob that exists.
+    pub async fn size(&self, name: &Name, digest: &Digest) -> Result<u64, RegistryError> {
+        if let Some(known) = self
+            .backend
+            .cache
+            .describe(&CacheKey::blob(name, digest))
+            .await
+        {
+            return Ok(known.size);
+        }
+        let data = layout::blob_data(digest);
+        Ok(self.backend.store.stat(&data).await?.size)
+    }
+
+    pub async fn delete(&self, name: &Name, digest: &Digest) -> Result<(), RegistryError> {
+        self.backend.check_deletion()?;
+        let removed = self.remove(name, digest).await?;
+        removed.ok_or_else(|| RegistryError::blob_unknown(name, digest, Missing::NotInRepository))
+    }
+
+    /// Removes a blob from the repository, whether clients may delete or not. `None` if the repository does not contain
+    /// it.
+    pub async fn remove(&self, name: &Name, digest: &Digest) -> Result<Option<()>, RegistryError> {
+        let announced = self.backend.announce_removal(layer(name, digest)).await?;
+        let (key, directory) = (CacheKey::blob(name, digest), layout::layer(name, digest));
+        let removed = self
+            .backend
+            .remove_cached(&key, &directory, announced.as_ref());
+        let removed = removed.await;
+        end_announced_removal(announced, removed).await
+    }
+}

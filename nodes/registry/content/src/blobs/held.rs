@@ -1,0 +1,45 @@
+//! Content that the garbage collection keeps while a client reads it.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use futures::StreamExt as _;
+use roadstead_storage_driver::{ByteStream, FileContent, OpenFile};
+
+use crate::in_flight::InFlightGuard;
+
+/// The request counts as in flight until its client has the content: so the collecting node does not remove it.
+#[derive(Debug)]
+struct HeldContent {
+    content: Box<dyn FileContent>,
+    in_flight: Arc<InFlightGuard>,
+}
+
+impl FileContent for HeldContent {
+    fn read(self: Box<Self>, range: Range<u64>) -> ByteStream {
+        let Self { content, in_flight } = *self;
+        let held = content.read(range).inspect(move |_piece| {
+            let _until_the_end = &in_flight;
+        });
+        held.boxed()
+    }
+}
+
+/// An open local file can be read after its removal, but an object of a bucket cannot.
+pub(super) fn held(opened: OpenFile, in_flight: Option<Arc<InFlightGuard>>) -> OpenFile {
+    match in_flight {
+        Some(in_flight) if opened.object.file().is_none() => {
+            let OpenFile {
+                size,
+                modified,
+                object: content,
+            } = opened;
+            OpenFile {
+                size,
+                modified,
+                object: Box::new(HeldContent { content, in_flight }),
+            }
+        }
+        _ => opened,
+    }
+}

@@ -1,0 +1,70 @@
+//! Mounting: a stored blob becomes part of another repository without an upload.
+
+use roadstead_cache::CacheKey;
+use roadstead_oci::{Digest, Name};
+
+use super::Blobs;
+use crate::backend::admission::{ADMISSION_ATTEMPTS, Admission, attempts_exhausted, blob_objects};
+use crate::error::RegistryError;
+
+impl Blobs {
+    /// Mounts a blob from a repository that contains it or, without `from`, from the store. `false` if there is no such
+    /// blob: the client uploads it.
+    pub async fn mount(
+        &self,
+        name: &Name,
+        digest: &Digest,
+        from: Option<&Name>,
+    ) -> Result<bool, RegistryError> {
+        let mut admission = self.backend.promise(blob_objects(name, digest));
+        for _ in 0..ADMISSION_ATTEMPTS {
+            // A blob that the garbage collection is removing counts as missing.
+            if !self.backend.admit(&mut admission).await?.is_empty()
+                || !self.mount_once(name, digest, from, &admission).await?
+            {
+                return Ok(false);
+            }
+            if self.backend.is_valid(&admission)? {
+                return Ok(true);
+            }
+        }
+        Err(attempts_exhausted())
+    }
+
+    async fn mount_once(
+        &self,
+        name: &Name,
+        digest: &Digest,
+        from: Option<&Name>,
+        admission: &Admission,
+    ) -> Result<bool, RegistryError> {
+        let ticket = admission.ticket();
+        let known = match from {
+            Some(from) => {
+                let key = CacheKey::blob(from, digest);
+                self.backend.cache.find(ticket, &key).await
+            }
+            None => None,
+        };
+        let found = match from {
+            Some(from) if known.is_none() => self.backend.linked_blob(from, digest).await?,
+            _ => Some(digest.clone()),
+        };
+        let Some(found) = found.filter(|found| found == digest) else {
+            return Ok(false);
+        };
+        let Some(size) = self.backend.settled_size(&found).await? else {
+            return Ok(false);
+        };
+        if self.backend.is_damaged(&found, size, None).await? {
+            return Ok(false);
+        }
+        self.backend.link_blob(name, &found, admission).await?;
+        if let Some(known) = known {
+            self.backend
+                .cache
+                .insert(ticket, &CacheKey::blob(name, digest), &known);
+        }
+        Ok(true)
+    }
+}

@@ -1,0 +1,316 @@
+//! Keeps this node's cache correct while other nodes of the cluster delete content.
+//!
+//! ```text
+//! deleting node:  Invalidate ──▶ waits for all nodes ──▶ removes the link ──▶ Settle ──▶ responds
+//! every node:         └──▶ clears the link from its cache until Settle, ends its writes to it ──▶ Acknowledge
+//! ```
+//! A deletion waits for each node until the node has acknowledged it, or its lease has expired. A node trusts its cache
+//! only while it holds its lease, and begins each lease with an empty one.
+
+mod announced_removal;
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures::future::join_all;
+use roadstead_cache::{Cache, CacheKey, CacheRemoval};
+use roadstead_metadata_client::{
+    Command, GcObject, InvalidationCommand, InvalidationId, InvalidationOutcome,
+    InvalidationUpdate, Lease, Metadata, Outcome, Unavailable,
+};
+use tokio::sync::{Mutex, watch};
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use crate::in_flight::InFlightRequests;
+use crate::pauses::PauseDetector;
+use crate::upload_token;
+pub(crate) use announced_removal::AnnouncedRemoval;
+
+/// How long one request to the metadata service waits for a change.
+const POLL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The pause after a failed request to the metadata service.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// Interval between new Redis generations while no deletion waits for one: it bounds the cost of an unstable Redis.
+const GENERATION_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct CacheInvalidation(Arc<InvalidationState>);
+
+struct InvalidationState {
+    metadata: Arc<dyn Metadata>,
+    cache: Cache,
+    in_flight: InFlightRequests,
+    /// Every node that holds a lease announces its deletions. Nodes of earlier versions do not.
+    all_nodes_announce: AtomicBool,
+    progress: Mutex<Progress>,
+    /// The last state that has been applied to the cache.
+    applied: watch::Sender<Arc<InvalidationUpdate>>,
+    pauses: PauseDetector,
+}
+
+#[derive(Default)]
+struct Progress {
+    /// Counts this node's leases: a state that was requested under an earlier lease is ignored.
+    lease_count: u64,
+    /// Keeps pending objects out of the cache.
+    pending: HashMap<InvalidationId, Vec<(GcObject, CacheRemoval)>>,
+    generation_replaced: Option<Instant>,
+}
+
+impl CacheInvalidation {
+    pub(crate) fn new(
+        metadata: Arc<dyn Metadata>,
+        cache: Cache,
+        in_flight: InFlightRequests,
+    ) -> Self {
+        Self(Arc::new(InvalidationState {
+            metadata,
+            cache,
+            in_flight,
+            all_nodes_announce: AtomicBool::new(false),
+            progress: Mutex::default(),
+            applied: watch::Sender::default(),
+            pauses: PauseDetector::default(),
+        }))
+    }
+
+    pub(crate) fn pauses(&self) -> &PauseDetector {
+        &self.0.pauses
+    }
+
+    /// Whether a node that holds a lease may trust its cache.
+    pub(crate) fn is_cache_trusted(&self) -> bool {
+        self.0.all_nodes_announce.load(Ordering::SeqCst)
+    }
+
+    fn applied(&self) -> Arc<InvalidationUpdate> {
+        Arc::clone(&self.0.applied.borrow())
+    }
+
+    /// Prepares a new lease, before this node uses it: the cache is empty, and pending deletions are known.
+    pub(crate) async fn begin(&self, epoch: u64) -> Result<(), Unavailable> {
+        let cache = &self.0.cache;
+        let mut progress = self.0.progress.lock().await;
+        progress.lease_count += 1;
+        cache.clear();
+        end_removals(std::mem::take(&mut progress.pending)).await;
+        let voided = cache.voided_generations();
+        let generation = cache.redis_proves_existence().then(random_generation);
+        let announced = self.propose(InvalidationCommand::Announce {
+            epoch,
+            // Deletions wait for this node also if it has no cache: it may be writing.
+            must_acknowledge: true,
+            redis_generation: generation,
+        });
+        if announced.await? != InvalidationOutcome::Announced {
+            return Err(Unavailable::because("the lease has expired already"));
+        }
+        let state = self.0.metadata.invalidations(None, Duration::ZERO).await?;
+        let state = state.unwrap_or_default();
+        for (id, objects) in &state.pending {
+            progress.pending.insert(*id, self.uncache(objects).await);
+        }
+        if let Some(generation) = generation.filter(|new| state.redis_generation == Some(*new)) {
+            cache.set_generation(generation, voided);
+        }
+        self.set_applied(state);
+        Ok(())
+    }
+
+    fn set_applied(&self, state: InvalidationUpdate) {
+        let all_announce = !state.has_unannounced_node;
+        self.0
+            .all_nodes_announce
+            .store(all_announce, Ordering::SeqCst);
+        self.0.applied.send_replace(Arc::new(state));
+    }
+
+    /// Removes objects from the cache, and keeps them out of it until the returned removals end.
+    async fn uncache(&self, objects: &[GcObject]) -> Vec<(GcObject, CacheRemoval)> {
+        let removals = objects.iter().filter_map(|object| {
+            let key = cache_key(object)?;
+            Some(async move { (object.clone(), self.0.cache.begin_removal(&key).await) })
+        });
+        join_all(removals).await
+    }
+
+    /// Waits for a change, and applies it to the cache.
+    async fn refresh(&self, wait: Duration) -> Result<(), Unavailable> {
+        let lease_count = self.0.progress.lock().await.lease_count;
+        let known = Some(self.applied().version);
+        if let Some(state) = self.0.metadata.invalidations(known, wait).await? {
+            self.apply(lease_count, state).await;
+        }
+        Ok(())
+    }
+
+    async fn apply(&self, lease_count: u64, state: InvalidationUpdate) {
+        let mut progress = self.0.progress.lock().await;
+        let before = self.applied();
+        if progress.lease_count != lease_count || state.version <= before.version {
+            return;
+        }
+        if state.has_unannounced_node {
+            self.0.all_nodes_announce.store(false, Ordering::SeqCst);
+        }
+        match &state.settled {
+            None => self.0.cache.clear(),
+            Some(settled) => {
+                let pending = progress.pending.values().flatten();
+                let pending: HashSet<&GcObject> = pending.map(|(object, _)| object).collect();
+                // Objects that became pending and settled since the last state.
+                let missed = settled.iter().filter(|object| !pending.contains(object));
+                let missed: Vec<GcObject> = missed.cloned().collect();
+                let removals = self.uncache(&missed).await;
+                end_removals([([0; 16], removals)].into()).await;
+            }
+        }
+        for (id, objects) in &state.pending {
+            if !progress.pending.contains_key(id) {
+                let removals = self.uncache(objects).await;
+                progress.pending.insert(*id, removals);
+            }
+        }
+        let is_settled = |id: &InvalidationId, _: &mut _| !state.pending.contains_key(id);
+        end_removals(progress.pending.extract_if(is_settled).collect()).await;
+        if let Some(generation) = state
+            .redis_generation
+            .filter(|_| state.redis_generation != before.redis_generation)
+        {
+            self.0.cache.replace_generation(generation);
+        }
+        self.set_applied(state);
+    }
+
+    /// Applies and acknowledges the deletions of other nodes, until cancelled.
+    pub(crate) async fn follow(&self, lease: Lease, cancelled: CancellationToken) {
+        let following = self.follow_deletions(lease, &cancelled);
+        tokio::join!(following, self.0.pauses.watch(&cancelled));
+    }
+
+    async fn follow_deletions(&self, lease: Lease, cancelled: &CancellationToken) {
+        while !cancelled.is_cancelled() {
+            let turn = async {
+                if let Some(epoch) = lease.epoch() {
+                    self.acknowledge(epoch).await?;
+                }
+                self.refresh(POLL_TIMEOUT).await
+            };
+            if let Some(Err(error)) = cancelled.run_until_cancelled(turn).await {
+                tracing::debug!(%error, "could not read the deletions of other nodes");
+                cancelled.run_until_cancelled(sleep(RETRY_PAUSE)).await;
+            }
+        }
+    }
+
+    /// Acknowledges pending deletions, if any waits for this node. Before that, requests in flight end that write to
+    /// the objects: another node may have served their clients in between, and the clients may have deleted what they
+    /// pushed there.
+    async fn acknowledge(&self, epoch: u64) -> Result<(), Unavailable> {
+        let state = self.applied();
+        let is_awaited = state.awaits(epoch);
+        if self.0.cache.needs_generation() {
+            let replaced = self.0.progress.lock().await.generation_replaced;
+            if is_awaited || replaced.is_none_or(|at| at.elapsed() >= GENERATION_INTERVAL) {
+                self.replace_generation(epoch).await?;
+            }
+        }
+        if is_awaited {
+            let pending = state.pending.values().flatten().collect();
+            let writes_ended = timeout(POLL_TIMEOUT, self.0.in_flight.writes_ended(&pending)).await;
+            if writes_ended.is_err() {
+                return Ok(());
+            }
+            let version = state.version;
+            self.propose(InvalidationCommand::Acknowledge { epoch, version })
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Voids all entries in Redis, for all nodes: this node failed to clear some of them.
+    async fn replace_generation(&self, epoch: u64) -> Result<(), Unavailable> {
+        self.0.progress.lock().await.generation_replaced = Some(Instant::now());
+        let (voided, next) = (self.0.cache.voided_generations(), random_generation());
+        let Some(of) = self.applied().redis_generation else {
+            return Ok(());
+        };
+        self.propose(InvalidationCommand::Distrust { epoch, of, next })
+            .await?;
+        self.refresh(Duration::ZERO).await?;
+        if self.applied().redis_generation == Some(next) {
+            self.0.cache.set_generation(next, voided);
+        }
+        Ok(())
+    }
+
+    /// Makes sure that no node trusts an entry in Redis that this node failed to clear.
+    pub(crate) async fn distrust_uncleared(&self, epoch: u64) -> Result<(), Unavailable> {
+        if self.0.cache.needs_generation() {
+            self.replace_generation(epoch).await?;
+        }
+        self.applied_by_all(self.applied().redis_generation_version, POLL_TIMEOUT)
+            .await
+    }
+
+    async fn settle(&self, id: InvalidationId) -> Result<bool, Unavailable> {
+        let settled = self.propose(InvalidationCommand::Settle { id }).await?;
+        Ok(settled == InvalidationOutcome::Settled { was_pending: true })
+    }
+
+    /// Waits until all nodes have acknowledged a version.
+    async fn applied_by_all(&self, version: u64, within: Duration) -> Result<(), Unavailable> {
+        let mut applied = self.0.applied.subscribe();
+        let by_all = applied.wait_for(|state| state.is_acknowledged(version));
+        match timeout(within, by_all).await {
+            Ok(Ok(_)) => Ok(()),
+            _late => Err(Unavailable::because(
+                "not all nodes have acknowledged the deletion yet",
+            )),
+        }
+    }
+
+    async fn propose(
+        &self,
+        command: InvalidationCommand,
+    ) -> Result<InvalidationOutcome, Unavailable> {
+        let command = Command::Invalidation(command);
+        match self.0.metadata.propose(command).await? {
+            Outcome::Invalidation(outcome) => Ok(outcome),
+            other => {
+                let unexpected =
+                    format!("unexpected response to an invalidation command: {other:?}");
+                Err(Unavailable::because(unexpected))
+            }
+        }
+    }
+}
+
+/// Lets these objects into the cache again.
+async fn end_removals(removals: HashMap<InvalidationId, Vec<(GcObject, CacheRemoval)>>) {
+    let removals = removals.into_values().flatten();
+    // An entry that Redis could not clear is distrusted from then on.
+    let _cleared: Vec<bool> = join_all(removals.map(|(_, removal)| removal.end())).await;
+}
+
+/// The cache entry of a link. Blob data has none: the cache knows content by repository.
+pub(crate) fn cache_key(object: &GcObject) -> Option<CacheKey> {
+    match object {
+        GcObject::Revision { repository, digest } => Some(CacheKey::manifest(repository, digest)),
+        GcObject::Layer { repository, digest } => Some(CacheKey::blob(repository, digest)),
+        GcObject::Data { .. } => None,
+    }
+}
+
+fn random_generation() -> u64 {
+    u64::from_le_bytes(upload_token::random())
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

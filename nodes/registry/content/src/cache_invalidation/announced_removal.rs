@@ -1,0 +1,196 @@
+//! The removal of a link that all nodes know of before it happens.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use roadstead_metadata_client::{
+    GcObject, InvalidationCommand, InvalidationId, InvalidationOutcome, Lease, Unavailable,
+};
+use tokio::time::sleep;
+
+use super::{CacheInvalidation, RETRY_PAUSE};
+use crate::error::RegistryError;
+use crate::upload_token;
+
+/// How long a deletion waits for nodes that do not respond: for their leases to expire, and for an election before
+/// that. Proxies wait for a minute.
+const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How long the store may take to carry out a removal whose request has ended.
+const LATE_REMOVAL: Duration = Duration::from_mins(1);
+
+#[must_use = "call `end` after the removal"]
+pub(crate) struct AnnouncedRemoval {
+    invalidation: CacheInvalidation,
+    lease: Lease,
+    id: InvalidationId,
+    epoch: u64,
+    version: u64,
+    objects: Vec<GcObject>,
+    progress: RemovalProgress,
+    is_ended: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum RemovalProgress {
+    NotStarted,
+    /// The store may remove the link at any time.
+    Started,
+    /// The store has responded.
+    Done,
+}
+
+impl CacheInvalidation {
+    /// Announces a removal. Afterwards no node serves the link from its cache, and no write to it is left from before
+    /// under a valid lease.
+    pub(crate) async fn announce_removal(
+        &self,
+        lease: &Lease,
+        object: GcObject,
+    ) -> Result<AnnouncedRemoval, RegistryError> {
+        let mut removal = AnnouncedRemoval {
+            invalidation: self.clone(),
+            lease: lease.clone(),
+            id: [0; 16],
+            epoch: 0,
+            version: 0,
+            objects: vec![object],
+            progress: RemovalProgress::NotStarted,
+            is_ended: false,
+        };
+        removal.announce().await?;
+        self.applied_by_all(removal.version, ACKNOWLEDGE_TIMEOUT)
+            .await?;
+        Ok(removal)
+    }
+}
+
+impl AnnouncedRemoval {
+    async fn announce(&mut self) -> Result<(), RegistryError> {
+        let Some(epoch) = self.lease.epoch() else {
+            self.is_ended = self.progress == RemovalProgress::NotStarted;
+            return Err(no_lease().into());
+        };
+        (self.id, self.epoch) = (upload_token::random(), epoch);
+        let proposed = self.invalidation.propose(InvalidationCommand::Invalidate {
+            epoch,
+            id: self.id,
+            objects: self.objects.clone(),
+        });
+        match proposed.await {
+            Ok(InvalidationOutcome::Invalidated { version }) => {
+                self.version = version;
+                Ok(())
+            }
+            Ok(InvalidationOutcome::TooMany) => {
+                self.is_ended = self.progress == RemovalProgress::NotStarted;
+                Err(RegistryError::Busy("too many deletions at the same time"))
+            }
+            Ok(_fenced) => {
+                self.is_ended = self.progress == RemovalProgress::NotStarted;
+                Err(no_lease().into())
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Call it before the store removes the link. Fails if this node has lost the lease of the announcement.
+    pub(crate) fn start(&mut self) -> Result<(), RegistryError> {
+        if self.lease.epoch() != Some(self.epoch) {
+            return Err(no_lease().into());
+        }
+        self.progress = RemovalProgress::Started;
+        Ok(())
+    }
+
+    /// Checks with the metadata service whether this node still holds the lease of the announcement.
+    pub(crate) fn lease_check(
+        &self,
+    ) -> impl Fn() -> BoxFuture<'static, bool> + Send + Sync + use<> {
+        let (metadata, epoch) = (Arc::clone(&self.invalidation.0.metadata), self.epoch);
+        move || {
+            let metadata = Arc::clone(&metadata);
+            Box::pin(async move {
+                let view = metadata.cluster_view().await;
+                view.is_ok_and(|view| view.nodes.values().any(|node| node.epoch == epoch))
+            })
+        }
+    }
+
+    /// Call it once the store has removed the link, or has reported that there is none. Afterwards no node serves the
+    /// link.
+    ///
+    /// If the lease has expired in between, other nodes may have cached the link again before it was removed: the
+    /// removal is announced again.
+    pub(crate) async fn end(mut self) -> Result<(), RegistryError> {
+        self.progress = RemovalProgress::Done;
+        while !self.invalidation.settle(self.id).await? {
+            self.announce().await?;
+        }
+        self.is_ended = true;
+        let invalidation = &self.invalidation;
+        invalidation
+            .applied_by_all(self.version, ACKNOWLEDGE_TIMEOUT)
+            .await?;
+        // A node may have replaced the generation in Redis, since it failed to clear the link there.
+        let distrusted = invalidation.applied().redis_generation_version;
+        Ok(invalidation
+            .applied_by_all(distrusted, ACKNOWLEDGE_TIMEOUT)
+            .await?)
+    }
+
+    /// Settles the announcement once the store cannot remove the link any more.
+    async fn end_late(mut self) {
+        // Without a version, the metadata service may still accept the announcement.
+        if self.progress == RemovalProgress::Started || self.version == 0 {
+            sleep(LATE_REMOVAL).await;
+        }
+        loop {
+            match self.invalidation.settle(self.id).await {
+                Ok(true) => break,
+                Ok(false) if self.progress == RemovalProgress::NotStarted => break,
+                Ok(false) if self.announce().await.is_ok() => {}
+                Ok(false) | Err(_) => sleep(RETRY_PAUSE).await,
+            }
+        }
+        self.is_ended = true;
+    }
+}
+
+fn no_lease() -> Unavailable {
+    Unavailable::because("this node has no lease")
+}
+
+/// The request was dropped, or the store or the metadata service did not respond: the outcome of the removal is
+/// unknown.
+impl Drop for AnnouncedRemoval {
+    fn drop(&mut self) {
+        if self.is_ended {
+            return;
+        }
+        self.is_ended = true;
+        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            let unfinished = Self {
+                invalidation: self.invalidation.clone(),
+                lease: self.lease.clone(),
+                id: self.id,
+                epoch: self.epoch,
+                version: self.version,
+                objects: std::mem::take(&mut self.objects),
+                progress: self.progress,
+                is_ended: true,
+            };
+            runtime.spawn(unfinished.end_late());
+        }
+    }
+}
+
+impl fmt::Debug for AnnouncedRemoval {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("AnnouncedRemoval")
+            .field(&self.version)
+            .finish()
+    }
+}

@@ -1,0 +1,103 @@
+//! Whether the client of a request is still connected. Writes run to their end without it; work that only reads may
+//! stop.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use tokio_util::sync::CancellationToken;
+
+use crate::abandoned_requests::has_closed;
+
+/// Interval at which the client of a long list is checked.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+
+tokio::task_local! {
+    static LEFT: CancellationToken;
+}
+
+/// Does work for a client; the token is cancelled when the client leaves.
+pub async fn with_client<T>(left: CancellationToken, work: impl Future<Output = T>) -> T {
+    LEFT.scope(left, work).await
+}
+
+/// Always false outside of requests.
+pub(crate) fn has_left() -> bool {
+    LEFT.try_with(CancellationToken::is_cancelled)
+        .unwrap_or(false)
+}
+
+/// Stops work that only reads when its client closes the connection. HTTP/1 reports that only once the response is
+/// written. A client without an address of its own counts as connected.
+pub async fn while_connected<T>(
+    client: Option<SocketAddr>,
+    work: impl Future<Output = T>,
+) -> Option<T> {
+    let Some(client) = client else {
+        return Some(work.await);
+    };
+    let left = async {
+        loop {
+            tokio::time::sleep(CHECK_EVERY).await;
+            if has_closed(client).await {
+                return;
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        done = work => Some(done),
+        () = left => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use roadstead_config::Config;
+    use roadstead_metadata_client::{LocalMetadata, LogLocation, system_clock};
+    use roadstead_oci::{Algorithm, Digest, Reference};
+    use roadstead_storage_driver::MemoryDriver;
+    use tokio::net::{TcpListener, TcpStream};
+
+    use super::*;
+    use crate::content::Content;
+    use crate::error::RegistryError;
+    use crate::manifests::push::ManifestPush;
+
+    #[tokio::test]
+    async fn references_of_a_manifest_are_not_looked_up_after_the_client_left() {
+        let metadata = Arc::new(LocalMetadata::open(LogLocation::Memory, system_clock()).unwrap());
+        let registry = Content::open(Arc::new(MemoryDriver::new()), metadata, Config::default());
+        let (registry, name) = (registry.await.unwrap(), "a/b".parse().unwrap());
+        let child = Digest::of(Algorithm::Sha256, b"absent");
+        let index =
+            format!(r#"{{"schemaVersion":2,"manifests":[{{"digest":"{child}","size":1}}]}}"#);
+        let reference = Reference::Digest(Digest::of(Algorithm::Sha256, index.as_bytes()));
+        let push = || ManifestPush {
+            name: &name,
+            reference: &reference,
+            tags: Vec::new(),
+            content_type: None,
+            bytes: index.clone().into(),
+        };
+        let left = CancellationToken::new();
+        let pushed = with_client(left.clone(), registry.manifests.push(push())).await;
+        assert!(matches!(pushed, Err(RegistryError::ReferencesUnknown(_))));
+        left.cancel();
+        let pushed = with_client(left, registry.manifests.push(push())).await;
+        assert!(matches!(pushed, Err(RegistryError::Busy(_))));
+    }
+
+    #[tokio::test]
+    async fn a_list_is_cancelled_when_its_client_closes_the_connection() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let waiting = TcpStream::connect(listener.local_addr().unwrap()).await;
+        let (_connection, client) = listener.accept().await.unwrap();
+        let slow = tokio::time::sleep(CHECK_EVERY * 2);
+        assert_eq!(while_connected(Some(client), slow).await, Some(()));
+        drop(waiting);
+        let endless = std::future::pending::<()>();
+        assert_eq!(while_connected(Some(client), endless).await, None);
+    }
+}

@@ -1,0 +1,348 @@
+//! This node's state of the garbage collection, and its requests in flight.
+//!
+//! The order of steps matters, and is the one that `tests/models` explores. A request registers its objects first, and
+//! reads the state after that. An update publishes the state first, then clears the cache, and then reads the
+//! registered objects. So a request either sees that its object is condemned, and asks the metadata service, or this
+//! node vetoes the removal.
+
+mod epochs;
+
+use std::collections::{BTreeSet, HashSet};
+use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use parking_lot::RwLock;
+use roadstead_cache::Cache;
+use roadstead_metadata_client::{
+    CollectCommand, CollectOutcome, CollectionRun, CollectionStamp, CollectionState, Command,
+    EpochHook, GcObject, Lease, MAX_GC_OBJECTS, Metadata, Outcome, SINGLE_NODE_EPOCH, Unavailable,
+};
+use roadstead_storage_driver::Driver;
+use roadstead_telemetry::metrics::CollectionMetrics;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use crate::cache_invalidation::{CacheInvalidation, cache_key};
+use crate::in_flight::InFlightRequests;
+
+/// How long one request to the metadata service waits for a change.
+const POLL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The pause after a failed request to the metadata service.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// For more objects than this, clearing the whole cache costs less.
+const CLEARED_ONE_BY_ONE: usize = 1000;
+
+/// The collection, as this node knows it.
+#[derive(Debug, Default)]
+pub struct CollectionView {
+    pub stamp: CollectionStamp,
+    /// Objects that are condemned or being removed.
+    condemned: HashSet<GcObject>,
+    /// Epochs of the nodes that have yet to acknowledge the condemned objects.
+    awaited: BTreeSet<u64>,
+    /// The epoch of the node that leads.
+    pub holder: Option<u64>,
+}
+
+impl CollectionView {
+    fn new(collection: &CollectionState) -> Self {
+        let run = collection.run();
+        let condemned = run.map(|run| run.condemned().iter().chain(run.reaping()));
+        Self {
+            stamp: collection.stamp(),
+            condemned: condemned.into_iter().flatten().cloned().collect(),
+            awaited: run.map(CollectionRun::awaited).cloned().unwrap_or_default(),
+            holder: collection.holder(),
+        }
+    }
+
+    /// The version, and whether any object is condemned, in one number.
+    fn packed_version(&self) -> u64 {
+        (self.stamp.version << 1) | u64::from(!self.condemned.is_empty())
+    }
+
+    /// Whether a request for the object has to ask the metadata service.
+    pub fn is_condemned(&self, object: &GcObject) -> bool {
+        self.condemned.contains(object)
+    }
+}
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub struct CollectionTracker(Arc<CollectionTrackerState>);
+
+struct CollectionTrackerState {
+    store: Arc<dyn Driver>,
+    metadata: Arc<dyn Metadata>,
+    cache: Cache,
+    invalidation: CacheInvalidation,
+    /// [`CollectionView::packed_version`] of the view: most requests read no more.
+    version: AtomicU64,
+    view: RwLock<Arc<CollectionView>>,
+    in_flight: InFlightRequests,
+    /// Held during an update.
+    updating: tokio::sync::Mutex<()>,
+    stamps: watch::Sender<CollectionStamp>,
+    /// The cluster, whose epochs must not be taken for those of an earlier cluster over the same store.
+    group: OnceLock<u32>,
+}
+
+impl CollectionTracker {
+    /// Follows the collections and the deletions of all nodes, until cancelled.
+    pub async fn follow(
+        &self,
+        lease: Lease,
+        metrics: CollectionMetrics,
+        cancelled: CancellationToken,
+    ) {
+        let deletions = async {
+            if !lease.is_unlimited() {
+                self.invalidation()
+                    .follow(lease.clone(), cancelled.clone())
+                    .await;
+            }
+        };
+        tokio::join!(
+            self.follow_collections(lease.clone(), metrics, cancelled.clone()),
+            deletions
+        );
+    }
+
+    /// Loads what an earlier process condemned, where this one is alone on its store. Call it before serving.
+    pub async fn begin_alone(&self) -> Result<(), Unavailable> {
+        self.begin(SINGLE_NODE_EPOCH).await
+    }
+
+    /// The last leader leads again while it holds its lease: the metadata service requires it. Otherwise any node may
+    /// finish an open run, and the node with the oldest lease begins a new one.
+    pub async fn may_lead(&self, epoch: u64) -> Result<bool, Unavailable> {
+        if epoch == SINGLE_NODE_EPOCH {
+            return Ok(true);
+        }
+        let nodes = self.0.metadata.cluster_view().await?.nodes;
+        let is_live = |holder: &u64| nodes.values().any(|node| node.epoch == *holder);
+        let leader = self.view().holder.filter(is_live);
+        let is_running = !self.view().stamp.is_over;
+        Ok(match leader {
+            Some(leader) => leader == epoch,
+            None => is_running || nodes.values().all(|node| node.epoch >= epoch),
+        })
+    }
+
+    /// Whether the holder of this lease may lead. False if that is not known.
+    pub async fn is_leader(&self, lease: &Lease) -> bool {
+        match lease.epoch() {
+            Some(epoch) => self.may_lead(epoch).await.unwrap_or(false),
+            None => false,
+        }
+    }
+
+    /// An empty state. It is loaded when an epoch begins, before the first request.
+    pub(crate) fn new(store: Arc<dyn Driver>, metadata: Arc<dyn Metadata>, cache: Cache) -> Self {
+        let in_flight = InFlightRequests::default();
+        let invalidation =
+            CacheInvalidation::new(Arc::clone(&metadata), cache.clone(), in_flight.clone());
+        Self(Arc::new(CollectionTrackerState {
+            invalidation,
+            store,
+            metadata,
+            cache,
+            version: AtomicU64::new(0),
+            view: RwLock::default(),
+            in_flight,
+            updating: tokio::sync::Mutex::default(),
+            stamps: watch::Sender::default(),
+            group: OnceLock::new(),
+        }))
+    }
+
+    pub(crate) fn invalidation(&self) -> &CacheInvalidation {
+        &self.0.invalidation
+    }
+
+    pub fn in_flight(&self) -> &InFlightRequests {
+        &self.0.in_flight
+    }
+
+    pub fn view(&self) -> Arc<CollectionView> {
+        let view = self.0.view.read();
+        Arc::clone(&view)
+    }
+
+    /// The version of the view, and whether any object is condemned in it.
+    pub fn version(&self) -> (u64, bool) {
+        let packed = self.0.version.load(Ordering::SeqCst);
+        (packed >> 1, packed & 1 == 1)
+    }
+
+    /// Reads the present state from the metadata service. Continues after the caller is dropped.
+    pub async fn refresh(&self) -> Result<(), Unavailable> {
+        let this = self.clone();
+        let refreshing = tokio::spawn(async move {
+            let known = Some(this.view().stamp);
+            match this.0.metadata.collection(known, Duration::ZERO).await? {
+                Some(collection) => this.update(&collection).await,
+                None => Ok(()),
+            }
+        });
+        refreshing.await.map_err(Unavailable::because)?
+    }
+
+    async fn update(&self, collection: &CollectionState) -> Result<(), Unavailable> {
+        let _guard = self.0.updating.lock().await;
+        let before = self.view();
+        let stamp = collection.stamp();
+        if stamp <= before.stamp {
+            return Ok(());
+        }
+        let now = self.publish(CollectionView::new(collection));
+        let objects: HashSet<&GcObject> = before.condemned.union(&now.condemned).collect();
+        if objects.len() > CLEARED_ONE_BY_ONE {
+            self.0.cache.clear();
+        } else {
+            for key in objects.into_iter().filter_map(cache_key) {
+                // Removes concurrent fills, too. An entry that Redis could not clear is distrusted from then on.
+                let _cleared = self.0.cache.begin_removal(&key).await.end().await;
+            }
+        }
+        self.0.stamps.send_replace(stamp);
+        Ok(())
+    }
+
+    fn publish(&self, view: CollectionView) -> Arc<CollectionView> {
+        let view = Arc::new(view);
+        let mut published = self.0.view.write();
+        *published = Arc::clone(&view);
+        self.0
+            .version
+            .store(view.packed_version(), Ordering::SeqCst);
+        view
+    }
+
+    /// Waits until the collection has a later version, or its run is over. Returns whether that happened in time.
+    pub(crate) async fn moved_past(&self, version: u64, timeout: Duration) -> bool {
+        let mut stamps = self.0.stamps.subscribe();
+        let is_past = |stamp: &CollectionStamp| stamp.version > version || stamp.is_over;
+        let waited = tokio::time::timeout(timeout, stamps.wait_for(is_past)).await;
+        waited.is_ok()
+    }
+
+    /// Takes condemned objects off the list: a request needs them.
+    pub async fn rescue(
+        &self,
+        version: u64,
+        objects: &[GcObject],
+    ) -> Result<CollectOutcome, Unavailable> {
+        for objects in objects.chunks(MAX_GC_OBJECTS) {
+            let objects = objects.to_vec();
+            let rescue = CollectCommand::Rescue { version, objects };
+            match self.propose(rescue).await? {
+                CollectOutcome::Rescued => {}
+                other => return Ok(other),
+            }
+        }
+        Ok(CollectOutcome::Rescued)
+    }
+
+    pub async fn propose(&self, command: CollectCommand) -> Result<CollectOutcome, Unavailable> {
+        match self.0.metadata.propose(Command::Collect(command)).await? {
+            Outcome::Collect(outcome) => Ok(outcome),
+            other => {
+                let unexpected = format!("unexpected response to a collection command: {other:?}");
+                Err(Unavailable::because(unexpected))
+            }
+        }
+    }
+
+    /// Keeps the state up to date and acknowledges condemned objects, until cancelled.
+    async fn follow_collections(
+        &self,
+        lease: Lease,
+        metrics: CollectionMetrics,
+        cancelled: CancellationToken,
+    ) {
+        let mut acknowledged = None;
+        while !cancelled.is_cancelled() {
+            let turn = async {
+                let vetoes = self.acknowledge(&lease, &mut acknowledged).await?;
+                metrics.vetoed(vetoes);
+                let known = Some(self.view().stamp);
+                let changed = self.0.metadata.collection(known, POLL_TIMEOUT).await?;
+                if let Some(collection) = changed {
+                    self.update(&collection).await?;
+                }
+                Ok::<_, Unavailable>(())
+            };
+            if let Some(Err(error)) = cancelled.run_until_cancelled(turn).await {
+                tracing::debug!(%error, "could not read the state of the garbage collection");
+                let pause = tokio::time::sleep(RETRY_PAUSE);
+                cancelled.run_until_cancelled(pause).await;
+            }
+        }
+    }
+
+    /// Acknowledges the condemned objects, if the run waits for this node, and vetoes those that requests in flight
+    /// reference. Returns the number of vetoes.
+    async fn acknowledge(
+        &self,
+        lease: &Lease,
+        acknowledged: &mut Option<(u64, u64)>,
+    ) -> Result<usize, Unavailable> {
+        let view = self.view();
+        let version = view.stamp.version;
+        let Some(epoch) = lease.epoch().filter(|epoch| view.awaited.contains(epoch)) else {
+            return Ok(0);
+        };
+        if *acknowledged == Some((epoch, version)) {
+            return Ok(0);
+        }
+        // An update clears the cache after it has published the view.
+        drop(self.0.updating.lock().await);
+        let mut vetoes = self.0.in_flight.objects(|object| view.is_condemned(object));
+        let vetoed = vetoes.len();
+        let last = vetoes.split_off(vetoes.len().saturating_sub(MAX_GC_OBJECTS));
+        self.rescue(version, &vetoes).await?;
+        self.0.invalidation.distrust_uncleared(epoch).await?;
+        self.propose(CollectCommand::Acknowledge {
+            epoch,
+            version,
+            vetoes: last,
+        })
+        .await?;
+        *acknowledged = Some((epoch, version));
+        Ok(vetoed)
+    }
+}
+
+#[async_trait]
+impl EpochHook for CollectionTracker {
+    /// A new epoch begins with the present state and with an empty cache.
+    async fn begin(&self, epoch: u64) -> Result<(), Unavailable> {
+        let this = self.clone();
+        let beginning = tokio::spawn(async move {
+            this.begin_in_store(epoch).await?;
+            if let Some(collection) = this.0.metadata.collection(None, Duration::ZERO).await? {
+                this.update(&collection).await?;
+                this.0.cache.clear();
+            }
+            if epoch != SINGLE_NODE_EPOCH {
+                this.0.invalidation.begin(epoch).await?;
+            }
+            Ok(())
+        });
+        beginning.await.map_err(Unavailable::because)?
+    }
+}
+
+impl fmt::Debug for CollectionTracker {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("CollectionTracker")
+            .field(&self.view().stamp)
+            .finish()
+    }
+}

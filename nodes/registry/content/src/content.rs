@@ -1,0 +1,75 @@
+//! The services that find, store and delete content.
+
+use std::sync::Arc;
+
+use roadstead_cache::{Cache, CacheOptions};
+use roadstead_config::Config;
+use roadstead_metadata_client::{Metadata, Unavailable};
+use roadstead_storage_driver::Driver;
+
+use crate::backend::Backend;
+use crate::blobs::Blobs;
+use crate::catalog::Catalog;
+use crate::maintenance::Maintenance;
+use crate::manifest_reader::ManifestReader;
+use crate::manifests::Manifests;
+use crate::pull_recorder::PullRecorder;
+use crate::referrers::{Referrers, SubjectIndex};
+use crate::tags::Tags;
+use crate::uploads::Uploads;
+use crate::usage::Quotas;
+
+/// One of each service, over one backend.
+#[derive(Debug)]
+pub struct Content {
+    pub backend: Backend,
+    pub blobs: Blobs,
+    pub uploads: Uploads,
+    pub manifests: Manifests,
+    pub tags: Tags,
+    pub referrers: Referrers,
+    pub catalog: Catalog,
+    pub quotas: Arc<Quotas>,
+    pub pulls: Arc<PullRecorder>,
+    pub maintenance: Maintenance,
+}
+
+impl Content {
+    pub fn new(backend: Backend) -> Arc<Self> {
+        let (store, config) = (&backend.store, &backend.config);
+        let reader = ManifestReader::new(Arc::clone(store), backend.cache.clone());
+        let tags = Tags::new(backend.clone());
+        let subjects = Arc::<SubjectIndex>::default();
+        let quotas = Arc::new(Quotas::new(store, config));
+        Arc::new(Self {
+            blobs: Blobs::new(backend.clone()),
+            uploads: Uploads::new(backend.clone()),
+            manifests: Manifests::new(
+                backend.clone(),
+                reader.clone(),
+                tags.clone(),
+                Arc::clone(&subjects),
+                Arc::clone(&quotas),
+            ),
+            tags,
+            referrers: Referrers::new(backend.clone(), reader, subjects),
+            catalog: Catalog::new(backend.clone()),
+            quotas,
+            pulls: Arc::new(PullRecorder::new(Arc::clone(store), config)),
+            maintenance: Maintenance::new(backend.clone()),
+            backend,
+        })
+    }
+
+    /// For a process that is alone on its store, and caches only the bytes of manifests.
+    pub async fn open(
+        store: Arc<dyn Driver>,
+        metadata: Arc<dyn Metadata>,
+        config: Config,
+    ) -> Result<Arc<Self>, Unavailable> {
+        let cache = Cache::of_manifests(CacheOptions::default().manifest_bytes);
+        Ok(Self::new(
+            Backend::open(store, metadata, config, cache).await?,
+        ))
+    }
+}

@@ -1,0 +1,121 @@
+//! The requests in flight at this node, with the objects that they reference.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
+use roadstead_metadata_client::GcObject;
+use roadstead_oci::Name;
+use tokio::sync::Notify;
+
+/// Cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub struct InFlightRequests(Arc<InFlightState>);
+
+#[derive(Debug, Default)]
+struct InFlightState {
+    requests: Mutex<RequestTable>,
+    write_ended: Notify,
+}
+
+#[derive(Debug, Default)]
+struct RequestTable {
+    next_id: u64,
+    by_id: HashMap<u64, RequestObjects>,
+}
+
+#[derive(Debug)]
+struct RequestObjects {
+    objects: Arc<[GcObject]>,
+    is_write: bool,
+}
+
+impl InFlightRequests {
+    /// Registers a request until the returned guard is dropped. A write may write links to its objects.
+    pub(crate) fn register(&self, objects: Arc<[GcObject]>, is_write: bool) -> InFlightGuard {
+        let mut requests = self.lock();
+        let id = requests.next_id;
+        requests.next_id += 1;
+        let request = RequestObjects { objects, is_write };
+        requests.by_id.insert(id, request);
+        InFlightGuard {
+            requests: self.clone(),
+            id,
+        }
+    }
+
+    /// The objects of all requests that pass the filter.
+    pub fn objects(&self, filter: impl Fn(&GcObject) -> bool) -> Vec<GcObject> {
+        let requests = self.lock();
+        let objects = requests.by_id.values().flat_map(|it| it.objects.iter());
+        let matching: BTreeSet<&GcObject> = objects.filter(|object| filter(object)).collect();
+        matching.into_iter().cloned().collect()
+    }
+
+    /// Waits for the present writes that reference one of these objects. For a manifest, all writes of manifests to its
+    /// repository count: a push may move the tag that a client is deleting.
+    pub(crate) async fn writes_ended(&self, objects: &HashSet<&GcObject>) {
+        let repositories: HashSet<&Name> = objects
+            .iter()
+            .filter_map(|object| manifest_repository(object))
+            .collect();
+        let is_affected = |object: &GcObject| {
+            objects.contains(object)
+                || manifest_repository(object).is_some_and(|name| repositories.contains(name))
+        };
+        let mut awaited: Vec<u64> = {
+            let requests = self.lock();
+            let writes = requests.by_id.iter().filter(|(_, it)| it.is_write);
+            let affected = writes.filter(|(_, it)| it.objects.iter().any(is_affected));
+            affected.map(|(id, _)| *id).collect()
+        };
+        loop {
+            // Before the check, so that no notification is missed.
+            let write_ended = self.0.write_ended.notified();
+            {
+                let requests = self.lock();
+                awaited.retain(|id| requests.by_id.contains_key(id));
+            }
+            if awaited.is_empty() {
+                return;
+            }
+            write_ended.await;
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, RequestTable> {
+        self.0.requests.lock()
+    }
+}
+
+/// The repository whose tags may point to the object.
+fn manifest_repository(object: &GcObject) -> Option<&Name> {
+    match object {
+        GcObject::Revision { repository, .. } => Some(repository),
+        GcObject::Layer { .. } | GcObject::Data { .. } => None,
+    }
+}
+
+/// Keeps a request registered.
+#[derive(Debug)]
+pub struct InFlightGuard {
+    requests: InFlightRequests,
+    id: u64,
+}
+
+impl InFlightGuard {
+    pub(crate) fn replace_objects(&self, objects: Arc<[GcObject]>) {
+        if let Some(request) = self.requests.lock().by_id.get_mut(&self.id) {
+            request.objects = objects;
+        }
+    }
+}
+
+impl Drop for InFlightGuard {
+    fn drop(&mut self) {
+        let request = self.requests.lock().by_id.remove(&self.id);
+        if request.is_some_and(|request| request.is_write) {
+            self.requests.0.write_ended.notify_waiters();
+        }
+    }
+}

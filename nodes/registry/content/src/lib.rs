@@ -1,0 +1,68 @@
+//! Blobs, manifests, tags and uploads over a storage driver and the metadata service. Knows nothing of HTTP routes,
+//! mirrored registries or jobs.
+//!
+//! [`Content`] has one of each service. All of them read and write through a [`Backend`].
+
+mod abandoned_requests;
+mod backend;
+mod blobs;
+mod cache_invalidation;
+mod catalog;
+pub mod client;
+mod collection_tracker;
+mod content;
+mod error;
+pub mod fetched;
+mod in_flight;
+mod keys;
+mod maintenance;
+mod manifest_graph;
+mod manifest_reader;
+mod manifests;
+mod memory_budget;
+mod mirror_scope;
+mod missing;
+mod pauses;
+mod pull_recorder;
+mod receive;
+mod referrers;
+mod tags;
+mod upload_token;
+mod uploads;
+mod usage;
+mod usage_report;
+
+pub use abandoned_requests::refuse_abandoned;
+pub use backend::Backend;
+pub use backend::admission::{Admission, blob_objects, manifest_objects};
+pub use backend::links::{exists, link_digest, link_to};
+pub use blobs::{Blobs, FoundBlob};
+pub use catalog::{Catalog, RepositoryFilter, RepositoryNames};
+pub use collection_tracker::{CollectionTracker, CollectionView};
+pub use content::Content;
+pub use error::RegistryError;
+pub use in_flight::{InFlightGuard, InFlightRequests};
+pub use keys::SigningKeys;
+pub use maintenance::{Maintenance, Reclaimed, first_purge};
+pub use manifest_graph::{RepositoryGraph, references, revisions};
+pub use manifest_reader::{ManifestContent, ManifestReader};
+pub use manifests::push::{ManifestPush, PushedManifest};
+pub use manifests::{DeletedContent, ManifestBody, Manifests, StoredManifest};
+pub use memory_budget::{MemoryBudget, MemoryPermit, SMALL, Slots};
+pub use mirror_scope::mirror_scope;
+pub use missing::Missing;
+pub use pull_recorder::PullRecorder;
+pub use receive::hash;
+pub use referrers::{Referrers, ReferrersQuery};
+pub use tags::moves::TagMoves;
+pub use tags::{Page, Tags};
+pub use upload_token::UploadState;
+pub use uploads::session::{ResumePoint, UploadSession};
+pub use uploads::{AppendedChunk, BlobObserver, Chunk, Uploads};
+pub use usage::quotas::{Quotas, SpaceReservation};
+pub use usage::untagged::{ImageHolds, UntaggedStates, untagged_images};
+pub use usage::{
+    QuotaStatus, UntaggedBytes, UntaggedImage, UntaggedReport, UntaggedState, UsageCounter,
+    UsageScope, UsageTracker,
+};
+pub use usage_report::{ContentId, ContentSizes, QuotaRefusal, SpaceUsage, UsageReport};

@@ -1,0 +1,501 @@
+//! Pushing a manifest: check its references, store it, then point tags to it.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+
+use bytes::Bytes;
+use roadstead_cache::{CacheKey, CachedDescriptor};
+use roadstead_config::{ManifestUrls, RequiredPlatforms, ValidationSettings};
+use roadstead_metadata_client::GcObject;
+use roadstead_oci::{
+    Algorithm, Child, Descriptor, Digest, Manifest, MediaType, Name, Reference, Tag,
+};
+use roadstead_storage_driver::{Put, layout};
+use roadstead_verify::KNOWN_WITHIN;
+
+use super::Manifests;
+use crate::backend::admission::{
+    ADMISSION_ATTEMPTS, Admission, attempts_exhausted, data, manifest_objects, object_digest,
+    push_objects,
+};
+use crate::backend::links::link_to;
+use crate::error::RegistryError;
+use crate::missing::Missing;
+use crate::tags::moves::{TagMove, TagMoves};
+use crate::{client, fetched};
+
+/// Tags that one request may set besides the one in its path. The specification requires ten at least.
+pub(crate) const MAX_TAGS: usize = 64;
+
+/// References that are looked up at a time.
+const AT_ONCE: usize = 16;
+
+/// Missing references in one response: each is an error of its own.
+const MISSING_REPORTED: usize = 100;
+
+/// A manifest as a client sends it.
+#[derive(Debug)]
+pub struct ManifestPush<'a> {
+    pub name: &'a Name,
+    pub reference: &'a Reference,
+    /// Further tags to set.
+    pub tags: Vec<Tag>,
+    pub content_type: Option<&'a str>,
+    pub bytes: Bytes,
+}
+
+/// Where a manifest comes from.
+enum ManifestSource {
+    /// A client, which has pushed the references before.
+    Client(Option<SocketAddr>),
+    /// A mirrored registry. References are fetched when a client asks for them.
+    Upstream(TagMoves),
+    /// The store, which has the manifest and its references.
+    Stored,
+}
+
+/// A parsed push.
+#[derive(Clone, Copy)]
+struct ParsedPush<'a> {
+    name: &'a Name,
+    digest: &'a Digest,
+    tags: &'a [Tag],
+    manifest: &'a Manifest,
+    bytes: &'a Bytes,
+    /// Whether the references must exist.
+    is_complete: bool,
+    /// Whether the manifest must still be in the repository, where it keeps its references.
+    is_restored: bool,
+}
+
+impl ParsedPush<'_> {
+    /// The objects that must exist when the push ends.
+    fn objects(&self) -> Vec<GcObject> {
+        if self.is_complete {
+            push_objects(self.name, self.digest, self.manifest)
+        } else {
+            manifest_objects(self.name, self.digest)
+        }
+    }
+}
+
+/// The result of a push.
+#[derive(Debug)]
+pub struct PushedManifest {
+    pub digest: Digest,
+    pub media_type: MediaType,
+    pub subject: Option<Digest>,
+}
+
+impl Manifests {
+    #[cfg(test)]
+    pub(crate) async fn push(
+        &self,
+        push: ManifestPush<'_>,
+    ) -> Result<PushedManifest, RegistryError> {
+        self.push_from(push, None).await
+    }
+
+    /// Stores a manifest with its exact bytes. First its references are made durable, then the manifest, and only then
+    /// do tags point to it: a power failure leaves each tag with a complete image. `client` is checked if this node was
+    /// paused: it may have pushed to another node.
+    pub async fn push_from(
+        &self,
+        push: ManifestPush<'_>,
+        client: Option<SocketAddr>,
+    ) -> Result<PushedManifest, RegistryError> {
+        self.push_of(ManifestSource::Client(client), push).await
+    }
+
+    /// Stores a manifest of a mirrored registry in the same way, whether its references are stored or not. `moves` began
+    /// before that registry was asked for the manifest of the tag.
+    pub async fn push_fetched(
+        &self,
+        push: ManifestPush<'_>,
+        moves: TagMoves,
+    ) -> Result<PushedManifest, RegistryError> {
+        self.push_of(ManifestSource::Upstream(moves), push).await
+    }
+
+    /// Gives a tag to a stored manifest, if there is no tag of that name.
+    pub async fn tag_again(
+        &self,
+        name: &Name,
+        digest: &Digest,
+        tag: &Tag,
+    ) -> Result<(), RegistryError> {
+        let reference = &Reference::Digest(digest.clone());
+        let stored = self.find(name, reference).await?;
+        let push = ManifestPush {
+            name,
+            reference,
+            tags: vec![tag.clone()],
+            content_type: Some(&stored.media_type),
+            bytes: stored.content.bytes.clone(),
+        };
+        self.push_of(ManifestSource::Stored, push).await.map(drop)
+    }
+
+    async fn push_of(
+        &self,
+        source: ManifestSource,
+        push: ManifestPush<'_>,
+    ) -> Result<PushedManifest, RegistryError> {
+        let ManifestPush {
+            name,
+            reference,
+            mut tags,
+            content_type,
+            bytes,
+        } = push;
+        if tags.len() > MAX_TAGS {
+            return Err(RegistryError::TooManyTags { limit: MAX_TAGS });
+        }
+        let digest = digest_of(reference, &bytes)?;
+        if let Reference::Tag(tag) = reference {
+            tags.push(tag.clone());
+        }
+        tags.sort_unstable();
+        tags.dedup();
+        if matches!(source, ManifestSource::Client(_)) {
+            // Before the manifest is parsed: older clients push again in another format if that fails, and show that
+            // error.
+            self.tags.refuse_replacement(name, &digest, &tags).await?;
+        }
+        let manifest = Manifest::parse(&bytes, content_type)?;
+        // Before the first admission, so that the ticket covers all attempts.
+        let ticket = self.backend.cache.ticket();
+        let is_restored = matches!(source, ManifestSource::Stored);
+        let (is_complete, moves) = match source {
+            ManifestSource::Client(client) => (true, self.tags.begin_moves(name, &tags, client)),
+            ManifestSource::Upstream(moves) => (false, moves.of_kind(TagMove::Mirror)),
+            ManifestSource::Stored => {
+                let moves = self.tags.begin_moves(name, &tags, None);
+                (false, moves.of_kind(TagMove::Restore))
+            }
+        };
+        let pushed = ParsedPush {
+            name,
+            digest: &digest,
+            tags: &tags,
+            manifest: &manifest,
+            bytes: &bytes,
+            is_complete,
+            is_restored,
+        };
+        self.store_admitted(pushed, moves).await?;
+        self.referrers.stored(name, &digest, &manifest);
+        self.backend.cache.insert_manifest(&digest, &bytes);
+        let known = CachedDescriptor {
+            size: bytes.len() as u64,
+            media_type: Cow::Owned(manifest.media_type.as_str().to_owned()),
+        };
+        let key = CacheKey::manifest(name, &digest);
+        self.backend.cache.insert(ticket, &key, &known);
+        Ok(PushedManifest {
+            digest,
+            media_type: manifest.media_type,
+            subject: manifest.subject.map(|subject| subject.digest),
+        })
+    }
+
+    /// Repeats the push if another node deletes the manifest meanwhile, or a reference is condemned by the garbage
+    /// collection.
+    async fn store_admitted(
+        &self,
+        pushed: ParsedPush<'_>,
+        mut moves: TagMoves,
+    ) -> Result<(), RegistryError> {
+        let ParsedPush {
+            name,
+            digest,
+            manifest,
+            ..
+        } = pushed;
+        let mut admission = self.backend.promise(pushed.objects());
+        for attempt in 0..ADMISSION_ATTEMPTS {
+            let gone = self.backend.admit(&mut admission).await?;
+            self.refuse_missing(manifest, &gone)?;
+            if !gone.is_empty() {
+                self.backend.admit_upload(&mut admission).await?;
+                continue;
+            }
+            let is_written = attempt > 0;
+            let more = if pushed.is_complete {
+                self.check_children(name, manifest, is_written).await?
+            } else {
+                Vec::new()
+            };
+            if admission.add_objects(more) {
+                continue;
+            }
+            if pushed.is_restored && self.backend.linked_manifest(name, digest).await?.is_none() {
+                return Err(RegistryError::manifest_unknown(
+                    name,
+                    digest,
+                    Missing::NotInRepository,
+                ));
+            }
+            let _space = if pushed.is_complete {
+                self.quotas
+                    .reserve(
+                        &*self.backend.store,
+                        name,
+                        digest,
+                        manifest,
+                        pushed.bytes.len(),
+                    )
+                    .await?
+            } else {
+                None
+            };
+            if self.store_tagged(pushed, &mut moves, &admission).await? {
+                return Ok(());
+            }
+        }
+        Err(attempts_exhausted())
+    }
+
+    /// References that the garbage collection is removing count as missing. The manifest itself may be pushed again
+    /// after its removal.
+    fn refuse_missing(&self, manifest: &Manifest, gone: &[GcObject]) -> Result<(), RegistryError> {
+        if self.backend.config.validation.disabled {
+            return Ok(());
+        }
+        let children = manifest.children();
+        let children = children.iter().map(|child| &child.descriptor().digest);
+        let gone: BTreeSet<&Digest> = gone.iter().map(object_digest).collect();
+        let mut missing: Vec<Digest> = children
+            .filter(|digest| gone.contains(digest))
+            .cloned()
+            .collect();
+        missing.sort_unstable();
+        missing.dedup();
+        missing.truncate(MISSING_REPORTED);
+        if missing.is_empty() {
+            Ok(())
+        } else {
+            Err(RegistryError::ReferencesUnknown(missing))
+        }
+    }
+
+    /// Stores the manifest and then its tags, with no deletion between the two. Returns whether all of it is valid. A
+    /// node that was paused too long since the admission writes no tag: its client may have tagged something newer at
+    /// another node.
+    async fn store_tagged(
+        &self,
+        pushed: ParsedPush<'_>,
+        moves: &mut TagMoves,
+        admission: &Admission,
+    ) -> Result<bool, RegistryError> {
+        let ParsedPush {
+            name, digest, tags, ..
+        } = pushed;
+        let _no_deletion = self.deletions.hold_off(name).await;
+        self.store_manifest(pushed, admission).await?;
+        if !self.backend.is_valid(admission)? {
+            return Ok(false);
+        }
+        let put = self
+            .tags
+            .move_to(admission, moves, (name, digest, tags))
+            .await;
+        // Also after a failure: any of the tags may point to the manifest.
+        self.deletions.report_tags(name, digest, tags);
+        put?;
+        if !self.backend.is_valid(admission)? {
+            return Ok(false);
+        }
+        // Another node may have deleted the manifest, and looked for its tags before they were written.
+        Ok(self.backend.lease.is_unlimited()
+            || self.backend.linked_manifest(name, digest).await?.as_ref() == Some(digest))
+    }
+
+    async fn store_manifest(
+        &self,
+        pushed: ParsedPush<'_>,
+        admission: &Admission,
+    ) -> Result<(), RegistryError> {
+        let ParsedPush {
+            name,
+            digest,
+            bytes,
+            ..
+        } = pushed;
+        // Another registry may have left torn bytes: then they are written again.
+        let data = self.backend.store.ensure(vec![Put {
+            path: layout::blob_data(digest),
+            content: bytes.clone(),
+        }]);
+        let link = link_to(layout::revision_link(name, digest), digest);
+        let data = async { Ok::<_, RegistryError>(data.await?) };
+        let link = async {
+            if pushed.is_complete || pushed.is_restored {
+                return self.backend.write_links(admission, vec![link.into()]).await;
+            }
+            Box::pin(fetched::link_manifest(
+                &self.backend,
+                admission,
+                (name, digest, pushed.tags),
+            ))
+            .await
+        };
+        tokio::try_join!(data, link)?;
+        self.backend.damage.remove_record(digest).await;
+        self.backend.damage.note_sizes(pushed.manifest);
+        Ok(())
+    }
+
+    /// Makes sure that the repository contains all references, durably. Repeated references are looked up once, and a
+    /// limited number of missing ones is reported. Returns the objects whose links contain another digest than their
+    /// name.
+    async fn check_children(
+        &self,
+        name: &Name,
+        manifest: &Manifest,
+        is_written: bool,
+    ) -> Result<Vec<GcObject>, RegistryError> {
+        let rules = &self.backend.config.validation;
+        if rules.disabled {
+            return Ok(Vec::new());
+        }
+        let mut children = manifest.children();
+        children.sort_unstable_by_key(|child| &child.descriptor().digest);
+        children.dedup_by(|one, other| one.is_same_as(other));
+        let (mut missing, mut others): (Vec<Digest>, _) = (Vec::new(), Vec::new());
+        let mut has_damage = false;
+        for batch in children.chunks(AT_ONCE) {
+            // Tens of thousands of references take minutes in a bucket. A push that has begun to write continues.
+            if !is_written && client::has_left() {
+                return Err(RegistryError::Busy("the client closed the connection"));
+            }
+            let lookups = batch.iter().map(|child| self.look_up(name, *child, rules));
+            let lookups = futures::future::try_join_all(lookups).await?;
+            for (child, lookup) in batch.iter().zip(lookups) {
+                let digest = &child.descriptor().digest;
+                match lookup {
+                    ChildLookup::Absent => missing.push(digest.clone()),
+                    ChildLookup::Damaged => {
+                        has_damage = true;
+                        missing.push(digest.clone());
+                    }
+                    ChildLookup::Found(found) if found != *digest => others.push(data(&found)),
+                    ChildLookup::Found(_) | ChildLookup::NotAsked => {}
+                }
+            }
+            missing.dedup();
+            if missing.len() >= MISSING_REPORTED {
+                break;
+            }
+        }
+        if missing.is_empty() {
+            return Ok(others);
+        }
+        missing.truncate(MISSING_REPORTED);
+        self.backend.forget_missing(name, &missing).await;
+        if !has_damage {
+            return Err(RegistryError::ReferencesUnknown(missing));
+        }
+        if !self.backend.lease.is_unlimited() {
+            // The client's next push may ask any node whether the content exists.
+            tokio::time::sleep(KNOWN_WITHIN).await;
+        }
+        Err(RegistryError::ReferencesDamaged(missing))
+    }
+
+    async fn look_up(
+        &self,
+        name: &Name,
+        child: Child<'_>,
+        rules: &ValidationSettings,
+    ) -> Result<ChildLookup, RegistryError> {
+        let found = match child {
+            Child::Blob(blob) => self.backend.settle_blob(name, &blob.digest).await?,
+            Child::Foreign(layer) if layer.urls.as_ref().is_none_or(Vec::is_empty) => {
+                self.backend.settle_blob(name, &layer.digest).await?
+            }
+            Child::Foreign(layer) => {
+                check_urls(layer, rules)?;
+                return Ok(ChildLookup::NotAsked);
+            }
+            Child::Manifest(manifest) if !must_be_present(manifest, rules) => {
+                return Ok(ChildLookup::NotAsked);
+            }
+            Child::Manifest(manifest) => {
+                match self.backend.settle_manifest(name, &manifest.digest).await? {
+                    None => self.backend.settle_blob(name, &manifest.digest).await?,
+                    found => found,
+                }
+            }
+        };
+        let stated = Some(child.descriptor().size);
+        Ok(match found {
+            None => ChildLookup::Absent,
+            Some((found, size)) if self.backend.is_damaged(&found, size, stated).await? => {
+                ChildLookup::Damaged
+            }
+            Some((found, _)) => ChildLookup::Found(found),
+        })
+    }
+}
+
+/// The digest of a manifest. One in the path of the request must match.
+fn digest_of(reference: &Reference, bytes: &[u8]) -> Result<Digest, RegistryError> {
+    let Reference::Digest(expected) = reference else {
+        return Ok(Digest::of(Algorithm::CANONICAL, bytes));
+    };
+    let digest = Digest::of(expected.algorithm(), bytes);
+    if digest != *expected {
+        return Err(RegistryError::DigestInvalid(format!(
+            "the manifest's digest is {digest}, not {expected}"
+        )));
+    }
+    Ok(digest)
+}
+
+/// The result of a look-up.
+enum ChildLookup {
+    /// The digest under which the bytes are stored.
+    Found(Digest),
+    Absent,
+    Damaged,
+    /// The reference need not be in the repository.
+    NotAsked,
+}
+
+fn must_be_present(child: &Descriptor, rules: &ValidationSettings) -> bool {
+    match &rules.indexes {
+        RequiredPlatforms::All => true,
+        RequiredPlatforms::None => false,
+        RequiredPlatforms::List(listed) => child.platform.as_ref().is_some_and(|platform| {
+            listed.iter().any(|required| {
+                required.architecture == platform.architecture && required.os == platform.os
+            })
+        }),
+    }
+}
+
+/// Checks the URLs of a layer that clients fetch from other servers: http or https, without a fragment, and allowed by
+/// the rules.
+fn check_urls(layer: &Descriptor, rules: &ValidationSettings) -> Result<(), RegistryError> {
+    let ManifestUrls { allow, deny } = &rules.manifest_urls;
+    let unruled = allow.is_empty() && deny.is_empty();
+    for url in layer.urls.iter().flatten() {
+        let lower = url.to_ascii_lowercase();
+        let is_web =
+            (lower.starts_with("http://") || lower.starts_with("https://")) && !url.contains('#');
+        let allowed = allow.is_empty() || allow.iter().any(|pattern| pattern.is_match(url));
+        let denied = deny.iter().any(|pattern| pattern.is_match(url));
+        if unruled || !is_web || !allowed || denied {
+            let digest = &layer.digest;
+            return Err(RegistryError::ManifestRefused(format!(
+                "layer {digest} has a URL that validation.manifests.urls does not allow"
+            )));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests;

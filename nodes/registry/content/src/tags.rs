@@ -1,0 +1,238 @@
+//! Tags: listed in byte order, a page at a time, and deleted.
+
+mod creation_lock;
+pub(crate) mod immutable;
+pub(crate) mod moves;
+mod repair;
+mod restorable;
+mod undeletable;
+
+use bytes::Bytes;
+use roadstead_oci::{Digest, Name, Tag};
+use roadstead_storage_driver::{
+    DirectoryEntry, Expected, FileVersion, StoreError, StorePath, layout,
+};
+
+use crate::backend::Backend;
+use crate::backend::admission::revision;
+use crate::backend::removal::end_announced_removal;
+use crate::error::RegistryError;
+use crate::missing::Missing;
+use immutable::TagCreations;
+use restorable::RestorableTags;
+
+/// Directory entries that are checked together.
+const STEP: usize = 1000;
+
+/// A page of a list.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Page<T> {
+    pub items: Vec<T>,
+    pub more: bool,
+}
+
+impl<T> Default for Page<T> {
+    fn default() -> Self {
+        Self {
+            items: Vec::new(),
+            more: false,
+        }
+    }
+}
+
+impl<T> Page<T> {
+    /// Makes a page of `limit` items, out of up to `limit + 1`.
+    pub fn cut(mut items: Vec<T>, limit: usize) -> Self {
+        let more = items.len() > limit;
+        items.truncate(limit);
+        Self { items, more }
+    }
+}
+
+/// The tags of all repositories: `/v2/<name>/tags/list`.
+#[derive(Debug, Clone)]
+pub struct Tags {
+    backend: Backend,
+    creations: TagCreations,
+    restorable: RestorableTags,
+}
+
+impl Tags {
+    pub(crate) fn new(backend: Backend) -> Self {
+        Self {
+            backend,
+            creations: TagCreations::default(),
+            restorable: RestorableTags::default(),
+        }
+    }
+
+    /// At most `limit` tags after `last`.
+    pub async fn list(
+        &self,
+        name: &Name,
+        last: Option<&str>,
+        limit: usize,
+    ) -> Result<Page<Tag>, RegistryError> {
+        self.check_repository(name).await?;
+        let wanted = if limit == 0 {
+            0
+        } else {
+            limit.saturating_add(1)
+        };
+        let (mut tags, mut after) = (Vec::new(), last.map(str::to_owned));
+        let (mut step, slot) = (wanted.min(STEP), self.backend.slots.long_list());
+        while tags.len() < wanted {
+            let entries = match self
+                .backend
+                .store
+                .list(&layout::tags(name), after.as_deref(), step)
+                .await
+            {
+                Err(StoreError::NotFound(_)) => break,
+                entries => entries?,
+            };
+            let Some(end) = entries.last() else { break };
+            let is_long = entries.len() >= step;
+            after = Some(end.name.clone());
+            for batch in entries.chunks(STEP) {
+                tags.extend(self.complete_tags(name, batch).await?);
+            }
+            step = wanted.saturating_sub(tags.len());
+            if is_long && step > 0 {
+                slot.acquire().await?;
+            }
+        }
+        Ok(Page::cut(tags, limit))
+    }
+
+    /// Without a current link, a tag is not complete: a push is writing it, or was interrupted.
+    async fn complete_tags(
+        &self,
+        name: &Name,
+        entries: &[DirectoryEntry],
+    ) -> Result<Vec<Tag>, RegistryError> {
+        let tags: Vec<Tag> = entries
+            .iter()
+            .filter_map(|entry| entry.name.parse().ok())
+            .collect();
+        let names: Vec<&str> = tags.iter().map(Tag::as_str).collect();
+        let complete = self
+            .backend
+            .store
+            .which_hold(&layout::tags(name), layout::CURRENT_LINK, &names)
+            .await?;
+        let tags = tags.into_iter().zip(complete);
+        Ok(tags
+            .filter_map(|(tag, complete)| complete.then_some(tag))
+            .collect())
+    }
+
+    /// Removes a tag. The manifest stays, with its other tags.
+    pub async fn delete(&self, name: &Name, tag: &Tag) -> Result<(), RegistryError> {
+        self.delete_if(name, tag, |_target| true).await.map(drop)
+    }
+
+    /// Removes a tag if it still points to this manifest, and returns whether it did.
+    pub async fn delete_unmoved(
+        &self,
+        name: &Name,
+        tag: &Tag,
+        digest: &Digest,
+    ) -> Result<bool, RegistryError> {
+        self.delete_if(name, tag, |target| target == Some(digest))
+            .await
+    }
+
+    async fn delete_if(
+        &self,
+        name: &Name,
+        tag: &Tag,
+        is_meant: impl FnOnce(Option<&Digest>) -> bool + Send,
+    ) -> Result<bool, RegistryError> {
+        self.backend.check_deletion()?;
+        self.check_deletable(name, tag)?;
+        let link = layout::tag_current(name, tag);
+        let Some((seen, content)) = self.read_version(&link).await? else {
+            return Err(RegistryError::manifest_unknown(
+                name,
+                tag,
+                Missing::TagUnknown,
+            ));
+        };
+        let target = layout::link_target(&content);
+        if !is_meant(target.as_ref()) {
+            return Ok(false);
+        }
+        let announced = match target {
+            Some(digest) => {
+                self.backend
+                    .announce_removal(revision(name, &digest))
+                    .await?
+            }
+            None => None,
+        };
+        let removed = async {
+            // A tag that moved since it was read was pushed after this deletion, even if it points to the same
+            // manifest.
+            if self
+                .backend
+                .store
+                .remove_if(&link, Expected::Version(&seen))
+                .await?
+            {
+                self.remove_history(name, tag).await?;
+            }
+            Ok(())
+        };
+        end_announced_removal(announced, removed.await).await?;
+        Ok(true)
+    }
+
+    /// Removes the history that the CNCF registry keeps of each tag. Without the tag it is unused; a concurrent push of
+    /// the tag may lose a part of it.
+    pub async fn remove_history(&self, name: &Name, tag: &Tag) -> Result<(), RegistryError> {
+        match self
+            .backend
+            .store
+            .remove(&layout::tag_indexes(name, tag))
+            .await
+        {
+            Ok(()) | Err(StoreError::NotFound(_)) => {}
+            Err(error) => return Err(error.into()),
+        }
+        Ok(self.backend.store.prune(&layout::tag(name, tag)).await?)
+    }
+
+    /// The version of a tag, and then its content: if it moves in between, its removal fails.
+    pub async fn read_version(
+        &self,
+        link: &StorePath,
+    ) -> Result<Option<(FileVersion, Bytes)>, RegistryError> {
+        let seen = self
+            .backend
+            .store
+            .versions(std::slice::from_ref(link))
+            .await?;
+        match self.backend.store.get(link, layout::LINK_LIMIT).await {
+            Ok(content) => Ok(seen.into_iter().next().map(|seen| (seen, content))),
+            // It holds no digest, like an empty one.
+            Err(StoreError::TooLarge { .. }) => {
+                Ok(seen.into_iter().next().map(|seen| (seen, Bytes::new())))
+            }
+            Err(StoreError::NotFound(_)) => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Fails if the repository never had a manifest.
+    pub(crate) async fn check_repository(&self, name: &Name) -> Result<(), RegistryError> {
+        if self.backend.exists(&layout::manifests(name)).await? {
+            Ok(())
+        } else {
+            Err(RegistryError::NameUnknown(name.clone()))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,67 @@
+//! Immutable tags as deletions see them. Those of a mirror follow the mirrored registry, but `deletable: false` holds
+//! for clients there, too: the image may have been pushed before.
+
+use roadstead_oci::{Name, Tag};
+
+use super::{STEP, Tags};
+use crate::error::RegistryError;
+use crate::mirror_scope::mirror_scope;
+
+impl Tags {
+    fn is_mirrored(&self, name: &Name) -> bool {
+        mirror_scope(&self.backend.config).contains(name)
+    }
+
+    /// Whether a deletion of the tag is refused, or needs a warning.
+    pub fn is_protected(&self, name: &Name, tag: &Tag) -> bool {
+        self.backend.immutable.is_undeletable(name, tag)
+            || (self.is_immutable(name, tag) && !self.is_mirrored(name))
+    }
+
+    /// For a tag that goes with its manifest. A mirror gets no pushes, and evicts what it has fetched.
+    pub(crate) fn check_removable(&self, name: &Name, tag: &Tag) -> Result<(), RegistryError> {
+        if self.is_mirrored(name) {
+            return Ok(());
+        }
+        self.check_deletable(name, tag)
+    }
+
+    /// Fails for a tag of a rule with `deletable: false`.
+    pub fn check_deletable(&self, name: &Name, tag: &Tag) -> Result<(), RegistryError> {
+        if self.backend.immutable.is_undeletable(name, tag) {
+            let (name, tag) = (name.clone(), tag.clone());
+            return Err(RegistryError::TagUndeletable { name, tag });
+        }
+        Ok(())
+    }
+
+    /// The immutable tags that the repository has.
+    pub async fn immutable_tags(&self, name: &Name) -> Result<Vec<Tag>, RegistryError> {
+        let (mut found, mut after) = (Vec::new(), None);
+        let mut has_more = self.backend.immutable.has_repository(name);
+        while has_more {
+            let page = match self.list(name, after.as_ref().map(Tag::as_str), STEP).await {
+                Err(RegistryError::NameUnknown(_)) => break,
+                page => page?,
+            };
+            (after, has_more) = (page.items.last().cloned(), page.more);
+            found.extend(
+                page.items
+                    .into_iter()
+                    .filter(|it| self.is_protected(name, it)),
+            );
+        }
+        Ok(found)
+    }
+
+    /// Those of them that may not be deleted.
+    pub(crate) async fn undeletable_tags(&self, name: &Name) -> Result<Vec<Tag>, RegistryError> {
+        let rules = &self.backend.immutable;
+        if !rules.has_undeletable_in(name) {
+            return Ok(Vec::new());
+        }
+        let mut tags = self.immutable_tags(name).await?;
+        tags.retain(|tag| rules.is_undeletable(name, tag));
+        Ok(tags)
+    }
+}

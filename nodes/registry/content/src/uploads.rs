@@ -1,0 +1,383 @@
+//! Pushing a blob: `opened -> receiving(offset) -> sealed(digest) -> completed`.
+//!
+//! Each chunk is written to a place of its own, made durable, and only then committed, by compare-and-set on its
+//! offset: of two concurrent writers one wins, and the bytes of the other are garbage. No lock is held while a client
+//! is slow.
+
+mod seal;
+pub(crate) mod session;
+mod small;
+pub(crate) mod unresolved;
+
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use roadstead_http_server::body::Body;
+use roadstead_metadata_client::{
+    Command, EMPTY_SESSION_LIFETIME, Outcome, Segment, SessionId, SessionOrigin, Unavailable,
+};
+use roadstead_oci::{Algorithm, ContentRange, Digest, Hasher, Name};
+use roadstead_storage_driver::{PublishAttempt, StagedUpload};
+
+use crate::backend::Backend;
+use crate::backend::admission::{ADMISSION_ATTEMPTS, attempts_exhausted, blob_objects};
+use crate::error::RegistryError;
+use crate::missing::Missing;
+use crate::receive::{ReceivedBody, receive};
+use crate::upload_token::UploadState;
+use seal::{OpenUpload, SealedUpload, check_digest};
+use session::{UploadPhase, UploadSession};
+use small::{SmallBlob, is_unstaged};
+use unresolved::UnresolvedSegments;
+
+/// Upload sessions: `/v2/<name>/blobs/uploads/` and everything below it.
+#[derive(Debug)]
+pub struct Uploads {
+    backend: Backend,
+    unresolved: UnresolvedSegments,
+    on_stored: OnceLock<Arc<dyn BlobObserver>>,
+}
+
+/// Counts the blobs that uploads add to repositories.
+pub trait BlobObserver: fmt::Debug + Send + Sync {
+    fn stored(&self, repository: &Name, bytes: u64);
+}
+
+/// The result of appending a chunk.
+#[derive(Debug)]
+pub struct AppendedChunk {
+    /// The session at its new offset.
+    pub session: UploadSession,
+    /// The stored bytes, and the hash over all bytes of the session so far. `None` if the chunk was empty.
+    pub stored: Option<(Segment, Hasher)>,
+}
+
+/// A part of a blob, with the range that the client announced.
+#[derive(Debug)]
+pub struct Chunk {
+    pub range: Option<ContentRange>,
+    pub body: Body,
+}
+
+impl Chunk {
+    /// No bytes, for a session that has all of them.
+    pub fn empty() -> Self {
+        Self {
+            range: None,
+            body: Body::new(futures::stream::empty(), Duration::ZERO, false),
+        }
+    }
+}
+
+impl Uploads {
+    pub(crate) fn new(backend: Backend) -> Self {
+        Self {
+            backend,
+            unresolved: UnresolvedSegments::default(),
+            on_stored: OnceLock::new(),
+        }
+    }
+
+    /// Reports each stored blob to the observer. There is one: later calls have no effect.
+    pub fn observe(&self, observer: Arc<dyn BlobObserver>) {
+        self.on_stored.get_or_init(|| observer);
+    }
+
+    /// Starts a session. The metadata service has no record of it before the first bytes.
+    pub async fn open(
+        &self,
+        name: &Name,
+        algorithm: Algorithm,
+    ) -> Result<UploadSession, RegistryError> {
+        let origin = self
+            .backend
+            .keys
+            .mint(name, self.backend.metadata.now().await?);
+        Ok(UploadSession::at(0, origin, algorithm))
+    }
+
+    /// The session at its current offset.
+    pub async fn status(&self, name: &Name, id: &str) -> Result<UploadSession, RegistryError> {
+        let origin = self.origin(name, id)?;
+        match self.phase(&origin, Algorithm::CANONICAL).await? {
+            UploadPhase::Receiving { offset, hasher } => {
+                Ok(UploadSession::at(offset, origin, hasher.algorithm()))
+            }
+            UploadPhase::Sealed { .. } | UploadPhase::Completed { .. } => {
+                Err(RegistryError::UploadUnknown(Missing::UploadFinished))
+            }
+        }
+    }
+
+    pub async fn cancel(&self, upload: UploadSession) -> Result<SessionId, RegistryError> {
+        let id = upload.origin.session;
+        let origin = upload.origin;
+        self.end(Command::Cancel { origin }).await?;
+        Ok(id)
+    }
+
+    /// Appends a chunk, and returns the session at its new offset.
+    pub async fn append(
+        &self,
+        upload: UploadSession,
+        chunk: Chunk,
+    ) -> Result<UploadSession, RegistryError> {
+        let appended = self.append_chunk(upload, chunk).await?;
+        Ok(appended.session)
+    }
+
+    pub async fn append_chunk(
+        &self,
+        upload: UploadSession,
+        chunk: Chunk,
+    ) -> Result<AppendedChunk, RegistryError> {
+        let UploadSession { origin, state } = upload;
+        let UploadPhase::Receiving { offset, hasher } =
+            self.phase(&origin, state.algorithm).await?
+        else {
+            return Err(RegistryError::UploadUnknown(Missing::UploadFinished));
+        };
+        check_offset(offset, &state, chunk.range)?;
+        let algorithm = hasher.algorithm();
+        let taken = self.receive_chunk(&origin, offset, *hasher, chunk).await?;
+        let Some((segment, received)) = taken else {
+            return Ok(AppendedChunk {
+                session: UploadSession::at(offset, origin, algorithm),
+                stored: None,
+            });
+        };
+        let command = Command::Append {
+            origin: origin.clone(),
+            from: offset,
+            segment: segment.clone(),
+            state: received.hasher.save(),
+        };
+        let proposed = self.propose_segment(command, Some(&segment));
+        match proposed.await? {
+            Outcome::Appended { offset } => match received.end {
+                Ok(()) => Ok(AppendedChunk {
+                    session: UploadSession::at(offset, origin, algorithm),
+                    stored: Some((segment, received.hasher)),
+                }),
+                // The bytes are kept: the client can ask for the offset and continue.
+                Err(cut_off) => Err(cut_off.into()),
+            },
+            outcome => {
+                self.discard(vec![segment]);
+                Err(refusal(outcome))
+            }
+        }
+    }
+
+    /// Appends a last chunk, if there is one, and publishes the blob in the repository. A repeated request finds the
+    /// blob that an earlier one published, or finishes its work.
+    pub async fn complete(
+        &self,
+        upload: UploadSession,
+        digest: &Digest,
+        mut chunk: Chunk,
+    ) -> Result<(), RegistryError> {
+        if self.try_complete_small(&upload, digest, &mut chunk).await? {
+            return Ok(());
+        }
+        let ignore = |_segments: &[Segment]| {};
+        self.complete_verified(upload, digest, chunk, ignore).await
+    }
+
+    /// As [`complete`](Self::complete). `verified` gets all segments once they match the digest: publishing a large blob
+    /// takes long, and they are readable meanwhile.
+    pub async fn complete_verified(
+        &self,
+        upload: UploadSession,
+        digest: &Digest,
+        mut chunk: Chunk,
+        verified: impl FnOnce(&[Segment]) + Send,
+    ) -> Result<(), RegistryError> {
+        let UploadSession { origin, state } = upload;
+        // Without any bytes, the upload can still use the algorithm of the digest.
+        let algorithm = if state.offset == 0 {
+            digest.algorithm()
+        } else {
+            state.algorithm
+        };
+        let sealed = match self.phase(&origin, algorithm).await? {
+            UploadPhase::Completed { digest: done } | UploadPhase::Sealed { digest: done }
+                if done != *digest =>
+            {
+                return Err(RegistryError::UploadUnknown(Missing::UploadFinished));
+            }
+            UploadPhase::Completed { .. } => None,
+            UploadPhase::Sealed { .. } => {
+                let sealed = self.sealed_segments(&origin, digest).await?;
+                if let Some(sealed) = &sealed
+                    && is_unstaged(&sealed.segments)
+                    && !chunk.body.is_empty().await?
+                {
+                    self.push_whole(&origin.repository, digest, chunk.body)
+                        .await?;
+                    self.finish(origin.session);
+                    return Ok(());
+                }
+                sealed
+            }
+            UploadPhase::Receiving { offset, hasher } => {
+                check_offset(offset, &state, chunk.range)?;
+                let standing = OpenUpload {
+                    origin: &origin,
+                    offset,
+                    hasher: *hasher,
+                };
+                self.seal(standing, digest, chunk).await?
+            }
+        };
+        let Some(sealed) = sealed else {
+            return self.confirm_completed(&origin, digest).await;
+        };
+        verified(&sealed.segments);
+        self.publish(&origin.repository, digest, &sealed).await?;
+        self.finish(origin.session);
+        Ok(())
+    }
+
+    /// Confirms a blob that was completed earlier, unless it was deleted since.
+    async fn confirm_completed(
+        &self,
+        origin: &SessionOrigin,
+        digest: &Digest,
+    ) -> Result<(), RegistryError> {
+        let mut admission = self
+            .backend
+            .promise(blob_objects(&origin.repository, digest));
+        for _ in 0..ADMISSION_ATTEMPTS {
+            self.backend.admit_upload(&mut admission).await?;
+            let found = self.backend.settle_blob(&origin.repository, digest);
+            if found.await?.is_none() {
+                return Err(RegistryError::UploadUnknown(Missing::UploadFinished));
+            }
+            if self.backend.is_valid(&admission)? {
+                return Ok(());
+            }
+        }
+        Err(attempts_exhausted())
+    }
+
+    /// Uploads a blob in one request, without a session.
+    pub async fn push_whole(
+        &self,
+        name: &Name,
+        digest: &Digest,
+        mut body: Body,
+    ) -> Result<(), RegistryError> {
+        let origin = self
+            .backend
+            .keys
+            .mint(name, self.backend.metadata.now().await?);
+        if let Some(blob) = SmallBlob::in_body(&mut body, &origin, digest).await? {
+            return self.publish_small(&blob, None).await;
+        }
+        let hasher = Hasher::new(digest.algorithm());
+        let taken = self
+            .store_chunk(origin.session, hasher.clone(), Chunk { range: None, body })
+            .await?;
+        let (segments, hasher) = match taken {
+            None => (Vec::new(), hasher),
+            Some((segment, received)) => {
+                if let Err(cut_off) = received.end {
+                    self.discard(vec![segment]);
+                    return Err(cut_off.into());
+                }
+                (vec![segment], received.hasher)
+            }
+        };
+        let whole = SealedUpload {
+            segments,
+            attempt: PublishAttempt::First,
+        };
+        let published = match check_digest(&hasher.finish(), digest) {
+            Ok(()) => self.publish(name, digest, &whole).await,
+            Err(error) => Err(error),
+        };
+        self.discard(whole.segments);
+        published
+    }
+
+    /// Stores a chunk of a session. The first chunk may take longer than a session without a record lives: then the
+    /// session gets a record meanwhile.
+    async fn receive_chunk(
+        &self,
+        origin: &SessionOrigin,
+        offset: u64,
+        hasher: Hasher,
+        chunk: Chunk,
+    ) -> Result<Option<(Segment, ReceivedBody)>, RegistryError> {
+        let fresh = hasher.save();
+        let mut storing = std::pin::pin!(self.store_chunk(origin.session, hasher, chunk));
+        if offset == 0 {
+            let on_record_by = origin.opened.plus(EMPTY_SESSION_LIFETIME / 2);
+            let now = self.backend.metadata.now().await?;
+            let wait = Duration::from_millis(on_record_by.0.saturating_sub(now.0));
+            if let Ok(stored) = tokio::time::timeout(wait, &mut storing).await {
+                return stored;
+            }
+            let open = Command::Open {
+                origin: origin.clone(),
+                state: fresh,
+            };
+            if let Outcome::UnknownSession = self.backend.metadata.propose(open).await? {
+                return Err(RegistryError::UploadUnknown(Missing::UploadExpired));
+            }
+        }
+        storing.await
+    }
+
+    /// Stores a chunk durably at a place of its own. `None` if it has no bytes. A chunk with a range is stored
+    /// completely or not at all, so that the client can repeat it; of a chunk without a range, the bytes that arrived
+    /// are kept.
+    async fn store_chunk(
+        &self,
+        session: SessionId,
+        hasher: Hasher,
+        chunk: Chunk,
+    ) -> Result<Option<(Segment, ReceivedBody)>, RegistryError> {
+        let Chunk { range, mut body } = chunk;
+        let expected = range.map(ContentRange::length);
+        if body.is_empty().await? {
+            return if expected.is_none() {
+                Ok(None)
+            } else {
+                Err(RegistryError::SizeInvalid)
+            };
+        }
+        let hint = session.to_string();
+        let stored = receive(&*self.backend.store, &hint, hasher, &mut body, expected);
+        let (StagedUpload { place, length }, received) = stored.await?;
+        Ok(Some((Segment { place, length }, received)))
+    }
+}
+
+fn check_offset(
+    offset: u64,
+    state: &UploadState,
+    range: Option<ContentRange>,
+) -> Result<(), RegistryError> {
+    let begins_here = state.offset == offset && range.is_none_or(|range| range.first == offset);
+    if begins_here {
+        Ok(())
+    } else {
+        Err(RegistryError::RangeInvalid { offset })
+    }
+}
+
+fn refusal(outcome: Outcome) -> RegistryError {
+    match outcome {
+        Outcome::Conflict { offset } => RegistryError::RangeInvalid { offset },
+        Outcome::Renounced => {
+            Unavailable::because("the upload's bytes were removed during the request").into()
+        }
+        Outcome::TooManySegments => {
+            RegistryError::UploadInvalid("the upload has too many chunks: send larger ones")
+        }
+        ended => RegistryError::UploadUnknown(Missing::upload_after(&ended)),
+    }
+}

@@ -1,0 +1,185 @@
+//! Blobs that arrive whole in their closing request, as containerd, `BuildKit` and oras send them. A small one is verified
+//! in memory and written to its place without staging: two requests to a bucket instead of four.
+//!
+//! The session is sealed with a segment that has no file. That is the state of any upload whose staged file has moved to
+//! its place, so each node can finish it. If the seal was logged before a write that failed, the repeated request brings
+//! the bytes again.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::try_join;
+use futures::{FutureExt as _, TryFutureExt as _};
+use roadstead_http_server::body::Body;
+use roadstead_metadata_client::{Command, Outcome, Segment, SessionOrigin};
+use roadstead_oci::{Digest, Hasher};
+use roadstead_storage_driver::{Put, StagedUpload, layout};
+use tokio_util::sync::CancellationToken;
+
+use super::session::UploadSession;
+use super::{Chunk, Uploads, refusal};
+use crate::backend::admission::{ADMISSION_ATTEMPTS, attempts_exhausted, blob_objects};
+use crate::error::RegistryError;
+use crate::receive::hash;
+
+/// Within the memory that each upload may use.
+const LARGEST: usize = 256 << 10;
+
+/// A slower body is staged, which keeps its session alive.
+const ARRIVES_WITHIN: Duration = Duration::from_secs(1);
+
+/// The end of the name of a place that has no file.
+pub(super) const UNSTAGED: &str = ".unstaged";
+
+/// Whether these are the segments of a session that was sealed for a small blob, whose bytes may be missing.
+pub(super) fn is_unstaged(segments: &[Segment]) -> bool {
+    matches!(segments, [only] if only.place.ends_with(UNSTAGED))
+}
+
+/// Bytes that match their digest.
+pub(super) struct SmallBlob<'a> {
+    origin: &'a SessionOrigin,
+    digest: &'a Digest,
+    bytes: Bytes,
+}
+
+impl<'a> SmallBlob<'a> {
+    /// `None` for a body that is empty, large, slow or wrong. The body keeps its bytes.
+    pub(super) async fn in_body(
+        body: &mut Body,
+        origin: &'a SessionOrigin,
+        digest: &'a Digest,
+    ) -> Result<Option<Self>, RegistryError> {
+        let whole = body.peek_whole(LARGEST, ARRIVES_WITHIN).await?;
+        let Some(bytes) = whole.filter(|bytes| !bytes.is_empty()) else {
+            return Ok(None);
+        };
+        let hasher = hash(Hasher::new(digest.algorithm()), vec![bytes.clone()]).await?;
+        Ok((hasher.finish() == *digest).then_some(Self {
+            origin,
+            digest,
+            bytes,
+        }))
+    }
+
+    fn seal(&self) -> Command {
+        Command::Seal {
+            origin: self.origin.clone(),
+            at: 0,
+            tail: Some(self.segment()),
+            digest: self.digest.clone(),
+        }
+    }
+
+    fn segment(&self) -> Segment {
+        Segment {
+            place: format!("{}{UNSTAGED}", self.origin.session),
+            length: self.bytes.len() as u64,
+        }
+    }
+}
+
+impl Uploads {
+    /// `false` if the blob is not small, or the session is not empty and open. The chunk keeps its bytes.
+    ///
+    /// The seal checks the session. Reading it first would cost a cluster another round through its members. A client
+    /// that waits for `100 Continue` wants that check before it sends.
+    pub(super) async fn try_complete_small(
+        &self,
+        upload: &UploadSession,
+        digest: &Digest,
+        chunk: &mut Chunk,
+    ) -> Result<bool, RegistryError> {
+        if upload.state.offset > 0 || chunk.range.is_some() || !chunk.body.is_sending() {
+            return Ok(false);
+        }
+        // The signature of an upload's URL never expires, and the bytes are written even if the seal is refused.
+        if !self.backend.metadata.is_fresh(upload.origin.opened).await? {
+            return Ok(false);
+        }
+        let Some(blob) = SmallBlob::in_body(&mut chunk.body, &upload.origin, digest).await? else {
+            return Ok(false);
+        };
+        match self.complete_small(&blob).await {
+            Err(RegistryError::UploadUnknown(_) | RegistryError::RangeInvalid { .. }) => Ok(false),
+            completed => completed.map(|()| true),
+        }
+    }
+
+    async fn complete_small(&self, blob: &SmallBlob<'_>) -> Result<(), RegistryError> {
+        self.publish_small(blob, Some(blob.seal())).await?;
+        self.finish(blob.origin.session);
+        Ok(())
+    }
+
+    /// If the session refuses `seal`, the bytes stay without a link until a garbage collection.
+    pub(super) async fn publish_small(
+        &self,
+        blob: &SmallBlob<'_>,
+        mut seal: Option<Command>,
+    ) -> Result<(), RegistryError> {
+        let (name, digest) = (&blob.origin.repository, blob.digest);
+        let mut admission = self.backend.promise(blob_objects(name, digest));
+        for _ in 0..ADMISSION_ATTEMPTS {
+            self.backend.admit_upload(&mut admission).await?;
+            match seal.take() {
+                None => self.store_small(blob).await?,
+                Some(seal) => match self.store_and_seal(blob, seal).await? {
+                    Outcome::Sealed { .. } => {}
+                    Outcome::Completed { digest: done } if done == *digest => {
+                        return self.confirm_completed(blob.origin, digest).await;
+                    }
+                    outcome => return Err(refusal(outcome)),
+                },
+            }
+            self.link(name, digest, blob.bytes.len() as u64, &admission)
+                .await?;
+            if self.backend.is_valid(&admission)? {
+                return Ok(());
+            }
+        }
+        Err(attempts_exhausted())
+    }
+
+    /// The seal is due after the write. Until then any other proposal takes it along, so that concurrent pushes share
+    /// log entries without waiting for each other. A failed seal does not cut the write short.
+    async fn store_and_seal(
+        &self,
+        blob: &SmallBlob<'_>,
+        seal: Command,
+    ) -> Result<Outcome, RegistryError> {
+        let stored = CancellationToken::new();
+        let storing = self.store_small(blob).map_ok(|()| stored.cancel());
+        let sealing = self.backend.metadata.propose_by(seal, &stored).map(Ok);
+        let ((), sealed) = try_join(storing, sealing).await?;
+        Ok(sealed?)
+    }
+
+    /// Sound bytes are not replaced: a bucket would fail their readers.
+    async fn store_small(&self, blob: &SmallBlob<'_>) -> Result<(), RegistryError> {
+        let (store, path) = (&self.backend.store, layout::blob_data(blob.digest));
+        let put = Put {
+            path: path.clone(),
+            content: blob.bytes.clone(),
+        };
+        let is_stored = store.put_new(put).await?
+            || store
+                .get_settled(&path, blob.bytes.len())
+                .await
+                .is_ok_and(|stored| stored == blob.bytes);
+        if is_stored {
+            self.backend.damage.remove_record(blob.digest).await;
+            return Ok(());
+        }
+        // The existing file is damaged, or another request is still writing it.
+        let hint = blob.origin.session.to_string();
+        let staged = [store.stage_whole(&hint, vec![blob.bytes.clone()]).await?];
+        let replaced = Box::pin(self.backend.replace_unless_sound(blob.digest, &staged)).await;
+        let [StagedUpload { place, length }] = staged;
+        self.discard(vec![Segment { place, length }]);
+        replaced
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,65 @@
+//! The result of counting the space of repositories.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use roadstead_oci::{Digest, Name};
+use roadstead_util::format_size;
+
+/// The first 128 bits of a digest: no client can find two blobs that share them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct ContentId([u8; 16]);
+
+impl ContentId {
+    pub(crate) fn of(digest: &Digest) -> Self {
+        let number = digest
+            .hex()
+            .get(..32)
+            .and_then(|hex| u128::from_str_radix(hex, 16).ok());
+        Self(number.unwrap_or_default().to_be_bytes())
+    }
+}
+
+/// Manifests and blobs, each once, with their bytes.
+pub type ContentSizes = HashMap<ContentId, u64>;
+
+/// Of a repository, or of all repositories in a namespace.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct SpaceUsage {
+    /// Manifests and the blobs that they reference. Shared content counts once.
+    pub bytes: u64,
+    pub manifests: usize,
+    pub tags: usize,
+    /// The last push of a manifest.
+    pub pushed: Option<SystemTime>,
+}
+
+/// The result of a count.
+#[derive(Debug, Default)]
+pub struct UsageReport {
+    pub total: SpaceUsage,
+    pub repositories: BTreeMap<Name, SpaceUsage>,
+    pub namespaces: BTreeMap<Name, SpaceUsage>,
+    pub content: ContentSizes,
+}
+
+impl UsageReport {
+    pub fn largest_first(&self) -> Vec<(&Name, &SpaceUsage)> {
+        let mut all: Vec<_> = self.repositories.iter().collect();
+        all.sort_by_key(|(_, usage)| Reverse(usage.bytes));
+        all
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("quota of {prefix} exceeded: {} used of {} allowed", format_size(.used), format_size(.limit))]
+pub struct QuotaRefusal {
+    pub prefix: String,
+    pub used: u64,
+    pub limit: u64,
+    /// The new bytes of the image; 0 for an upload.
+    pub needed: u64,
+    pub report: Arc<UsageReport>,
+}

@@ -1,0 +1,383 @@
+//! Requests for objects that are condemned or being removed.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use roadstead_cache::{Cache, CacheObserver, CacheOptions, Descriptors};
+use roadstead_config::{Config, GcSettings};
+use roadstead_content::{Backend, Content, ManifestPush, RegistryError, blob_objects};
+use roadstead_http_server::body::Body;
+use roadstead_metadata_client::{
+    CollectCommand, CollectOutcome, CollectionState, Command, GcObject, LocalMetadata, LogLocation,
+    Metadata as _, Outcome, SINGLE_NODE_EPOCH, system_clock,
+};
+use roadstead_oci::{Algorithm, Digest, Name, Reference};
+use roadstead_storage_driver::{MemoryDriver, Put, layout};
+use roadstead_telemetry::metrics::Metrics;
+use tokio_util::sync::CancellationToken;
+
+use crate::collect::CollectObservers;
+
+const SOON: Duration = Duration::from_mins(1);
+
+struct TestRegistry {
+    registry: Arc<Content>,
+    metadata: Arc<LocalMetadata>,
+    ended: CancellationToken,
+}
+
+fn name() -> Name {
+    "a/b".parse().unwrap()
+}
+
+fn digest(content: &str) -> Digest {
+    Digest::of(Algorithm::Sha256, content.as_bytes())
+}
+
+impl TestRegistry {
+    /// A registry with a cache of descriptors.
+    async fn new() -> Self {
+        let metadata = Arc::new(LocalMetadata::open(LogLocation::Memory, system_clock()).unwrap());
+        let service = Arc::<LocalMetadata>::clone(&metadata);
+        let options = CacheOptions {
+            descriptors: Some(Descriptors::default()),
+            ..CacheOptions::default()
+        };
+        let cache = Cache::build(options, CacheObserver::default()).await;
+        let backend = Backend::open(
+            Arc::new(MemoryDriver::new()),
+            service,
+            Config::default(),
+            cache,
+        );
+        let registry = Content::new(backend.await.unwrap());
+        registry.backend.collection.begin_alone().await.unwrap();
+        Self {
+            registry,
+            metadata,
+            ended: CancellationToken::new(),
+        }
+    }
+
+    fn follow(&self) {
+        let metrics = Metrics::new("1", roadstead_telemetry::system_clock()()).collection();
+        let (registry, ended) = (Arc::clone(&self.registry), self.ended.clone());
+        tokio::spawn(async move {
+            super::collector(&registry)
+                .await
+                .follow(metrics, ended)
+                .await;
+        });
+    }
+
+    async fn propose(&self, command: CollectCommand) -> CollectOutcome {
+        match self.metadata.propose(Command::Collect(command)).await {
+            Ok(Outcome::Collect(outcome)) => outcome,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    async fn collection(&self) -> CollectionState {
+        let asked = self.metadata.collection(None, Duration::ZERO).await;
+        asked.unwrap().unwrap()
+    }
+
+    async fn condemned(&self) -> Vec<GcObject> {
+        let collection = self.collection().await;
+        let run = collection.run();
+        run.map_or_else(Vec::new, |run| run.condemned().iter().cloned().collect())
+    }
+
+    /// Condemns a blob with its link. Returns the version.
+    async fn condemn(&self, content: &str) -> u64 {
+        let CollectOutcome::Began { term } = self
+            .propose(CollectCommand::Begin {
+                epoch: SINGLE_NODE_EPOCH,
+            })
+            .await
+        else {
+            panic!("no other node leads");
+        };
+        let condemn = CollectCommand::Condemn {
+            term,
+            after: self.collection().await.version(),
+            objects: blob_objects(&name(), &digest(content)),
+            wait: Duration::ZERO,
+        };
+        let CollectOutcome::Condemned { version } = self.propose(condemn).await else {
+            panic!("it leads");
+        };
+        version
+    }
+
+    async fn until(&self, what: &str, holds: impl AsyncFn(&Self) -> bool) {
+        let looked = async {
+            while !holds(self).await {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        tokio::time::timeout(SOON, looked).await.expect(what);
+    }
+
+    async fn reap(&self, content: &str, version: u64) {
+        self.until("it is ripe", async |test| {
+            let collection = test.collection().await;
+            let reap = CollectCommand::Reap {
+                term: collection.term(),
+                version,
+                objects: blob_objects(&name(), &digest(content)),
+            };
+            matches!(test.propose(reap).await, CollectOutcome::Reaping { objects } if objects.len() == 2)
+        })
+        .await;
+    }
+
+    async fn finish(&self, version: u64) {
+        let term = self.collection().await.term();
+        let finish = CollectCommand::Finish { term, version };
+        assert_eq!(self.propose(finish).await, CollectOutcome::Finished);
+    }
+
+    async fn push(&self, content: &'static str) -> Result<(), RegistryError> {
+        let pieces = futures::stream::iter([Ok(Bytes::from(content))]);
+        let body = Body::new(pieces, SOON, false);
+        let digest = digest(content);
+        self.registry
+            .uploads
+            .push_whole(&name(), &digest, body)
+            .await
+    }
+
+    async fn put(&self, layer: &str) -> Result<(), RegistryError> {
+        let layer = digest(layer);
+        let json = format!(
+            r#"{{"schemaVersion":2,"mediaType":"application/vnd.oci.image.manifest.v1+json","config":{{"mediaType":"a/config","digest":"{layer}","size":1}},"layers":[]}}"#
+        );
+        let push = ManifestPush {
+            name: &name(),
+            reference: &Reference::Tag("v1".parse().unwrap()),
+            tags: Vec::new(),
+            content_type: None,
+            bytes: json.into(),
+        };
+        self.registry
+            .manifests
+            .push_from(push, None)
+            .await
+            .map(|_pushed| ())
+    }
+}
+
+#[tokio::test]
+async fn requests_that_reference_a_condemned_blob_rescue_it() {
+    let test = TestRegistry::new().await;
+    test.follow();
+    test.push("blob").await.unwrap();
+    for round in 0..4 {
+        let version = test.condemn("blob").await;
+        test.until("the node knows", async |test| {
+            test.registry.backend.collection.view().stamp.version == version
+        })
+        .await;
+        assert_eq!(test.condemned().await.len(), 2);
+        let (name, digest) = (name(), digest("blob"));
+        match round {
+            0 => drop(test.registry.blobs.find(&name, &digest).await.unwrap()),
+            1 => test.push("blob").await.unwrap(),
+            2 => test.put("blob").await.unwrap(),
+            _ => assert!(
+                test.registry
+                    .blobs
+                    .mount(&name, &digest, None)
+                    .await
+                    .unwrap()
+            ),
+        }
+        assert_eq!(test.condemned().await, [], "round {round}");
+        test.finish(version).await;
+    }
+}
+
+#[tokio::test]
+async fn objects_of_requests_in_flight_are_vetoed() {
+    let test = TestRegistry::new().await;
+    test.push("blob").await.unwrap();
+    test.push("other").await.unwrap();
+    let admission = test
+        .registry
+        .backend
+        .lookup(blob_objects(&name(), &digest("blob")));
+    test.condemn("blob").await;
+    let version = test.condemn("other").await;
+    test.follow();
+    test.until("the node has acknowledged", async |test| {
+        test.collection()
+            .await
+            .run()
+            .unwrap()
+            .reap_after()
+            .is_some()
+    })
+    .await;
+    let left = test.condemned().await;
+    assert_eq!(left, {
+        let mut other = blob_objects(&name(), &digest("other"));
+        other.sort_unstable();
+        other
+    });
+    drop(admission);
+    test.finish(version).await;
+}
+
+#[tokio::test]
+async fn an_object_condemned_during_a_request_is_noticed_before_the_response() {
+    let test = TestRegistry::new().await;
+    let registry = &test.registry;
+    test.push("blob").await.unwrap();
+    let mut admission = registry
+        .backend
+        .promise(blob_objects(&name(), &digest("blob")));
+    assert_eq!(registry.backend.admit(&mut admission).await.unwrap(), []);
+    test.condemn("other").await;
+    registry.backend.collection.refresh().await.unwrap();
+    assert!(
+        registry.backend.is_valid(&admission).unwrap(),
+        "another object"
+    );
+    test.condemn("blob").await;
+    assert!(
+        registry.backend.is_valid(&admission).unwrap(),
+        "not yet known to the node"
+    );
+    registry.backend.collection.refresh().await.unwrap();
+    assert!(!registry.backend.is_valid(&admission).unwrap());
+    assert_eq!(registry.backend.admit(&mut admission).await.unwrap(), []);
+    assert!(registry.backend.is_valid(&admission).unwrap(), "rescued");
+}
+
+#[tokio::test]
+async fn an_object_being_removed_counts_as_missing_and_can_be_pushed_afterwards() {
+    let test = TestRegistry::new().await;
+    test.follow();
+    test.push("blob").await.unwrap();
+    let version = test.condemn("blob").await;
+    test.reap("blob", version).await;
+    let (name, digest) = (name(), digest("blob"));
+    let looked = test.registry.blobs.find(&name, &digest).await;
+    assert!(matches!(looked, Err(RegistryError::BlobUnknown { .. })));
+    assert!(
+        !test
+            .registry
+            .blobs
+            .mount(&name, &digest, None)
+            .await
+            .unwrap()
+    );
+    let refused = test.put("blob").await;
+    assert!(
+        matches!(refused, Err(RegistryError::ReferencesUnknown(missing)) if missing == [digest])
+    );
+    let finishing = async {
+        test.until("it is pushed", async |test| {
+            // The chunk is stored, and the push waits.
+            let in_flight = test.registry.backend.collection.in_flight();
+            !in_flight.objects(|_| true).is_empty()
+        })
+        .await;
+        test.finish(version).await;
+    };
+    let (pushed, ()) = tokio::join!(test.push("blob"), finishing);
+    pushed.unwrap();
+    test.put("blob").await.unwrap();
+}
+
+/// The client disconnects, so that no request vetoes the removal.
+#[tokio::test]
+async fn a_dropped_request_leaves_no_removed_blob_in_the_cache() {
+    let test = TestRegistry::new().await;
+    test.push("blob").await.unwrap();
+    let (registry, name, digest) = (&test.registry, name(), digest("blob"));
+    let mut admission = registry.backend.lookup(blob_objects(&name, &digest));
+    assert_eq!(registry.backend.admit(&mut admission).await.unwrap(), []);
+    let version = test.condemn("blob").await;
+    registry.backend.collection.refresh().await.unwrap();
+    let found = registry
+        .blobs
+        .look_up(&name, &digest, admission.ticket())
+        .await;
+    assert!(found.is_ok(), "not removed yet");
+    drop((found, admission));
+    test.follow();
+    test.reap("blob", version).await;
+    for gone in [
+        layout::layer_link(&name, &digest),
+        layout::blob_data(&digest),
+    ] {
+        registry.backend.store.remove(&gone).await.unwrap();
+    }
+    let removed = CollectCommand::Removed {
+        term: test.collection().await.term(),
+        version,
+        objects: blob_objects(&name, &digest),
+    };
+    assert_eq!(test.propose(removed).await, CollectOutcome::Removed);
+    let looked = registry.blobs.find(&name, &digest).await;
+    assert!(matches!(looked, Err(RegistryError::BlobUnknown { .. })));
+    test.push("blob").await.unwrap();
+    assert!(registry.blobs.find(&name, &digest).await.is_ok());
+}
+
+#[tokio::test]
+async fn a_run_removes_unreferenced_content_and_repairs_torn_links() {
+    let test = TestRegistry::new().await;
+    test.follow();
+    test.push("named").await.unwrap();
+    test.put("named").await.unwrap();
+    test.push("lost").await.unwrap();
+    let store = Arc::clone(&test.registry.backend.store);
+    let link = layout::layer_link(&name(), &digest("named"));
+    let torn = Put {
+        path: link.clone(),
+        content: "sha256:12".into(),
+    };
+    store.put(vec![torn]).await.unwrap();
+    let settings = GcSettings {
+        interval: Some(Duration::from_millis(1)),
+        grace: Duration::ZERO,
+        window: Duration::ZERO,
+        untagged: false,
+        ..GcSettings::default()
+    };
+    let observers = CollectObservers {
+        metrics: Metrics::new("1", roadstead_telemetry::system_clock()()).collection(),
+        notifier: None,
+    };
+    let (registry, ended) = (Arc::clone(&test.registry), test.ended.clone());
+    let (_requests, requests) = tokio::sync::mpsc::channel(1);
+    let collecting = tokio::spawn(async move {
+        super::collector(&registry)
+            .await
+            .run(settings, requests, observers, ended)
+            .await;
+    });
+    test.until("it is gone", async |test| {
+        let data = layout::blob_data(&digest("lost"));
+        !test.registry.backend.exists(&data).await.unwrap()
+    })
+    .await;
+    test.until("the run is over", async |test| {
+        test.collection().await.run().is_none()
+    })
+    .await;
+    let whole = digest("named").to_string();
+    test.until("the torn link is mended", async |_| {
+        store.get(&link, 100).await.unwrap() == whole
+    })
+    .await;
+    test.ended.cancel();
+    collecting.await.unwrap();
+    let named = test.registry.blobs.find(&name(), &digest("named")).await;
+    assert!(named.is_ok());
+    test.push("lost").await.unwrap();
+}

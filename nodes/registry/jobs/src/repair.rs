@@ -1,0 +1,100 @@
+//! Repairs that `roadstead verify --repair` asks for. Each is admitted like a push, and checks its premises again.
+
+use std::sync::Arc;
+
+use roadstead_content::{Content, RegistryError, link_to, manifest_objects};
+use roadstead_mirror::{Mirrors, RepositoryRoute};
+use roadstead_oci::{Digest, Name, Reference, Tag};
+use roadstead_storage_driver::layout;
+use roadstead_verify::{ContentState, Repair, intended_target};
+
+use crate::retention::keeping_push_time;
+
+/// Carries out repairs.
+#[derive(Debug, Clone)]
+pub struct Repairer {
+    pub content: Arc<Content>,
+    pub mirrors: Mirrors,
+}
+
+impl Repairer {
+    /// Prints a line for each repair that fails; the others go on.
+    pub async fn carry_out(&self, repairs: &[Repair], print: &(dyn Fn(String) + Sync)) {
+        for repair in repairs {
+            match Box::pin(self.repair(repair)).await {
+                Ok(true) => tracing::info!(%repair, "repaired damage in the storage"),
+                Ok(false) => print(format!(
+                    "could not {repair}: the content is missing or damaged, or has changed"
+                )),
+                Err(error) => print(format!("could not {repair}: {error}")),
+            }
+        }
+    }
+
+    async fn repair(&self, repair: &Repair) -> Result<bool, RegistryError> {
+        if self.content.backend.is_read_only() {
+            return Err(RegistryError::Unsupported("the registry is read-only"));
+        }
+        self.content.backend.damage.refresh().await?;
+        match repair {
+            Repair::LinkBlob { repository, digest } => Ok(self.is_sound(digest).await?
+                && Box::pin(self.content.blobs.mount(repository, digest, None)).await?),
+            Repair::LinkManifest { repository, digest } => {
+                self.link_manifest(repository, digest).await
+            }
+            Repair::RewriteTag { repository, tag } => match tag.parse() {
+                Ok(tag) => Box::pin(self.rewrite_tag(repository, &tag)).await,
+                Err(_malformed) => Ok(false),
+            },
+            Repair::FetchBlob { repository, digest }
+            | Repair::FetchManifest { repository, digest } => {
+                let RepositoryRoute::Mirrored(mirrored) = self.mirrors.route(repository, None)
+                else {
+                    return Err(RegistryError::Unsupported("no mirror has this repository"));
+                };
+                if matches!(repair, Repair::FetchBlob { .. }) {
+                    let stored = Box::pin(mirrored.store_blob(digest)).await;
+                    stored.map_err(RegistryError::Upstream)?;
+                } else {
+                    Box::pin(mirrored.manifest(&Reference::Digest(digest.clone()))).await?;
+                }
+                self.is_sound(digest).await
+            }
+        }
+    }
+
+    async fn is_sound(&self, digest: &Digest) -> Result<bool, RegistryError> {
+        Ok(self.content.backend.damage.examine(digest).await? == ContentState::Sound)
+    }
+
+    /// With the time of its new file, an old tag would push a release out of the newest.
+    async fn rewrite_tag(&self, name: &Name, tag: &Tag) -> Result<bool, RegistryError> {
+        let store = &*self.content.backend.store;
+        let current = self
+            .content
+            .backend
+            .read_link(&layout::tag_current(name, tag))
+            .await?;
+        let Some(digest) = intended_target(store, (name, tag), current.as_ref(), None).await?
+        else {
+            return Ok(false);
+        };
+        let rewrite = Box::pin(self.content.tags.repair_link(name, tag, None));
+        keeping_push_time(store, (name, tag, digest), rewrite).await
+    }
+
+    async fn link_manifest(&self, name: &Name, digest: &Digest) -> Result<bool, RegistryError> {
+        let mut admission = self.content.backend.promise(manifest_objects(name, digest));
+        if !self.content.backend.admit(&mut admission).await?.is_empty()
+            || !self.is_sound(digest).await?
+        {
+            return Ok(false);
+        }
+        let link = link_to(layout::revision_link(name, digest), digest);
+        self.content
+            .backend
+            .write_links(&admission, vec![link.into()])
+            .await?;
+        self.content.backend.is_valid(&admission)
+    }
+}

@@ -1,0 +1,99 @@
+//! Retention: removes the tags that no rule of the configuration keeps.
+//!
+//! ```text
+//! read the tags ──▶ decide ──▶ list the tags that go ──▶ remove them     (... ──▶ the garbage collection removes the images)
+//!                                      └──▶ restore, for some time
+//! ```
+//! `roadstead_tag_rules` decides; `retention/DESIGN.md` explains why no image is lost.
+
+mod command;
+mod doubts;
+mod files;
+mod fingerprint;
+mod in_use;
+mod leftovers;
+mod node_settings;
+mod planner;
+mod presence;
+mod pushed_again;
+mod release;
+mod removal;
+mod restore;
+mod restored;
+pub(crate) mod run;
+mod schedule;
+mod state;
+mod undo_lists;
+mod waiting;
+
+use std::fmt;
+use std::sync::Arc;
+
+use roadstead_config::{Config, RetentionSettings};
+use roadstead_content::{Backend, Content};
+use roadstead_events::Notifier;
+use roadstead_telemetry::metrics::RetentionMetrics;
+
+pub use command::{ImageReference, InvalidRetentionCommand, RetentionCommand, TagSelection};
+pub use fingerprint::RetentionFingerprint;
+pub use leftovers::UntaggedDecision;
+pub use node_settings::retention_differences;
+pub use planner::{RepositoryDecisions, RepositoryWalk, RetentionPlanner};
+pub(crate) use restored::keeping_push_time;
+pub(crate) use schedule::RetentionSchedule;
+
+/// Requests to the store at a time.
+const AT_ONCE: usize = 16;
+
+/// Carries out retention. Cheap to clone.
+#[derive(Clone)]
+pub struct Retention {
+    backend: Backend,
+    content: Arc<Content>,
+    metrics: RetentionMetrics,
+    /// `None` without rules: tags can be restored all the same.
+    pub planner: Option<RetentionPlanner>,
+    notifier: Option<Notifier>,
+}
+
+impl Retention {
+    pub fn new(content: &Arc<Content>, metrics: RetentionMetrics) -> Self {
+        let backend = content.backend.clone();
+        Self {
+            planner: RetentionPlanner::new(Arc::clone(&backend.store), &backend.config),
+            backend,
+            content: Arc::clone(content),
+            metrics,
+            notifier: None,
+        }
+    }
+
+    /// Sends an event for each removed tag.
+    #[must_use]
+    pub fn notifying(self, notifier: Option<Notifier>) -> Self {
+        Self { notifier, ..self }
+    }
+
+    fn config(&self) -> &Config {
+        &self.backend.config
+    }
+
+    pub fn fingerprint(&self) -> RetentionFingerprint {
+        RetentionFingerprint::of(self.config())
+    }
+
+    fn settings(&self) -> Option<&RetentionSettings> {
+        self.config().retention.as_ref()
+    }
+}
+
+impl fmt::Debug for Retention {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Retention")
+            .field("planner", &self.planner)
+            .finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests;

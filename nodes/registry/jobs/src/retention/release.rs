@@ -1,0 +1,52 @@
+//! Leaves manifests without a tag to the garbage collection, after `undo`.
+
+use std::time::{Duration, SystemTime};
+
+use roadstead_content::RegistryError;
+use roadstead_garbage::{RemovedTag, note_removed_tags, store_time};
+use roadstead_metadata_client::Timestamp;
+use roadstead_oci::Name;
+
+use super::Retention;
+use super::leftovers::UntaggedDecision;
+use super::run::RetentionOutput;
+
+impl Retention {
+    /// Lists each image that goes like a removed tag: so the collection spares it for `undo`, and it can be restored.
+    pub(super) async fn release_untagged(
+        &self,
+        name: &Name,
+        decided: &[UntaggedDecision],
+        print: RetentionOutput<'_>,
+    ) -> Result<(), RegistryError> {
+        let going = decided
+            .iter()
+            .filter_map(|it| Some((it, it.tag()?, it.removal.as_ref()?)));
+        let going: Vec<_> = going.collect();
+        if going.is_empty() {
+            return Ok(());
+        }
+        let store = &*self.backend.store;
+        let removed = Timestamp::from(store_time(store).await?);
+        let undo = self.settings().map_or(Duration::ZERO, |it| it.undo);
+        let noted = going.iter().map(|(it, tag, _)| RemovedTag {
+            repository: name.clone(),
+            tag: tag.clone(),
+            digest: it.image.digest.clone(),
+            pushed: Timestamp::from(it.image.pushed.unwrap_or(SystemTime::UNIX_EPOCH)),
+            removed,
+            until: removed.plus(undo),
+            released: it.manifests.clone(),
+        });
+        let noted: Vec<RemovedTag> = noted.collect();
+        note_removed_tags(store, &noted).await?;
+        for (it, tag, reason) in going {
+            let digest = &it.image.digest;
+            tracing::info!(audit = "retention", repository = %name, %tag, %digest, %reason, "retention: removed an untagged image");
+            print(format!(
+                "{name}@{digest} removed: {reason}; it can be restored as {name}:{tag}"
+            ));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,225 @@
+//! One run over all repositories that the rules name.
+
+use roadstead_content::RegistryError;
+use roadstead_garbage::{StoreCopy, store_time};
+use roadstead_metadata_client::Timestamp;
+use roadstead_tag_rules::Age;
+
+use super::Retention;
+use super::doubts::DoubtRecord;
+use super::files;
+use super::planner::{RepositoryDecisions, RetentionPlanner};
+use super::state::{RetentionState, identity};
+use super::waiting::WaitReason;
+
+pub(super) const NO_RULES: &str = "the configuration has no retention.rules";
+
+/// Warnings about repositories that a count collects.
+const WARNINGS: usize = 20;
+
+/// Receives the output line by line.
+pub type RetentionOutput<'a> = &'a (dyn Fn(String) + Send + Sync);
+
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
+pub struct TagCount {
+    pub all: usize,
+    pub going: usize,
+    /// Those of `going` that need no confirmation of their repository.
+    unattended: usize,
+    /// Sentences about the first repositories that wait for one.
+    pub warnings: Vec<String>,
+    /// Sentences about patterns.
+    pub unmatched: Vec<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum RunMode {
+    /// Removes nothing.
+    Look,
+    /// Skips the repositories that wait, and ends early above the limit: the tags were counted a moment ago, and a clock
+    /// may have jumped since.
+    Scheduled { limit: usize },
+    /// An operator confirms all decisions.
+    Requested,
+}
+
+#[derive(Debug, Default)]
+struct RunResult {
+    removed: usize,
+    /// Tags that wait for a confirmation.
+    waiting: usize,
+    unmatched: Vec<String>,
+}
+
+impl Retention {
+    /// A run that no operator watches. It removes nothing if the rules are new, or if it would remove unusually many tags:
+    /// then it waits for [`run_on_request`](Self::run_on_request), as single repositories do for a [`WaitReason`].
+    pub(super) async fn run_scheduled(&self) -> Result<(), RegistryError> {
+        let (Some(planner), Some(settings)) = (&self.planner, self.settings()) else {
+            return Ok(());
+        };
+        let metrics = &self.metrics;
+        if let Some(difference) = self.differences().await?.first() {
+            metrics.set_waiting(planner.count().await?.going);
+            tracing::warn!(
+                "retention: removing nothing, since {difference}; restart the nodes with the same settings"
+            );
+            return Ok(());
+        }
+        let mut state = self.begin_run().await?;
+        let (rules, limit) = (
+            Some(identity(settings, &self.config().immutable)),
+            state.limit(),
+        );
+        let counted = planner.count().await?;
+        let (mut mode, mut waiting) = (RunMode::Look, 0);
+        if state.rules != rules {
+            tracing::info!(
+                tags = counted.all,
+                going = counted.going,
+                "retention: the rules are new, so nothing is removed this time; `roadstead retention preview` lists the tags that the next run removes"
+            );
+            for pattern in &counted.unmatched {
+                tracing::warn!("retention: {pattern}");
+            }
+            state.rules = rules;
+        } else if counted.unattended > limit {
+            waiting = counted.unattended;
+            report_waiting(waiting, limit);
+        } else {
+            mode = RunMode::Scheduled { limit };
+        }
+        let result = self.pass(planner, mode, &|_line| {}).await?;
+        if mode != RunMode::Look {
+            state.add_run(result.removed);
+        }
+        metrics.set_waiting(waiting + result.waiting);
+        self.end_run(&state).await
+    }
+
+    /// Removes all tags that no rule keeps.
+    pub(super) async fn run_on_request(
+        &self,
+        print: RetentionOutput<'_>,
+    ) -> Result<(), RegistryError> {
+        let (Some(planner), Some(settings)) = (&self.planner, self.settings()) else {
+            return Err(RegistryError::Unsupported(NO_RULES));
+        };
+        let mut state = self.begin_run().await?;
+        let result = self.pass(planner, RunMode::Requested, print).await?;
+        let rules = Some(identity(settings, &self.config().immutable));
+        if state.rules != rules {
+            result.unmatched.into_iter().for_each(print);
+        }
+        state.rules = rules;
+        state.add_run(result.removed);
+        self.metrics.set_waiting(0);
+        self.end_run(&state).await?;
+        let (removed, undo) = (result.removed, Age(settings.undo));
+        print(format!(
+            "{removed} tags removed; they can be restored for {undo}"
+        ));
+        Ok(())
+    }
+
+    /// Passes all repositories, and records the doubts about their times.
+    async fn pass(
+        &self,
+        planner: &RetentionPlanner,
+        mode: RunMode,
+        print: RetentionOutput<'_>,
+    ) -> Result<RunResult, RegistryError> {
+        let store = &*self.backend.store;
+        let (mut walk, mut result) = (planner.walk().await?, RunResult::default());
+        let mut doubts: DoubtRecord = walk.doubts.clone();
+        while let Some(decided) = walk.next().await? {
+            doubts.set(&decided.name, &decided.doubts, mode == RunMode::Requested);
+            let untagged = walk.going_untagged(&decided.name).await?;
+            let going = result.removed + decided.removed().count() + untagged.len();
+            match (mode, decided.wait_reason()) {
+                (RunMode::Requested, Some(reason)) => {
+                    print(format!("{}: {reason}. This run confirms it", decided.name));
+                }
+                (_, Some(reason)) => {
+                    report_repository(&decided, reason);
+                    result.waiting += reason.tags();
+                    continue;
+                }
+                (RunMode::Look, None) => continue,
+                (RunMode::Scheduled { limit }, None) if going > limit => {
+                    report_waiting(going, limit);
+                    result.waiting += going;
+                    break;
+                }
+                (_, None) => {}
+            }
+            result.removed += self.remove_tags(&decided, print).await?;
+            self.release_untagged(&decided.name, &untagged, print)
+                .await?;
+            for record in &decided.obsolete_records {
+                files::remove(store, record).await?;
+            }
+        }
+        if doubts != walk.doubts {
+            doubts.save(store).await?;
+        }
+        if result.removed > 0 {
+            tracing::info!(removed = result.removed, "retention: removed tags");
+        }
+        result.unmatched = walk.unmatched_patterns();
+        Ok(result)
+    }
+
+    /// Saves the pulls of this node, so that they count, and returns the state for a run that begins now.
+    async fn begin_run(&self) -> Result<RetentionState, RegistryError> {
+        let store = &*self.backend.store;
+        self.content.pulls.save(&[]).await?;
+        StoreCopy::note(store, true).await?;
+        self.keep_pushed_again().await?;
+        let mut state = RetentionState::load(store).await?;
+        state.began = Timestamp::from(store_time(store).await?);
+        Ok(state)
+    }
+
+    async fn end_run(&self, state: &RetentionState) -> Result<(), RegistryError> {
+        self.clean_up().await?;
+        state.save(&*self.backend.store).await?;
+        self.metrics.ran();
+        Ok(())
+    }
+}
+
+fn report_waiting(going: usize, limit: usize) {
+    tracing::warn!(
+        going,
+        limit,
+        "retention: waiting for a confirmation, since a run would remove unusually many tags; `roadstead retention preview` lists them, `roadstead retention run` removes them"
+    );
+}
+
+fn report_repository(decided: &RepositoryDecisions, reason: WaitReason) {
+    tracing::warn!(
+        repository = %decided.name,
+        "retention: waiting for a confirmation for this repository, since {reason}; `roadstead retention preview` lists the decisions, `roadstead retention run` confirms them"
+    );
+}
+
+impl RetentionPlanner {
+    pub async fn count(&self) -> Result<TagCount, RegistryError> {
+        let (mut walk, mut counted) = (self.walk().await?, TagCount::default());
+        while let Some(decided) = walk.next().await? {
+            let going = decided.removed().count();
+            counted.all += decided.images.len();
+            counted.going += going;
+            match decided.warning() {
+                None => counted.unattended += going,
+                Some(warning) if counted.warnings.len() < WARNINGS => {
+                    counted.warnings.push(warning);
+                }
+                Some(_) => {}
+            }
+        }
+        counted.unmatched = walk.unmatched_patterns();
+        Ok(counted)
+    }
+}

@@ -1,0 +1,316 @@
+//! Sessions of the web UI that were ended before they expire. Each request with a session asks the storage, so an end
+//! holds at all nodes at once, and over restarts.
+//!
+//! ```text
+//! /roadstead/logouts/<digest of the user>/<expiry>-<session>   this session
+//!                                         <expiry>-all         all sessions that expire by then
+//!                                         groups               the groups of the last single sign-on
+//! ```
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use roadstead_auth::{Granted, SESSION_LIFETIME, SessionStamp};
+use roadstead_metadata_client::Timestamp;
+use roadstead_storage_driver::{Driver, Expected, FileStore as _, MemoryDriver, Put, StoreError};
+use roadstead_telemetry::Clock;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+
+use crate::own_files;
+
+const LOGOUTS: &str = "/roadstead/logouts";
+const ALL: &str = "all";
+const GROUPS: &str = "groups";
+
+/// Records of one user at most. Beyond that, the user's oldest sessions end together.
+const PER_USER: usize = 100;
+
+/// Directories report hundreds of groups.
+const GROUPS_BYTES: usize = 1 << 20;
+
+/// Records outlast their sessions by this, for nodes with a slow clock. Also the interval of their removal.
+const MARGIN: Duration = Duration::from_hours(1);
+
+/// The records of ended sessions.
+pub struct EndedSessions {
+    store: Arc<dyn Driver>,
+    is_writable: bool,
+    /// The records that the storage did not take: they hold at least in this process.
+    unsaved: MemoryDriver,
+    clock: Clock,
+}
+
+/// Sessions that expire by `until` have ended if they have another group than these.
+#[derive(Serialize, Deserialize)]
+struct LoginGroups {
+    until: u64,
+    groups: Vec<String>,
+}
+
+impl EndedSessions {
+    pub fn new(store: Arc<dyn Driver>, is_writable: bool, clock: Clock) -> Self {
+        let unsaved = MemoryDriver::new();
+        Self {
+            store,
+            is_writable,
+            unsaved,
+            clock,
+        }
+    }
+
+    pub async fn has_ended(
+        &self,
+        granted: &Granted,
+        session: SessionStamp,
+    ) -> Result<bool, StoreError> {
+        let directory = directory_of(granted);
+        for store in [&self.unsaved as &dyn Driver, &*self.store] {
+            let names = own_files::names(store, &directory).await?;
+            if names.iter().any(|name| ends(name, session)) {
+                return Ok(true);
+            }
+            if names.iter().any(|name| name == GROUPS)
+                && let Some((login, _)) = login_groups(store, &directory).await?
+                && session.expires <= login.until
+                && granted
+                    .groups()
+                    .iter()
+                    .any(|group| !login.groups.contains(group))
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    pub async fn end(&self, granted: &Granted, session: SessionStamp) -> Result<(), StoreError> {
+        let directory = directory_of(granted);
+        self.write(own_files::flag(&directory, &name_of(session))?, &directory)
+            .await
+    }
+
+    /// Ends the sessions that this user has begun by password or single sign-on.
+    pub async fn end_all(&self, user: &str) -> Result<(), StoreError> {
+        let directory = directory(user, "");
+        let name = format!("{}-{ALL}", self.latest_expiry());
+        self.write(own_files::flag(&directory, &name)?, &directory)
+            .await
+    }
+
+    /// Ends the user's sessions that have a group which is not among these any more.
+    pub async fn end_outside(&self, user: &str, groups: &[String]) -> Result<(), StoreError> {
+        let directory = directory(user, "");
+        let login = LoginGroups {
+            until: self.latest_expiry(),
+            groups: groups.to_vec(),
+        };
+        let content = serde_json::to_vec(&login).unwrap_or_default().into();
+        let path = own_files::path(&directory, GROUPS)?;
+        self.write(Put { path, content }, &directory).await
+    }
+
+    async fn write(&self, record: Put, directory: &str) -> Result<(), StoreError> {
+        let mut written = Ok(());
+        if self.is_writable {
+            written = self.store.put(vec![record.clone()]).await;
+            if written.is_ok() {
+                return self.trim(&*self.store, directory).await;
+            }
+        }
+        self.unsaved.put(vec![record]).await?;
+        self.trim(&self.unsaved, directory).await?;
+        written
+    }
+
+    /// Removes the expired records of a user, and replaces the oldest by one if there are too many.
+    async fn trim(&self, store: &dyn Driver, directory: &str) -> Result<(), StoreError> {
+        let expired = self.now().saturating_sub(MARGIN.as_secs());
+        let names = own_files::names(store, directory).await?;
+        let mut records: Vec<(u64, &String)> = names
+            .iter()
+            .filter_map(|name| Some((parse(name)?.0, name)))
+            .collect();
+        records.sort_unstable();
+        let mut removed = expired;
+        let mut summary = String::new();
+        if records.len() > PER_USER {
+            removed = removed.max(records[PER_USER / 2].0);
+            summary = format!("{removed}-{ALL}");
+            store
+                .put(vec![own_files::flag(directory, &summary)?])
+                .await?;
+        }
+        for (expires, name) in records {
+            if expires <= removed && *name != summary {
+                own_files::remove(store, directory, name).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes expired records, until the future is dropped.
+    pub(crate) async fn sweep_periodically(&self) {
+        loop {
+            let writable = self.is_writable.then_some(&*self.store);
+            for store in [Some(&self.unsaved as &dyn Driver), writable] {
+                if let Some(store) = store
+                    && let Err(error) = self.sweep(store).await
+                {
+                    tracing::debug!(%error, "could not remove the records of expired sessions");
+                }
+            }
+            tokio::time::sleep(MARGIN).await;
+        }
+    }
+
+    async fn sweep(&self, store: &dyn Driver) -> Result<(), StoreError> {
+        for user in own_files::names(store, LOGOUTS).await? {
+            let directory = format!("{LOGOUTS}/{user}");
+            self.trim(store, &directory).await?;
+            if let Some((login, content)) = login_groups(store, &directory).await?
+                && login.until.saturating_add(MARGIN.as_secs()) < self.now()
+            {
+                let path = own_files::path(&directory, GROUPS)?;
+                store.remove_if(&path, Expected::Content(&content)).await?;
+            }
+            store.prune(&own_files::path(LOGOUTS, &user)?).await?;
+        }
+        Ok(())
+    }
+
+    fn now(&self) -> u64 {
+        Timestamp::from((self.clock)()).0 / 1000
+    }
+
+    fn latest_expiry(&self) -> u64 {
+        self.now() + SESSION_LIFETIME.as_secs()
+    }
+}
+
+/// With the content of the file. A damaged one counts as a login without groups, until the next login replaces it.
+async fn login_groups(
+    store: &dyn Driver,
+    directory: &str,
+) -> Result<Option<(LoginGroups, bytes::Bytes)>, StoreError> {
+    let content = match store
+        .get(&own_files::path(directory, GROUPS)?, GROUPS_BYTES)
+        .await
+    {
+        Err(StoreError::NotFound(_)) => return Ok(None),
+        content => content?,
+    };
+    let damaged = LoginGroups {
+        until: u64::MAX,
+        groups: Vec::new(),
+    };
+    Ok(Some((
+        serde_json::from_slice(&content).unwrap_or(damaged),
+        content,
+    )))
+}
+
+/// Sessions of an access token have records of their own, so that its holder cannot end the owner's sessions.
+fn directory_of(granted: &Granted) -> String {
+    directory(
+        granted.user().unwrap_or_default(),
+        granted.token().unwrap_or_default(),
+    )
+}
+
+fn directory(user: &str, token: &str) -> String {
+    let digest = Sha256::digest(format!("{user}\n{token}"));
+    let first = digest.first_chunk().copied().unwrap_or_default();
+    format!("{LOGOUTS}/{:032x}", u128::from_be_bytes(first))
+}
+
+fn name_of(session: SessionStamp) -> String {
+    format!("{}-{:032x}", session.expires, session.id)
+}
+
+fn parse(name: &str) -> Option<(u64, &str)> {
+    let (expires, which) = name.split_once('-')?;
+    Some((expires.parse().ok()?, which))
+}
+
+fn ends(name: &str, session: SessionStamp) -> bool {
+    match parse(name) {
+        Some((until, ALL)) => session.expires <= until,
+        _ => name == name_of(session),
+    }
+}
+
+impl fmt::Debug for EndedSessions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("EndedSessions").finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicU64, Ordering};
+    use std::time::UNIX_EPOCH;
+
+    use super::*;
+
+    const NOW: u64 = 1_790_000_000;
+    const ANN: &str = "/roadstead/logouts/2a3bc05d07d63f60e88df1f854af3142";
+
+    fn records() -> (EndedSessions, Arc<AtomicU64>) {
+        let now = Arc::new(AtomicU64::new(NOW));
+        let seconds = Arc::clone(&now);
+        let clock: Clock =
+            Arc::new(move || UNIX_EPOCH + Duration::from_secs(seconds.load(Ordering::Relaxed)));
+        (
+            EndedSessions::new(Arc::new(MemoryDriver::new()), true, clock),
+            now,
+        )
+    }
+
+    #[tokio::test]
+    async fn the_records_are_frozen() {
+        let (records, _) = records();
+        records.end_all("ann").await.unwrap();
+        records
+            .end_outside("ann", &["oidc:shop".to_owned()])
+            .await
+            .unwrap();
+        let names = own_files::names(&*records.store, ANN).await.unwrap();
+        assert_eq!(names, ["1790043200-all", "groups"]);
+        let (_, content) = login_groups(&*records.store, ANN).await.unwrap().unwrap();
+        assert_eq!(content, r#"{"until":1790043200,"groups":["oidc:shop"]}"#);
+        let session = SessionStamp {
+            id: 255,
+            expires: NOW,
+        };
+        assert_eq!(
+            name_of(session),
+            "1790000000-000000000000000000000000000000ff"
+        );
+    }
+
+    #[tokio::test]
+    async fn records_are_bounded_and_end_their_sessions_until_these_expire() {
+        let (records, now) = records();
+        let session = |n: u64| SessionStamp {
+            id: n.into(),
+            expires: NOW + 1000 + n,
+        };
+        for n in 0..300 {
+            let record = own_files::flag(ANN, &name_of(session(n))).unwrap();
+            records.write(record, ANN).await.unwrap();
+        }
+        records.end_outside("ann", &[]).await.unwrap();
+        records.sweep(&*records.store).await.unwrap();
+        let names = own_files::names(&*records.store, ANN).await.unwrap();
+        assert!(names.len() <= PER_USER + 1, "{names:?}");
+        let has_ended = |n| names.iter().any(|name| ends(name, session(n)));
+        assert!((0..300).all(has_ended) && !has_ended(300), "{names:?}");
+
+        now.store(NOW + 14 * 3600, Ordering::Relaxed);
+        records.sweep(&*records.store).await.unwrap();
+        let left = own_files::names(&*records.store, ANN).await.unwrap();
+        assert!(left.is_empty(), "{left:?}");
+    }
+}

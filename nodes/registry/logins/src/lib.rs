@@ -1,0 +1,13 @@
+//! Access tokens and ended sessions: their records in the storage, and the copy that each process keeps in memory.
+
+mod access_tokens;
+mod ended_sessions;
+mod logins;
+mod own_files;
+
+pub use access_tokens::{
+    AccessTokenAdmin, AccessTokenCache, AccessTokenError, AccessTokenLog, CreatedAccessToken,
+    NewAccessToken, RevokedAccessToken, TokenFiles, TokenList,
+};
+pub use ended_sessions::EndedSessions;
+pub use logins::Logins;

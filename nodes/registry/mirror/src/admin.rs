@@ -1,0 +1,245 @@
+//! Commands of operators, `roadstead mirror`, and the replies to them.
+
+mod adopt;
+mod images;
+mod platform;
+mod prefetch;
+mod refresh;
+mod store_requests;
+
+use roadstead_content::{Backend, RegistryError};
+use roadstead_oci::Digest;
+use serde::{Deserialize, Serialize};
+use tokio::sync::mpsc;
+
+use crate::admin_error::OperatorError;
+use crate::eviction::requested::CachedImage;
+use crate::eviction::{Evictor, MirrorSpaceStatus};
+use crate::image_name::ImageName;
+use crate::pull::{MirroredRepository, Mirrors, RepositoryRoute};
+pub use platform::{PlatformError, WantedPlatform};
+pub use store_requests::{MirrorRequestError, MirrorStoreRequest};
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "command", rename_all = "snake_case")]
+pub enum MirrorCommand {
+    /// The space of each mirror.
+    Status,
+    /// The cached images: all, those of a repository, or one.
+    List {
+        image: Option<ImageName>,
+    },
+    /// Compares tags with the upstream registry now.
+    Refresh {
+        images: Vec<ImageName>,
+    },
+    /// Downloads images with their layers.
+    Prefetch {
+        images: Vec<ImageName>,
+        /// Of an index. Empty: the platform of the registry.
+        platforms: Vec<WantedPlatform>,
+    },
+    Pin {
+        images: Vec<ImageName>,
+    },
+    Unpin {
+        images: Vec<ImageName>,
+    },
+    Evict {
+        images: Vec<ImageName>,
+    },
+    /// Hands content over to its mirror that it is not known to have fetched.
+    Adopt {
+        images: Vec<ImageName>,
+    },
+    AdoptAll,
+}
+
+/// A part of the response to a command.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "reply", rename_all = "snake_case")]
+pub enum MirrorReply {
+    Mirror(MirrorSpaceStatus),
+    Cached(CachedImage),
+    /// The command works on this image, which may take long.
+    Progress {
+        image: ImageName,
+        text: String,
+    },
+    Result(ImageResult),
+    /// The last reply.
+    Done,
+    /// The last reply: the command as a whole has failed.
+    Failed {
+        reason: String,
+    },
+}
+
+/// The outcome of a command for an image.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ImageResult {
+    pub image: ImageName,
+    pub outcome: ImageOutcome,
+    /// A sentence for people.
+    pub text: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub digest: Option<Digest>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bytes: Option<u64>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ImageOutcome {
+    Unchanged,
+    Updated,
+    Prefetched,
+    Pinned,
+    Unpinned,
+    Evicted,
+    Adopted,
+    Failed,
+}
+
+/// The receiver of replies. A command goes on without one until its next reply.
+type Replies = mpsc::Sender<MirrorReply>;
+
+/// Carries out the commands of operators. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct MirrorAdmin {
+    mirrors: Mirrors,
+    evictor: Evictor,
+}
+
+impl MirrorAdmin {
+    pub fn new(mirrors: &Mirrors) -> Self {
+        Self {
+            mirrors: mirrors.clone(),
+            evictor: mirrors.evictor(),
+        }
+    }
+
+    fn backend(&self) -> &Backend {
+        &self.evictor.content.backend
+    }
+
+    /// The space of each mirror, as far as this process knows it.
+    pub fn space(&self) -> Vec<MirrorSpaceStatus> {
+        self.evictor.eviction.space()
+    }
+
+    /// Carries out a command. The last reply is `Done` or `Failed`.
+    pub async fn manage_mirrors(&self, command: MirrorCommand, replies: Replies) {
+        let last = match self.execute(command, &replies).await {
+            Ok(()) => MirrorReply::Done,
+            Err(error) => MirrorReply::Failed {
+                reason: error.to_string(),
+            },
+        };
+        let _reader_gone = replies.send(last).await;
+    }
+
+    async fn execute(
+        &self,
+        command: MirrorCommand,
+        replies: &Replies,
+    ) -> Result<(), OperatorError> {
+        match command {
+            MirrorCommand::Status => {
+                for mirror in self.count_cached().await? {
+                    let _reader_gone = replies.send(MirrorReply::Mirror(mirror)).await;
+                }
+                Ok(())
+            }
+            MirrorCommand::List { image } => self.list_cached(image, replies).await,
+            MirrorCommand::Refresh { images } => {
+                for image in self.with_tags(images).await? {
+                    report(&image, self.refresh(&image).await, replies).await;
+                }
+                Ok(())
+            }
+            MirrorCommand::Prefetch { images, platforms } => {
+                for image in images {
+                    let fetched = self.prefetch(&image, &platforms, replies).await;
+                    report(&image, fetched, replies).await;
+                }
+                Ok(())
+            }
+            MirrorCommand::Pin { images } => {
+                for image in images {
+                    report(&image, self.pin(&image).await, replies).await;
+                }
+                Ok(())
+            }
+            MirrorCommand::Unpin { images } => {
+                for image in images {
+                    report(&image, self.unpin(&image).await, replies).await;
+                }
+                Ok(())
+            }
+            MirrorCommand::Evict { images } => {
+                let doubts = &self.backend().config.doubts;
+                if let Some(refusal) = images.iter().find_map(|it| doubts.eviction(&it.repository))
+                {
+                    return Err(RegistryError::SwitchedOff(refusal).into());
+                }
+                for image in images {
+                    report(&image, self.evict(&image).await, replies).await;
+                }
+                Ok(())
+            }
+            MirrorCommand::Adopt { images } => {
+                for image in images {
+                    report(&image, self.adopt(&image).await, replies).await;
+                }
+                Ok(())
+            }
+            MirrorCommand::AdoptAll => self.adopt_all(replies).await,
+        }
+    }
+
+    /// The repository that an operator names, and the name of the image in this registry.
+    fn mirrored(
+        &self,
+        image: &ImageName,
+    ) -> Result<(MirroredRepository, ImageName), OperatorError> {
+        match self.mirrors.route_full_name(&image.repository) {
+            RepositoryRoute::Mirrored(repository) => {
+                let name = ImageName {
+                    repository: repository.name.clone(),
+                    reference: image.reference.clone(),
+                };
+                Ok((repository, name))
+            }
+            RepositoryRoute::Own | RepositoryRoute::UnknownNamespace => {
+                Err(OperatorError::NotMirrored)
+            }
+        }
+    }
+
+    /// As [`mirrored`](Self::mirrored), if the mirror may fetch from the repository.
+    fn fetched(&self, image: &ImageName) -> Result<(MirroredRepository, ImageName), OperatorError> {
+        let (repository, image) = self.mirrored(image)?;
+        if repository.is_allowed() {
+            Ok((repository, image))
+        } else {
+            Err(OperatorError::NotAllowed)
+        }
+    }
+}
+
+fn done(image: ImageName, outcome: ImageOutcome, text: &str) -> ImageResult {
+    ImageResult {
+        image,
+        outcome,
+        text: text.to_owned(),
+        digest: None,
+        bytes: None,
+    }
+}
+
+async fn report(image: &ImageName, ended: Result<ImageResult, OperatorError>, replies: &Replies) {
+    let result =
+        ended.unwrap_or_else(|error| done(image.clone(), ImageOutcome::Failed, &error.to_string()));
+    let _reader_gone = replies.send(MirrorReply::Result(result)).await;
+}

@@ -1,0 +1,164 @@
+//! Lists, pins and evicts cached images.
+
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use roadstead_content::RegistryError;
+use roadstead_garbage::{Marker, MirrorScope};
+use roadstead_oci::{Name, Reference};
+
+use super::MirrorAdmin;
+use super::{ImageName, ImageOutcome, ImageResult, MirrorReply, OperatorError, Replies, done};
+use crate::eviction::pins::PinnedImages;
+use crate::eviction::requested::{CachedImage, ReadRepositories, RequestedEviction, TaggedImages};
+use crate::eviction::{CachedAmount, MirrorSpaceStatus, pins};
+
+/// Tags whose links are read at a time.
+const TAGS_AT_ONCE: usize = 16;
+
+impl MirrorAdmin {
+    pub(super) async fn tagged_images(
+        &self,
+        repository: &Name,
+    ) -> Result<TaggedImages, RegistryError> {
+        let tags = match self
+            .evictor
+            .content
+            .tags
+            .list(repository, None, usize::MAX)
+            .await
+        {
+            Err(RegistryError::NameUnknown(_)) => return Ok(Vec::new()),
+            tags => tags?.items,
+        };
+        let reads = tags.into_iter().map(|tag| async move {
+            let digest = self.backend().tagged(repository, &tag).await?;
+            Ok::<_, RegistryError>(digest.map(|digest| (tag, digest)))
+        });
+        let reads: Vec<_> = reads.collect();
+        let reads = stream::iter(reads).buffered(TAGS_AT_ONCE);
+        let tagged: Vec<_> = reads.try_collect().await?;
+        Ok(tagged.into_iter().flatten().collect())
+    }
+
+    /// The present space of each mirror.
+    pub(super) async fn count_cached(&self) -> Result<Vec<MirrorSpaceStatus>, OperatorError> {
+        let (eviction, store) = (&self.evictor.eviction, &*self.backend().store);
+        let mut marker = Marker::default();
+        let content = eviction.read_content(store, &mut marker, &eviction.repositories);
+        let content = content.await?.cached;
+        let now = eviction.usage.now();
+        let no_pins = PinnedImages::default();
+        let plan = eviction.plan(content, &no_pins, &marker, now).await;
+        let mut mirrors = eviction.space();
+        for (mirror, cached) in mirrors.iter_mut().zip(plan.cached()) {
+            let CachedAmount { images, bytes } = cached;
+            (mirror.images, mirror.bytes) = (images, bytes);
+        }
+        Ok(mirrors)
+    }
+
+    pub(super) async fn list_cached(
+        &self,
+        only: Option<ImageName>,
+        replies: &Replies,
+    ) -> Result<(), OperatorError> {
+        let (eviction, store) = (&self.evictor.eviction, &*self.backend().store);
+        let only = only.map(|image| self.mirrored(&image)).transpose()?;
+        let only = only.map(|(_, image)| image);
+        let scope = match &only {
+            None => eviction.repositories.clone(),
+            Some(image) => MirrorScope::One(image.repository.clone()),
+        };
+        let reference = only.and_then(|image| image.reference);
+        let is_wanted = |image: &ImageName| reference.is_none() || image.reference == reference;
+        eviction.usage.merge(store, eviction.cncf_ttl()).await?;
+        let mut marker = Marker::default();
+        let content = eviction
+            .read_content(store, &mut marker, &scope)
+            .await?
+            .cached;
+        let pins = PinnedImages::read(store).await?;
+        let read = ReadRepositories {
+            marker: &marker,
+            sizes: &content.sizes,
+            pins: &pins,
+            now: eviction.usage.now(),
+        };
+        let mut uncached = pins.names.clone();
+        uncached.retain(|pin| scope.contains(&pin.repository) && is_wanted(pin));
+        for repository in content.repositories {
+            let tags = self.tagged_images(&repository.name).await?;
+            for image in eviction.images(repository, tags, &read) {
+                uncached.retain(|pin| !pin.includes(&image.image));
+                if is_wanted(&image.image) {
+                    let _reader_gone = replies.send(MirrorReply::Cached(image)).await;
+                }
+            }
+        }
+        for pin in uncached {
+            let pinned = CachedImage::uncached(pin);
+            let _reader_gone = replies.send(MirrorReply::Cached(pinned)).await;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn pin(&self, image: &ImageName) -> Result<ImageResult, OperatorError> {
+        let (_, image) = self.mirrored(image)?;
+        let eviction = &self.evictor.eviction;
+        let removal = eviction.removals.lock().await;
+        pins::add(&*self.backend().store, &image).await?;
+        drop(removal);
+        let is_cached = match &image.reference {
+            Some(Reference::Tag(tag)) => self.backend().tagged(&image.repository, tag).await?,
+            Some(Reference::Digest(digest)) => {
+                let name = &image.repository;
+                self.backend().linked_manifest(name, digest).await?
+            }
+            None => {
+                return Ok(done(
+                    image,
+                    ImageOutcome::Pinned,
+                    "pinned: all of its images",
+                ));
+            }
+        };
+        let text = if is_cached.is_some() {
+            "pinned"
+        } else {
+            "pinned, but not cached yet: the next pull or `roadstead mirror prefetch` fetches it"
+        };
+        Ok(done(image, ImageOutcome::Pinned, text))
+    }
+
+    pub(super) async fn unpin(&self, image: &ImageName) -> Result<ImageResult, OperatorError> {
+        let (_, image) = self.mirrored(image)?;
+        Ok(if pins::remove(&*self.backend().store, &image).await? {
+            done(image, ImageOutcome::Unpinned, "unpinned")
+        } else {
+            done(image, ImageOutcome::Unchanged, "was not pinned")
+        })
+    }
+
+    pub(super) async fn evict(&self, image: &ImageName) -> Result<ImageResult, OperatorError> {
+        let (_, image) = self.mirrored(image)?;
+        let tags = self.tagged_images(&image.repository).await?;
+        let (evictor, store) = (&self.evictor, &*self.backend().store);
+        let wanted = (&image.repository, image.reference.as_ref());
+        let RequestedEviction {
+            evicted: CachedAmount { images, bytes },
+            has_pinned,
+            has_unmanaged,
+        } = evictor.evict_requested(store, wanted, &tags).await?;
+        tracing::info!(%image, images, bytes, "evicted cached images on request");
+        let text = if has_pinned {
+            "evicted, except for pinned images"
+        } else if has_unmanaged {
+            "evicted, except for content that no mirror is known to have fetched"
+        } else {
+            "evicted"
+        };
+        Ok(ImageResult {
+            bytes: Some(bytes),
+            ..done(image, ImageOutcome::Evicted, text)
+        })
+    }
+}

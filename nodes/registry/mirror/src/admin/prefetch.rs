@@ -1,0 +1,123 @@
+//! Downloads images before clients ask for them.
+
+use std::collections::BTreeMap;
+
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use roadstead_oci::{Child, Digest, Manifest, Reference, Shape};
+
+use super::MirrorAdmin;
+use super::platform::{WantedPlatform, images_of};
+use super::{ImageName, ImageOutcome, ImageResult, MirrorReply, OperatorError, Replies, done};
+use crate::pull::MirroredRepository;
+
+/// Blobs that are downloaded at a time, as by docker.
+const AT_ONCE: usize = 3;
+
+/// The tag that docker assumes.
+const LATEST: &str = "latest";
+
+impl MirrorAdmin {
+    pub(super) async fn prefetch(
+        &self,
+        image: &ImageName,
+        platforms: &[WantedPlatform],
+        replies: &Replies,
+    ) -> Result<ImageResult, OperatorError> {
+        let (repository, mut image) = self.fetched(image)?;
+        if image.reference.is_none() {
+            image.reference = LATEST.parse().ok().map(Reference::Tag);
+        }
+        let digest = match &image.reference {
+            Some(Reference::Digest(digest)) => digest.clone(),
+            Some(Reference::Tag(tag)) => self.compare(&repository, tag).await?.1,
+            None => return Err(OperatorError::NotCached),
+        };
+        let blobs = repository
+            .prefetch_manifests(digest.clone(), platforms)
+            .await?;
+        let bytes = blobs.values().sum();
+        let progress = MirrorReply::Progress {
+            image: image.clone(),
+            text: format!("fetching {} blobs", blobs.len()),
+        };
+        let _reader_gone = replies.send(progress).await;
+        let downloads = blobs.keys().map(|digest| repository.prefetch_blob(digest));
+        let downloads: Vec<_> = downloads.collect();
+        let mut downloads = stream::iter(downloads).buffer_unordered(AT_ONCE);
+        while downloads.try_next().await?.is_some() {}
+        Ok(ImageResult {
+            digest: Some(digest),
+            bytes: Some(bytes),
+            ..done(image, ImageOutcome::Prefetched, "cached")
+        })
+    }
+}
+
+impl MirroredRepository {
+    /// Stores a manifest, and of an index those for these platforms. Returns their blobs with their sizes.
+    async fn prefetch_manifests(
+        &self,
+        root: Digest,
+        platforms: &[WantedPlatform],
+    ) -> Result<BTreeMap<Digest, u64>, OperatorError> {
+        let own = [WantedPlatform::own()];
+        let wanted = if platforms.is_empty() {
+            &own[..]
+        } else {
+            platforms
+        };
+        let (mut blobs, mut pending) = (BTreeMap::new(), vec![root]);
+        while let Some(digest) = pending.pop() {
+            let (found, _) = self.manifest_by_digest(&digest).await?;
+            self.note_use(&digest);
+            let reference = Reference::Digest(digest);
+            if self.cached_manifest(&reference).await.is_none() {
+                return Err(OperatorError::NotStored);
+            }
+            let manifest = Manifest::parse(&found.content, None);
+            let manifest = manifest.map_err(roadstead_content::RegistryError::from)?;
+            if let Shape::Index { .. } = manifest.shape {
+                pending.extend(chosen_images(&found.content, wanted)?);
+                continue;
+            }
+            for child in manifest.children() {
+                if let Child::Blob(blob) = child {
+                    blobs.insert(blob.digest.clone(), blob.size);
+                }
+            }
+        }
+        Ok(blobs)
+    }
+
+    /// Downloads a blob, if the mirror does not have it.
+    async fn prefetch_blob(&self, digest: &Digest) -> Result<(), OperatorError> {
+        self.store_blob(digest).await?;
+        self.note_use(digest);
+        if self.cached_blob(digest).await.is_some() {
+            Ok(())
+        } else {
+            Err(OperatorError::NotStored)
+        }
+    }
+}
+
+/// The images of an index for these platforms. Each platform has to be there.
+fn chosen_images(index: &[u8], wanted: &[WantedPlatform]) -> Result<Vec<Digest>, OperatorError> {
+    let mut images = images_of(index);
+    for wanted in wanted {
+        let mut platforms = images.iter().map(|image| image.platform.as_ref());
+        if !images.is_empty() && !platforms.any(|platform| wanted.includes(platform)) {
+            let present = images.iter().filter_map(|image| image.platform.as_ref());
+            let present: Vec<String> = present.map(ToString::to_string).collect();
+            return Err(OperatorError::NoPlatform {
+                wanted: wanted.to_string(),
+                present: present.join(", "),
+            });
+        }
+    }
+    images.retain(|image| {
+        let mut wanted = wanted.iter();
+        wanted.any(|wanted| wanted.includes(image.platform.as_ref()))
+    });
+    Ok(images.into_iter().map(|image| image.digest).collect())
+}

@@ -1,0 +1,42 @@
+//! Failures of the commands of operators.
+
+use roadstead_content::RegistryError;
+use roadstead_garbage::CollectError;
+use roadstead_storage_driver::StoreError;
+use roadstead_upstream::PullError;
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum OperatorError {
+    #[error("no mirror has this repository; `roadstead mirror status` lists the mirrors")]
+    NotMirrored,
+    #[error("the setting `repositories` of this mirror excludes the repository")]
+    NotAllowed,
+    #[error("it is not cached")]
+    NotCached,
+    #[error(
+        "it is not in the cache, and images of this repository that no mirror is known to have fetched stay as they are; `roadstead mirror adopt` hands them over"
+    )]
+    Unmanaged,
+    #[error("the storage does not have it")]
+    NoImage,
+    #[error(
+        "it is pinned; use `roadstead mirror unpin`, or change the setting `pinned` of the mirror"
+    )]
+    Pinned,
+    #[error("a digest always names the same image; name a tag")]
+    DigestRefreshed,
+    #[error("there is no image for {wanted}; the index has {present}")]
+    NoPlatform { wanted: String, present: String },
+    #[error(
+        "it could not be stored: the mirror is full (`maxsize`), or the log of the registry has the reason"
+    )]
+    NotStored,
+    #[error(transparent)]
+    Pull(#[from] PullError),
+    #[error(transparent)]
+    Registry(#[from] RegistryError),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Collect(#[from] CollectError),
+}

@@ -1,0 +1,123 @@
+//! The cache of one mirror: its rules, its pins and its space.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+use roadstead_auth::NamePatterns;
+use roadstead_config::MirrorSettings;
+use roadstead_garbage::{CachedRepository, Marker, MirrorScope};
+use roadstead_oci::Name;
+use serde::{Deserialize, Serialize};
+
+use super::pins::PinnedImages;
+use super::plan::{CachedAmount, KeepRules, UsedRepository};
+use super::space::SpaceAccount;
+use super::unmanaged::UnmanagedRepository;
+use crate::traffic::{MirrorTraffic, TrafficAccount};
+
+/// The space that a mirror takes, and its traffic.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MirrorSpaceStatus {
+    /// The path of its repositories; empty for `proxy`.
+    pub mirror: String,
+    /// The URL of the mirrored registry.
+    pub upstream: String,
+    pub images: u64,
+    pub bytes: u64,
+    /// `maxsize`.
+    pub limit: Option<u64>,
+    /// The sum over all nodes.
+    #[serde(default)]
+    pub traffic: MirrorTraffic,
+    /// Not part of `images` and `bytes`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unmanaged: Vec<UnmanagedRepository>,
+    /// Images and bytes that this process has evicted.
+    #[serde(skip)]
+    pub evicted_images: u64,
+    #[serde(skip)]
+    pub evicted_bytes: u64,
+}
+
+pub(super) struct KeptMirror {
+    pub(super) repositories: MirrorScope,
+    pub(super) rules: KeepRules,
+    pinned: NamePatterns,
+    pub(super) prefix: Option<Name>,
+    upstream: String,
+    pub(super) space: SpaceAccount,
+    pub(super) traffic: TrafficAccount,
+    /// As of the last reading of all mirrors by this process.
+    pub(super) unmanaged: Mutex<Vec<UnmanagedRepository>>,
+    evicted_images: AtomicU64,
+    evicted_bytes: AtomicU64,
+}
+
+impl KeptMirror {
+    pub(super) fn new(settings: &MirrorSettings) -> Self {
+        let prefix = settings.prefix.clone();
+        Self {
+            repositories: prefix.as_ref().map_or(MirrorScope::All, |prefix| {
+                MirrorScope::Below(vec![prefix.clone()])
+            }),
+            rules: KeepRules {
+                ttl: settings.ttl,
+                max_size: settings.max_size,
+            },
+            pinned: NamePatterns::new(&settings.pinned),
+            prefix,
+            upstream: settings.remote_url.to_string(),
+            space: SpaceAccount::new(settings.max_size),
+            traffic: TrafficAccount::default(),
+            unmanaged: Mutex::default(),
+            evicted_images: AtomicU64::default(),
+            evicted_bytes: AtomicU64::default(),
+        }
+    }
+
+    pub(super) fn count_evicted(&self, evicted: CachedAmount) {
+        let CachedAmount { images, bytes } = evicted;
+        self.evicted_images.fetch_add(images, Ordering::Relaxed);
+        self.evicted_bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    pub(super) fn space(&self) -> MirrorSpaceStatus {
+        let CachedAmount { images, bytes } = self.space.amount();
+        let unmanaged = self.unmanaged.lock();
+        MirrorSpaceStatus {
+            mirror: self.prefix.as_ref().map_or("", Name::as_str).to_owned(),
+            upstream: self.upstream.clone(),
+            images,
+            bytes,
+            limit: self.space.limit(),
+            traffic: self.traffic.total(),
+            unmanaged: unmanaged.clone(),
+            evicted_images: self.evicted_images.load(Ordering::Relaxed),
+            evicted_bytes: self.evicted_bytes.load(Ordering::Relaxed),
+        }
+    }
+
+    /// Patterns are written for the names in the mirrored registry.
+    pub(super) fn is_pinned(&self, repository: &Name) -> bool {
+        let name = repository.as_str();
+        let prefix = self.prefix.as_ref().map_or("", Name::as_str);
+        let upstream = name.strip_prefix(prefix).unwrap_or(name);
+        let upstream = upstream.trim_start_matches('/');
+        self.pinned.matches(upstream)
+    }
+
+    /// Marks what the configuration or an operator has pinned.
+    pub(super) fn pin(
+        &self,
+        repository: &mut UsedRepository,
+        pins: &PinnedImages,
+        marker: &Marker,
+    ) {
+        let CachedRepository {
+            name, manifests, ..
+        } = &repository.content;
+        repository.is_pinned = self.is_pinned(name) || pins.has_all_of(name);
+        let manifests = manifests.iter().map(|manifest| manifest.link.name);
+        repository.pinned = pins.among(name, manifests, marker);
+    }
+}

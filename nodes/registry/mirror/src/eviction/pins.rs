@@ -1,0 +1,199 @@
+//! Images that operators have pinned: no eviction removes them.
+//!
+//! Each pin is a file with the image's name, so that nodes need no agreement to write one:
+//! ```text
+//! "roadstead pin 1\n", and then the image, such as docker.io/library/nginx:1.27
+//! ```
+//! A pin of a tag holds for the image that the tag has at the time of an eviction.
+
+use std::collections::HashMap;
+
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use roadstead_garbage::{DigestId, Marker};
+use roadstead_oci::{Algorithm, Digest, Name, Reference};
+use roadstead_storage_driver::{Driver, PathError, Put, StoreError, StorePath, layout};
+
+use crate::image_name::ImageName;
+
+const DIRECTORY: &str = "/roadstead/mirror/pins";
+const HEADER: &str = "roadstead pin 1\n";
+
+/// Bytes of a file: the longest name, and a digest.
+const FILE_LIMIT: usize = 1024;
+
+/// Files that are read at a time.
+const AT_ONCE: usize = 16;
+
+/// The pins of a repository.
+#[derive(Debug, Default)]
+struct RepositoryPins {
+    has_all: bool,
+    images: Vec<Digest>,
+}
+
+/// The pins in the store at one moment, with the present images of their tags.
+#[derive(Debug, Default)]
+pub struct PinnedImages {
+    /// As operators named them, sorted.
+    pub names: Vec<ImageName>,
+    repositories: HashMap<Name, RepositoryPins>,
+    /// A pin that cannot be read may be of any image.
+    has_unreadable: bool,
+}
+
+impl PinnedImages {
+    pub async fn read(store: &dyn Driver) -> Result<Self, StoreError> {
+        let directory = directory()?;
+        let entries = match store.list(&directory, None, usize::MAX).await {
+            Err(StoreError::NotFound(_)) => return Ok(Self::default()),
+            entries => entries?,
+        };
+        let names = entries.iter().map(|entry| &entry.name);
+        let names = names.filter(|name| Digest::from_parts(Algorithm::Sha256, name).is_ok());
+        let paths = names.map(|name| directory.join(name));
+        let paths: Vec<StorePath> = paths.collect::<Result<_, _>>().map_err(damaged)?;
+        let reads: Vec<_> = paths.iter().map(|path| read_pin(store, path)).collect();
+        let reads = stream::iter(reads).buffer_unordered(AT_ONCE);
+        let pins: Vec<_> = reads.try_collect().await?;
+        let mut pinned = Self::default();
+        for pin in pins {
+            let (name, digest) = match pin {
+                StoredPin::Of(name, digest) => (name, digest),
+                StoredPin::Removed => continue,
+                StoredPin::Unreadable => {
+                    pinned.has_unreadable = true;
+                    continue;
+                }
+            };
+            let repository = pinned
+                .repositories
+                .entry(name.repository.clone())
+                .or_default();
+            repository.has_all |= name.reference.is_none();
+            repository.images.extend(digest);
+            pinned.names.push(name);
+        }
+        pinned.names.sort_unstable_by_key(ToString::to_string);
+        Ok(pinned)
+    }
+
+    pub(crate) fn has_all_of(&self, repository: &Name) -> bool {
+        let pins = self.repositories.get(repository);
+        self.has_unreadable || pins.is_some_and(|pins| pins.has_all)
+    }
+
+    /// The pinned ones of these manifests.
+    pub(super) fn among(
+        &self,
+        repository: &Name,
+        manifests: impl Iterator<Item = DigestId>,
+        marker: &Marker,
+    ) -> Vec<DigestId> {
+        let Some(pins) = self.repositories.get(repository) else {
+            return Vec::new();
+        };
+        let is_pinned = |id: &DigestId| pins.images.contains(&marker.digest(*id));
+        manifests.filter(is_pinned).collect()
+    }
+}
+
+/// The content of a pin's file.
+enum StoredPin {
+    /// The image, and its digest if it is cached.
+    Of(ImageName, Option<Digest>),
+    Removed,
+    Unreadable,
+}
+
+async fn read_pin(store: &dyn Driver, file: &StorePath) -> Result<StoredPin, StoreError> {
+    let content = match store.get(file, FILE_LIMIT).await {
+        Err(StoreError::NotFound(_)) => return Ok(StoredPin::Removed),
+        content => content?,
+    };
+    let text = String::from_utf8_lossy(&content);
+    let name = text.strip_prefix(HEADER).map(str::trim_end);
+    let name = name.and_then(|name| name.parse::<ImageName>().ok());
+    let Some(name) = name.filter(|name| path(name).is_ok_and(|path| path == *file)) else {
+        tracing::warn!(%file, "the pin of an image is damaged, or a newer release wrote it: mirrors evict nothing until the file is removed");
+        return Ok(StoredPin::Unreadable);
+    };
+    let digest = match &name.reference {
+        None => None,
+        Some(Reference::Digest(digest)) => Some(digest.clone()),
+        Some(Reference::Tag(tag)) => {
+            let link = layout::tag_current(&name.repository, tag);
+            match store.get(&link, layout::LINK_LIMIT).await {
+                Ok(content) => layout::link_target(&content),
+                Err(StoreError::NotFound(_)) => None,
+                Err(error) => return Err(error),
+            }
+        }
+    };
+    Ok(StoredPin::Of(name, digest))
+}
+
+pub(crate) async fn add(store: &dyn Driver, image: &ImageName) -> Result<(), StoreError> {
+    let pin = Put {
+        path: path(image)?,
+        content: format!("{HEADER}{image}\n").into(),
+    };
+    store.put(vec![pin]).await
+}
+
+/// Returns whether the image was pinned under this name.
+pub(crate) async fn remove(store: &dyn Driver, image: &ImageName) -> Result<bool, StoreError> {
+    match store.remove(&path(image)?).await {
+        Err(StoreError::NotFound(_)) => Ok(false),
+        removed => removed.map(|()| true),
+    }
+}
+
+fn path(image: &ImageName) -> Result<StorePath, StoreError> {
+    let name = Digest::of(Algorithm::Sha256, image.to_string().as_bytes());
+    directory()?.join(name.hex()).map_err(damaged)
+}
+
+fn directory() -> Result<StorePath, StoreError> {
+    DIRECTORY.parse().map_err(damaged)
+}
+
+fn damaged(_invalid: PathError) -> StoreError {
+    StoreError::Damaged
+}
+
+#[cfg(test)]
+mod tests {
+    use roadstead_storage_driver::{FileStore as _, MemoryDriver};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn pins_have_a_frozen_format() {
+        let store = MemoryDriver::new();
+        let image: ImageName = "docker.io/library/nginx:1.27".parse().unwrap();
+        add(&store, &image).await.unwrap();
+        add(&store, &image).await.unwrap();
+        let golden = include_str!("../../tests/golden/mirror-pin-1.txt");
+        let file = "/roadstead/mirror/pins/6965a10c15290ad0b29ca7fd1866de1850408b3cb15fb11a3bbbbc2fddb158bd";
+        let file = file.parse().unwrap();
+        assert_eq!(store.get(&file, FILE_LIMIT).await.unwrap(), golden);
+        let pins = PinnedImages::read(&store).await.unwrap();
+        assert_eq!(pins.names, std::slice::from_ref(&image));
+        assert!(!pins.has_all_of(&image.repository));
+        assert!(remove(&store, &image).await.unwrap());
+        assert!(!remove(&store, &image).await.unwrap());
+    }
+
+    #[tokio::test]
+    async fn a_damaged_pin_holds_for_all_images() {
+        let store = MemoryDriver::new();
+        let image: ImageName = "hub/a:1".parse().unwrap();
+        let damaged = Put {
+            path: path(&image).unwrap(),
+            content: format!("{HEADER}hub/b:1\n").into(),
+        };
+        store.put(vec![damaged]).await.unwrap();
+        let pins = PinnedImages::read(&store).await.unwrap();
+        assert!(pins.has_all_of(&image.repository));
+    }
+}

@@ -1,0 +1,134 @@
+//! Separates what mirrors have fetched from other content below them, which stays, and names the repositories of that.
+
+use std::collections::HashSet;
+
+use roadstead_config::Config;
+use roadstead_garbage::{
+    CachedContent, CollectError, FetchRecord, Marker, MirrorHoldings, MirrorScope,
+};
+use roadstead_metadata_client::system_clock;
+use roadstead_oci::Name;
+use roadstead_storage_driver::{Driver, StoreError};
+use serde::{Deserialize, Serialize};
+
+use super::Eviction;
+use super::takeover::CacheTakeover;
+
+/// Repositories that one pass names in the log, and that a mirror names in its status and metrics.
+const LOGGED: usize = 20;
+const REPORTED: usize = 1000;
+
+/// A repository below a mirror with content that no mirror is known to have fetched.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnmanagedRepository {
+    pub repository: Name,
+    /// 0 if it has only layers of that kind.
+    pub images: u64,
+}
+
+/// The cached content of mirrors, and the repositories that have other content.
+#[derive(Debug)]
+pub struct MirrorContent {
+    pub cached: CachedContent,
+    pub unmanaged: Vec<UnmanagedRepository>,
+}
+
+impl Eviction {
+    /// Reads repositories of mirrors, and takes over the content of earlier caches in them.
+    pub(crate) async fn read_holdings(
+        &self,
+        store: &dyn Driver,
+        marker: &mut Marker,
+        scope: &MirrorScope,
+    ) -> Result<Vec<MirrorHoldings>, CollectError> {
+        let mut all = marker.read_holdings(store, scope).await?;
+        self.earlier.write().await.update(store).await?;
+        let earlier = self.earlier.read().await;
+        for holdings in &mut all {
+            let takeover = CacheTakeover::new(store, marker, &earlier, holdings);
+            let fetched = takeover.fetched().await?;
+            let records = holdings.adopt(&fetched, marker);
+            if !self.is_read_only {
+                match FetchRecord::write(store, &holdings.content.name, &records).await {
+                    // The next reading finds the same.
+                    Ok(()) | Err(StoreError::ReadOnly(_)) => {}
+                    Err(error) => return Err(error.into()),
+                }
+            }
+        }
+        Ok(all)
+    }
+
+    /// Reads repositories of mirrors, with the sizes of their cached content.
+    pub async fn read_content(
+        &self,
+        store: &dyn Driver,
+        marker: &mut Marker,
+        scope: &MirrorScope,
+    ) -> Result<MirrorContent, CollectError> {
+        let (mut cached, mut unmanaged) = (Vec::new(), Vec::new());
+        for holdings in self.read_holdings(store, marker, scope).await? {
+            holdings
+                .remove_stale_records(store, self.usage.now())
+                .await?;
+            let (repository, others) = holdings.split();
+            if !others.links.is_empty() {
+                unmanaged.push(UnmanagedRepository {
+                    repository: repository.name.clone(),
+                    images: others.images,
+                });
+            }
+            cached.push(repository);
+        }
+        if *scope == self.repositories {
+            self.report_unmanaged(&unmanaged);
+        }
+        let cached = marker.with_sizes(store, cached).await?;
+        Ok(MirrorContent { cached, unmanaged })
+    }
+
+    /// Logs each repository once.
+    fn report_unmanaged(&self, all: &[UnmanagedRepository]) {
+        for (at, mirror) in self.mirrors.iter().enumerate() {
+            let own = all.iter();
+            let own = own.filter(|it| self.mirror_at(&it.repository) == Some(at));
+            let own: Vec<_> = own.take(REPORTED).cloned().collect();
+            let mut known = mirror.unmanaged.lock();
+            let logged: HashSet<&Name> = known.iter().map(|it| &it.repository).collect();
+            let mut new = own.iter().filter(|it| !logged.contains(&it.repository));
+            for UnmanagedRepository { repository, images } in new.by_ref().take(LOGGED) {
+                tracing::warn!(
+                    %repository,
+                    images,
+                    "a repository below a mirror has content that no mirror is known to have fetched: it is never evicted, and its tags do not follow the upstream; `roadstead mirror adopt` hands it over to the mirror"
+                );
+            }
+            if new.next().is_some() {
+                tracing::warn!(
+                    "more repositories below a mirror have content that it has not fetched; `roadstead mirror status` lists them"
+                );
+            }
+            *known = own;
+        }
+    }
+}
+
+/// The repositories below the mirrors of this configuration that have content which they will not evict. Writes nothing.
+pub async fn read_unmanaged(
+    store: &dyn Driver,
+    config: &Config,
+) -> Result<Vec<UnmanagedRepository>, CollectError> {
+    let eviction = Eviction {
+        is_read_only: true,
+        ..Eviction::new(config, system_clock())
+    };
+    let mut marker = Marker::default();
+    let all = eviction.read_holdings(store, &mut marker, &eviction.repositories);
+    let split = all.await?.into_iter().map(MirrorHoldings::split);
+    let found = split.filter(|(_, others)| !others.links.is_empty());
+    let found = found.map(|(repository, others)| UnmanagedRepository {
+        repository: repository.name,
+        images: others.images,
+    });
+    Ok(found.collect())
+}

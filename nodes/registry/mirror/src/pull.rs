@@ -1,0 +1,317 @@
+//! The pull-through mirror: images of other registries, which are fetched when a client first asks for them, and kept.
+//!
+//! [`Mirrors`] finds the mirror of a request. A [`MirroredRepository`] gives manifests, blobs and lists, from the store
+//! or from the mirrored registry (*upstream*). `mirror/DESIGN.md` has the decisions.
+
+mod blobs;
+mod claims;
+mod counting;
+mod expiring_map;
+mod failed_pulls;
+mod lists;
+mod manifests;
+mod public_repositories;
+mod routing;
+mod shared_calls;
+mod store_gate;
+mod tags;
+mod tasks;
+mod transfer;
+mod unstored;
+mod upstream;
+mod upstream_blob;
+mod upstream_health;
+
+use std::fmt;
+use std::sync::Arc;
+
+use roadstead_auth::NamePatterns;
+use roadstead_config::{Config, MirrorSettings};
+use roadstead_content::{Content, MemoryBudget, Missing, RegistryError};
+use roadstead_metadata_client::LogClock;
+use roadstead_oci::{Digest, Name};
+use roadstead_telemetry::Clock;
+use roadstead_telemetry::metrics::{Metrics, UpstreamMetrics, UpstreamResult};
+use roadstead_upstream::{InvalidUpstream, PullError, UpstreamRegistry};
+use tokio::sync::Semaphore;
+
+use crate::eviction::{Eviction, Evictor};
+use claims::FetchClaims;
+use expiring_map::ExpiringMap;
+use failed_pulls::FailedPulls;
+use manifests::ManifestPulls;
+use public_repositories::PublicRepositories;
+pub use public_repositories::RequestedContent;
+pub use routing::RepositoryRoute;
+use store_gate::StoreGate;
+use tags::{CheckedTags, TagChecks};
+use tasks::MirrorTasks;
+use transfer::Transfers;
+use upstream::Upstream;
+use upstream_health::UpstreamHealth;
+
+/// Manifests of one upstream registry that are fetched at a time. Each may be as large as the limit for manifests.
+const MANIFESTS_AT_ONCE: usize = 16;
+
+/// KiB of large manifests that could not be stored and are being sent.
+const UNSTORED_MANIFESTS: u32 = 16 * 1024;
+
+/// The registries to mirror.
+#[derive(Clone, Default)]
+pub struct Upstreams {
+    registries: Vec<(MirrorSettings, Arc<dyn Upstream>)>,
+    measured: Option<(Metrics, Clock)>,
+}
+
+impl Upstreams {
+    /// The registries of `proxy` and `mirrors`. Reads their files of CA certificates. Blocks.
+    pub fn of(config: &Config, metrics: Metrics, clock: Clock) -> Result<Self, InvalidUpstream> {
+        let settings = config.proxy.iter().chain(&config.mirrors);
+        let registries = settings.map(|settings| {
+            let upstream: Arc<dyn Upstream> = Arc::new(UpstreamRegistry::new(settings)?);
+            Ok((settings.clone(), upstream))
+        });
+        Ok(Self {
+            registries: registries.collect::<Result<_, InvalidUpstream>>()?,
+            measured: Some((metrics, clock)),
+        })
+    }
+}
+
+impl fmt::Debug for Upstreams {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list()
+            .entries(self.registries.iter().map(|(_, upstream)| upstream))
+            .finish()
+    }
+}
+
+/// All mirrors of this registry.
+#[derive(Debug, Clone)]
+pub struct Mirrors {
+    all: Vec<Arc<Mirror>>,
+    shared: SharedByMirrors,
+}
+
+impl Mirrors {
+    /// Call it once for the content.
+    pub async fn open(local: &Arc<Content>, upstreams: &Upstreams, clock: LogClock) -> Self {
+        let (store, config) = (&*local.backend.store, &local.backend.config);
+        let mut eviction = Eviction::new(config, clock);
+        eviction.short_names = routing::find_short_names(store, config).await;
+        let eviction = Arc::new(eviction);
+        local.uploads.observe(Arc::<Eviction>::clone(&eviction));
+        let shared = SharedByMirrors {
+            local: Arc::clone(local),
+            eviction,
+            tasks: MirrorTasks::new(local.backend.background.clone()),
+            transfers: Arc::default(),
+            gate: StoreGate::new(local.backend.clone()),
+            claims: FetchClaims::new(local.backend.clone()),
+        };
+        let mut all = Vec::with_capacity(upstreams.registries.len());
+        if let Some((metrics, clock)) = &upstreams.measured {
+            all.extend(upstreams.registries.iter().map(|(settings, upstream)| {
+                let telemetry = (metrics.clone(), Clock::clone(clock));
+                let mirror = Mirror::new(settings, Arc::clone(upstream), shared.clone(), telemetry);
+                Arc::new(mirror)
+            }));
+        }
+        Self { all, shared }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    pub fn evictor(&self) -> Evictor {
+        Evictor {
+            content: Arc::clone(&self.shared.local),
+            eviction: Arc::clone(&self.shared.eviction),
+        }
+    }
+
+    /// The settings of each mirror, and whether its upstream registry works.
+    pub fn states(&self) -> impl Iterator<Item = (&MirrorSettings, bool)> {
+        let all = self.all.iter();
+        all.map(|mirror| (&mirror.settings, !mirror.health.is_failing()))
+    }
+
+    /// Ends downloads. Bytes that are not stored yet are fetched again when a client asks for them.
+    pub fn stop(&self) {
+        self.shared.tasks.stop();
+    }
+}
+
+/// Two mirrors may fetch the same blob.
+#[derive(Debug, Clone)]
+struct SharedByMirrors {
+    local: Arc<Content>,
+    eviction: Arc<Eviction>,
+    tasks: MirrorTasks,
+    transfers: Arc<Transfers>,
+    gate: StoreGate,
+    claims: FetchClaims,
+}
+
+/// The mirror of one registry.
+pub struct Mirror {
+    settings: MirrorSettings,
+    upstream: Arc<dyn Upstream>,
+    /// Repositories of the upstream registry that may be fetched. `None`: all.
+    allowed: Option<NamePatterns>,
+    shared: SharedByMirrors,
+    metrics: Metrics,
+    upstream_metrics: UpstreamMetrics,
+    clock: Clock,
+    health: UpstreamHealth,
+    failed: FailedPulls,
+    manifest_pulls: ManifestPulls,
+    manifest_slots: Semaphore,
+    unstored_manifests: MemoryBudget,
+    tag_checks: TagChecks,
+    checked_tags: CheckedTags,
+    /// Tags that were found not to be the mirror's.
+    pushed_tags: CheckedTags,
+    public: PublicRepositories,
+    /// Whether the upstream registry listed referrers for a manifest when it last responded.
+    has_referrers: ExpiringMap<(Name, Digest), bool>,
+}
+
+impl Mirror {
+    fn new(
+        settings: &MirrorSettings,
+        upstream: Arc<dyn Upstream>,
+        shared: SharedByMirrors,
+        (metrics, clock): (Metrics, Clock),
+    ) -> Self {
+        let patterns = &settings.repositories;
+        Self {
+            allowed: (!patterns.is_empty()).then(|| NamePatterns::new(patterns)),
+            settings: settings.clone(),
+            upstream,
+            shared,
+            upstream_metrics: metrics.upstream(&settings.remote_url.to_string()),
+            metrics,
+            clock,
+            health: UpstreamHealth::default(),
+            failed: FailedPulls::default(),
+            manifest_pulls: ManifestPulls::default(),
+            manifest_slots: Semaphore::new(MANIFESTS_AT_ONCE),
+            unstored_manifests: MemoryBudget::of_kib(UNSTORED_MANIFESTS),
+            tag_checks: TagChecks::default(),
+            checked_tags: ExpiringMap::default(),
+            pushed_tags: ExpiringMap::default(),
+            public: PublicRepositories::default(),
+            has_referrers: ExpiringMap::default(),
+        }
+    }
+
+    fn local(&self) -> &Content {
+        &self.shared.local
+    }
+}
+
+impl fmt::Debug for Mirror {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Mirror")
+            .field(&self.settings.remote_url)
+            .finish()
+    }
+}
+
+/// A repository of another registry. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct MirroredRepository {
+    mirror: Arc<Mirror>,
+    /// The repository in this registry.
+    pub name: Name,
+    /// Its name in the mirrored registry.
+    upstream: Name,
+}
+
+impl MirroredRepository {
+    /// Whether `repositories` allows to fetch from it.
+    pub fn is_allowed(&self) -> bool {
+        let patterns = self.mirror.allowed.as_ref();
+        patterns.is_none_or(|patterns| patterns.matches(self.upstream.as_str()))
+    }
+
+    /// Whether the whole registry is a mirror, which clients cannot change.
+    pub fn is_proxy(&self) -> bool {
+        self.mirror.settings.prefix.is_none()
+    }
+
+    /// Learns from a response of the upstream registry whether that works.
+    fn learn<T>(&self, response: &Result<T, PullError>) {
+        let registry = self.mirror.settings.remote_url.to_string();
+        self.mirror.health.learn(&registry, response);
+        self.count_request(result(response));
+        if let Err(error) = response {
+            self.report(error);
+        }
+    }
+
+    /// Logs an error that an operator may have to act on.
+    fn report(&self, error: &PullError) {
+        let registry = &self.mirror.settings.remote_url;
+        match error {
+            PullError::NotFound => {}
+            PullError::Denied(_) => {
+                tracing::info!(%registry, repository = %self.upstream, %error, "could not pull from the mirrored registry");
+            }
+            error => {
+                tracing::warn!(%registry, repository = %self.upstream, %error, "could not pull from the mirrored registry");
+            }
+        }
+    }
+
+    /// Counts a pull of cached or new content.
+    pub(crate) fn note_use(&self, digest: &Digest) {
+        self.mirror.shared.eviction.used(&self.name, digest);
+    }
+
+    fn blob_error(&self, digest: &Digest, error: PullError) -> RegistryError {
+        match missing(&error) {
+            Some(why) => RegistryError::blob_unknown(&self.name, digest, why),
+            None => RegistryError::Upstream(error),
+        }
+    }
+
+    fn manifest_error(&self, reference: &impl ToString, error: PullError) -> RegistryError {
+        match missing(&error) {
+            Some(why) => RegistryError::manifest_unknown(&self.name, reference, why),
+            None => RegistryError::Upstream(error),
+        }
+    }
+}
+
+fn result<T>(response: &Result<T, PullError>) -> UpstreamResult {
+    match response {
+        Ok(_) => UpstreamResult::Ok,
+        Err(PullError::NotFound | PullError::Denied(_)) => UpstreamResult::Missing,
+        Err(PullError::LoginRefused(_)) => UpstreamResult::LoginRefused,
+        Err(PullError::RateLimited { .. }) => UpstreamResult::RateLimited,
+        Err(PullError::Unavailable(_) | PullError::Invalid(_)) => UpstreamResult::Failed,
+    }
+}
+
+/// `None` if the registry may have the content.
+fn missing(error: &PullError) -> Option<Missing> {
+    match error {
+        PullError::NotFound => Some(Missing::NotUpstream),
+        PullError::Denied(_) => Some(Missing::DeniedUpstream),
+        PullError::LoginRefused(_)
+        | PullError::RateLimited { .. }
+        | PullError::Unavailable(_)
+        | PullError::Invalid(_) => None,
+    }
+}
+
+/// The result of a call that ended with this process.
+fn stopping() -> PullError {
+    PullError::Unavailable("this registry is stopping".to_owned())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,265 @@
+//! Agreement between the nodes of a cluster on which one asks the mirrored registry.
+//!
+//! A claim is a small file in the store with the epoch of its node. Other nodes wait for the result, or replace the claim
+//! once the node has lost its lease. Claims only save requests: what a node stores is fenced by other means, so a claim
+//! may be lost, or held by two nodes. A registry that is alone on its store needs none.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use roadstead_content::{Backend, RegistryError};
+use roadstead_oci::{Algorithm, Digest, Name};
+use roadstead_storage_driver::{Expected, Put, StoreError, StorePath};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+
+const DIRECTORY: &str = "/roadstead/mirror/claims";
+
+/// Bytes of a claim: a repository's name, and some numbers.
+const LIMIT: usize = 1024;
+
+/// Attempts to replace a claim that other nodes replace as well.
+const ATTEMPTS: usize = 8;
+
+/// Interval of the question whether another node has done the work.
+const FIRST_PAUSE: Duration = Duration::from_millis(50);
+const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+
+/// Time after which a node does the work itself. A request to the mirrored registry takes less, and clients wait for 30 s.
+const PATIENCE: Duration = Duration::from_secs(20);
+
+/// Cheap to clone.
+#[derive(Debug, Clone)]
+pub(super) struct FetchClaims {
+    backend: Backend,
+}
+
+/// The upload session of a blob that a node downloads.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct ClaimedUpload {
+    pub(super) repository: Name,
+    pub(super) session: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct FetchClaimRecord {
+    /// The lease of the node, by the store's number of its epoch.
+    epoch: u64,
+    /// Distinguishes the claims of a node.
+    id: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    upload: Option<ClaimedUpload>,
+}
+
+/// The claim of a node, as the store has it.
+#[derive(Debug, Clone)]
+pub(super) struct FetchClaim {
+    path: StorePath,
+    content: Bytes,
+    epoch: u64,
+    pub(super) upload: Option<ClaimedUpload>,
+}
+
+#[derive(Debug)]
+pub(super) enum ClaimOutcome {
+    /// By this node. The upload may be that of a node that lost its claim.
+    Taken(FetchClaim),
+    /// By another node.
+    Held(FetchClaim),
+}
+
+impl FetchClaims {
+    pub(super) fn new(backend: Backend) -> Self {
+        Self { backend }
+    }
+
+    /// Whether other nodes may ask the mirrored registry.
+    pub(super) fn are_needed(&self) -> bool {
+        !self.backend.lease.is_unlimited()
+    }
+
+    /// Does work for which one node is enough. `find` looks for the result of another node.
+    pub(super) async fn once<T, F, W>(
+        &self,
+        key: &str,
+        find: impl Fn() -> F,
+        work: impl FnOnce() -> W,
+    ) -> T
+    where
+        F: Future<Output = Option<T>>,
+        W: Future<Output = T>,
+    {
+        let (deadline, mut pause) = (Instant::now() + PATIENCE, FIRST_PAUSE);
+        loop {
+            if let Some(found) = find().await {
+                return found;
+            }
+            if !self.are_needed() || Instant::now() >= deadline {
+                return work().await;
+            }
+            match self.take_as(key, None).await {
+                Ok(ClaimOutcome::Held(_)) => sleep(pause).await,
+                Ok(ClaimOutcome::Taken(claim)) => {
+                    // The other node may have ended since.
+                    let done = match find().await {
+                        Some(found) => found,
+                        None => work().await,
+                    };
+                    self.release(&claim).await;
+                    return done;
+                }
+                Err(error) => {
+                    tracing::debug!(%error, key, "could not claim a request to a mirrored registry");
+                    return work().await;
+                }
+            }
+            pause = (pause * 2).min(LONGEST_PAUSE);
+        }
+    }
+
+    /// Claims a download, unless a node with a lease has. Continues the upload of a node without one.
+    pub(super) async fn take(
+        &self,
+        key: &str,
+        upload: ClaimedUpload,
+    ) -> Result<ClaimOutcome, RegistryError> {
+        self.take_as(key, Some(upload)).await
+    }
+
+    async fn take_as(
+        &self,
+        key: &str,
+        mut upload: Option<ClaimedUpload>,
+    ) -> Result<ClaimOutcome, RegistryError> {
+        let store = &self.backend.store;
+        let path = path(key)?;
+        for _ in 0..ATTEMPTS {
+            let epoch = self.backend.lease.epoch();
+            let epoch = epoch.ok_or(RegistryError::Busy("this node has no lease"))?;
+            let claim = FetchClaim::new(
+                &path,
+                self.backend.collection.store_epoch(epoch),
+                upload.as_ref(),
+            );
+            let (path, content) = (path.clone(), claim.content.clone());
+            if store.put_new(Put { path, content }).await? {
+                return Ok(ClaimOutcome::Taken(claim));
+            }
+            let Some(found) = self.read(&claim.path).await? else {
+                continue;
+            };
+            // A bucket wrote the claim, its answer was lost, and the repeated request found the file.
+            if found == claim.content {
+                return Ok(ClaimOutcome::Taken(claim));
+            }
+            let known = FetchClaim::parse(&claim.path, found.clone());
+            if let Some(known) = known {
+                if self.is_live(&known).await? {
+                    return Ok(ClaimOutcome::Held(known));
+                }
+                upload = known.upload.or(upload);
+            }
+            let _or_replaced = store
+                .remove_if(&claim.path, Expected::Content(&found))
+                .await?;
+        }
+        Err(RegistryError::Busy("other nodes claim the same download"))
+    }
+
+    /// Whether another node still has its claim.
+    pub(super) async fn is_held(&self, claim: &FetchClaim) -> Result<bool, RegistryError> {
+        let found = self.read(&claim.path).await?;
+        Ok(found.as_ref() == Some(&claim.content) && self.is_live(claim).await?)
+    }
+
+    /// Whether any node has the claim.
+    pub(super) async fn is_taken(&self, key: &str) -> Result<bool, RegistryError> {
+        Ok(self.read(&path(key)?).await?.is_some())
+    }
+
+    /// Gives a claim up. After a failure, other nodes wait until this one loses its lease.
+    pub(super) async fn release(&self, claim: &FetchClaim) {
+        let expected = Expected::Content(&claim.content);
+        let removed = self.backend.store.remove_if(&claim.path, expected).await;
+        if let Err(error) = removed {
+            tracing::warn!(%error, "could not release the claim of a request to a mirrored registry");
+        }
+    }
+
+    async fn is_live(&self, claim: &FetchClaim) -> Result<bool, RegistryError> {
+        let nodes = self.backend.metadata.cluster_view().await?.nodes;
+        let collection = &self.backend.collection;
+        let mut epochs = nodes
+            .values()
+            .map(|node| collection.store_epoch(node.epoch));
+        Ok(epochs.any(|epoch| epoch == claim.epoch))
+    }
+
+    async fn read(&self, path: &StorePath) -> Result<Option<Bytes>, RegistryError> {
+        match self.backend.store.get(path, LIMIT).await {
+            Ok(content) => Ok(Some(content)),
+            Err(StoreError::NotFound(_)) => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+impl FetchClaim {
+    fn new(path: &StorePath, epoch: u64, upload: Option<&ClaimedUpload>) -> Self {
+        let record = FetchClaimRecord {
+            epoch,
+            id: uuid::Uuid::new_v4().simple().to_string(),
+            upload: upload.cloned(),
+        };
+        Self {
+            path: path.clone(),
+            content: serde_json::to_vec(&record).unwrap_or_default().into(),
+            epoch,
+            upload: record.upload,
+        }
+    }
+
+    /// `None` for a file that no release writes.
+    fn parse(path: &StorePath, content: Bytes) -> Option<Self> {
+        let FetchClaimRecord { epoch, upload, .. } = serde_json::from_slice(&content).ok()?;
+        Some(Self {
+            path: path.clone(),
+            content,
+            epoch,
+            upload,
+        })
+    }
+}
+
+fn path(key: &str) -> Result<StorePath, RegistryError> {
+    let digest = Digest::of(Algorithm::Sha256, key.as_bytes());
+    let path = format!("{DIRECTORY}/{}", digest.hex());
+    let path = path.parse();
+    path.map_err(|_malformed| RegistryError::Store(StoreError::Damaged))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Nodes of several releases may share a store.
+    #[test]
+    fn the_format_of_claims_is_frozen() {
+        let path: StorePath = "/claim".parse().unwrap();
+        let tag = Bytes::from_static(br#"{"epoch":7,"id":"x"}"#);
+        let claim = FetchClaim::parse(&path, tag).unwrap();
+        assert_eq!((claim.epoch, claim.upload), (7, None));
+        let blob = br#"{"epoch":7,"id":"x","upload":{"repository":"a/b","session":"s"}}"#;
+        let claim = FetchClaim::parse(&path, Bytes::from_static(blob)).unwrap();
+        let upload = ClaimedUpload {
+            repository: "a/b".parse().unwrap(),
+            session: "s".to_owned(),
+        };
+        let written = FetchClaim::new(&path, 7, Some(&upload));
+        assert_eq!(claim.upload, Some(upload));
+        let written = String::from_utf8(written.content.to_vec()).unwrap();
+        let rest = r#","upload":{"repository":"a/b","session":"s"}}"#;
+        assert!(written.starts_with(r#"{"epoch":7,"id":""#) && written.ends_with(rest));
+        assert!(FetchClaim::parse(&path, Bytes::from_static(b"else")).is_none());
+    }
+}

@@ -1,0 +1,212 @@
+//! Manifests by digest: from the store, or fetched once and stored.
+
+use bytes::Bytes;
+use roadstead_content::{ManifestPush, RegistryError, SMALL, StoredManifest, TagMoves};
+use roadstead_oci::{Digest, Manifest, Name, Reference, Tag};
+use roadstead_telemetry::metrics::ProxiedContent;
+use roadstead_upstream::{FetchedManifest, PullError, PullIdentity};
+
+use super::shared_calls::SharedCalls;
+use super::{MirroredRepository, stopping};
+
+/// Calls that fetch a manifest, by repository and digest.
+pub(super) type ManifestPulls = SharedCalls<(Name, Digest), Result<PulledManifest, PullError>>;
+
+/// A manifest that the upstream registry has confirmed or sent.
+#[derive(Debug, Clone)]
+pub(crate) struct PulledManifest {
+    pub(crate) digest: Digest,
+    pub(super) bytes: Bytes,
+    /// Whether it is in the store.
+    pub(super) is_stored: bool,
+}
+
+impl MirroredRepository {
+    /// The manifest for a client.
+    pub async fn manifest(&self, reference: &Reference) -> Result<StoredManifest, RegistryError> {
+        let (found, is_hit) = match reference {
+            Reference::Digest(digest) => self.manifest_by_digest(digest).await?,
+            Reference::Tag(tag) => self.manifest_by_tag(tag).await?,
+        };
+        self.note_use(&found.digest);
+        let length = found.content.len() as u64;
+        self.count_served(ProxiedContent::Manifest, length, is_hit);
+        Ok(found)
+    }
+
+    /// Also returns whether the store had it.
+    pub(crate) async fn manifest_by_digest(
+        &self,
+        digest: &Digest,
+    ) -> Result<(StoredManifest, bool), RegistryError> {
+        let reference = Reference::Digest(digest.clone());
+        if let Some(cached) = self.cached_manifest(&reference).await {
+            return Ok((cached, true));
+        }
+        let pulled = self.pull_manifest(digest).await;
+        let pulled = pulled.map_err(|error| self.manifest_error(digest, error))?;
+        Ok((self.pulled_content(pulled)?, false))
+    }
+
+    /// The manifest, if the store has it. If the storage fails, the upstream registry may still have it.
+    pub(crate) async fn cached_manifest(&self, reference: &Reference) -> Option<StoredManifest> {
+        let manifests = &self.mirror.local().manifests;
+        match manifests.find(&self.name, reference).await {
+            Ok(found) => Some(found),
+            Err(RegistryError::ManifestUnknown { .. }) => None,
+            Err(error) => {
+                tracing::warn!(%error, name = %self.name, %reference, "could not look for a manifest in the storage");
+                None
+            }
+        }
+    }
+
+    /// A manifest for a client, which may read slowly: a large one counts against a budget, unless the store has it.
+    pub(super) fn pulled_content(
+        &self,
+        pulled: PulledManifest,
+    ) -> Result<StoredManifest, RegistryError> {
+        let PulledManifest {
+            digest,
+            mut bytes,
+            is_stored,
+        } = pulled;
+        if !is_stored && bytes.len() > SMALL {
+            let held = self.mirror.unstored_manifests.hold(bytes.into());
+            bytes = held.ok_or(RegistryError::Busy(
+                "too many large manifests are being sent",
+            ))?;
+        }
+        Ok(StoredManifest::fetched(digest, bytes, is_stored))
+    }
+
+    /// Fetches a manifest and stores it. Concurrent callers share the request.
+    pub(super) async fn pull_manifest(&self, digest: &Digest) -> Result<PulledManifest, PullError> {
+        if let Some(error) = self.mirror.failed.recent(&self.name, digest) {
+            return Err(error);
+        }
+        let (this, wanted) = (self.clone(), digest.clone());
+        let key = (self.name.clone(), digest.clone());
+        let calls = &self.mirror.manifest_pulls;
+        let pulled = calls.join(key, &self.mirror.shared.tasks, || async move {
+            this.fetch_manifest(&wanted).await
+        });
+        pulled.await.unwrap_or_else(|| Err(stopping()))
+    }
+
+    async fn fetch_manifest(&self, digest: &Digest) -> Result<PulledManifest, PullError> {
+        let reference = &Reference::Digest(digest.clone());
+        // Another call may have just ended, here or at another node.
+        let find = || async {
+            let cached = self.cached_manifest(reference).await;
+            cached.map(|cached| Ok(PulledManifest::cached(&cached)))
+        };
+        let fetch = || async {
+            let fetched = match self.mirror.local().backend.cache.manifest(digest) {
+                Some(cached) => self.confirm_manifest(reference, cached.bytes).await,
+                None => self.request_manifest(reference).await,
+            };
+            self.mirror.failed.learn(&self.name, digest, &fetched);
+            Ok(self.keep_manifest(fetched?).await)
+        };
+        let key = format!("manifest {} {digest}", self.name);
+        self.mirror.shared.claims.once(&key, find, fetch).await
+    }
+
+    /// Asks whether the repository has a manifest whose bytes are in memory, since another repository has it or since it
+    /// could not be stored. Docker Hub does not count that as a pull.
+    async fn confirm_manifest(
+        &self,
+        reference: &Reference,
+        bytes: Bytes,
+    ) -> Result<FetchedManifest, PullError> {
+        let (upstream, identity) = (&self.mirror.upstream, PullIdentity::Configured);
+        let confirmed = upstream.resolve(identity, &self.upstream, reference).await;
+        self.learn(&confirmed);
+        confirmed.map(|confirmed| FetchedManifest {
+            bytes,
+            media_type: confirmed.media_type,
+            digest: confirmed.digest,
+        })
+    }
+
+    pub(super) async fn request_manifest(
+        &self,
+        reference: &Reference,
+    ) -> Result<FetchedManifest, PullError> {
+        let mirror = &self.mirror;
+        let limit = mirror.local().backend.config.limits.manifest_size;
+        let _slot = mirror.manifest_slots.acquire().await;
+        let fetched = mirror.upstream.manifest(&self.upstream, reference, limit);
+        let fetched = fetched.await;
+        self.learn(&fetched);
+        if let Ok(fetched) = &fetched {
+            let length = fetched.bytes.len() as u64;
+            self.count_fetched(length);
+            mirror
+                .metrics
+                .proxy_pulled(ProxiedContent::Manifest, length);
+        }
+        fetched
+    }
+
+    /// Stores a fetched manifest, if that is possible now.
+    pub(super) async fn keep_manifest(&self, fetched: FetchedManifest) -> PulledManifest {
+        let FetchedManifest { bytes, digest, .. } = fetched;
+        let tags = &self.mirror.local().tags;
+        let moves = tags.begin_moves(&self.name, &[], None);
+        let is_stored = self.store_manifest(&digest, &bytes, None, moves).await;
+        if !is_stored {
+            let cache = &self.mirror.local().backend.cache;
+            cache.insert_manifest(&digest, &bytes);
+        }
+        PulledManifest {
+            digest,
+            bytes,
+            is_stored,
+        }
+    }
+
+    /// Stores a manifest, and points the tag to it, unless another node has moved that since `moves` began. Returns
+    /// whether that succeeded: clients get it in any case.
+    pub(super) async fn store_manifest(
+        &self,
+        digest: &Digest,
+        bytes: &Bytes,
+        tag: Option<&Tag>,
+        moves: TagMoves,
+    ) -> bool {
+        let gate = &self.mirror.shared.gate;
+        // Manifests of old formats are only passed on, as pushes of them are refused.
+        if !gate.is_open() || Manifest::parse(bytes, None).is_err() {
+            return false;
+        }
+        let push = ManifestPush {
+            name: &self.name,
+            reference: &Reference::Digest(digest.clone()),
+            tags: tag.into_iter().cloned().collect(),
+            content_type: None,
+            bytes: bytes.clone(),
+        };
+        let stored = self
+            .mirror
+            .local()
+            .manifests
+            .push_fetched(push, moves)
+            .await;
+        if let Err(error) = &stored {
+            gate.learn(error);
+        }
+        stored.is_ok()
+    }
+}
+
+impl PulledManifest {
+    pub(super) fn cached(stored: &StoredManifest) -> Self {
+        Self {
+            digest: stored.digest.clone(),
+            bytes: Bytes::clone(&stored.content),
+            is_stored: true,
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! The repositories that clients without a login may pull from a mirror that has credentials: `anonymous: public`.
+//!
+//! The mirrored registry decides: it is asked without credentials. Its answer counts for a whole repository. A file in
+//! the store keeps it for other nodes, and for the time when the registry cannot be asked.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use bytes::Bytes;
+use roadstead_config::{AnonymousPulls, MirrorCredentials};
+use roadstead_content::RegistryError;
+use roadstead_oci::{Digest, Name, Reference};
+use roadstead_storage_driver::{Put, StoreError, StorePath};
+use roadstead_upstream::{PullError, PullIdentity};
+use tokio::time::timeout;
+
+use super::MirroredRepository;
+use super::expiring_map::ExpiringMap;
+
+/// An answer counts for this time, or for `freshness` if that is longer.
+const VALID_FOR: Duration = Duration::from_mins(5);
+
+/// A repository that was refused may have become public.
+const REFUSED_FOR: Duration = Duration::from_secs(30);
+
+/// Clients get cached images within 5 s.
+const TIMEOUT: Duration = Duration::from_secs(4);
+
+const FILES: &str = "/roadstead/mirror/public";
+
+/// No component of a repository's name begins like this.
+const FILE: &str = "_public";
+
+/// Whether repositories are public, as far as this process knows.
+pub(super) type PublicRepositories = ExpiringMap<Name, bool>;
+
+/// The content that a client without a login asks for.
+#[derive(Debug)]
+pub enum RequestedContent {
+    Manifest(Reference),
+    Blob(Digest),
+    Tags,
+}
+
+impl MirroredRepository {
+    /// Whether a client without a login may pull this content.
+    pub async fn is_public(&self, content: &RequestedContent) -> Result<bool, RegistryError> {
+        if !self.mirror.has_secrets() {
+            return Ok(true);
+        }
+        if self.mirror.settings.anonymous == AnonymousPulls::None {
+            return Ok(false);
+        }
+        if let Some(is_public) = self.mirror.public.get(&self.name) {
+            return Ok(is_public);
+        }
+        let recorded = self.recorded_age().await;
+        let valid_for = self.mirror.settings.freshness.max(VALID_FOR);
+        let left = recorded.and_then(|age| valid_for.checked_sub(age));
+        if let Some(left) = left.filter(|left| !left.is_zero()) {
+            self.mirror.public.insert(self.name.clone(), true, left);
+            return Ok(true);
+        }
+        let asked = timeout(TIMEOUT, self.ask_without_login(content)).await;
+        let asked = asked.unwrap_or_else(|_elapsed| {
+            let slow = format!("no response within {TIMEOUT:?}");
+            Err(PullError::Unavailable(slow))
+        });
+        match asked {
+            Ok(()) => {
+                self.mirror
+                    .public
+                    .insert(self.name.clone(), true, valid_for);
+                self.record().await;
+                Ok(true)
+            }
+            Err(PullError::Denied(_) | PullError::LoginRefused(_)) => {
+                self.mirror
+                    .public
+                    .insert(self.name.clone(), false, REFUSED_FOR);
+                self.forget_record().await;
+                Ok(false)
+            }
+            // Says nothing about the repository's other content. Some registries hide private repositories so.
+            Err(PullError::NotFound) => Err(match content {
+                RequestedContent::Manifest(reference) => {
+                    self.manifest_error(reference, PullError::NotFound)
+                }
+                RequestedContent::Blob(digest) => self.blob_error(digest, PullError::NotFound),
+                RequestedContent::Tags => RegistryError::NameUnknown(self.name.clone()),
+            }),
+            Err(error) => {
+                self.learn::<()>(&Err(error.clone()));
+                if recorded.is_none() {
+                    return Err(RegistryError::Upstream(error));
+                }
+                self.mirror
+                    .public
+                    .insert(self.name.clone(), true, REFUSED_FOR);
+                Ok(true)
+            }
+        }
+    }
+
+    async fn ask_without_login(&self, content: &RequestedContent) -> Result<(), PullError> {
+        let (upstream, identity) = (&self.mirror.upstream, PullIdentity::Anonymous);
+        let name = &self.upstream;
+        match content {
+            RequestedContent::Manifest(reference) => {
+                upstream.resolve(identity, name, reference).await.map(drop)
+            }
+            RequestedContent::Blob(digest) => {
+                upstream.find_blob(identity, name, digest).await.map(drop)
+            }
+            RequestedContent::Tags => upstream.tags(identity, name, None, 1).await.map(drop),
+        }
+    }
+
+    fn record_path(&self) -> Option<StorePath> {
+        format!("{FILES}/{}/{FILE}", self.name).parse().ok()
+    }
+
+    /// The time since a node found the repository public. `None` if that is not known.
+    async fn recorded_age(&self) -> Option<Duration> {
+        let store = &self.mirror.local().backend.store;
+        let content = store.get(&self.record_path()?, 32).await.ok()?;
+        let seconds = std::str::from_utf8(&content).ok()?.parse().ok()?;
+        let recorded: SystemTime = UNIX_EPOCH.checked_add(Duration::from_secs(seconds))?;
+        // A clock that is ahead.
+        Some(
+            (self.mirror.clock)()
+                .duration_since(recorded)
+                .unwrap_or_default(),
+        )
+    }
+
+    async fn record(&self) {
+        let now = (self.mirror.clock)().duration_since(UNIX_EPOCH);
+        let content = Bytes::from(now.unwrap_or_default().as_secs().to_string());
+        if let Some(path) = self
+            .record_path()
+            .filter(|_| self.mirror.shared.gate.is_open())
+        {
+            let store = &self.mirror.local().backend.store;
+            if let Err(error) = store.put(vec![Put { path, content }]).await {
+                self.mirror.shared.gate.learn(&error.into());
+            }
+        }
+    }
+
+    async fn forget_record(&self) {
+        if let Some(path) = self
+            .record_path()
+            .filter(|_| self.mirror.shared.gate.is_open())
+        {
+            let store = &self.mirror.local().backend.store;
+            match store.remove(&path).await {
+                Ok(()) | Err(StoreError::NotFound(_)) => {}
+                Err(error) => self.mirror.shared.gate.learn(&error.into()),
+            }
+        }
+    }
+}
+
+impl super::Mirror {
+    /// Whether clients without a login may not pull everything that this mirror may.
+    pub(super) fn has_secrets(&self) -> bool {
+        match self.settings.anonymous {
+            AnonymousPulls::All => false,
+            AnonymousPulls::Public => self.settings.credentials != MirrorCredentials::Anonymous,
+            AnonymousPulls::None => true,
+        }
+    }
+}

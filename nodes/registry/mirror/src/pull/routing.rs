@@ -1,0 +1,174 @@
+//! Finds the mirror of a request by the repository's name, or by the registry that the client names in `ns`.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use roadstead_config::{Config, MirrorSettings};
+use roadstead_oci::Name;
+use roadstead_storage_driver::{Driver, StoreError, layout};
+
+use super::{Mirror, MirroredRepository, Mirrors};
+
+/// Docker Hub as clients name it, and the hosts of its API.
+const DOCKER_HUB: &str = "docker.io";
+const DOCKER_HUB_HOSTS: [&str; 3] = ["registry-1.docker.io", "index.docker.io", DOCKER_HUB];
+
+/// The repositories of Docker's official images. Clients may leave it out.
+const OFFICIAL: &str = "library";
+
+/// The repository of a request.
+#[derive(Debug)]
+pub enum RepositoryRoute {
+    /// A repository of this registry.
+    Own,
+    Mirrored(MirroredRepository),
+    /// The client names a registry that is not mirrored.
+    UnknownNamespace,
+}
+
+impl Mirrors {
+    /// The repository that a client means. `namespace` is the registry that it names, if that is not this one.
+    pub fn route(&self, name: &Name, namespace: Option<&str>) -> RepositoryRoute {
+        let only = self.all.first().filter(|only| only.prefix().is_none());
+        if let Some(proxy) = only {
+            return proxy.repository(name.as_str());
+        }
+        if let Some(namespace) = namespace.filter(|_| !self.all.is_empty()) {
+            let named = self.all.iter().find(|mirror| mirror.answers_for(namespace));
+            return named.map_or(RepositoryRoute::UnknownNamespace, |mirror| {
+                // Clients whose configuration adds the prefix may send both.
+                let upstream = mirror.below_prefix(name).unwrap_or(name.as_str());
+                mirror.repository(upstream)
+            });
+        }
+        let mirrors = self.all.iter();
+        let below = mirrors.filter_map(|mirror| Some((mirror, mirror.below_prefix(name)?)));
+        // Of nested prefixes, the longest.
+        let nearest = below.min_by_key(|(_, upstream)| upstream.len());
+        nearest.map_or(RepositoryRoute::Own, |(mirror, upstream)| {
+            mirror.repository(upstream)
+        })
+    }
+}
+
+impl Mirrors {
+    /// The repository that an operator names, who may begin with the name of the registry also under `proxy`.
+    pub(crate) fn route_full_name(&self, name: &Name) -> RepositoryRoute {
+        let proxy = self.all.first().filter(|only| only.prefix().is_none());
+        let below = proxy.and_then(|proxy| {
+            let rest = name
+                .as_str()
+                .strip_prefix(&registry_name(&proxy.settings))?;
+            Some(proxy.repository(rest.strip_prefix('/')?))
+        });
+        below.unwrap_or_else(|| self.route(name, None))
+    }
+
+    /// Whether clients without a login may not pull all content of this repository, or of any.
+    pub fn has_secrets_in(&self, repository: Option<&Name>) -> bool {
+        let mut mirrors = self.all.iter().filter(|mirror| mirror.has_secrets());
+        mirrors.any(|mirror| {
+            mirror.prefix().is_none()
+                || repository.is_none_or(|name| mirror.below_prefix(name).is_some())
+        })
+    }
+}
+
+impl Mirror {
+    fn prefix(&self) -> Option<&Name> {
+        self.settings.prefix.as_ref()
+    }
+
+    fn answers_for(&self, namespace: &str) -> bool {
+        let mut namespaces = self.settings.namespaces.iter();
+        namespaces.any(|own| own.eq_ignore_ascii_case(namespace))
+    }
+
+    /// The name without the prefix, if it begins with that.
+    fn below_prefix<'a>(&self, name: &'a Name) -> Option<&'a str> {
+        let rest = name.as_str().strip_prefix(self.prefix()?.as_str())?;
+        rest.strip_prefix('/')
+    }
+
+    /// The repository with this name in the mirrored registry.
+    fn repository(self: &Arc<Self>, upstream: &str) -> RepositoryRoute {
+        let here = |upstream: &str| match self.prefix() {
+            Some(prefix) => format!("{prefix}/{upstream}"),
+            None => upstream.to_owned(),
+        };
+        let (mut name, mut upstream) = (here(upstream), upstream.to_owned());
+        if !upstream.contains('/') && is_docker_hub(&self.settings) {
+            upstream = format!("{OFFICIAL}/{upstream}");
+            if !self.shared.eviction.short_names.contains(&name) {
+                name = here(&upstream);
+            }
+        }
+        match (name.parse(), upstream.parse()) {
+            (Ok(name), Ok(upstream)) => RepositoryRoute::Mirrored(MirroredRepository {
+                mirror: Arc::clone(self),
+                name,
+                upstream,
+            }),
+            // With the prefix, the name is too long.
+            _ => RepositoryRoute::UnknownNamespace,
+        }
+    }
+}
+
+/// The stored repositories whose names a mirror of Docker Hub would take for those of official images. They were pushed
+/// before it became one, and keep their names.
+pub(crate) async fn find_short_names(store: &dyn Driver, config: &Config) -> HashSet<String> {
+    let mut found = HashSet::new();
+    for settings in config.proxy.iter().chain(&config.mirrors) {
+        if is_docker_hub(settings) {
+            match repositories_in(store, settings.prefix.as_ref()).await {
+                Ok(names) => found.extend(names),
+                Err(StoreError::NotFound(_)) => {}
+                Err(error) => {
+                    tracing::warn!(%error, "could not list the repositories below the mirror of Docker Hub: until the next start, a name without a namespace means library/NAME, also if images were pushed to it");
+                }
+            }
+        }
+    }
+    found
+}
+
+/// The repositories directly below a prefix.
+async fn repositories_in(
+    store: &dyn Driver,
+    prefix: Option<&Name>,
+) -> Result<Vec<String>, StoreError> {
+    let directory = prefix.map_or_else(layout::repositories, layout::repository);
+    let entries = store.list(&directory, None, usize::MAX).await?;
+    let names = entries.into_iter().filter_map(|entry| match prefix {
+        Some(prefix) => format!("{prefix}/{}", entry.name).parse().ok(),
+        None => entry.name.parse().ok(),
+    });
+    let names: Vec<Name> = names.collect();
+    let manifests: Vec<_> = names.iter().map(layout::manifests).collect();
+    let found = names.iter().zip(store.which_exist(&manifests).await?);
+    let found = found.filter(|(_, exists)| *exists);
+    Ok(found.map(|(name, _)| name.to_string()).collect())
+}
+
+/// Whether official images may be named without `library/`.
+fn is_docker_hub(settings: &MirrorSettings) -> bool {
+    let is_named = settings.namespaces.iter().any(|own| own == DOCKER_HUB);
+    is_named || DOCKER_HUB_HOSTS.contains(&host(settings).as_str())
+}
+
+fn host(settings: &MirrorSettings) -> String {
+    let url = settings.remote_url.to_string();
+    let (_, place) = url.split_once("://").unwrap_or_default();
+    let host = place.split(['/', ':']).next().unwrap_or_default();
+    host.to_owned()
+}
+
+/// The mirrored registry in the names of its images.
+fn registry_name(settings: &MirrorSettings) -> String {
+    if is_docker_hub(settings) {
+        DOCKER_HUB.to_owned()
+    } else {
+        host(settings)
+    }
+}

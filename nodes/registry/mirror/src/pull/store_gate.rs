@@ -1,0 +1,43 @@
+//! Whether this node can store what it fetches. If not, clients get it all the same.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use roadstead_content::{Backend, RegistryError};
+use tokio::time::Instant;
+
+/// The pause after the storage refused a write, for example because it is full.
+const PAUSE: Duration = Duration::from_secs(30);
+
+/// Cheap to clone.
+#[derive(Debug, Clone)]
+pub(super) struct StoreGate {
+    backend: Backend,
+    closed_until: Arc<Mutex<Option<Instant>>>,
+}
+
+impl StoreGate {
+    pub(super) fn new(backend: Backend) -> Self {
+        Self {
+            backend,
+            closed_until: Arc::default(),
+        }
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        let closed_until = *self.closed_until.lock();
+        !self.backend.is_read_only()
+            && self.backend.lease.is_held()
+            && closed_until.is_none_or(|until| until <= Instant::now())
+    }
+
+    /// Learns why content could not be stored.
+    pub(super) fn learn(&self, error: &RegistryError) {
+        tracing::warn!(%error, "mirrored content could not be stored: clients get it directly");
+        if matches!(error, RegistryError::Store(error) if error.is_write_refused()) {
+            let until = Instant::now() + PAUSE;
+            *self.closed_until.lock() = Some(until);
+        }
+    }
+}

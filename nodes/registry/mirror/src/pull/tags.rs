@@ -1,0 +1,241 @@
+//! Tags: served from the store while they are fresh, and else compared with the upstream registry by one request.
+//!
+//! The modification time of a tag's link is the time at which a node last compared it. So all nodes, and later processes,
+//! know how fresh it is, also in the directory of a CNCF registry, which writes the link with each pull.
+
+use std::time::{Duration, SystemTime};
+
+use roadstead_content::{RegistryError, StoredManifest, fetched};
+use roadstead_garbage::{CollectError, FetchRecord, Marker, MirrorScope};
+use roadstead_oci::{Digest, Manifest, Name, Reference, Tag};
+use roadstead_storage_driver::layout;
+use roadstead_upstream::{PullError, PullIdentity};
+use tokio::time::timeout;
+
+use super::expiring_map::ExpiringMap;
+use super::manifests::PulledManifest;
+use super::shared_calls::SharedCalls;
+use super::upstream_health::UpstreamState;
+use super::{MirroredRepository, stopping};
+
+/// Time that a client waits if the store has an image for the tag. It gets an answer within 5 s.
+const WAIT_WITH_CACHED: Duration = Duration::from_secs(4);
+
+/// A tag compared by a clock that is this much ahead counts as fresh.
+const CLOCK_SKEW: Duration = Duration::from_mins(1);
+
+/// Time for which a tag is not examined again that was found not to be the mirror's. During an upgrade, a node of an
+/// earlier release saves its pulls this often.
+const PUSHED_FOR: Duration = Duration::from_mins(5);
+
+/// Calls that compare a tag, by repository and tag.
+pub(super) type TagChecks = SharedCalls<(Name, Tag), Result<PulledManifest, PullError>>;
+
+/// The manifests of tags that this node knows to be fresh.
+pub(super) type CheckedTags = ExpiringMap<(Name, Tag), Digest>;
+
+impl MirroredRepository {
+    /// Also returns whether the store had the manifest.
+    pub(super) async fn manifest_by_tag(
+        &self,
+        tag: &Tag,
+    ) -> Result<(StoredManifest, bool), RegistryError> {
+        let cached = self.cached_manifest(&Reference::Tag(tag.clone())).await;
+        let Some(cached) = cached else {
+            let pulled = self.check_tag(tag).await;
+            let pulled = pulled.map_err(|error| self.manifest_error(tag, error))?;
+            return Ok((self.pulled_content(pulled)?, false));
+        };
+        if self.is_fresh(tag, &cached.digest).await {
+            return Ok((cached, true));
+        }
+        if let UpstreamState::Fails { is_attempt_due } = self.mirror.health.state() {
+            if is_attempt_due {
+                let (this, tag) = (self.clone(), tag.clone());
+                self.mirror.shared.tasks.spawn(async move {
+                    let _learned = this.check_tag(&tag).await;
+                });
+            }
+            return Ok((cached, true));
+        }
+        match timeout(WAIT_WITH_CACHED, self.check_tag(tag)).await {
+            Ok(Ok(pulled)) if pulled.digest != cached.digest => {
+                Ok((self.pulled_content(pulled)?, false))
+            }
+            // The tag may be gone in the mirrored registry: its image stays.
+            Ok(_same_or_failed) => Ok((cached, true)),
+            Err(_elapsed) => Ok((cached, true)),
+        }
+    }
+
+    /// Whether a node has compared the tag a short time ago.
+    async fn is_fresh(&self, tag: &Tag, cached: &Digest) -> bool {
+        let freshness = self.mirror.settings.freshness;
+        if freshness.is_zero() {
+            return false;
+        }
+        let key = (self.name.clone(), tag.clone());
+        if self.mirror.checked_tags.get(&key).as_ref() == Some(cached) {
+            return true;
+        }
+        let link = layout::tag_current(&self.name, tag);
+        let compared = match self.mirror.local().backend.store.stat(&link).await {
+            Ok(stat) => stat.modified,
+            Err(_unknown) => None,
+        };
+        let now = (self.mirror.clock)();
+        let left = compared.and_then(|compared| fresh_for(compared, now, freshness));
+        if let Some(left) = left {
+            self.mirror.checked_tags.insert(key, cached.clone(), left);
+        }
+        left.is_some()
+    }
+
+    /// Asks the upstream registry for the manifest of a tag, and stores both. Concurrent callers share the request.
+    async fn check_tag(&self, tag: &Tag) -> Result<PulledManifest, PullError> {
+        let (this, wanted) = (self.clone(), tag.clone());
+        let key = (self.name.clone(), tag.clone());
+        let calls = &self.mirror.tag_checks;
+        let checked = calls.join(key, &self.mirror.shared.tasks, || async move {
+            this.compare_tag(&wanted).await
+        });
+        checked.await.unwrap_or_else(|| Err(stopping()))
+    }
+
+    async fn compare_tag(&self, tag: &Tag) -> Result<PulledManifest, PullError> {
+        // No other node's response is recent enough.
+        if self.mirror.settings.freshness.is_zero() {
+            return self.ask_for_tag(tag).await;
+        }
+        let reference = &Reference::Tag(tag.clone());
+        let find = || async {
+            let cached = self.cached_manifest(reference).await?;
+            let is_fresh = self.is_fresh(tag, &cached.digest).await;
+            is_fresh.then(|| Ok(PulledManifest::cached(&cached)))
+        };
+        let key = format!("tag {} {tag}", self.name);
+        let claims = &self.mirror.shared.claims;
+        claims.once(&key, find, || self.ask_for_tag(tag)).await
+    }
+
+    /// Compares a tag with the upstream registry now.
+    pub(crate) async fn ask_for_tag(&self, tag: &Tag) -> Result<PulledManifest, PullError> {
+        // Before the request: a node that is paused after it does not undo a later comparison.
+        let tags = &self.mirror.local().tags;
+        let moves = tags.begin_moves(&self.name, std::slice::from_ref(tag), None);
+        let pulled = self.resolve_tag(&Reference::Tag(tag.clone())).await?;
+        let freshness = self.mirror.settings.freshness;
+        let backend = &self.mirror.local().backend;
+        let link = layout::tag_current(&self.name, tag);
+        // A tag that cannot be read may have been pushed: it is not written.
+        let Ok(pointed) = backend.read_link(&link).await else {
+            return Ok(pulled);
+        };
+        // Without `freshness`, no request needs the time of this comparison.
+        if freshness.is_zero() && pointed.as_ref() == Some(&pulled.digest) {
+            return Ok(pulled);
+        }
+        let pushed = match pointed {
+            None => None,
+            Some(digest) => match Box::pin(self.is_pushed_tag(tag, &digest)).await {
+                Ok(is_pushed) => is_pushed.then_some(digest),
+                Err(error) => {
+                    tracing::warn!(%error, name = %self.name, %tag, "could not find out whether a mirror has fetched a tag: it stays as it is");
+                    Some(digest)
+                }
+            },
+        };
+        let served = if let Some(digest) = pushed {
+            let stored = self.cached_manifest(&Reference::Digest(digest)).await;
+            PulledManifest::cached(&stored.ok_or(PullError::NotFound)?)
+        } else {
+            let PulledManifest { digest, bytes, .. } = &pulled;
+            self.store_manifest(digest, bytes, Some(tag), moves).await;
+            pulled
+        };
+        let key = (self.name.clone(), tag.clone());
+        let checked = &self.mirror.checked_tags;
+        checked.insert(key, served.digest.clone(), freshness);
+        Ok(served)
+    }
+
+    /// Whether a tag leads to a manifest, and no mirror is known to have pointed it there: then it is never moved.
+    pub(crate) async fn is_pushed_tag(
+        &self,
+        tag: &Tag,
+        digest: &Digest,
+    ) -> Result<bool, CollectError> {
+        let backend = &self.mirror.local().backend;
+        let (store, name) = (&*backend.store, &self.name);
+        // The CNCF registry leaves such tags in its cache.
+        let Some(linked) = fetched::linked_at(backend, name, digest).await? else {
+            return Ok(false);
+        };
+        let record = FetchRecord::Tag(tag.clone(), digest.clone());
+        if record.holds(store, name, Some(linked)).await? {
+            return Ok(false);
+        }
+        let key = (name.clone(), tag.clone());
+        if self.mirror.pushed_tags.get(&key).as_ref() == Some(digest) {
+            return Ok(true);
+        }
+        let (mut marker, only) = (Marker::default(), MirrorScope::One(name.clone()));
+        let holdings = self
+            .mirror
+            .shared
+            .eviction
+            .read_holdings(store, &mut marker, &only);
+        let is_pushed = !holdings.await?.iter().all(|it| it.is_fetched_tag(tag));
+        if is_pushed {
+            let pushed = &self.mirror.pushed_tags;
+            pushed.insert(key, digest.clone(), PUSHED_FOR);
+        }
+        Ok(is_pushed)
+    }
+
+    /// A HEAD, which registries do not count as a pull, and a GET of the manifest if the store lacks it.
+    async fn resolve_tag(&self, tag: &Reference) -> Result<PulledManifest, PullError> {
+        let upstream = &self.mirror.upstream;
+        let identity = PullIdentity::Configured;
+        let resolved = upstream.resolve(identity, &self.upstream, tag).await;
+        match resolved {
+            Ok(resolved) => {
+                self.learn(&Ok(()));
+                let reference = Reference::Digest(resolved.digest.clone());
+                if let Some(cached) = self.cached_manifest(&reference).await {
+                    return Ok(PulledManifest::cached(&cached));
+                }
+                match self.pull_manifest(&resolved.digest).await {
+                    // The tag has moved since.
+                    Err(PullError::NotFound) => self.fetch_tagged(tag).await,
+                    pulled => pulled,
+                }
+            }
+            // Some registries leave out the digest.
+            Err(PullError::Invalid(_)) => self.fetch_tagged(tag).await,
+            Err(error) => {
+                self.learn::<()>(&Err(error.clone()));
+                Err(error)
+            }
+        }
+    }
+
+    /// Fetches the manifest that a tag has at this moment. No digest proves that the response is one.
+    async fn fetch_tagged(&self, tag: &Reference) -> Result<PulledManifest, PullError> {
+        let fetched = self.request_manifest(tag).await?;
+        if let Err(error) = Manifest::parse(&fetched.bytes, None) {
+            let error = PullError::Invalid(error.to_string());
+            self.learn::<()>(&Err(error.clone()));
+            return Err(error);
+        }
+        Ok(self.keep_manifest(fetched).await)
+    }
+}
+
+/// The time until a comparison expires. `None` if it has.
+fn fresh_for(compared: SystemTime, now: SystemTime, freshness: Duration) -> Option<Duration> {
+    match now.duration_since(compared) {
+        Ok(age) => freshness.checked_sub(age).filter(|left| !left.is_zero()),
+        Err(ahead) => (ahead.duration() <= CLOCK_SKEW).then_some(freshness),
+    }
+}

@@ -1,0 +1,288 @@
+//! The task that downloads a blob into an upload session.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use roadstead_content::{AppendedChunk, Chunk, RegistryError, ResumePoint, UploadSession, Uploads};
+use roadstead_metadata_client::Segment;
+use roadstead_oci::{Digest, Hasher};
+use roadstead_telemetry::metrics::ProxiedContent;
+use roadstead_upstream::PullError;
+use tokio_util::sync::CancellationToken;
+
+use super::super::upstream_blob::UpstreamBlob;
+use super::super::{MirroredRepository, SharedByMirrors};
+use super::left_upload::LeftUpload;
+use super::segments::SegmentSource;
+use super::{RegisteredTransfer, Transfer, TransferState};
+
+pub(super) struct Download {
+    pub(super) repository: MirroredRepository,
+    registered: RegisteredTransfer,
+    progress: Mutex<DownloadProgress>,
+}
+
+struct DownloadProgress {
+    /// Bytes that clients can read, and the hash over them.
+    stored: u64,
+    hasher: Hasher,
+    /// The session to which this node appends. Without an end, its bytes have to be removed.
+    upload: Option<UploadSession>,
+    /// Whether the session has all bytes, and they are right.
+    is_verified: bool,
+}
+
+/// The end of a part of a download.
+#[derive(Debug)]
+pub(super) enum DownloadStep {
+    Ended(TransferState),
+    /// Another node has continued the session, or ended it.
+    Overtaken,
+}
+
+impl Download {
+    pub(super) fn new(repository: MirroredRepository, registered: RegisteredTransfer) -> Self {
+        let progress = DownloadProgress {
+            stored: 0,
+            hasher: Hasher::new(registered.transfer.digest.algorithm()),
+            upload: None,
+            is_verified: false,
+        };
+        Self {
+            repository,
+            registered,
+            progress: Mutex::new(progress),
+        }
+    }
+
+    pub(super) async fn run(self, stopping: CancellationToken) {
+        let downloading = Box::pin(self.download());
+        let ended = stopping.run_until_cancelled(downloading).await;
+        let is_stopping = ended.is_none();
+        let ended = ended.unwrap_or_else(|| TransferState::Failed(super::super::stopping()));
+        self.learn(&ended);
+        let is_interrupted = matches!(ended, TransferState::Interrupted { .. });
+        let transfer = Arc::clone(&self.registered.transfer);
+        transfer.state.send_replace(ended);
+        // The next request begins another download, while the clients of this one read what is stored.
+        drop(self.registered);
+        let progress = self.progress.into_inner();
+        if let Some(upload) = progress.upload {
+            let left = LeftUpload {
+                repository: self.repository,
+                transfer,
+                upload,
+                stopping,
+            };
+            if progress.is_verified {
+                left.publish().await;
+            } else {
+                left.remove(is_interrupted, is_stopping).await;
+            }
+        }
+    }
+
+    pub(super) fn transfer(&self) -> &Transfer {
+        &self.registered.transfer
+    }
+
+    pub(super) fn shared(&self) -> &SharedByMirrors {
+        &self.repository.mirror.shared
+    }
+
+    pub(super) fn uploads(&self) -> &Uploads {
+        &self.shared().local.uploads
+    }
+
+    fn learn(&self, ended: &TransferState) {
+        let pulled = match ended {
+            TransferState::Failed(error) => Err(error.clone()),
+            _stored_or_not => Ok(()),
+        };
+        let (repository, digest) = (&self.repository, &self.transfer().digest);
+        let failed = &repository.mirror.failed;
+        failed.learn(&repository.name, digest, &pulled);
+    }
+
+    async fn download(&self) -> TransferState {
+        let digest = &self.transfer().digest;
+        // Another download may have just ended.
+        if let Some(found) = self.repository.cached_blob(digest).await {
+            let _told_once = self.transfer().size.set(found.size);
+            return TransferState::Complete;
+        }
+        if self.shared().claims.are_needed() {
+            return self.download_in_cluster().await;
+        }
+        let opened = self
+            .uploads()
+            .open(&self.repository.name, digest.algorithm());
+        let session = match opened.await {
+            Ok(session) => session,
+            Err(error) => return self.interrupted(&error),
+        };
+        let begun = ResumePoint {
+            session,
+            hasher: Hasher::new(digest.algorithm()),
+            segments: Vec::new(),
+        };
+        match self.store(begun).await {
+            DownloadStep::Ended(state) => state,
+            DownloadStep::Overtaken => {
+                let removed = "the upload was removed during the download".to_owned();
+                TransferState::Failed(PullError::Unavailable(removed))
+            }
+        }
+    }
+
+    /// Makes the segments of a session readable. Returns its offset.
+    pub(super) fn advance(&self, progress: ResumePoint) -> u64 {
+        let offset = progress.session.state.offset;
+        let mut known = self.progress.lock();
+        known.stored = offset;
+        known.hasher = progress.hasher;
+        drop(known);
+        self.transfer().set_segments(progress.segments);
+        offset
+    }
+
+    pub(super) fn stored(&self) -> u64 {
+        self.progress.lock().stored
+    }
+
+    /// Downloads and stores the rest of the blob.
+    pub(super) async fn store(&self, begun: ResumePoint) -> DownloadStep {
+        let mut upload = begun.session.clone();
+        let offset = self.advance(begun);
+        if offset > 0 {
+            self.progress.lock().upload = Some(upload.clone());
+        }
+        let transfer = self.transfer();
+        let blob = UpstreamBlob::open(&self.repository, &transfer.digest, offset).await;
+        let blob = match blob {
+            Ok(blob) => blob,
+            Err(error) => return DownloadStep::Ended(TransferState::Failed(error)),
+        };
+        if let Some(size) = blob.size() {
+            let _told_once = transfer.size.set(size);
+            let eviction = &self.shared().eviction;
+            if !eviction.has_room(&self.repository.name, size) {
+                return DownloadStep::Ended(self.passed_on());
+            }
+        }
+        self.progress.lock().upload = Some(upload.clone());
+        let source = SegmentSource::new(blob, offset);
+        let read_ahead = self.registered.read_ahead();
+        while let Some(body) = source.next().await {
+            if self.is_abandoned() {
+                return DownloadStep::Ended(TransferState::Failed(abandoned()));
+            }
+            let chunk = Chunk { range: None, body };
+            let appending = self.uploads().append_chunk(upload, chunk);
+            let appended = match &read_ahead {
+                Some(_permit) => source.read_ahead(appending).await,
+                None => appending.await,
+            };
+            match appended {
+                Ok(AppendedChunk { session, stored }) => {
+                    upload = session;
+                    self.appended(&upload, stored);
+                }
+                Err(error) => return self.not_stored(&error),
+            }
+            if let Some(error) = source.failure().await {
+                return DownloadStep::Ended(TransferState::Failed(error));
+            }
+        }
+        self.complete(source, upload).await
+    }
+
+    fn appended(&self, upload: &UploadSession, stored: Option<(Segment, Hasher)>) {
+        let mut progress = self.progress.lock();
+        progress.upload = Some(upload.clone());
+        if let Some((segment, hasher)) = stored {
+            progress.stored = upload.state.offset;
+            progress.hasher = hasher;
+            drop(progress);
+            self.transfer().add_segment(segment);
+        }
+    }
+
+    /// Stores the last segment, which verifies the digest.
+    async fn complete(&self, source: SegmentSource, upload: UploadSession) -> DownloadStep {
+        let chunk = Chunk {
+            range: None,
+            body: source.rest(),
+        };
+        let digest = &self.transfer().digest;
+        // Clients need not wait for the publication, which may copy the blob.
+        let verified = |segments: &[Segment]| {
+            let mut progress = self.progress.lock();
+            progress.stored = segments.iter().map(|segment| segment.length).sum();
+            progress.is_verified = true;
+            drop(progress);
+            self.transfer().set_segments(segments.to_vec());
+        };
+        let completed = self
+            .uploads()
+            .complete_verified(upload, digest, chunk, verified);
+        match (completed.await, source.failure().await) {
+            (Ok(()), _) => {
+                self.progress.lock().upload = None;
+                let size = self.transfer().size.get().copied().unwrap_or_default();
+                let metrics = &self.repository.mirror.metrics;
+                metrics.proxy_pulled(ProxiedContent::Blob, size);
+                DownloadStep::Ended(TransferState::Complete)
+            }
+            (Err(_), Some(error)) => DownloadStep::Ended(TransferState::Failed(error)),
+            // The session has ended with that.
+            (Err(RegistryError::DigestInvalid(why)), None) => {
+                self.progress.lock().upload = None;
+                let wrong = PullError::Invalid(why);
+                self.repository.report(&wrong);
+                DownloadStep::Ended(TransferState::Failed(wrong))
+            }
+            (Err(error), None) => self.not_stored(&error),
+        }
+    }
+
+    fn not_stored(&self, error: &RegistryError) -> DownloadStep {
+        if matches!(
+            error,
+            RegistryError::RangeInvalid { .. } | RegistryError::UploadUnknown(_)
+        ) {
+            self.progress.lock().upload = None;
+            return DownloadStep::Overtaken;
+        }
+        DownloadStep::Ended(self.interrupted(error))
+    }
+
+    pub(super) fn interrupted(&self, error: &RegistryError) -> TransferState {
+        self.shared().gate.learn(error);
+        self.passed_on()
+    }
+
+    /// Clients get the rest without this store.
+    fn passed_on(&self) -> TransferState {
+        let progress = self.progress.lock();
+        TransferState::Interrupted {
+            stored: progress.stored,
+            hasher: Box::new(progress.hasher.clone()),
+        }
+    }
+
+    /// Whether no client has been here for longer than `cachewritetimeout`.
+    pub(super) fn is_abandoned(&self) -> bool {
+        let timeout = self.repository.mirror.settings.cache_write_timeout;
+        self.transfer().is_abandoned(timeout)
+    }
+}
+
+pub(super) fn abandoned() -> PullError {
+    PullError::Unavailable("no client waits for the blob any more".to_owned())
+}
+
+/// The claim of a download, for all repositories.
+pub(super) fn claim_key(digest: &Digest) -> String {
+    format!("blob {digest}")
+}

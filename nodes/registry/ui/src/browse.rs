@@ -1,0 +1,125 @@
+//! The data of the page for browsers. Everything is read from the store in pages, so that a view of a very large
+//! registry costs about as much as that of a small one.
+
+mod image_summary;
+mod levels;
+pub(crate) mod manifest;
+mod search;
+pub(crate) mod tag_page;
+mod tag_times;
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use roadstead_content::{Backend, Content, RegistryError, UsageCounter, UsageReport, UsageTracker};
+use roadstead_oci::Name;
+use roadstead_storage_driver::{StoreError, StorePath, layout};
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::timeout;
+
+use crate::{Amount, RepositoryRow};
+use image_summary::ImageSummaries;
+pub use levels::RepositoryLevel;
+use tag_times::TagTimes;
+
+pub use search::SearchResult;
+pub use tag_page::TagQuery;
+
+/// Rows of each list.
+pub const ROWS: usize = 100;
+
+/// Views that are made at a time: pulls have the rest of the machine.
+const VIEWS: usize = 4;
+
+/// Time that a visitor waits for others.
+const WITHIN: Duration = Duration::from_secs(10);
+
+/// Tags of a repository that are counted for the list of repositories.
+const COUNTED_TAGS: usize = 1000;
+
+/// Collects the data of views.
+#[derive(Debug)]
+pub struct Browser {
+    backend: Backend,
+    content: Arc<Content>,
+    times: TagTimes,
+    summaries: ImageSummaries,
+    views: Semaphore,
+    pub usage: UsageTracker,
+}
+
+impl Browser {
+    pub fn new(content: &Arc<Content>) -> Self {
+        let backend = content.backend.clone();
+        Self {
+            times: TagTimes::new(&backend),
+            summaries: ImageSummaries::default(),
+            views: Semaphore::new(VIEWS),
+            usage: UsageTracker::new(UsageCounter::new(Arc::clone(&backend.store))),
+            backend,
+            content: Arc::clone(content),
+        }
+    }
+
+    /// Waits until a view may be made. Drop the permit before the response is sent, at the client's pace.
+    pub async fn begin_view(&self) -> Result<SemaphorePermit<'_>, RegistryError> {
+        match timeout(WITHIN, self.views.acquire()).await {
+            Ok(Ok(permit)) => Ok(permit),
+            Ok(Err(_)) | Err(_) => Err(RegistryError::Busy("too many pages are being made")),
+        }
+    }
+
+    /// Whether the repository has or had manifests.
+    pub async fn is_repository(&self, name: &Name) -> Result<bool, RegistryError> {
+        self.backend.exists(&layout::manifests(name)).await
+    }
+
+    /// The rows of repositories, in the same order.
+    pub async fn repository_rows(
+        &self,
+        names: Vec<Name>,
+        usage: &UsageReport,
+    ) -> Result<Vec<RepositoryRow>, RegistryError> {
+        let directories: Vec<StorePath> = names.iter().map(layout::tags).collect();
+        let store = &self.backend.store;
+        let tags = store.list_each(&directories, COUNTED_TAGS).await?;
+        let counts: Vec<usize> = tags.iter().map(Vec::len).collect();
+        drop(tags);
+        let mut rows = Vec::with_capacity(names.len());
+        // Buckets have no times of directories, so one question is enough there.
+        let mut has_times = true;
+        for (name, counted) in names.into_iter().zip(counts) {
+            let changed = if has_times {
+                self.changed(&name).await?
+            } else {
+                None
+            };
+            has_times = changed.is_some();
+            let usage = usage.repositories.get(&name);
+            rows.push(RepositoryRow {
+                size: usage.map(|usage| usage.bytes),
+                name,
+                tags: Amount {
+                    counted,
+                    more: counted >= COUNTED_TAGS,
+                },
+                changed: changed.or_else(|| usage?.pushed),
+            });
+        }
+        Ok(rows)
+    }
+
+    /// When a tag or a manifest last came or went.
+    async fn changed(&self, name: &Name) -> Result<Option<SystemTime>, RegistryError> {
+        let mut newest = None;
+        let manifests = layout::revisions(name).join("sha256").ok();
+        for directory in std::iter::once(layout::tags(name)).chain(manifests) {
+            match self.backend.store.stat(&directory).await {
+                Ok(stat) => newest = newest.max(stat.modified),
+                Err(StoreError::NotFound(_)) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(newest)
+    }
+}
