@@ -22,8 +22,9 @@ const ALLOWED: &str = "
     metadata-server: machine metadata-client proto telemetry
     acme: http-client listen metadata-client pem
     storage-driver: oci
-    s3: config http-client pem storage-driver
-    clouds: config http-client pem storage-driver
+    objects: storage-driver
+    s3: config http-client objects pem storage-driver
+    clouds: config http-client objects pem storage-driver
     cache: config oci
     auth: config http-client oci pem
     events: config http-client oci

@@ -6,7 +6,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use md5::{Digest as _, Md5};
-use roadstead_storage_driver::objects::{ListedNames, ObjectScan};
+use roadstead_objects::{ListedNames, ObjectScan};
 use roadstead_storage_driver::{
     DirectoryEntry, ScanContent, ScannedEntry, ScannedFile, StoreError, StorePath,
 };

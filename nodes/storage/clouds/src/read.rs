@@ -7,7 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _};
-use roadstead_storage_driver::objects::{BodyStream, BrokenRead, ObjectVersion, download};
+use roadstead_objects::{BodyStream, BrokenRead, ObjectVersion, download};
 use roadstead_storage_driver::{ByteStream, FileContent, StoreError, StorePath, layout};
 
 use crate::failure::Failure;

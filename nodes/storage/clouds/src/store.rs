@@ -8,7 +8,7 @@ use std::time::SystemTime;
 
 use lru::LruCache;
 use parking_lot::{Mutex, MutexGuard};
-use roadstead_storage_driver::objects::{ObjectKeys, ObjectLocks};
+use roadstead_objects::{ObjectKeys, ObjectLocks};
 use roadstead_storage_driver::{StagedUpload, StoreError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 

@@ -13,7 +13,6 @@ mod interceptor;
 pub mod layout;
 mod memory;
 mod metered;
-pub mod objects;
 mod path;
 mod rate_limiter;
 

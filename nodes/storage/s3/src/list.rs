@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use aws_sdk_s3::operation::list_objects_v2::ListObjectsV2Output;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use roadstead_storage_driver::objects::ListedNames;
+use roadstead_objects::ListedNames;
 use roadstead_storage_driver::{DirectoryEntry, StoreError, StorePath};
 
 use crate::completion;

@@ -10,7 +10,7 @@ use aws_sdk_s3::primitives::ByteStream as Body;
 use bytes::{Bytes, BytesMut};
 use futures::StreamExt as _;
 use futures::stream;
-use roadstead_storage_driver::objects::{BodyStream, BrokenRead, ObjectVersion, download};
+use roadstead_objects::{BodyStream, BrokenRead, ObjectVersion, download};
 use roadstead_storage_driver::{ByteStream, FileContent, StoreError, StorePath, layout};
 
 use crate::failure::{S3Failure, chain};

@@ -6,7 +6,7 @@ use std::time::SystemTime;
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use md5::{Digest as _, Md5};
-use roadstead_storage_driver::objects::ObjectScan;
+use roadstead_objects::ObjectScan;
 use roadstead_storage_driver::{ScanContent, ScannedEntry, ScannedFile, StoreError, StorePath};
 
 use crate::failure::S3Failure;

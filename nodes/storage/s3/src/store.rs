@@ -13,7 +13,7 @@ use bytes::Bytes;
 use lru::LruCache;
 use parking_lot::{Mutex, MutexGuard};
 use roadstead_config::{S3Encryption, S3Parts, S3Settings};
-use roadstead_storage_driver::objects::{ObjectKeys, ObjectLocks};
+use roadstead_objects::{ObjectKeys, ObjectLocks};
 use roadstead_storage_driver::{StagedUpload, StoreError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 

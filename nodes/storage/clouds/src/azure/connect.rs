@@ -10,8 +10,8 @@ use object_store::azure::{
 };
 use roadstead_config::{AzureCredentials, AzureSettings, AzureVariables};
 use roadstead_http_client::TlsTrust;
+use roadstead_objects::ObjectKeys;
 use roadstead_storage_driver::StorePath;
-use roadstead_storage_driver::objects::ObjectKeys;
 use tokio::sync::Mutex;
 
 use super::AzureService;

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::DirectoryEntry;
+use roadstead_storage_driver::DirectoryEntry;
 
 /// Names after a certain one, collected from pages of keys.
 #[derive(Debug)]

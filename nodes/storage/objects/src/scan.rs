@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 
-use crate::{ScanContent, ScannedEntry, ScannedFile, StoreError, StorePath};
+use roadstead_storage_driver::{ScanContent, ScannedEntry, ScannedFile, StoreError, StorePath};
 
 /// Files read at a time, of one directory.
 const READ_AT_ONCE: usize = 1024;
 
-/// The result of [`BulkReads::scan`](crate::BulkReads::scan), collected from all keys below a directory.
+/// The result of [`BulkReads::scan`](roadstead_storage_driver::BulkReads::scan), collected from all keys below a directory.
 #[derive(Debug)]
 pub struct ObjectScan<'a> {
     directory: &'a StorePath,

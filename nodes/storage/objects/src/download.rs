@@ -16,7 +16,7 @@ use futures::{StreamExt as _, stream};
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 use tokio::time::Instant;
 
-use crate::{ByteStream, StoreError};
+use roadstead_storage_driver::{ByteStream, StoreError};
 
 /// The largest piece of a stream.
 const PIECE: usize = 256 << 10;

@@ -1,6 +1,6 @@
 //! Object keys: the reference's, and our own beside them.
 
-use crate::StorePath;
+use roadstead_storage_driver::StorePath;
 
 /// Keys below a root.
 #[derive(Clone, Debug)]
