@@ -22,7 +22,7 @@ const ALLOWED: &str = "
     metadata-server: machine metadata-client proto telemetry
     acme: http-client listen metadata-client pem
     storage-driver: oci
-    objects: storage-driver
+    objects: http-client storage-driver
     s3: config http-client objects pem storage-driver
     clouds: config http-client objects pem storage-driver
     cache: config oci
@@ -38,7 +38,7 @@ const ALLOWED: &str = "
     jobs: config content events garbage metadata-client mirror oci storage-driver tag-rules telemetry verify
     ui: content garbage oci storage-driver tag-rules
     api: auth config content events http-server jobs logins metadata-client mirror oci storage-driver telemetry ui upstream
-    roadstead: acme api auth cache clouds config content events garbage gateway http-client http-server jobs listen logins metadata-client metadata-server mirror pem s3 storage-driver tag-rules telemetry verify
+    roadstead: acme api auth cache clouds config content events garbage gateway http-client http-server jobs listen logins metadata-client metadata-server mirror objects pem s3 storage-driver tag-rules telemetry verify
     gateway: config http-server metadata-client oci pem telemetry
     powercut:
     bench:

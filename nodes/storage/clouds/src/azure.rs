@@ -1,6 +1,7 @@
 //! Requests to Azure Blob Storage.
 
 mod answers;
+mod append;
 mod blocks;
 mod connect;
 mod join;
@@ -12,14 +13,13 @@ use http::header::{AUTHORIZATION, IF_MATCH, IF_NONE_MATCH};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use object_store::azure::{AzureAuthorizer, AzureCredential, AzureCredentialProvider};
 use object_store::client::HttpRequest;
+use roadstead_objects::{Bucket, Failure, PutCondition, escaped_path};
 
-use crate::call::{Call, bearer, escaped_path, value};
-use crate::client::{Answer, StoreClient, TimeLimit};
-use crate::failure::Failure;
-use crate::service::PutCondition;
+use crate::call::{Call, bearer, no_credentials, value};
+use crate::client::{Answer, RequestTimeout, StoreClient, refusal};
 use crate::signing::SigningRight;
 
-pub(crate) use connect::{connect, keys};
+pub use connect::connect_azure;
 
 /// The version of the service that the requests are written for.
 const VERSION: &str = "2023-11-03";
@@ -35,6 +35,7 @@ const ALTERED: &str = "Azure drops the dots at the end of each part of a name";
 /// A container.
 #[derive(Debug)]
 pub(crate) struct AzureService {
+    bucket: Bucket,
     client: StoreClient,
     account: String,
     container: String,
@@ -45,16 +46,14 @@ pub(crate) struct AzureService {
     signing: SigningRight,
 }
 
-impl PutCondition {
-    fn headers(&self) -> HeaderMap {
-        let mut headers = HeaderMap::new();
-        match self {
-            Self::None => None,
-            Self::IsAbsent => headers.insert(IF_NONE_MATCH, HeaderValue::from_static("*")),
-            Self::HasVersion(version) => headers.insert(IF_MATCH, tag(version)),
-        };
-        headers
-    }
+fn condition_headers(condition: &PutCondition) -> HeaderMap {
+    let mut headers = HeaderMap::new();
+    match condition {
+        PutCondition::None => None,
+        PutCondition::IsAbsent => headers.insert(IF_NONE_MATCH, HeaderValue::from_static("*")),
+        PutCondition::HasVersion(version) => headers.insert(IF_MATCH, tag(version)),
+    };
+    headers
 }
 
 /// An entity tag, as conditions name it.
@@ -70,8 +69,8 @@ fn is_altered(key: &str) -> bool {
 /// No object has a name that Azure alters.
 fn may_exist(key: &str) -> Result<(), Failure> {
     if is_altered(key) {
-        let (what, code) = (format!("azure find {key}"), "BlobNotFound".to_owned());
-        return Err(Failure::answered(&what, 404, code, ALTERED.to_owned()));
+        let what = format!("azure find {key}");
+        return Err(refusal(&what, 404, "BlobNotFound", ALTERED));
     }
     Ok(())
 }
@@ -79,8 +78,8 @@ fn may_exist(key: &str) -> Result<(), Failure> {
 /// A write under a name that Azure alters would replace another object.
 fn may_write(key: &str) -> Result<(), Failure> {
     if is_altered(key) {
-        let (what, code) = (format!("azure put {key}"), "InvalidUri".to_owned());
-        return Err(Failure::answered(&what, 400, code, ALTERED.to_owned()));
+        let what = format!("azure put {key}");
+        return Err(refusal(&what, 400, "InvalidUri", ALTERED));
     }
     Ok(())
 }
@@ -96,16 +95,21 @@ impl AzureService {
     }
 
     /// Authorizes and sends a request.
-    async fn call(&self, what: String, patience: TimeLimit, call: Call) -> Result<Answer, Failure> {
+    async fn call(
+        &self,
+        what: String,
+        timeout: RequestTimeout,
+        call: Call,
+    ) -> Result<Answer, Failure> {
         let make = || async { self.authorized(&what, call.clone()).await };
-        self.client.call(&what, patience, make).await
+        self.client.call(&what, timeout, make).await
     }
 
     async fn authorized(&self, what: &str, call: Call) -> Result<HttpRequest, Failure> {
         let version = HeaderValue::from_static(VERSION);
         let mut request = call.header(MS_VERSION, version).request(what)?;
         let credential = self.credentials.get_credential().await;
-        let credential = credential.map_err(|error| Failure::of_credentials(what, &error))?;
+        let credential = credential.map_err(|error| no_credentials(what, &error))?;
         if let AzureCredential::BearerToken(token) = &*credential {
             let headers = request.headers_mut();
             headers.insert(AUTHORIZATION, bearer(what, token)?);
@@ -113,7 +117,7 @@ impl AzureService {
         }
         let authorizer = AzureAuthorizer::new(&credential, &self.account);
         let authorized = authorizer.try_authorize(&mut request);
-        authorized.map_err(|error| Failure::of_credentials(what, &error))?;
+        authorized.map_err(|error| no_credentials(what, &error))?;
         Ok(request)
     }
 }

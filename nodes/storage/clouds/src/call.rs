@@ -1,32 +1,14 @@
 //! A request before it is authorized.
 
+use std::io;
+
 use bytes::Bytes;
 use http::header::CONTENT_LENGTH;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use object_store::client::HttpRequest;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use roadstead_objects::{CONTENT_TYPE, Failure, FailureCause, SignedRequest};
 
-use crate::failure::Failure;
-
-/// The content type of all objects, as in the reference.
-pub(crate) const OCTETS: HeaderValue = HeaderValue::from_static("application/octet-stream");
-
-/// Characters to escape: all except those that URLs leave alone.
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
-    .remove(b'-')
-    .remove(b'.')
-    .remove(b'_')
-    .remove(b'~');
-
-pub(crate) fn escaped(text: &str) -> String {
-    utf8_percent_encode(text, ESCAPED).to_string()
-}
-
-/// An object's key as the path of a URL.
-pub(crate) fn escaped_path(key: &str) -> String {
-    const IN_PATH: &AsciiSet = &ESCAPED.remove(b'/');
-    utf8_percent_encode(key, IN_PATH).to_string()
-}
+pub(crate) const OCTETS: HeaderValue = HeaderValue::from_static(CONTENT_TYPE);
 
 /// A number, a range or an entity tag as a header's value.
 pub(crate) fn value(text: &str) -> HeaderValue {
@@ -67,11 +49,15 @@ impl Call {
     }
 
     pub(crate) fn request(self, what: &str) -> Result<HttpRequest, Failure> {
+        Ok(self.signed(what)?.map(Into::into))
+    }
+
+    /// For a URL that carries its own authorization.
+    pub(crate) fn signed(self, what: &str) -> Result<SignedRequest, Failure> {
         let length = HeaderValue::from(self.body.len());
         let request = http::Request::builder().method(self.method).uri(self.url);
-        let request = request.body(self.body.into());
-        let mut request: HttpRequest =
-            request.map_err(|error| Failure::odd(what, error.to_string()))?;
+        let request = request.body(self.body);
+        let mut request = request.map_err(|error| Failure::invalid(what, error.to_string()))?;
         request.headers_mut().extend(self.headers);
         // Both stores want it for empty bodies, too.
         request.headers_mut().insert(CONTENT_LENGTH, length);
@@ -83,7 +69,14 @@ impl Call {
 pub(crate) fn bearer(what: &str, token: &str) -> Result<HeaderValue, Failure> {
     let header = HeaderValue::try_from(format!("Bearer {token}"));
     let mut header = header
-        .map_err(|_shows_the_token| Failure::odd(what, "the token is not valid in a header"))?;
+        .map_err(|_shows_the_token| Failure::invalid(what, "the token is not valid in a header"))?;
     header.set_sensitive(true);
     Ok(header)
+}
+
+/// The credentials could not be used, or no server gave any.
+pub(crate) fn no_credentials(what: &str, error: &object_store::Error) -> Failure {
+    let message = format!("no credentials: {error}");
+    let failure = Failure::lost(what, io::ErrorKind::PermissionDenied, message);
+    failure.with_cause(FailureCause::Credentials)
 }

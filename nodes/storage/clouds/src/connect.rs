@@ -1,11 +1,10 @@
 //! Errors that prevent the start of the driver.
 
 use roadstead_http_client::NoSystemCertificates;
+use roadstead_objects::{Failure, ObjectService, list};
 use roadstead_pem::FileError;
 
-use crate::failure::Failure;
 use crate::google::LoginFault;
-use crate::service::{ObjectListing, ObjectService};
 
 /// Errors that prevent the start of the driver.
 #[derive(Debug, thiserror::Error)]
@@ -38,10 +37,10 @@ pub enum CloudConnectError {
         source: FileError,
     },
     /// The login is not one.
-    #[error("{place} {fault}")]
+    #[error("{location} {fault}")]
     Login {
         /// The setting, and the file that it names.
-        place: String,
+        location: String,
         /// The reason.
         fault: LoginFault,
     },
@@ -55,16 +54,16 @@ pub enum CloudConnectError {
     },
     /// The login cannot sign requests.
     #[error(
-        "storage.{driver}.credentials: the nodes of a cluster sign their requests, and this login cannot ({said})"
+        "storage.{driver}.credentials: the nodes of a cluster sign their requests, and this login cannot ({details})"
     )]
     Unsigned {
         /// The driver.
         driver: &'static str,
         /// The error.
-        said: String,
+        details: String,
     },
     /// The bucket or container cannot be used.
-    #[error("storage.{driver}.{setting}: {reason} ({said})")]
+    #[error("storage.{driver}.{setting}: {reason} ({details})")]
     Bucket {
         /// The driver.
         driver: &'static str,
@@ -73,31 +72,27 @@ pub enum CloudConnectError {
         /// Its mistake.
         reason: &'static str,
         /// The error of the store, or of the connection.
-        said: String,
+        details: String,
     },
 }
 
-/// Whether there are objects with this prefix. An error names the setting that is most likely wrong.
+/// Whether there are objects with this prefix. `explain` tells the setting that a failure is most likely due to, and its
+/// mistake.
 pub(crate) async fn has_objects(
     service: &dyn ObjectService,
     prefix: &str,
+    explain: fn(&Failure) -> (&'static str, &'static str),
 ) -> Result<bool, CloudConnectError> {
-    let listing = ObjectListing {
-        prefix: prefix.to_owned(),
-        page: Some(1),
-        ..ObjectListing::default()
-    };
-    let listed = service.list(&listing, None).await;
-    let page = listed.map_err(|failure| {
-        let (setting, reason) = service.explain(&failure);
+    let first = list::first_key(service, prefix).await.map_err(|failure| {
+        let (setting, reason) = explain(&failure);
         CloudConnectError::Bucket {
-            driver: service.name(),
+            driver: service.bucket().profile.name,
             setting,
             reason,
-            said: failure.other().to_string(),
+            details: failure.into_error().to_string(),
         }
     })?;
-    Ok(!page.objects.is_empty())
+    Ok(first.is_some())
 }
 
 /// Known causes of unanswered requests: a word of the error, and the reason.
@@ -122,6 +117,8 @@ const CAUSES: [(&str, &str); 4] = [
 
 /// Why no answer came.
 pub(crate) fn unanswered(failure: &Failure) -> &'static str {
-    let known = CAUSES.iter().find(|(word, _)| failure.mentions(word));
+    let known = CAUSES
+        .iter()
+        .find(|(word, _)| failure.message.contains(word));
     known.map_or("the store cannot be reached", |(_, reason)| *reason)
 }

@@ -12,13 +12,13 @@ use http::HeaderValue;
 use http::header::AUTHORIZATION;
 use object_store::client::HttpRequest;
 use object_store::gcp::GoogleCloudStorage;
+use roadstead_objects::{Bucket, Failure, escaped};
 
-use crate::call::{Call, bearer, escaped};
-use crate::client::{Answer, StoreClient, TimeLimit};
-use crate::failure::Failure;
+use crate::call::{Call, bearer, no_credentials};
+use crate::client::{Answer, RequestTimeout, StoreClient};
 use crate::signing::SigningRight;
 
-pub(crate) use connect::connect;
+pub use connect::connect_gcs;
 pub use login::LoginFault;
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
@@ -26,15 +26,15 @@ const JSON: HeaderValue = HeaderValue::from_static("application/json");
 /// A bucket.
 #[derive(Debug)]
 pub(crate) struct GoogleService {
+    bucket: Bucket,
     client: StoreClient,
     /// Scheme and host.
     url: String,
-    bucket: String,
+    name: String,
     /// The credentials, and signatures.
     account: GoogleCloudStorage,
     rights: LoginRights,
     signing: SigningRight,
-    part_size: usize,
 }
 
 /// The permissions of the login.
@@ -50,7 +50,7 @@ enum LoginRights {
 impl GoogleService {
     /// The URL of an object's facts; of the bucket's listing for an empty key.
     fn object(&self, key: &str) -> String {
-        let (url, bucket) = (&self.url, escaped(&self.bucket));
+        let (url, bucket) = (&self.url, escaped(&self.name));
         match key {
             "" => format!("{url}/storage/v1/b/{bucket}/o"),
             key => format!("{url}/storage/v1/b/{bucket}/o/{}", escaped(key)),
@@ -59,22 +59,27 @@ impl GoogleService {
 
     /// The URL for a new object.
     fn upload(&self, kind: &str, key: &str) -> String {
-        let (url, bucket) = (&self.url, escaped(&self.bucket));
+        let (url, bucket) = (&self.url, escaped(&self.name));
         let key = escaped(key);
         format!("{url}/upload/storage/v1/b/{bucket}/o?uploadType={kind}&name={key}")
     }
 
     /// Authorizes and sends a request.
-    async fn call(&self, what: String, patience: TimeLimit, call: Call) -> Result<Answer, Failure> {
+    async fn call(
+        &self,
+        what: String,
+        timeout: RequestTimeout,
+        call: Call,
+    ) -> Result<Answer, Failure> {
         let make = || async { self.authorized(&what, call.clone()).await };
-        self.client.call(&what, patience, make).await
+        self.client.call(&what, timeout, make).await
     }
 
     async fn authorized(&self, what: &str, call: Call) -> Result<HttpRequest, Failure> {
         let mut request = call.request(what)?;
         if self.rights != LoginRights::Anonymous {
             let credential = self.account.credentials().get_credential().await;
-            let credential = credential.map_err(|error| Failure::of_credentials(what, &error))?;
+            let credential = credential.map_err(|error| no_credentials(what, &error))?;
             let token = bearer(what, &credential.bearer)?;
             request.headers_mut().insert(AUTHORIZATION, token);
         }

@@ -1,26 +1,16 @@
-//! The drivers `azure` and `gcs`: files as objects of a container or bucket, under the keys of the reference registry.
+//! The drivers `azure` and `gcs`: Azure Blob Storage and Google Cloud Storage as services of [`roadstead_objects`].
 //!
-//! [`service`] is what the driver asks of a store; [`azure`] and [`google`] send it. Everything else is common: an upload is written to
-//! objects beside the layout ([`stage`]); then the store copies them to their place ([`publish`]).
+//! [`azure`] and [`google`] have the requests of each store. They share the HTTP [`client`] and the [`fence`] for removals.
 
 mod azure;
 mod call;
 mod client;
 mod connect;
-mod driver;
-mod failure;
 mod fence;
 mod google;
-mod list;
-mod publish;
-mod read;
-mod remove;
-mod replace;
-mod service;
 mod signing;
-mod stage;
-mod store;
 
+pub use azure::connect_azure;
 pub use connect::CloudConnectError;
-pub use driver::CloudDriver;
-pub use google::LoginFault;
+pub use fence::require_fences;
+pub use google::{LoginFault, connect_gcs};

@@ -1,14 +1,14 @@
 //! Logins that may read and write, but not sign URLs.
 
+use std::io;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use roadstead_objects::{Failure, FailureCause};
 use tokio::time::Instant;
 
-use crate::failure::Failure;
-
-/// After a refusal, no signature is asked for until this time is over: an operator may have allowed it since.
-const ASK_AGAIN: Duration = Duration::from_mins(1);
+/// After a refusal, no signature is requested until this time is over: an operator may have allowed it since.
+const RETRY_AFTER: Duration = Duration::from_mins(1);
 
 /// Whether the login can sign, as far as known.
 #[derive(Debug)]
@@ -30,7 +30,7 @@ impl SigningRight {
     pub(crate) fn check(&self, what: &str) -> Result<(), Failure> {
         let refused = *self.refused.lock();
         match refused {
-            Some(refused) if refused.elapsed() < ASK_AGAIN => Err(self.missing(what)),
+            Some(refused) if refused.elapsed() < RETRY_AFTER => Err(self.missing(what)),
             _ => Ok(()),
         }
     }
@@ -51,6 +51,7 @@ impl SigningRight {
 
     pub(crate) fn missing(&self, what: &str) -> Failure {
         let message = format!("this login cannot sign requests: grant it {}", self.role);
-        Failure::unsigned(what, message)
+        Failure::lost(what, io::ErrorKind::PermissionDenied, message)
+            .with_cause(FailureCause::Unsigned)
     }
 }

@@ -4,7 +4,6 @@
 
 use std::collections::VecDeque;
 use std::fmt;
-use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,10 +12,12 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, stream};
+use roadstead_storage_driver::{ByteStream, StoreError};
+use roadstead_util::Backoff;
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 use tokio::time::Instant;
 
-use roadstead_storage_driver::{ByteStream, StoreError};
+use crate::Failure;
 
 /// The largest piece of a stream.
 const PIECE: usize = 256 << 10;
@@ -38,18 +39,18 @@ const SLOW_BELOW: u128 = 512 << 10;
 /// Early parts of all downloads: 64 MiB. A download that gets none goes on with one connection.
 static EARLY_PARTS: Semaphore = Semaphore::const_new(8);
 /// Broken connections in a row without a byte, before the read fails.
-const BREAKS: u32 = 4;
-/// The pause after a broken connection; doubles with each in a row. The driver retries the request itself as well.
-const PAUSE: Duration = Duration::from_millis(100);
+pub(crate) const BREAKS: u32 = 4;
+/// The pause after a broken connection; doubles with each in a row. The service retries the request itself as well.
+pub(crate) const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::MAX);
 
 /// One version of an object, for requests of its bytes.
 #[async_trait]
-pub trait ObjectVersion: fmt::Debug + Send + Sync + 'static {
+pub(crate) trait ObjectVersion: fmt::Debug + Send + Sync + 'static {
     /// The request, for errors.
     fn what(&self) -> String;
 
     /// Requests a range of this version; another version is an error.
-    async fn request(&self, range: Range<u64>) -> Result<BodyStream, BrokenRead>;
+    async fn request(&self, range: Range<u64>) -> Result<BodyStream, Failure>;
 
     /// The present version, if it has the same bytes: a blob of the same size. Of two concurrent pushes of a layer, the
     /// later one replaces the object.
@@ -57,18 +58,10 @@ pub trait ObjectVersion: fmt::Debug + Send + Sync + 'static {
 }
 
 /// The body of an answer.
-pub type BodyStream = BoxStream<'static, Result<Bytes, BrokenRead>>;
-
-/// Why no more bytes come.
-#[derive(Debug)]
-pub struct BrokenRead {
-    pub error: StoreError,
-    /// This version of the object is gone: another request cannot succeed.
-    pub is_gone: bool,
-}
+pub(crate) type BodyStream = BoxStream<'static, Result<Bytes, Failure>>;
 
 /// The bytes of a range. A broken download is resumed where it broke.
-pub fn download(object: Box<dyn ObjectVersion>, range: Range<u64>) -> ByteStream {
+pub(crate) fn download(object: Box<dyn ObjectVersion>, range: Range<u64>) -> ByteStream {
     PartedDownload::stream(object.into(), range, &EARLY_PARTS)
 }
 
@@ -113,10 +106,10 @@ impl PartedDownload {
         let Some(part) = self.parts.front_mut() else {
             return Ok(None);
         };
-        let asked = Instant::now();
+        let began = Instant::now();
         let piece = part.pieces.recv().await;
-        self.waited += asked.elapsed();
-        let piece = piece.ok_or_else(|| odd(&*self.object, "was cut off").error)??;
+        self.waited += began.elapsed();
+        let piece = piece.ok_or_else(|| invalid(&*self.object, "was cut off").into_error())??;
         part.left -= piece.len() as u64;
         self.taken += piece.len() as u64;
         if part.left == 0 {
@@ -176,25 +169,25 @@ async fn pump(mut object: Arc<dyn ObjectVersion>, range: Range<u64>, pieces: Pie
             },
         };
         breaks = if at == before { breaks + 1 } else { 0 };
-        if broken.is_gone
+        if broken.is_gone()
             && breaks < BREAKS
             && let Some(same) = object.same_blob().await
         {
             object = same;
             continue;
         }
-        if broken.is_gone || breaks == BREAKS {
+        if broken.is_gone() || breaks == BREAKS {
             // The consumer may be gone.
-            drop(pieces.send(Err(broken.error)).await);
+            drop(pieces.send(Err(broken.into_error())).await);
             return;
         }
         tracing::debug!(
             what = object.what(),
             at,
-            error = %broken.error,
+            error = %broken.into_error(),
             "resuming a download after a broken connection"
         );
-        tokio::time::sleep(PAUSE * 2_u32.pow(breaks)).await;
+        tokio::time::sleep(BACKOFF.delay(breaks)).await;
     }
 }
 
@@ -204,12 +197,12 @@ async fn read_on(
     at: &mut u64,
     end: u64,
     pieces: &PieceSender,
-) -> Result<(), BrokenRead> {
+) -> Result<(), Failure> {
     let mut body = object.request(*at..end).await?;
     while let Some(read) = body.next().await {
         let mut read = read?;
         if read.len() as u64 > end - *at {
-            return Err(odd(object, "is longer than asked for"));
+            return Err(invalid(object, "is longer than asked for"));
         }
         while !read.is_empty() {
             let piece = read.split_to(read.len().min(PIECE));
@@ -221,19 +214,13 @@ async fn read_on(
         }
     }
     if *at < end {
-        return Err(odd(object, "ended early"));
+        return Err(invalid(object, "ended early"));
     }
     Ok(())
 }
 
-fn odd(object: &dyn ObjectVersion, message: &str) -> BrokenRead {
-    BrokenRead {
-        error: StoreError::Io {
-            what: object.what(),
-            source: io::Error::new(io::ErrorKind::UnexpectedEof, message),
-        },
-        is_gone: false,
-    }
+fn invalid(object: &dyn ObjectVersion, message: &str) -> Failure {
+    Failure::invalid(&object.what(), message)
 }
 
 #[cfg(test)]

@@ -1,6 +1,33 @@
 //! Object keys: the reference's, and our own beside them.
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use roadstead_storage_driver::StorePath;
+
+/// Characters to escape: all except those that URLs leave alone.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'~');
+
+/// A text as a component of a URL.
+pub fn escaped(text: &str) -> String {
+    utf8_percent_encode(text, ESCAPED).to_string()
+}
+
+/// An object's key as the path of a URL.
+pub fn escaped_path(key: &str) -> String {
+    const IN_PATH: &AsciiSet = &ESCAPED.remove(b'/');
+    utf8_percent_encode(key, IN_PATH).to_string()
+}
+
+/// The directory of staged objects.
+const STAGING: &str = "roadstead/uploads/";
+
+fn is_staging_key(name: &str) -> bool {
+    let is_allowed = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'.');
+    !name.is_empty() && name.len() <= 255 && name.bytes().all(is_allowed)
+}
 
 /// Keys below a root.
 #[derive(Clone, Debug)]
@@ -37,16 +64,26 @@ impl ObjectKeys {
         }
     }
 
-    /// The prefix of staged places.
-    pub fn places(&self) -> String {
-        format!("{}roadstead/uploads/", self.root)
+    /// The prefix of staged objects.
+    pub fn staging_prefix(&self) -> String {
+        format!("{}{STAGING}", self.root)
     }
 
-    /// `None` if the name is not a valid place.
-    pub fn place(&self, place: &str) -> Option<String> {
-        let ours = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'.');
-        let known = !place.is_empty() && place.len() <= 255 && place.bytes().all(ours);
-        known.then(|| format!("{}{place}", self.places()))
+    /// The key of a staged object. `None` if the staging key is not valid.
+    pub fn staged(&self, staging_key: &str) -> Option<String> {
+        is_staging_key(staging_key).then(|| format!("{}{STAGING}{staging_key}", self.root))
+    }
+
+    /// The inverse of [`staged`](Self::staged).
+    pub fn staging_key<'a>(&self, key: &'a str) -> Option<&'a str> {
+        let rest = key.strip_prefix(&self.root)?.strip_prefix(STAGING)?;
+        is_staging_key(rest).then_some(rest)
+    }
+
+    /// The key of an object that tests the store. A new one each time: tests may run every minute, and a bucket may keep
+    /// every version.
+    pub(crate) fn probe(&self, test: &str) -> String {
+        format!("{}roadstead/{test}/{}", self.root, uuid::Uuid::new_v4())
     }
 
     /// The prefix of blobs. The reference's own uploads lie elsewhere.
@@ -58,6 +95,11 @@ impl ObjectKeys {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn keys_are_escaped_for_urls() {
+        assert_eq!(escaped_path("a b/c+d/é.x"), "a%20b/c%2Bd/%C3%A9.x");
+    }
 
     #[test]
     fn keys_match_the_reference() {
@@ -78,14 +120,16 @@ mod tests {
     }
 
     #[test]
-    fn places_lie_beside_the_layout_and_lead_nowhere_else() {
+    fn staged_objects_lie_beside_the_layout_and_lead_nowhere_else() {
         let keys = ObjectKeys::new("r");
         assert_eq!(
-            keys.place("a-1.b").as_deref(),
+            keys.staged("a-1.b").as_deref(),
             Some("r/roadstead/uploads/a-1.b")
         );
-        for place in ["", "a/b", "../x", "a b", "\u{e9}"] {
-            assert_eq!(keys.place(place), None, "{place:?}");
+        let staging_key = keys.staging_key("r/roadstead/uploads/a-1.b");
+        assert_eq!(staging_key, Some("a-1.b"));
+        for invalid in ["", "a/b", "../x", "a b", "\u{e9}"] {
+            assert_eq!(keys.staged(invalid), None, "{invalid:?}");
         }
     }
 }

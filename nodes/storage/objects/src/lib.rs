@@ -1,13 +1,35 @@
-//! Directories and files over the keys of an object store, for its drivers.
+//! The driver for object stores: files as objects of a bucket, under the keys of the reference registry.
+//!
+//! [`ObjectDriver`] is the same for all stores; an [`ObjectService`] sends the requests of one. An upload is written to a staged
+//! object beside the layout ([`stage`]); then the store copies it to the blob's key ([`publish`]).
 
+mod bucket;
+mod connection;
 mod download;
+mod driver;
+mod failure;
+pub mod fence;
 mod keys;
+pub mod list;
 mod locks;
 mod names;
+mod publish;
+pub mod read;
+mod remove;
+pub mod replace;
 mod scan;
+mod service;
+mod stage;
 
-pub use download::{BodyStream, BrokenRead, ObjectVersion, download};
-pub use keys::ObjectKeys;
+pub use bucket::{AT_ONCE, Bucket, ServiceProfile, all_ordered, all_unordered};
+pub use connection::StoreConnection;
+pub use driver::ObjectDriver;
+pub use failure::{Failure, FailureCause, xml_element};
+pub use keys::{ObjectKeys, escaped, escaped_path};
 pub use locks::{ObjectLock, ObjectLocks};
-pub use names::ListedNames;
-pub use scan::ObjectScan;
+pub use read::ObjectBody;
+pub use service::{
+    CONTENT_TYPE, LargeUpload, ListPage, ObjectInfo, ObjectListing, ObjectService, ObjectWrite,
+    Part, PutCondition, SentPart, SignatureValidity, SignedRequest, range_header,
+};
+pub use stage::PartTasks;

@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 /// Locked objects by key, each with a channel that closes when the lock is dropped.
@@ -36,14 +36,14 @@ impl ObjectLocks {
 
     /// Waits until no request writes the object.
     pub async fn wait(&self, key: &str) {
-        let other = self.all().get(key).cloned();
+        let other = self.0.lock().get(key).cloned();
         if let Some(other) = other {
             closed(other).await;
         }
     }
 
     fn try_lock(&self, key: &str) -> Result<ObjectLock, watch::Receiver<()>> {
-        let mut all = self.all();
+        let mut all = self.0.lock();
         if let Some(other) = all.get(key) {
             return Err(other.clone());
         }
@@ -55,10 +55,6 @@ impl ObjectLocks {
             _closes_when_dropped: sender,
         })
     }
-
-    fn all(&self) -> MutexGuard<'_, HashMap<String, watch::Receiver<()>>> {
-        self.0.lock()
-    }
 }
 
 async fn closed(mut other: watch::Receiver<()>) {
@@ -67,7 +63,7 @@ async fn closed(mut other: watch::Receiver<()>) {
 
 impl Drop for ObjectLock {
     fn drop(&mut self) {
-        self.locks.all().remove(&self.key);
+        self.locks.0.lock().remove(&self.key);
     }
 }
 

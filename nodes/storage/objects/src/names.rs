@@ -10,7 +10,7 @@ use roadstead_storage_driver::DirectoryEntry;
 
 /// Names after a certain one, collected from pages of keys.
 #[derive(Debug)]
-pub struct ListedNames<'a> {
+pub(crate) struct ListedNames<'a> {
     prefix: &'a str,
     after: Option<&'a str>,
     /// Whether each is a directory.
@@ -21,7 +21,7 @@ pub struct ListedNames<'a> {
 
 impl<'a> ListedNames<'a> {
     /// `prefix` is the directory's, with its final slash.
-    pub fn new(prefix: &'a str, after: Option<&'a str>) -> Self {
+    pub(crate) fn new(prefix: &'a str, after: Option<&'a str>) -> Self {
         Self {
             prefix,
             after,
@@ -31,7 +31,7 @@ impl<'a> ListedNames<'a> {
     }
 
     /// Adds a page: keys of files, and keys of directories with their final slash.
-    pub fn add<'k>(
+    pub(crate) fn add<'k>(
         &mut self,
         files: impl Iterator<Item = &'k str>,
         directories: impl Iterator<Item = &'k str>,
@@ -54,16 +54,12 @@ impl<'a> ListedNames<'a> {
         last.trim_end_matches('/').clone_into(&mut self.last);
     }
 
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.seen.len()
     }
 
-    pub fn is_empty(&self) -> bool {
-        self.seen.is_empty()
-    }
-
     /// Directories that the pages so far may have missed.
-    pub fn missed(&self) -> Vec<String> {
+    pub(crate) fn missed(&self) -> Vec<String> {
         let cuts = self.last.match_indices(['-', '.']);
         let names = cuts.filter_map(|(at, _)| self.last.get(..at));
         let unseen = |name: &&str| {
@@ -75,12 +71,12 @@ impl<'a> ListedNames<'a> {
     }
 
     /// Adds missed directories that exist.
-    pub fn add_directories(&mut self, names: Vec<String>) {
-        self.seen.extend(names.into_iter().map(|name| (name, true)));
+    pub(crate) fn add_directories(&mut self, names: impl Iterator<Item = String>) {
+        self.seen.extend(names.map(|name| (name, true)));
     }
 
     /// The first names.
-    pub fn entries(self, limit: usize) -> Vec<DirectoryEntry> {
+    pub(crate) fn entries(self, limit: usize) -> Vec<DirectoryEntry> {
         let entry = |(name, is_directory)| DirectoryEntry { name, is_directory };
         self.seen.into_iter().take(limit).map(entry).collect()
     }

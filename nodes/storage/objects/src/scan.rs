@@ -2,17 +2,45 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use futures::{StreamExt as _, stream};
-
+use md5::{Digest as _, Md5};
 use roadstead_storage_driver::{ScanContent, ScannedEntry, ScannedFile, StoreError, StorePath};
+
+use crate::list::ListPages;
+use crate::{AT_ONCE, Failure, ObjectInfo, ObjectService, read};
 
 /// Files read at a time, of one directory.
 const READ_AT_ONCE: usize = 1024;
 
-/// The result of [`BulkReads::scan`](roadstead_storage_driver::BulkReads::scan), collected from all keys below a directory.
-#[derive(Debug)]
-pub struct ObjectScan<'a> {
+/// The same file in all directories, as [`BulkReads::scan`](roadstead_storage_driver::BulkReads::scan) returns it.
+pub(crate) async fn scan(
+    service: &dyn ObjectService,
+    directory: &StorePath,
+    file: &str,
+    read: ScanContent<'_>,
+) -> Result<Vec<ScannedEntry>, StoreError> {
+    let mut scan = ObjectScan {
+        directory,
+        file,
+        read,
+        leaves: Vec::new(),
+        at: BTreeMap::new(),
+        unread: Vec::new(),
+    };
+    let prefix = service.bucket().keys.directory(directory);
+    let mut pages = ListPages::below(service, prefix.clone());
+    while let Some(page) = pages.next_page().await.map_err(Failure::into_error)? {
+        for object in &page.objects {
+            if let Some(rest) = object.key.strip_prefix(&prefix) {
+                scan.add(rest, object);
+            }
+        }
+    }
+    scan.finish(service).await
+}
+
+/// The result of a scan, collected from all keys below a directory.
+struct ObjectScan<'a> {
     directory: &'a StorePath,
     file: &'a str,
     read: ScanContent<'a>,
@@ -30,20 +58,9 @@ struct UnreadFile {
     limit: usize,
 }
 
-impl<'a> ObjectScan<'a> {
-    pub fn new(directory: &'a StorePath, file: &'a str, read: ScanContent<'a>) -> Self {
-        Self {
-            directory,
-            file,
-            read,
-            leaves: Vec::new(),
-            at: BTreeMap::new(),
-            unread: Vec::new(),
-        }
-    }
-
-    /// Adds an object by its key below the directory. `holds` tells whether the store's checksum is that of a content.
-    pub fn add(&mut self, rest: &str, mut found: ScannedFile, holds: impl FnOnce(&[u8]) -> bool) {
+impl ObjectScan<'_> {
+    /// Adds an object by its key below the directory.
+    fn add(&mut self, rest: &str, object: &ObjectInfo) {
         let (name, inner) = match rest.split_once('/') {
             None => (rest, None),
             Some((name, inner)) => (name, Some(inner)),
@@ -65,6 +82,11 @@ impl<'a> ObjectScan<'a> {
         if inner != Some(self.file) {
             return;
         }
+        let mut found = ScannedFile {
+            size: object.size,
+            modified: object.modified,
+            content: None,
+        };
         let limit = match self.read {
             ScanContent::Nothing => None,
             ScanContent::All(limit) | ScanContent::Unless(limit, _) => Some(limit),
@@ -72,7 +94,9 @@ impl<'a> ObjectScan<'a> {
         if let ScanContent::Unless(_, guess) = self.read
             && let Some(guess) = guess(name)
             && guess.len() as u64 == found.size
-            && holds(&guess)
+            && object
+                .md5
+                .is_some_and(|md5| md5[..] == Md5::digest(&guess)[..])
         {
             found.content = Some(guess);
         } else if let Some(limit) = limit.filter(|limit| found.size <= *limit as u64)
@@ -83,25 +107,18 @@ impl<'a> ObjectScan<'a> {
         self.leaves[at].file = Some(found);
     }
 
-    /// Reads the remaining files, so many at a time.
-    pub async fn finish<F>(
-        self,
-        at_once: usize,
-        read: impl Fn(StorePath, usize) -> F,
-    ) -> Result<Vec<ScannedEntry>, StoreError>
-    where
-        F: Future<Output = Result<Bytes, StoreError>>,
-    {
+    /// Reads the remaining files.
+    async fn finish(self, service: &dyn ObjectService) -> Result<Vec<ScannedEntry>, StoreError> {
         let Self {
             mut leaves, unread, ..
         } = self;
         for some in unread.chunks(READ_AT_ONCE) {
             let reads = some.iter().map(|one| {
-                let reading = read(one.path.clone(), one.limit);
+                let reading = read::whole(service, &one.path, one.limit);
                 async { (one.at, reading.await) }
             });
             let reads: Vec<_> = reads.collect();
-            let mut reads = stream::iter(reads).buffer_unordered(at_once);
+            let mut reads = stream::iter(reads).buffer_unordered(AT_ONCE);
             while let Some((at, content)) = reads.next().await {
                 match content {
                     Ok(content) => {

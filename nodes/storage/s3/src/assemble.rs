@@ -6,35 +6,37 @@
 //! continue it: it recognizes one by a first part that is missing or has another length.
 //!
 //! Two requests can work on one upload: they send the same parts. If that changes a part's entity tag, or one of them ends
-//! the upload, the other notices, and looks again. No request aborts an upload here, not even its own: another one may be
+//! the upload, the other notices, and searches again. No request aborts an upload here, not even its own: another one may be
 //! about to complete it, and some stores (Ceph, `SeaweedFS`) lose an object whose upload is aborted in that moment. The
 //! periodic sweep removes the rest.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
+use roadstead_objects::{
+    Failure, LargeUpload, ObjectInfo, ObjectService as _, PartTasks, SentPart,
+};
 use roadstead_storage_driver::PublishAttempt;
 
-use crate::failure::S3Failure;
-use crate::multipart::{Multipart, UploadHandle, completed};
-use crate::part_copy;
+use crate::failure::is_ended_upload;
 use crate::plan::{PlannedPart, part_size, plan};
-use crate::publish::{CopySource, joined};
-use crate::store::Bucket;
-use crate::unfinished::{self, UploadedPart};
+use crate::publish::read_spans;
+use crate::service::S3Service;
+use crate::{multipart, part_copy, unfinished};
 
 /// The most attempts of one request.
 const ROUNDS: u32 = 4;
 /// How many uploads to one key are checked, latest first.
-const LOOKED_AT: usize = 4;
+const CANDIDATES: usize = 4;
 /// A retry copies only this share of the parts at a time, or `FEW`: fewer copies are lost if it fails again.
 const SHARE: usize = 8;
 const FEW: usize = 4;
 
-/// A blob to assemble from staged places.
+/// A blob to assemble from staged objects.
 pub(crate) struct BlobAssembly<'a> {
-    store: &'a Arc<Bucket>,
-    sources: &'a Arc<[CopySource]>,
+    store: &'a Arc<S3Service>,
+    sources: Arc<[ObjectInfo]>,
     key: &'a str,
     parts: Vec<PlannedPart>,
     total: u64,
@@ -42,173 +44,156 @@ pub(crate) struct BlobAssembly<'a> {
 
 /// An unfinished upload with the same part size.
 struct UnfinishedUpload {
-    id: String,
-    /// Entity tags.
-    parts: BTreeMap<i32, String>,
+    upload: LargeUpload,
+    parts: Vec<SentPart>,
 }
 
 impl<'a> BlobAssembly<'a> {
-    pub(crate) fn of(store: &'a Arc<Bucket>, sources: &'a Arc<[CopySource]>, key: &'a str) -> Self {
-        let lengths: Vec<u64> = sources.iter().map(|(_, head)| head.size).collect();
+    pub(crate) fn of(store: &'a Arc<S3Service>, sources: &[ObjectInfo], key: &'a str) -> Self {
+        let lengths: Vec<u64> = sources.iter().map(|source| source.size).collect();
         let size = part_size(&lengths, store.parts.copy_chunk, store.parts.chunk);
         Self {
             store,
-            sources,
+            sources: sources.into(),
             key,
             parts: plan(&lengths, size),
             total: lengths.iter().sum(),
         }
     }
 
-    pub(crate) async fn attempt(self, attempt: PublishAttempt) -> Result<(), S3Failure> {
-        let mut looks = attempt == PublishAttempt::Again;
+    pub(crate) async fn attempt(self, attempt: PublishAttempt) -> Result<(), Failure> {
+        let mut is_retry = attempt == PublishAttempt::Again;
         let mut failed = Vec::new();
         for round in 1.. {
-            let begun = if looks {
-                self.begun(&failed).await
+            let unfinished = if is_retry {
+                self.find_unfinished(&failed).await
             } else {
                 None
             };
-            let was_begun = begun.is_some();
-            let mut multipart = self.multipart(begun, looks).await?;
-            let failure = match self.fill(&mut multipart).await {
-                Ok(()) => return Ok(()),
-                Err(failure) => failure,
+            let is_continued = unfinished.is_some();
+            let (upload, parts) = match unfinished {
+                Some(UnfinishedUpload { upload, parts }) => (upload, parts),
+                None => (self.store.begin_large(self.key).await?, Vec::new()),
             };
-            let lacks_sources = failure.is_absent() || failure.is_changed();
+            let Err(failure) = self.fill(&upload, parts, is_retry).await else {
+                return Ok(());
+            };
+            let lacks_sources = failure.is_gone();
+            // Another request continued the same upload: it ended it, or sent a part again.
+            let is_overtaken = is_ended_upload(&failure) || failure.code == "InvalidPart";
             // A damaged target has the right length, too.
-            let may_be_there =
-                attempt != PublishAttempt::Replace && (lacks_sources || failure.is_overtaken());
-            if may_be_there && self.is_there().await {
+            let may_exist = attempt != PublishAttempt::Replace && (lacks_sources || is_overtaken);
+            if may_exist && self.exists().await {
                 return Ok(());
             }
             // An upload that cannot be completed must not be continued forever.
-            let may_be_its_fault = was_begun && failure.status().is_some() && !lacks_sources;
-            if round == ROUNDS || !(failure.is_overtaken() || may_be_its_fault) {
+            let may_be_broken = is_continued && failure.status.is_some() && !lacks_sources;
+            if round == ROUNDS || !(is_overtaken || may_be_broken) {
                 return Err(failure);
             }
-            if was_begun {
-                failed.push(multipart.id().to_owned());
+            if is_continued {
+                failed.push(upload.id);
             }
-            looks = round + 1 < ROUNDS;
+            is_retry = round + 1 < ROUNDS;
         }
         Ok(())
     }
 
-    async fn is_there(&self) -> bool {
-        let head = self.store.head(self.key).await;
-        head.is_ok_and(|head| head.size == self.total)
+    async fn exists(&self) -> bool {
+        let target = self.store.head(self.key).await;
+        target.is_ok_and(|target| target.size == self.total)
     }
 
-    async fn multipart(
+    /// Copies the parts that the upload lacks, and completes it.
+    async fn fill(
         &self,
-        begun: Option<UnfinishedUpload>,
-        is_later: bool,
-    ) -> Result<Multipart, S3Failure> {
+        upload: &LargeUpload,
+        mut parts: Vec<SentPart>,
+        is_retry: bool,
+    ) -> Result<(), Failure> {
         let widest = self.store.parts.copy_concurrency;
         let narrow = (self.parts.len() / SHARE).max(FEW).min(widest);
-        let window = if is_later { narrow } else { widest };
-        let mut multipart = match begun {
-            None => Multipart::create(self.store, self.key, window).await?,
-            Some(UnfinishedUpload { id, parts }) => {
-                let (there, all) = (parts.len(), self.parts.len());
-                tracing::info!(
-                    parts = there,
-                    of = all,
-                    "continuing an interrupted publication of a blob"
-                );
-                let upload = UploadHandle {
-                    store: Arc::clone(self.store),
-                    key: self.key.to_owned(),
-                    id,
-                };
-                let parts = parts.into_iter();
-                let parts = parts.map(|(number, etag)| completed(number, Some(etag)));
-                Multipart::of(upload, parts.collect(), window)
-            }
-        };
-        multipart.stays();
-        Ok(multipart)
-    }
-
-    /// Copies the missing parts, and completes the upload.
-    async fn fill(&self, multipart: &mut Multipart) -> Result<(), S3Failure> {
+        let window = if is_retry { narrow } else { widest };
         let longest = self.parts.first().map_or(0, length);
-        for part in &self.parts {
-            if multipart.skips() {
+        let existing: BTreeSet<u32> = parts.iter().map(|part| part.index).collect();
+        let mut tasks = PartTasks::default();
+        for (index, spans) in (0..).zip(&self.parts) {
+            if existing.contains(&index) {
                 continue;
             }
-            if let [span] = part.as_slice() {
-                let (source, range) = (self.sources[span.source].clone(), span.range.clone());
-                multipart
-                    .begin(|upload, number| upload.take(number, source, range))
-                    .await?;
+            let (store, upload) = (Arc::clone(self.store), upload.clone());
+            let (sources, spans) = (Arc::clone(&self.sources), spans.clone());
+            if let [span] = spans.as_slice() {
+                let (source, range) = (sources[span.source].clone(), span.range.clone());
+                let copy =
+                    async move { part_copy::take(&store, &upload, index, &source, range).await };
+                tasks.spawn(window, Box::pin(copy)).await?;
                 continue;
             }
-            let room = self.store.room(longest).await?;
-            let (used, part) = (Arc::clone(self.sources), part.clone());
-            multipart
-                .begin(|upload, number| async move {
-                    let content = joined(&upload.store, &used, part).await?;
-                    upload.send(number, content, room).await
-                })
-                .await?;
+            let memory = store.bucket.reserve_memory(longest).await;
+            let join = async move {
+                let content = read_spans(&store, &sources, spans).await?;
+                let sent = multipart::send(&store, &upload, index, content).await;
+                drop(memory);
+                sent
+            };
+            tasks.spawn(window, Box::pin(join)).await?;
         }
-        multipart.landed().await?;
+        parts.extend(tasks.finish().await?);
         // Another process may have copied parts without the condition, too.
-        if self.store.copies_blindly() || !multipart.is_ours() {
-            part_copy::check(self.store, self.sources).await?;
+        if self.store.copies_unconditionally.load(Ordering::Relaxed) || !existing.is_empty() {
+            part_copy::check(self.store, &self.sources).await?;
         }
-        multipart.complete(self.total).await.map(drop)
+        let completed = multipart::complete(self.store, upload, parts, self.total);
+        completed.await.map(drop)
     }
 
     /// The unfinished upload with most parts. `None` if uploads cannot be listed.
-    async fn begun(&self, failed: &[String]) -> Option<UnfinishedUpload> {
-        match self.find(failed).await {
-            Ok(begun) => begun,
-            Err(failure) => {
-                let error = failure.other();
-                tracing::warn!(%error, "could not list unfinished uploads; the publication of a blob begins again");
-                None
-            }
-        }
+    async fn find_unfinished(&self, failed: &[String]) -> Option<UnfinishedUpload> {
+        let found = self.fullest(failed).await.unwrap_or_else(|failure| {
+            let error = failure.into_error();
+            tracing::warn!(%error, "could not list unfinished uploads; the publication of a blob begins again");
+            None
+        })?;
+        tracing::info!(
+            parts = found.parts.len(),
+            of = self.parts.len(),
+            "continuing an interrupted publication of a blob"
+        );
+        Some(found)
     }
 
-    async fn find(&self, failed: &[String]) -> Result<Option<UnfinishedUpload>, S3Failure> {
-        let ids = unfinished::uploads_to(self.store, self.key)
-            .await?
-            .into_iter();
-        let mut most: Option<UnfinishedUpload> = None;
-        for id in ids.filter(|id| !failed.contains(id)).take(LOOKED_AT) {
-            let parts = match unfinished::parts(self.store, self.key, &id).await {
-                Ok(parts) => self.ours(parts),
-                Err(failure) if failure.is_ended_upload() => continue,
-                Err(failure) => return Err(failure),
+    async fn fullest(&self, failed: &[String]) -> Result<Option<UnfinishedUpload>, Failure> {
+        let mut uploads = unfinished::uploads_to(self.store, self.key).await?;
+        uploads.retain(|upload| !failed.contains(&upload.id));
+        let mut fullest: Option<UnfinishedUpload> = None;
+        for upload in uploads.into_iter().take(CANDIDATES) {
+            let parts = match unfinished::parts(self.store, &upload).await {
+                Err(failure) if is_ended_upload(&failure) => continue,
+                parts => self.usable(parts?),
             };
-            let has_more = |parts: &BTreeMap<i32, String>| {
-                most.as_ref()
-                    .is_none_or(|most| most.parts.len() < parts.len())
-            };
-            if let Some(parts) = parts.filter(has_more) {
-                most = Some(UnfinishedUpload { id, parts });
+            let most = fullest.as_ref().map_or(0, |fullest| fullest.parts.len());
+            if let Some(parts) = parts.filter(|parts| parts.len() > most) {
+                fullest = Some(UnfinishedUpload { upload, parts });
             }
         }
-        Ok(most)
+        Ok(fullest)
     }
 
     /// The parts of an upload, if it has the same part size.
-    fn ours(&self, there: Vec<UploadedPart>) -> Option<BTreeMap<i32, String>> {
+    fn usable(&self, listed: Vec<(SentPart, u64)>) -> Option<Vec<SentPart>> {
         let mut parts = BTreeMap::new();
-        for UploadedPart { number, size, etag } in there {
-            let at = usize::try_from(number - 1).ok()?;
-            if self.parts.get(at).map(length) != Some(size) {
+        for (part, size) in listed {
+            if self.parts.get(part.index as usize).map(length) != Some(size) {
                 return None;
             }
-            if let Some(etag) = etag {
-                parts.insert(number, etag);
+            if part.tag.is_some() {
+                parts.insert(part.index, part);
             }
         }
-        parts.contains_key(&1).then_some(parts)
+        parts
+            .contains_key(&0)
+            .then(|| parts.into_values().collect())
     }
 }
 

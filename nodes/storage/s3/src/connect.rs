@@ -1,6 +1,7 @@
 //! Creates the clients of the store from its settings.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use aws_config::{BehaviorVersion, Region};
@@ -13,10 +14,12 @@ use aws_sdk_s3::config::{
 use http::HeaderValue;
 use roadstead_config::S3Settings;
 use roadstead_http_client::{NoSystemCertificates, TlsTrust};
+use roadstead_objects::{ObjectDriver, StoreConnection};
 use roadstead_pem::FileError;
 
 use crate::credentials::Trimmed;
 use crate::http::Http;
+use crate::service::S3Service;
 
 /// Attempts for one request. With [`BACKOFF`], the delay before the last attempt is about four seconds.
 const ATTEMPTS: u32 = 6;
@@ -29,13 +32,12 @@ const QUICK_TOTAL: Duration = Duration::from_secs(20);
 /// The largest size in bytes of a small request: it is sent in time even at [`BULK_RATE`].
 const SMALL: u64 = 1 << 20;
 /// The timeout for requests that make the store move data: a copy, or the completion of a multipart upload.
-const PATIENT: Duration = Duration::from_mins(10);
+const COPYING: Duration = Duration::from_mins(10);
 /// The timeout for sending a part: this time, plus the time that the part takes at [`BULK_RATE`] (bytes per second).
 const BULK: Duration = Duration::from_mins(1);
 const BULK_RATE: u64 = 256 << 10;
-
-/// The default `User-Agent`, without `storage.s3.useragent`.
-const USER_AGENT: &str = concat!("roadstead/", env!("CARGO_PKG_VERSION"));
+/// Shorter than the idle timeout of Amazon S3.
+const IDLE: Duration = Duration::from_secs(15);
 
 /// Errors that prevent the start of the driver.
 #[derive(Debug, thiserror::Error)]
@@ -51,20 +53,33 @@ pub enum S3ConnectError {
     UserAgent,
 }
 
+/// The driver for a bucket of S3, or of a compatible store. Sends no request to the bucket; without configured keys, it
+/// searches for credentials. `ca_bundle` is a PEM file of the authorities that may have signed the store's certificate; by
+/// default, the machine's are trusted.
+pub async fn connect(
+    settings: &S3Settings,
+    ca_bundle: Option<&Path>,
+) -> Result<ObjectDriver, S3ConnectError> {
+    let clients = Clients::new(settings, ca_bundle).await?;
+    Ok(ObjectDriver::new(Arc::new(S3Service::new(
+        clients, settings,
+    ))))
+}
+
 /// Clients of the same store, with different timeouts.
 #[derive(Clone, Debug)]
 pub(crate) struct Clients {
     pub(crate) quick: Client,
     pub(crate) bulk: Client,
-    pub(crate) patient: Client,
+    pub(crate) copying: Client,
     /// Signs URLs for clients; sends nothing.
     pub(crate) signer: Client,
-    pub(crate) http: Http,
+    pub(crate) connection: StoreConnection,
 }
 
 impl Clients {
     /// The client for a request that sends this many bytes.
-    pub(crate) fn carrying(&self, bytes: usize) -> &Client {
+    pub(crate) fn for_sending(&self, bytes: usize) -> &Client {
         if bytes as u64 <= SMALL {
             &self.quick
         } else {
@@ -73,26 +88,24 @@ impl Clients {
     }
 
     /// The client for a request that makes the store move this many bytes.
-    pub(crate) fn moving(&self, bytes: u64) -> &Client {
+    pub(crate) fn for_copying(&self, bytes: u64) -> &Client {
         if bytes <= SMALL {
             &self.quick
         } else {
-            &self.patient
+            &self.copying
         }
     }
 
-    pub(crate) async fn new(
-        settings: &S3Settings,
-        ca_bundle: Option<&Path>,
-    ) -> Result<Self, S3ConnectError> {
+    async fn new(settings: &S3Settings, ca_bundle: Option<&Path>) -> Result<Self, S3ConnectError> {
         let secure = !settings
             .endpoint
             .as_deref()
             .is_some_and(|url| url.starts_with("http://"));
-        let agent = HeaderValue::from_str(settings.user_agent.as_deref().unwrap_or(USER_AGENT));
+        let agent = settings.user_agent.as_deref().map(HeaderValue::from_str);
+        let agent = agent.transpose();
         let agent = agent.map_err(|_invalid| S3ConnectError::UserAgent)?;
-        let http = Http::new(trust(secure, settings, ca_bundle)?, agent);
-        let config = config(settings, &http).await;
+        let connection = StoreConnection::new(trust(secure, settings, ca_bundle)?, agent, IDLE);
+        let config = config(settings, &connection).await;
         let client = |attempt, total| {
             let mut timeouts = TimeoutConfig::builder().operation_attempt_timeout(attempt);
             timeouts.set_operation_timeout(total);
@@ -108,14 +121,14 @@ impl Clients {
                 BULK + Duration::from_secs(settings.parts.chunk / BULK_RATE),
                 None,
             ),
-            patient: client(PATIENT, None),
+            copying: client(COPYING, None),
             signer: Client::from_conf(signer.build()),
-            http,
+            connection,
         })
     }
 }
 
-async fn config(settings: &S3Settings, http: &Http) -> Builder {
+async fn config(settings: &S3Settings, connection: &StoreConnection) -> Builder {
     let region = settings.region.clone();
     let region = Region::new(region.unwrap_or_else(|| "us-east-1".to_owned()));
     let mut config = if let Some(keys) = &settings.credentials {
@@ -133,7 +146,7 @@ async fn config(settings: &S3Settings, http: &Http) -> Builder {
     } else {
         let found = aws_config::defaults(BehaviorVersion::latest())
             .region(region)
-            .http_client(http.for_credentials().shared());
+            .http_client(Http::new(connection.for_credentials()));
         let found = found.load().await;
         let config = Builder::from(&found);
         match found.credentials_provider() {
@@ -150,7 +163,7 @@ async fn config(settings: &S3Settings, http: &Http) -> Builder {
         // The connection pool itself closes broken connections.
         .with_reconnect_mode(ReconnectMode::ReuseAllConnections);
     config
-        .http_client(http.shared())
+        .http_client(Http::new(connection.clone()))
         .retry_config(retries)
         .force_path_style(settings.force_path_style)
         .use_dual_stack(settings.variants.dual_stack)
@@ -159,7 +172,7 @@ async fn config(settings: &S3Settings, http: &Http) -> Builder {
         // Stores other than Amazon S3 refuse checksums that they do not support.
         .request_checksum_calculation(RequestChecksumCalculation::WhenRequired)
         .response_checksum_validation(ResponseChecksumValidation::WhenRequired)
-        // `read.rs` detects stalled downloads, and resumes them.
+        // The driver detects stalled downloads, and resumes them.
         .stalled_stream_protection(
             StalledStreamProtectionConfig::enabled()
                 .download_enabled(false)

@@ -1,7 +1,6 @@
-//! The `s3` driver: files as objects of a bucket, under the keys of the reference registry.
+//! The `s3` driver: S3 and compatible stores as a service of [`roadstead_objects`].
 //!
-//! A crate of its own, so that other crates compile without Amazon's SDK. An upload is written to objects beside the layout
-//! ([`stage`]); then the store copies them to their place ([`publish`]).
+//! A crate of its own, so that other crates compile without Amazon's SDK.
 
 mod assemble;
 mod checksum;
@@ -9,26 +8,18 @@ mod completion;
 mod connect;
 mod credentials;
 mod discards;
-mod driver;
 mod failure;
 mod fence;
 mod http;
-mod keys;
-mod list;
 mod multipart;
+mod objects;
 mod part_copy;
 mod plan;
-mod presign;
 mod probe;
 mod publish;
-mod read;
 mod remove;
-mod replace;
-mod scan;
-mod stage;
-mod store;
+mod service;
 mod unfinished;
 
-pub use connect::S3ConnectError;
-pub use driver::S3Driver;
-pub use probe::ProbeError;
+pub use connect::{S3ConnectError, connect};
+pub use probe::{ProbeError, probe};

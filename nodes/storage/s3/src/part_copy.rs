@@ -4,92 +4,84 @@
 //! below 3 KiB, Cloudflare R2 ignores conditions on the source, and others do not copy parts at all.
 
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use aws_sdk_s3::types::CompletedPart;
+use roadstead_objects::{
+    Failure, LargeUpload, ObjectInfo, ObjectService as _, SentPart, range_header, read,
+};
 
-use crate::failure::S3Failure;
-use crate::keys;
-use crate::multipart::{UploadHandle, completed};
+use crate::failure::{describe, failed};
+use crate::multipart::{self, part_number};
+use crate::objects::etag;
 use crate::plan::LEAST_PART;
-use crate::publish::CopySource;
-use crate::read;
-use crate::store::Bucket;
+use crate::publish::copy_source;
+use crate::service::S3Service;
 
 const COPY: &str = "UploadPartCopy";
 /// Smaller parts are uploaded right away, without risking a refusal. Only the last part of an object is so small.
 const SMALL: u64 = 64 << 10;
 
-impl UploadHandle {
-    /// Makes a range of a source a part, on condition that the source has not changed. Where the store copies without that
-    /// condition, [`check`] has to follow.
-    pub(crate) async fn take(
-        self: Arc<Self>,
-        number: i32,
-        source: CopySource,
-        range: Range<u64>,
-    ) -> Result<CompletedPart, S3Failure> {
-        if source.1.size <= LEAST_PART || range.end - range.start < SMALL {
-            return self.carry(number, &source, range).await;
-        }
-        if !self.store.copies_blindly() {
-            match self.copy(number, &source, &range, true).await {
-                Err(failure) if failure.is_refused() => {}
+/// Makes a range of a source a part, on condition that the source has not changed. Where the store copies without that
+/// condition, [`check`] has to follow.
+pub(crate) async fn take(
+    store: &S3Service,
+    upload: &LargeUpload,
+    index: u32,
+    source: &ObjectInfo,
+    range: Range<u64>,
+) -> Result<SentPart, Failure> {
+    let length = range.end - range.start;
+    if source.size > LEAST_PART && length >= SMALL {
+        let unconditionally = &store.copies_unconditionally;
+        if !unconditionally.load(Ordering::Relaxed) {
+            match copy(store, upload, index, source, &range, etag(&source.version)).await {
+                Err(failure) if failure.is_unsupported() => {}
                 copied => return copied,
             }
         }
-        match self.copy(number, &source, &range, false).await {
-            Err(failure) if failure.is_refused() => self.carry(number, &source, range).await,
-            copied => {
-                if copied.is_ok() {
-                    self.store.copy_blindly();
-                }
-                copied
-            }
+        match copy(store, upload, index, source, &range, None).await {
+            Err(failure) if failure.is_unsupported() => {}
+            copied => return copied.inspect(|_| unconditionally.store(true, Ordering::Relaxed)),
         }
     }
-
-    async fn copy(
-        &self,
-        number: i32,
-        (from, head): &CopySource,
-        range: &Range<u64>,
-        is_checked: bool,
-    ) -> Result<CompletedPart, S3Failure> {
-        let Self { store, key, id } = self;
-        let part = store.clients.patient.upload_part_copy();
-        let part = part.bucket(&store.name).key(key).upload_id(id);
-        let part = part.copy_source(keys::source(&store.name, from));
-        let etag = head.etag.clone().filter(|_| is_checked);
-        let part = part.set_copy_source_if_match(etag);
-        let part = part.copy_source_range(format!("bytes={}-{}", range.start, range.end - 1));
-        let copied = part.part_number(number).send().await;
-        let copied = copied.map_err(|error| S3Failure::of(COPY, from, &error))?;
-        let etag = copied.copy_part_result.and_then(|result| result.e_tag);
-        Ok(completed(number, etag))
-    }
-
-    /// Reads the range, and uploads it.
-    async fn carry(
-        self: Arc<Self>,
-        number: i32,
-        (from, head): &CopySource,
-        range: Range<u64>,
-    ) -> Result<CompletedPart, S3Failure> {
-        let room = self.store.room(range.end - range.start).await?;
-        let content = read::part(&self.store, from, head, range).await?;
-        self.send(number, content, room).await
-    }
+    let _memory = store.bucket.reserve_memory(length).await;
+    let content = read::range(store, source, range).await?;
+    multipart::send(store, upload, index, content).await
 }
 
-/// Checks that the sources still have the entity tags they had before the copies. A place is written once, so equal tags
-/// prove that the copies are right.
-pub(crate) async fn check(store: &Bucket, sources: &[CopySource]) -> Result<(), S3Failure> {
-    for (key, known) in sources {
-        let head = store.head(key).await?;
-        let is_same = known.etag.is_none() || head.etag == known.etag;
-        if !is_same || head.size != known.size {
-            return Err(S3Failure::changed(COPY, key));
+async fn copy(
+    store: &S3Service,
+    LargeUpload { key, id }: &LargeUpload,
+    index: u32,
+    source: &ObjectInfo,
+    range: &Range<u64>,
+    if_match: Option<String>,
+) -> Result<SentPart, Failure> {
+    let part = store.clients.copying.upload_part_copy();
+    let part = part.bucket(&store.name).key(key).upload_id(id);
+    let part = part.copy_source(copy_source(store, source));
+    let part = part.set_copy_source_if_match(if_match);
+    let part = part.copy_source_range(range_header(range));
+    let copied = part.part_number(part_number(index)).send().await;
+    let copied = copied.map_err(|error| failed(COPY, &source.key, &error))?;
+    let tag = copied.copy_part_result.and_then(|result| result.e_tag);
+    Ok(SentPart { index, tag })
+}
+
+/// Checks that the sources still have the entity tags they had before the copies. A staged object is written once, so equal
+/// tags prove that the copies are right.
+pub(crate) async fn check(store: &S3Service, sources: &[ObjectInfo]) -> Result<(), Failure> {
+    for known in sources {
+        let now = store.head(&known.key).await?;
+        let is_same = known.version.is_empty() || now.version == known.version;
+        if !is_same || now.size != known.size {
+            let what = describe(COPY, &known.key);
+            return Err(Failure::refused(
+                &what,
+                412,
+                "",
+                "the source changed meanwhile",
+            ));
         }
     }
     Ok(())

@@ -1,38 +1,30 @@
 //! Checks the bucket at the start, and explains failures by setting.
 
-use crate::failure::S3Failure;
-use crate::list::S3Listing;
-use crate::store::Bucket;
+use roadstead_objects::{Failure, ObjectDriver, list};
+use roadstead_storage_driver::StorePath;
 
 /// Why the bucket cannot be used.
 #[derive(Debug, thiserror::Error)]
-#[error("storage.s3.{setting}: {reason} ({said})")]
+#[error("storage.s3.{setting}: {reason} ({details})")]
 pub struct ProbeError {
     /// The setting that is most likely wrong.
     setting: &'static str,
     reason: String,
     /// The error of the store, or of the connection.
-    said: String,
+    details: String,
 }
 
-/// Lists the bucket: the answer to a HEAD has no body, and so no reason.
-pub(crate) async fn probe(store: &Bucket) -> Result<(), ProbeError> {
-    let listing = S3Listing {
-        prefix: store
-            .keys
-            .directory(&roadstead_storage_driver::StorePath::root()),
-        page: 1,
-        ..S3Listing::default()
-    };
-    let listed = listing.page(store, None).await;
+/// Lists the driver's bucket, which has this name. An error names the setting that is most likely wrong.
+pub async fn probe(driver: &ObjectDriver, bucket: &str) -> Result<(), ProbeError> {
+    let root = driver.service().bucket().keys.directory(&StorePath::root());
+    let listed = list::first_key(driver.service(), &root).await;
     listed
         .map(drop)
-        .map_err(|failure| explained(store, failure))
+        .map_err(|failure| explained(bucket, failure))
 }
 
-fn explained(store: &Bucket, failure: S3Failure) -> ProbeError {
-    let bucket = &store.name;
-    let (setting, reason) = match (failure.code(), failure.status()) {
+fn explained(bucket: &str, failure: Failure) -> ProbeError {
+    let (setting, reason) = match (failure.code.as_str(), failure.status) {
         ("NoSuchBucket" | "InvalidBucketName", _) => (
             "bucket",
             format!("there is no bucket {bucket} in this region"),
@@ -72,7 +64,7 @@ fn explained(store: &Bucket, failure: S3Failure) -> ProbeError {
     ProbeError {
         setting,
         reason,
-        said: failure.other().to_string(),
+        details: failure.into_error().to_string(),
     }
 }
 
@@ -113,8 +105,10 @@ const CAUSES: [(&str, &str, &str); 6] = [
     ),
 ];
 
-fn unanswered(failure: &S3Failure) -> (&'static str, String) {
-    let known = CAUSES.iter().find(|(word, ..)| failure.mentions(word));
+fn unanswered(failure: &Failure) -> (&'static str, String) {
+    let known = CAUSES
+        .iter()
+        .find(|(word, ..)| failure.message.contains(word));
     let (setting, reason) = known.map_or(
         ("regionendpoint", "the store cannot be reached"),
         |(_, setting, reason)| (*setting, *reason),

@@ -5,11 +5,11 @@ use std::fmt;
 use std::sync::Arc;
 
 use anyhow::Result;
-use roadstead_clouds::CloudDriver;
+use roadstead_clouds::{connect_azure, connect_gcs, require_fences};
 use roadstead_config::{
     DriverKind, aws_ca_bundle, azure_variables, google_variables, without_password,
 };
-use roadstead_s3::S3Driver;
+use roadstead_objects::ObjectDriver;
 use roadstead_storage_driver::Driver;
 use roadstead_storage_driver::claim::ClaimError;
 
@@ -28,25 +28,25 @@ pub(super) async fn connect(
 ) -> Result<Option<Arc<dyn Driver>>> {
     Ok(match driver {
         DriverKind::S3(settings) => {
-            let driver = S3Driver::connect(settings, aws_ca_bundle().as_deref()).await?;
-            driver.probe().await?;
+            let driver = roadstead_s3::connect(settings, aws_ca_bundle().as_deref()).await?;
+            roadstead_s3::probe(&driver, &settings.bucket).await?;
             Some(Arc::new(driver))
         }
         DriverKind::Azure(settings) => {
-            let driver = CloudDriver::azure(settings, &azure_variables()).await?;
+            let driver = connect_azure(settings, &azure_variables()).await?;
             Some(fenced(driver, writers).await?)
         }
         DriverKind::Gcs(settings) => {
-            let driver = CloudDriver::gcs(settings, &google_variables()).await?;
+            let driver = connect_gcs(settings, &google_variables()).await?;
             Some(fenced(driver, writers).await?)
         }
         DriverKind::Filesystem { .. } | DriverKind::InMemory | DriverKind::Unnamed => None,
     })
 }
 
-async fn fenced(driver: CloudDriver, writers: Writers) -> Result<Arc<dyn Driver>> {
+async fn fenced(driver: ObjectDriver, writers: Writers) -> Result<Arc<dyn Driver>> {
     if writers == Writers::Several {
-        driver.require_fences().await?;
+        require_fences(&driver).await?;
     }
     Ok(Arc::new(driver))
 }

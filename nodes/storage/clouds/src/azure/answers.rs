@@ -3,11 +3,10 @@
 use std::time::SystemTime;
 
 use http::header::{ETAG, LAST_MODIFIED};
+use roadstead_objects::{Failure, ListPage, ObjectInfo};
 use serde::Deserialize;
 
-use crate::client::Answer;
-use crate::failure::Failure;
-use crate::service::{ListPage, ListedObject, ObjectFacts, Source};
+use crate::client::{Answer, decode_md5};
 
 /// An entity tag without quotes: headers have them, and listings do not.
 pub(super) fn version(answer: &Answer) -> Result<String, Failure> {
@@ -15,11 +14,13 @@ pub(super) fn version(answer: &Answer) -> Result<String, Failure> {
     Ok(tag.trim_matches('"').to_owned())
 }
 
-pub(super) fn head(answer: &Answer) -> Result<ObjectFacts, Failure> {
-    Ok(ObjectFacts {
+pub(super) fn head(key: &str, answer: &Answer) -> Result<ObjectInfo, Failure> {
+    Ok(ObjectInfo {
+        key: key.to_owned(),
         size: answer.length()?,
         version: version(answer)?,
         modified: answer.header(LAST_MODIFIED.as_str()).and_then(date),
+        md5: None,
     })
 }
 
@@ -75,7 +76,7 @@ struct Properties {
 
 pub(super) fn page(what: &str, xml: &[u8]) -> Result<ListPage, Failure> {
     let listed: Enumeration = quick_xml::de::from_reader(xml)
-        .map_err(|error| Failure::odd(what, format!("the listing is not valid: {error}")))?;
+        .map_err(|error| Failure::invalid(what, format!("the listing is not valid: {error}")))?;
     let mut page = ListPage {
         next: Some(listed.next_marker).filter(|next| !next.is_empty()),
         ..ListPage::default()
@@ -83,16 +84,12 @@ pub(super) fn page(what: &str, xml: &[u8]) -> Result<ListPage, Failure> {
     for entry in listed.blobs.entries {
         match entry {
             BlobListEntry::BlobPrefix(prefix) => page.directories.push(prefix.name),
-            BlobListEntry::Blob(Blob { name, properties }) => page.objects.push(ListedObject {
-                source: Source {
-                    key: name,
-                    head: ObjectFacts {
-                        size: properties.content_length,
-                        version: properties.etag.trim_matches('"').to_owned(),
-                        modified: date(&properties.last_modified),
-                    },
-                },
-                md5: properties.content_md5.filter(|md5| !md5.is_empty()),
+            BlobListEntry::Blob(Blob { name, properties }) => page.objects.push(ObjectInfo {
+                key: name,
+                size: properties.content_length,
+                version: properties.etag.trim_matches('"').to_owned(),
+                modified: date(&properties.last_modified),
+                md5: properties.content_md5.as_deref().and_then(decode_md5),
             }),
         }
     }
@@ -117,11 +114,12 @@ mod tests {
         assert_eq!(page.directories, ["d/a/", "d/c/"]);
         assert_eq!(page.next.as_deref(), Some("more"));
         let object = &page.objects[0];
-        assert_eq!(object.source.key, "d/b & c");
-        assert_eq!(object.source.head.size, 7);
-        assert_eq!(object.source.head.version, "0x8D1");
-        assert_eq!(object.md5.as_deref(), Some("rL0Y20zC+Fzt72VPzMSk2A=="));
-        let modified = object.source.head.modified.unwrap();
+        assert_eq!(object.key, "d/b & c");
+        assert_eq!(object.size, 7);
+        assert_eq!(object.version, "0x8D1");
+        let md5 = 0xacbd_18db_4cc2_f85c_edef_654f_ccc4_a4d8_u128;
+        assert_eq!(object.md5, Some(md5.to_be_bytes()));
+        let modified = object.modified.unwrap();
         assert_eq!(
             modified,
             httpdate::parse_http_date("Tue, 01 Jan 2030 00:00:01 GMT").unwrap()

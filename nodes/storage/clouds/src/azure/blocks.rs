@@ -4,13 +4,12 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use http::Method;
+use roadstead_objects::{Failure, ObjectInfo, escaped, range_header};
 
 use super::signed::header;
 use super::{AzureService, BLOB_CONTENT_TYPE, COPY_SOURCE, SOURCE_IF_MATCH, answers, tag};
-use crate::call::{Call, OCTETS, escaped, value};
-use crate::client::TimeLimit;
-use crate::failure::Failure;
-use crate::service::ObjectFacts;
+use crate::call::{Call, OCTETS, value};
+use crate::client::RequestTimeout;
 
 impl AzureService {
     /// A block of an object that is being written.
@@ -25,9 +24,9 @@ impl AzureService {
         id: &str,
         content: Bytes,
     ) -> Result<(), Failure> {
-        let patience = TimeLimit::Sending(content.len() as u64);
+        let timeout = RequestTimeout::Sending(content.len() as u64);
         let call = self.block(key, id).body(content);
-        let sent = self.call(format!("azure put block {key}"), patience, call);
+        let sent = self.call(format!("azure put block {key}"), timeout, call);
         sent.await.map(drop)
     }
 
@@ -36,17 +35,16 @@ impl AzureService {
         &self,
         key: &str,
         id: &str,
-        (source, head): (&str, &ObjectFacts),
+        (source, head): (&str, &ObjectInfo),
         range: Range<u64>,
     ) -> Result<(), Failure> {
-        let range = format!("bytes={}-{}", range.start, range.end - 1);
-        let range = value(&range);
+        let range = value(&range_header(&range));
         let call = self.block(key, id).header(COPY_SOURCE, header(source)?);
         let call = call.header(SOURCE_IF_MATCH, tag(&head.version));
         let call = call.header(http::HeaderName::from_static("x-ms-source-range"), range);
         let sent = self.call(
             format!("azure put block from URL {key}"),
-            TimeLimit::Copying,
+            RequestTimeout::Copying,
             call,
         );
         sent.await.map(drop)
@@ -66,6 +64,10 @@ impl AzureService {
         let call = Call::new(Method::PUT, format!("{}?comp=blocklist", self.object(key)));
         let call = call.header(BLOB_CONTENT_TYPE, OCTETS).body(body.into());
         let what = format!("azure put block list {key}");
-        answers::version(&self.call(what.clone(), TimeLimit::Copying, call).await?)
+        answers::version(
+            &self
+                .call(what.clone(), RequestTimeout::Copying, call)
+                .await?,
+        )
     }
 }

@@ -10,17 +10,38 @@ use object_store::azure::{
 };
 use roadstead_config::{AzureCredentials, AzureSettings, AzureVariables};
 use roadstead_http_client::TlsTrust;
-use roadstead_objects::ObjectKeys;
+use roadstead_objects::{Bucket, Failure, ObjectDriver, ObjectKeys, ServiceProfile};
 use roadstead_storage_driver::StorePath;
 use tokio::sync::Mutex;
 
 use super::AzureService;
 use super::sas::SasSigner;
 use crate::client::{CredentialsClient, StoreClient, StoreClientOptions, credentials_retries};
-use crate::connect::{CloudConnectError, has_objects};
+use crate::connect::{CloudConnectError, has_objects, unanswered};
 use crate::signing::SigningRight;
 
-pub(crate) fn connect(
+const PROFILE: ServiceProfile = ServiceProfile {
+    name: "azure",
+    // Up to 50,000 parts make an object: 488 GiB.
+    part_size: 10 << 20,
+    parallel_parts: 2,
+    has_strict_conditions: true,
+    reports_missing_deletes: true,
+    versions_are_checksums: false,
+};
+
+/// The driver for a container. Lists it, to find out under which names it has images. An error names the setting that is most
+/// likely wrong.
+pub async fn connect_azure(
+    settings: &AzureSettings,
+    variables: &AzureVariables,
+) -> Result<ObjectDriver, CloudConnectError> {
+    let mut service = connect(settings, variables)?;
+    service.bucket.keys = keys(&service, &settings.root).await?;
+    Ok(ObjectDriver::new(Arc::new(service)))
+}
+
+fn connect(
     settings: &AzureSettings,
     variables: &AzureVariables,
 ) -> Result<AzureService, CloudConnectError> {
@@ -65,6 +86,7 @@ pub(crate) fn connect(
         }
     };
     Ok(AzureService {
+        bucket: Bucket::new(PROFILE, ObjectKeys::new(&settings.root)),
         client,
         account: settings.account.clone(),
         container: settings.container.clone(),
@@ -134,17 +156,14 @@ fn tokens(
 
 /// The names of objects. Release 2 of the reference began them with a slash, and release 3 does not find them. A container
 /// keeps its names.
-pub(crate) async fn keys(
-    service: &AzureService,
-    root: &str,
-) -> Result<ObjectKeys, CloudConnectError> {
+async fn keys(service: &AzureService, root: &str) -> Result<ObjectKeys, CloudConnectError> {
     if super::is_altered(root) {
         return Err(CloudConnectError::AzureRoot);
     }
     let keys = ObjectKeys::new(root);
     let docker = format!("{}docker/", keys.directory(&StorePath::root()));
-    let has_images = has_objects(service, &docker).await?;
-    if (has_images && !root.is_empty()) || !has_objects(service, "/docker/").await? {
+    let has_images = has_objects(service, &docker, explain).await?;
+    if (has_images && !root.is_empty()) || !has_objects(service, "/docker/", explain).await? {
         return Ok(keys);
     }
     let what = match (has_images, root) {
@@ -156,4 +175,39 @@ pub(crate) async fn keys(
         "the container has images of release 2 of the CNCF registry under /docker, and {what}"
     );
     Ok(keys)
+}
+
+/// The setting that a failed listing at the start is most likely due to, and its mistake.
+fn explain(failure: &Failure) -> (&'static str, &'static str) {
+    match (failure.code.as_str(), failure.status) {
+        (_, None) if failure.message.contains("no credentials") => {
+            ("credentials", unanswered(failure))
+        }
+        (_, None) => ("serviceurl", unanswered(failure)),
+        ("ContainerNotFound" | "InvalidResourceName", _) => (
+            "container",
+            "there is no such container in this account: create it, or correct the name",
+        ),
+        (code, _)
+            if code.starts_with("Authentication") || failure.message.contains("authenticate") =>
+        {
+            (
+                "accountkey",
+                "the store does not accept the login: its key is another, or this machine's clock is wrong",
+            )
+        }
+        ("AuthorizationFailure", _) => (
+            "accountname",
+            "the account's firewall does not let this machine in",
+        ),
+        ("KeyBasedAuthenticationNotPermitted", _) => (
+            "accountkey",
+            "the account accepts no keys: write credentials.type: default_credentials",
+        ),
+        (_, Some(401 | 403)) => (
+            "credentials",
+            "the login may not list the container: it needs the role Storage Blob Data Contributor",
+        ),
+        _ => ("container", "the container cannot be listed"),
+    }
 }

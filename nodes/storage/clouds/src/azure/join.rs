@@ -5,19 +5,16 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use futures::{StreamExt as _, TryStreamExt as _, stream};
 use http::{HeaderName, HeaderValue, Method};
+use roadstead_objects::fence::validity;
+use roadstead_objects::{Failure, ObjectInfo, all_unordered, read};
 use sha2::{Digest as _, Sha256};
 
 use super::sas::Permission;
 use super::signed::header;
 use super::{AzureService, COPY_SOURCE, SOURCE_IF_MATCH, tag};
 use crate::call::Call;
-use crate::client::TimeLimit;
-use crate::failure::Failure;
-use crate::read;
-use crate::service::{SignatureValidity, Source};
-use crate::store::AT_ONCE;
+use crate::client::RequestTimeout;
 
 /// The largest object that Azure copies in one request before it answers.
 const MOST_COPY: u64 = 256 << 20;
@@ -35,26 +32,24 @@ pub(super) fn numbered(number: u32) -> String {
 /// name, and may send the same ones.
 struct CopiedBlock<'a> {
     id: String,
-    source: &'a Source,
+    source: &'a ObjectInfo,
     url: &'a str,
     range: Range<u64>,
 }
 
 impl AzureService {
-    pub(super) async fn join_sources(&self, sources: &[Source], key: &str) -> Result<(), Failure> {
-        let since = self.client.time();
-        let since =
-            since.ok_or_else(|| Failure::odd("sign", "the store's answers have no date"))?;
-        let valid = SignatureValidity {
-            since,
-            time: SOURCE_VALID,
-        };
+    pub(super) async fn join_sources(
+        &self,
+        sources: &[ObjectInfo],
+        key: &str,
+    ) -> Result<(), Failure> {
+        let valid = validity(self, SOURCE_VALID).await?;
         let mut urls = Vec::with_capacity(sources.len());
         for source in sources {
             urls.push(self.signed(&source.key, Permission::Read, valid).await?);
         }
         if let ([source], [url]) = (sources, urls.as_slice())
-            && source.head.size <= MOST_COPY
+            && source.size <= MOST_COPY
         {
             return self.copy(source, url, key).await;
         }
@@ -63,36 +58,32 @@ impl AzureService {
             .zip(&urls)
             .flat_map(|(source, url)| blocks(source, url))
             .collect();
-        let copies: Vec<_> = blocks
-            .iter()
-            .map(|block| self.copy_block(key, block))
-            .collect();
-        let copied = stream::iter(copies).buffer_unordered(AT_ONCE);
-        copied.try_collect::<()>().await?;
+        let copies = blocks.iter().map(|block| self.copy_block(key, block));
+        all_unordered(copies.collect()).await?;
         let ids: Vec<String> = blocks.into_iter().map(|block| block.id).collect();
         self.put_block_list(key, &ids).await.map(drop)
     }
 
-    async fn copy(&self, source: &Source, url: &str, key: &str) -> Result<(), Failure> {
+    async fn copy(&self, source: &ObjectInfo, url: &str, key: &str) -> Result<(), Failure> {
         let call = Call::new(Method::PUT, self.object(key));
         let call = call.header(COPY_SOURCE, header(url)?);
-        let call = call.header(SOURCE_IF_MATCH, tag(&source.head.version));
+        let call = call.header(SOURCE_IF_MATCH, tag(&source.version));
         let sync = HeaderName::from_static("x-ms-requires-sync");
         let call = call.header(sync, HeaderValue::from_static("true"));
-        let copied = self.call(format!("azure copy {key}"), TimeLimit::Copying, call);
+        let copied = self.call(format!("azure copy {key}"), RequestTimeout::Copying, call);
         copied.await.map(drop)
     }
 
     async fn copy_block(&self, key: &str, block: &CopiedBlock<'_>) -> Result<(), Failure> {
         let (source, range) = (block.source, block.range.clone());
-        let from = (block.url, &source.head);
+        let from = (block.url, source);
         match self
             .put_block_from(key, &block.id, from, range.clone())
             .await
         {
             // Emulators read no URLs.
-            Err(failure) if failure.is_not_implemented() => {
-                let content = read::part(self, source, range).await?;
+            Err(failure) if failure.status == Some(501) => {
+                let content = read::range(self, source, range).await?;
                 self.put_block(key, &block.id, content).await
             }
             copied => copied,
@@ -100,11 +91,11 @@ impl AzureService {
     }
 }
 
-fn blocks<'a>(source: &'a Source, url: &'a str) -> impl Iterator<Item = CopiedBlock<'a>> {
-    let size = source.head.size;
+fn blocks<'a>(source: &'a ObjectInfo, url: &'a str) -> impl Iterator<Item = CopiedBlock<'a>> {
+    let size = source.size;
     (0..size.div_ceil(BLOCK)).map(move |number| {
         let start = number * BLOCK;
-        let content = format!("{} {} {start}", source.key, source.head.version);
+        let content = format!("{} {} {start}", source.key, source.version);
         CopiedBlock {
             id: BASE64_STANDARD.encode(Sha256::digest(content)),
             source,

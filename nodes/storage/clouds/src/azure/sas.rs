@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use hmac::{Hmac, KeyInit as _, Mac as _};
+use roadstead_objects::escaped;
 use serde::Deserialize;
 use sha2::Sha256;
 use time::OffsetDateTime;
@@ -14,7 +15,6 @@ use time::macros::format_description;
 use tokio::sync::Mutex;
 
 use super::VERSION;
-use crate::call::escaped;
 
 /// Azure's limit is seven days.
 pub(super) const KEY_VALID: Duration = Duration::from_hours(48);

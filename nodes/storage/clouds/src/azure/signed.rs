@@ -1,13 +1,12 @@
 //! URLs that permit one operation on an object for a limited time.
 
 use http::{HeaderValue, Method};
+use roadstead_objects::{Failure, SignatureValidity};
 
 use super::AzureService;
 use super::sas::{self, DelegationKey, Permission, SasSigner, SignedResource};
 use crate::call::Call;
-use crate::client::TimeLimit;
-use crate::failure::Failure;
-use crate::service::SignatureValidity;
+use crate::client::RequestTimeout;
 
 /// More than the answer with a key has.
 const ANSWER: usize = 64 << 10;
@@ -25,7 +24,7 @@ impl AzureService {
             container: &self.container,
             key,
             permission,
-            expires: valid.since + valid.time,
+            expires: valid.since + valid.lifetime,
         };
         let query = match &self.signer {
             SasSigner::Account(key) => resource.by_account(key),
@@ -52,15 +51,17 @@ impl AzureService {
         );
         let url = format!("{}/?restype=service&comp=userdelegationkey", self.url);
         let call = Call::new(Method::POST, url).body(body.into());
-        let answer = self.call(what.to_owned(), TimeLimit::Quick, call).await;
-        let answer = answer.map_err(|failure| match failure.status() {
-            Some(403) => self.signing.refused(what, failure.code()),
+        let answer = self
+            .call(what.to_owned(), RequestTimeout::Quick, call)
+            .await;
+        let answer = answer.map_err(|failure| match failure.status {
+            Some(403) => self.signing.refused(what, &failure.code),
             _ => failure,
         })?;
         let key: Result<DelegationKey, _> =
             quick_xml::de::from_reader(&*answer.bytes(ANSWER).await?);
         let mut key =
-            key.map_err(|_may_show_the_key| Failure::odd(what, "the answer is not valid"))?;
+            key.map_err(|_may_show_the_key| Failure::invalid(what, "the answer is not valid"))?;
         key.expires = expires;
         Ok(key)
     }
@@ -70,7 +71,7 @@ impl AzureService {
 pub(super) fn header(url: &str) -> Result<HeaderValue, Failure> {
     let value = HeaderValue::try_from(url);
     let mut value =
-        value.map_err(|_invalid| Failure::odd("copy", "the URL is not a header's value"))?;
+        value.map_err(|_invalid| Failure::invalid("copy", "the URL is not a header's value"))?;
     value.set_sensitive(true);
     Ok(value)
 }

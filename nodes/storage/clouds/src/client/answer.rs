@@ -1,22 +1,30 @@
 //! The responses of a store.
 
-use std::time::Duration;
-
-use bytes::{Bytes, BytesMut};
-use futures::stream::BoxStream;
-use futures::{StreamExt as _, stream};
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use bytes::Bytes;
 use http::header::CONTENT_LENGTH;
 use http::{HeaderMap, Response, StatusCode};
 use http_body_util::BodyExt as _;
 use roadstead_http_client::Incoming;
+use roadstead_objects::{Failure, FailureCause, ObjectBody, xml_element};
 use serde_json::Value;
-
-use crate::failure::Failure;
 
 /// The limit of an error's body.
 const ERROR: usize = 64 << 10;
-/// A connection without a byte for so long counts as dead.
-const STALLED: Duration = Duration::from_secs(30);
+
+/// Codes of requests that these credentials may never send, or that the store refuses until an operator acts.
+const READ_ONLY: [&str; 8] = [
+    "AuthorizationPermissionMismatch",
+    "AuthorizationFailure",
+    "InsufficientAccountPermissions",
+    "AccountIsDisabled",
+    "BlobImmutableDueToPolicy",
+    "ContainerImmutableDueToPolicy",
+    // Google's.
+    "forbidden",
+    "retentionPolicyNotMet",
+];
 
 /// Google's answer to bytes of an unfinished object.
 const INCOMPLETE: StatusCode = StatusCode::PERMANENT_REDIRECT;
@@ -57,7 +65,7 @@ impl Answer {
     /// A header that every answer of this kind has.
     pub(crate) fn required(&self, name: &str) -> Result<&str, Failure> {
         let header = self.header(name);
-        header.ok_or_else(|| Failure::odd(&self.what, format!("the answer has no {name}")))
+        header.ok_or_else(|| Failure::invalid(&self.what, format!("the answer has no {name}")))
     }
 
     /// Bytes of the body.
@@ -65,37 +73,20 @@ impl Answer {
         let length = self.required(CONTENT_LENGTH.as_str())?;
         length
             .parse()
-            .map_err(|_invalid| Failure::odd(&self.what, "the answer has no valid length"))
+            .map_err(|_invalid| Failure::invalid(&self.what, "the answer has no valid length"))
     }
 
-    pub(crate) fn stream(self) -> BoxStream<'static, Result<Bytes, Failure>> {
-        let Self { what, body, .. } = self;
-        let pieces = stream::try_unfold(
-            (what, body.into_data_stream()),
-            |(what, mut body)| async move {
-                match tokio::time::timeout(STALLED, body.next()).await {
-                    Ok(None) => Ok(None),
-                    Ok(Some(Ok(piece))) => Ok(Some((piece, (what, body)))),
-                    Ok(Some(Err(error))) => Err(Failure::odd(&what, error.to_string())),
-                    Err(_elapsed) => Err(Failure::odd(&what, "stalled")),
-                }
-            },
-        );
-        pieces.boxed()
+    /// The body, which is that version of an object.
+    pub(crate) fn body(self, version: Option<String>) -> ObjectBody {
+        let length = self.length().ok();
+        let mut body = ObjectBody::new(self.what, length, self.body.into_data_stream());
+        body.version = version;
+        body
     }
 
     /// The body, up to this length.
     pub(crate) async fn bytes(self, limit: usize) -> Result<Bytes, Failure> {
-        let what = self.what.clone();
-        let (mut all, mut body) = (BytesMut::new(), self.stream());
-        while let Some(piece) = body.next().await {
-            let piece = piece?;
-            if piece.len() > limit - all.len() {
-                return Err(Failure::odd(&what, "the answer is longer than expected"));
-            }
-            all.extend_from_slice(&piece);
-        }
-        Ok(all.freeze())
+        self.body(None).bytes(limit).await
     }
 
     pub(super) async fn refusal(self) -> Failure {
@@ -105,9 +96,23 @@ impl Answer {
         let body = String::from_utf8_lossy(&body);
         let (known, message) = error_of(&body);
         // Azure adds lines with the request's id and time.
-        let message = message.lines().next().unwrap_or_default().to_owned();
-        Failure::answered(&what, status, code.unwrap_or(known), message)
+        let message = message.lines().next().unwrap_or_default();
+        refusal(&what, status, &code.unwrap_or(known), message)
     }
+}
+
+/// The store refused a request.
+pub(crate) fn refusal(what: &str, status: u16, code: &str, message: &str) -> Failure {
+    let is_about_bucket = code.starts_with("Container") || message.contains("bucket");
+    let cause = match code {
+        _ if status == 404 && !is_about_bucket => FailureCause::Absent,
+        _ if READ_ONLY.contains(&code) => FailureCause::ReadOnly,
+        "InvalidBlobType" => FailureCause::OtherKind,
+        // The blocks have ids of another length.
+        "InvalidBlobOrBlock" | "InvalidBlockId" => FailureCause::OtherBlocks,
+        _ => FailureCause::Other,
+    };
+    Failure::refused(what, status, code, message).with_cause(cause)
 }
 
 /// Code and message of an error, in XML or in Google's JSON.
@@ -118,10 +123,11 @@ fn error_of(body: &str) -> (String, String) {
         let error = &error["error"];
         return (text(&error["errors"][0]["reason"]), text(&error["message"]));
     }
-    let within = |name: &str| {
-        let (_, rest) = body.split_once(&format!("<{name}>"))?;
-        Some(rest.split_once("</")?.0.trim().to_owned())
-    };
-    let within = |name| within(name).unwrap_or_default();
-    (within("Code"), within("Message"))
+    let element = |name| xml_element(body, name).to_owned();
+    (element("Code"), element("Message"))
+}
+
+/// A checksum of a listing.
+pub(crate) fn decode_md5(md5: &str) -> Option<[u8; 16]> {
+    BASE64_STANDARD.decode(md5).ok()?.try_into().ok()
 }

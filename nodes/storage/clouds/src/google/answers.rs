@@ -2,14 +2,13 @@
 
 use std::time::SystemTime;
 
+use roadstead_objects::{Failure, ListPage, ObjectInfo};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use crate::client::Answer;
-use crate::failure::Failure;
-use crate::service::{ListPage, ListedObject, ObjectFacts, Source};
+use crate::client::{Answer, decode_md5};
 
 /// Bytes of an answer: a thousand objects with names of 1 KiB.
 const MOST: usize = 8 << 20;
@@ -20,7 +19,7 @@ pub(super) const FIELDS: &str = "name,size,generation,updated,md5Hash";
 /// An object. Numbers are texts.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Object {
+struct Object {
     #[serde(default)]
     name: String,
     size: String,
@@ -30,14 +29,17 @@ pub(super) struct Object {
 }
 
 impl Object {
-    pub(super) fn head(&self, what: &str) -> Result<ObjectFacts, Failure> {
+    fn into_info(self, what: &str) -> Result<ObjectInfo, Failure> {
         let size = self.size.parse();
         let modified = self.updated.as_deref();
         let modified = modified.and_then(|text| OffsetDateTime::parse(text, &Rfc3339).ok());
-        Ok(ObjectFacts {
-            size: size.map_err(|_invalid| Failure::odd(what, "the answer has no valid size"))?,
-            version: self.generation.clone(),
+        Ok(ObjectInfo {
+            key: self.name,
+            size: size
+                .map_err(|_invalid| Failure::invalid(what, "the answer has no valid size"))?,
+            version: self.generation,
             modified: modified.map(SystemTime::from),
+            md5: self.md5_hash.as_deref().and_then(decode_md5),
         })
     }
 }
@@ -54,22 +56,9 @@ pub(super) struct Objects {
 
 impl Objects {
     pub(super) fn page(self, what: &str) -> Result<ListPage, Failure> {
-        let object = |object: Object| {
-            let head = object.head(what)?;
-            Ok(ListedObject {
-                source: Source {
-                    key: object.name,
-                    head,
-                },
-                md5: object.md5_hash,
-            })
-        };
+        let objects = self.items.into_iter().map(|object| object.into_info(what));
         Ok(ListPage {
-            objects: self
-                .items
-                .into_iter()
-                .map(object)
-                .collect::<Result<_, _>>()?,
+            objects: objects.collect::<Result<_, _>>()?,
             directories: self.prefixes,
             next: self.next_page_token.filter(|next| !next.is_empty()),
         })
@@ -84,8 +73,18 @@ pub(super) struct Rewrite {
     pub(super) rewrite_token: Option<String>,
 }
 
+/// The object with this key that an answer describes.
+pub(super) async fn object(what: &str, key: &str, answer: Answer) -> Result<ObjectInfo, Failure> {
+    let name = key.to_owned();
+    Object {
+        name,
+        ..json(what, answer).await?
+    }
+    .into_info(what)
+}
+
 pub(super) async fn json<T: DeserializeOwned>(what: &str, answer: Answer) -> Result<T, Failure> {
     let body = answer.bytes(MOST).await?;
     serde_json::from_slice(&body)
-        .map_err(|error| Failure::odd(what, format!("the answer is not valid: {error}")))
+        .map_err(|error| Failure::invalid(what, format!("the answer is not valid: {error}")))
 }

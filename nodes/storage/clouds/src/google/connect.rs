@@ -9,12 +9,14 @@ use object_store::StaticCredentialProvider;
 use object_store::gcp::{GcpSigningCredential, GoogleCloudStorageBuilder};
 use roadstead_config::{GcsCredentials, GcsSettings, GoogleVariables, Secret};
 use roadstead_http_client::TlsTrust;
+use roadstead_objects::{Bucket, Failure, ObjectDriver, ObjectKeys, ServiceProfile};
+use roadstead_storage_driver::StorePath;
 
 use super::federation::FederatedLogin;
 use super::login::{FileLogin, LoginFile, account_key};
 use super::{GoogleService, LoginRights};
 use crate::client::{StoreClient, StoreClientOptions, credentials_retries};
-use crate::connect::CloudConnectError;
+use crate::connect::{CloudConnectError, has_objects, unanswered};
 use crate::signing::SigningRight;
 
 const URL: &str = "https://storage.googleapis.com";
@@ -22,7 +24,31 @@ const URL: &str = "https://storage.googleapis.com";
 const RETRIES: u32 = 5;
 const DELAY: Duration = Duration::from_millis(250);
 
-pub(crate) fn connect(
+/// The driver for a bucket. Lists it; an error names the setting that is most likely wrong.
+pub async fn connect_gcs(
+    settings: &GcsSettings,
+    variables: &GoogleVariables,
+) -> Result<ObjectDriver, CloudConnectError> {
+    let service = connect(settings, variables)?;
+    let root = service.bucket.keys.directory(&StorePath::root());
+    has_objects(&service, &root, explain).await?;
+    Ok(ObjectDriver::new(Arc::new(service)))
+}
+
+fn bucket(settings: &GcsSettings) -> Bucket {
+    let profile = ServiceProfile {
+        name: "gcs",
+        part_size: usize::try_from(settings.chunk).unwrap_or(usize::MAX),
+        // The store takes the bytes of an object in their order.
+        parallel_parts: 1,
+        has_strict_conditions: true,
+        reports_missing_deletes: true,
+        versions_are_checksums: false,
+    };
+    Bucket::new(profile, ObjectKeys::new(&settings.root))
+}
+
+fn connect(
     settings: &GcsSettings,
     variables: &GoogleVariables,
 ) -> Result<GoogleService, CloudConnectError> {
@@ -66,15 +92,15 @@ pub(crate) fn connect(
         Some(found) => log_in(account, found, &client),
     };
     Ok(GoogleService {
+        bucket: bucket(settings),
         client,
         url,
-        bucket: settings.bucket.clone(),
+        name: settings.bucket.clone(),
         account: account.build().map_err(login)?,
         rights,
         signing: SigningRight::new(
             "its service account the role Service Account Token Creator on itself",
         ),
-        part_size: usize::try_from(settings.chunk).unwrap_or(usize::MAX),
     })
 }
 
@@ -114,7 +140,7 @@ fn find_login(
         (GcsCredentials::Key(key), _) => {
             let key = account_key(|name| key.get(name).map(Secret::expose));
             let key = key.map_err(|fault| CloudConnectError::Login {
-                place: "storage.gcs.credentials:".to_owned(),
+                location: "storage.gcs.credentials:".to_owned(),
                 fault,
             })?;
             return Ok(Some(FileLogin::Key(key)));
@@ -125,4 +151,22 @@ fn find_login(
         (GcsCredentials::Default, None) => return Ok(None),
     };
     LoginFile::read(setting, path)?.login().map(Some)
+}
+
+/// The setting that a failed listing at the start is most likely due to, and its mistake.
+fn explain(failure: &Failure) -> (&'static str, &'static str) {
+    match failure.status {
+        None if failure.message.contains("no credentials") => ("credentials", unanswered(failure)),
+        None => ("bucket", unanswered(failure)),
+        Some(401) => (
+            "credentials",
+            "the store does not accept the login: its key was deleted, or this machine's clock is wrong",
+        ),
+        Some(403) => (
+            "credentials",
+            "the login may not list the bucket: it needs the role Storage Object User",
+        ),
+        Some(404) => ("bucket", "there is no such bucket"),
+        _ => ("bucket", "the bucket cannot be listed"),
+    }
 }

@@ -12,13 +12,14 @@ use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{Request, request};
 use object_store::CredentialProvider;
 use object_store::gcp::GcpCredential;
+use roadstead_objects::escaped;
 use roadstead_pem::Contents;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use crate::call::{bearer, escaped};
+use crate::call::bearer;
 use crate::client::CredentialsClient;
 
 const SCOPE: &str = "https://www.googleapis.com/auth/cloud-platform";

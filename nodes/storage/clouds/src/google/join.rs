@@ -2,14 +2,13 @@
 
 use http::Method;
 use http::header::CONTENT_TYPE;
+use roadstead_objects::{Failure, ObjectInfo, ObjectService as _, escaped};
 use serde::Serialize;
 
-use super::answers::{FIELDS, Object, Rewrite, json};
+use super::answers::{FIELDS, Rewrite, json, object};
 use super::{GoogleService, JSON};
-use crate::call::{Call, escaped};
-use crate::client::TimeLimit;
-use crate::failure::Failure;
-use crate::service::{ObjectService as _, Source};
+use crate::call::Call;
+use crate::client::RequestTimeout;
 
 /// The most sources of one composition.
 const MOST: usize = 32;
@@ -29,11 +28,11 @@ struct Component<'a> {
 }
 
 impl<'a> Component<'a> {
-    fn of(source: &'a Source) -> Self {
+    fn of(source: &'a ObjectInfo) -> Self {
         Self {
             name: &source.key,
             object_preconditions: Preconditions {
-                if_generation_match: &source.head.version,
+                if_generation_match: &source.version,
             },
         }
     }
@@ -52,13 +51,17 @@ struct Destination {
 }
 
 impl GoogleService {
-    pub(super) async fn join_sources(&self, sources: &[Source], key: &str) -> Result<(), Failure> {
+    pub(super) async fn join_sources(
+        &self,
+        sources: &[ObjectInfo],
+        key: &str,
+    ) -> Result<(), Failure> {
         if let [source] = sources {
             return self.copy(source, key).await;
         }
         let mut temporary = Vec::new();
         let joined = self.compose_all(sources, key, &mut temporary).await;
-        for Source { key, .. } in temporary {
+        for ObjectInfo { key, .. } in temporary {
             if let Err(failure) = self.delete(&key, None).await {
                 tracing::debug!(
                     ?failure,
@@ -72,9 +75,9 @@ impl GoogleService {
     /// Joins groups of sources until one composition is enough.
     async fn compose_all(
         &self,
-        sources: &[Source],
+        sources: &[ObjectInfo],
         key: &str,
-        temporary: &mut Vec<Source>,
+        temporary: &mut Vec<ObjectInfo>,
     ) -> Result<(), Failure> {
         let mut sources = sources.to_vec();
         while sources.len() > MOST {
@@ -84,7 +87,7 @@ impl GoogleService {
                     joined.extend_from_slice(group);
                     continue;
                 };
-                // Beside the staged places, so that a leftover is found.
+                // Beside the staged objects, so that a leftover is found.
                 let key = format!("{}.{}", first.key, temporary.len());
                 let source = self.compose(group, &key).await?;
                 temporary.push(source.clone());
@@ -95,35 +98,34 @@ impl GoogleService {
         self.compose(&sources, key).await.map(drop)
     }
 
-    async fn compose(&self, sources: &[Source], key: &str) -> Result<Source, Failure> {
+    async fn compose(&self, sources: &[ObjectInfo], key: &str) -> Result<ObjectInfo, Failure> {
         let what = format!("gcs compose {key}");
         let composition = Composition {
             source_objects: sources.iter().map(Component::of).collect(),
             destination: Destination {
-                content_type: "application/octet-stream",
+                content_type: roadstead_objects::CONTENT_TYPE,
             },
         };
         let body = serde_json::to_vec(&composition);
-        let body = body.map_err(|error| Failure::odd(&what, error.to_string()))?;
+        let body = body.map_err(|error| Failure::invalid(&what, error.to_string()))?;
         let url = format!("{}/compose?fields={FIELDS}", self.object(key));
         let call = Call::new(Method::POST, url)
             .header(CONTENT_TYPE, JSON)
             .body(body.into());
-        let answer = self.call(what.clone(), TimeLimit::Copying, call).await?;
-        Ok(Source {
-            key: key.to_owned(),
-            head: json::<Object>(&what, answer).await?.head(&what)?,
-        })
+        let answer = self
+            .call(what.clone(), RequestTimeout::Copying, call)
+            .await?;
+        object(&what, key, answer).await
     }
 
-    async fn copy(&self, source: &Source, key: &str) -> Result<(), Failure> {
+    async fn copy(&self, source: &ObjectInfo, key: &str) -> Result<(), Failure> {
         let what = format!("gcs copy {key}");
         let url = format!(
             "{}/rewriteTo/b/{}/o/{}?ifSourceGenerationMatch={}&fields=done,rewriteToken",
             self.object(&source.key),
-            escaped(&self.bucket),
+            escaped(&self.name),
             escaped(key),
-            source.head.version
+            source.version
         );
         let mut token = String::new();
         // The store copies a large object in several steps if it has to move it.
@@ -133,7 +135,9 @@ impl GoogleService {
                 token => format!("{url}&rewriteToken={}", escaped(token)),
             };
             let call = Call::new(Method::POST, url);
-            let answer = self.call(what.clone(), TimeLimit::Copying, call).await?;
+            let answer = self
+                .call(what.clone(), RequestTimeout::Copying, call)
+                .await?;
             let state: Rewrite = json(&what, answer).await?;
             match state.rewrite_token {
                 Some(next) if !state.done => token = next,

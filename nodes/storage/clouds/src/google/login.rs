@@ -35,7 +35,7 @@ pub enum LoginFault {
     Lacks(&'static str),
     /// The token of the other provider is neither in a file nor at a URL.
     #[error("needs a token_url, and a credential_source with a file or a URL")]
-    Source,
+    ObjectInfo,
     /// The private key is none.
     #[error("has a private_key that {0}")]
     PrivateKey(FileFault),
@@ -83,7 +83,7 @@ impl<'a> LoginFile<'a> {
             Some(USER) => Ok(FileLogin::User(self.path.display().to_string())),
             Some(EXTERNAL) => {
                 let account = serde_json::from_value(Value::Object(self.entries.clone()));
-                let account = account.map_err(|_shows_entries| LoginFault::Source);
+                let account = account.map_err(|_shows_entries| LoginFault::ObjectInfo);
                 account.map(FileLogin::External)
             }
             _ => account_key(entry).map(FileLogin::Key),
@@ -93,7 +93,7 @@ impl<'a> LoginFile<'a> {
 
     fn unusable(&self, fault: LoginFault) -> CloudConnectError {
         CloudConnectError::Login {
-            place: format!("{}: {}", self.setting, self.path.display()),
+            location: format!("{}: {}", self.setting, self.path.display()),
             fault,
         }
     }

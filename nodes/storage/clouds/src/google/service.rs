@@ -1,36 +1,39 @@
 //! Requests on single objects, and listings.
 
 use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use http::header::{CONTENT_RANGE, CONTENT_TYPE, LOCATION, RANGE};
-use http::{HeaderMap, HeaderName, Method};
-use roadstead_storage_driver::UrlMethod;
+use http::{HeaderName, Method};
+use roadstead_objects::fence::validity;
+use roadstead_objects::{
+    Bucket, Failure, LargeUpload, ListPage, ObjectBody, ObjectInfo, ObjectListing, ObjectService,
+    ObjectWrite, Part, PutCondition, SentPart, SignatureValidity, SignedRequest, StoreConnection,
+    escaped, range_header,
+};
+use roadstead_storage_driver::{
+    PublishAttempt, RemovalOutcome, StillAllowed, StoreError, StorePath, UrlMethod,
+};
 
 use super::GoogleService;
-use super::answers::{FIELDS, Object, Objects, json};
+use super::answers::{FIELDS, Objects, json, object};
 use super::sign::IF_GENERATION;
-use crate::call::{Call, OCTETS, escaped, value};
-use crate::client::{Answer, StoreClient, TimeLimit};
-use crate::connect::unanswered;
-use crate::failure::Failure;
-use crate::service::{
-    LargeUpload, ListPage, NewContent, ObjectFacts, ObjectListing, ObjectService, Part,
-    PutCondition, SignatureValidity, SignedPut, Source,
-};
+use crate::call::{Call, OCTETS, value};
+use crate::client::RequestTimeout;
+use crate::fence;
 
 /// The most keys in one answer.
 const PAGE: usize = 1000;
 
-impl PutCondition {
-    /// The generation that the object must have; 0 means none.
-    fn generation(&self) -> Option<&str> {
-        match self {
-            Self::None => None,
-            Self::IsAbsent => Some("0"),
-            Self::HasVersion(version) => Some(version),
-        }
+/// The generation that the object must have; 0 means none.
+fn required_generation(condition: &PutCondition) -> Option<&str> {
+    match condition {
+        PutCondition::None => None,
+        PutCondition::IsAbsent => Some("0"),
+        PutCondition::HasVersion(version) => Some(version),
     }
 }
 
@@ -41,7 +44,7 @@ impl GoogleService {
         upload: &LargeUpload,
         part: &Part,
         total: Option<u64>,
-    ) -> Result<Option<ObjectFacts>, Failure> {
+    ) -> Result<Option<ObjectInfo>, Failure> {
         let what = format!("gcs send part {}", upload.key);
         let (mut offset, mut content) = (part.offset, part.content.clone());
         loop {
@@ -51,13 +54,13 @@ impl GoogleService {
                 0 => format!("bytes */{all}"),
                 _ => format!("bytes {offset}-{}/{all}", end - 1),
             };
-            let patience = TimeLimit::Sending(content.len() as u64);
+            let timeout = RequestTimeout::Sending(content.len() as u64);
             let call = Call::new(Method::PUT, upload.id.clone());
             let call = call.header(CONTENT_TYPE, OCTETS).body(content.clone());
             let call = call.header(CONTENT_RANGE, value(&range));
-            let answer = self.call(what.clone(), patience, call).await?;
+            let answer = self.call(what.clone(), timeout, call).await?;
             if !answer.is_incomplete() {
-                return json::<Object>(&what, answer).await?.head(&what).map(Some);
+                return object(&what, &upload.key, answer).await.map(Some);
             }
             // The store may keep fewer bytes than it was sent.
             let kept = answer
@@ -76,7 +79,12 @@ impl GoogleService {
                     offset = kept;
                     content = content.slice(sent..);
                 }
-                _ => return Err(Failure::odd(&what, "the store lost bytes of the upload")),
+                _ => {
+                    return Err(Failure::invalid(
+                        &what,
+                        "the store lost bytes of the upload",
+                    ));
+                }
             }
         }
     }
@@ -84,50 +92,38 @@ impl GoogleService {
 
 #[async_trait]
 impl ObjectService for GoogleService {
-    fn name(&self) -> &'static str {
-        "gcs"
+    fn bucket(&self) -> &Bucket {
+        &self.bucket
     }
 
-    fn client(&self) -> &StoreClient {
-        &self.client
+    fn connection(&self) -> &StoreConnection {
+        &self.client.connection
     }
 
-    fn explain(&self, failure: &Failure) -> (&'static str, &'static str) {
-        match failure.status() {
-            None if failure.mentions("no credentials") => ("credentials", unanswered(failure)),
-            None => ("bucket", unanswered(failure)),
-            Some(401) => (
-                "credentials",
-                "the store does not accept the login: its key was deleted, or this machine's clock is wrong",
-            ),
-            Some(403) => (
-                "credentials",
-                "the login may not list the bucket: it needs the role Storage Object User",
-            ),
-            Some(404) => ("bucket", "there is no such bucket"),
-            _ => ("bucket", "the bucket cannot be listed"),
-        }
-    }
-
-    async fn head(&self, key: &str) -> Result<ObjectFacts, Failure> {
+    async fn head(&self, key: &str) -> Result<ObjectInfo, Failure> {
         let what = format!("gcs head {key}");
         let call = Call::new(Method::GET, format!("{}?fields={FIELDS}", self.object(key)));
-        let answer = self.call(what.clone(), TimeLimit::Quick, call).await?;
-        json::<Object>(&what, answer).await?.head(&what)
+        let answer = self.call(what.clone(), RequestTimeout::Quick, call).await?;
+        object(&what, key, answer).await
     }
 
-    async fn get(&self, key: &str, part: Option<(&str, Range<u64>)>) -> Result<Answer, Failure> {
+    async fn get(
+        &self,
+        key: &str,
+        part: Option<(&str, Range<u64>)>,
+    ) -> Result<ObjectBody, Failure> {
         let url = format!("{}?alt=media", self.object(key));
         let call = match part {
             None => Call::new(Method::GET, url),
             Some((version, range)) => {
-                let range = format!("bytes={}-{}", range.start, range.end.saturating_sub(1));
                 let call = Call::new(Method::GET, format!("{url}&generation={version}"));
-                call.header(RANGE, value(&range))
+                call.header(RANGE, value(&range_header(&range)))
             }
         };
-        self.call(format!("gcs get {key}"), TimeLimit::Quick, call)
-            .await
+        let what = format!("gcs get {key}");
+        let answer = self.call(what, RequestTimeout::Quick, call).await?;
+        let version = answer.header("x-goog-generation").map(str::to_owned);
+        Ok(answer.body(version))
     }
 
     async fn put(
@@ -138,15 +134,15 @@ impl ObjectService for GoogleService {
     ) -> Result<String, Failure> {
         let what = format!("gcs put {key}");
         let mut url = self.upload("media", key);
-        if let Some(generation) = condition.generation() {
+        if let Some(generation) = required_generation(condition) {
             url.extend(["&ifGenerationMatch=", generation]);
         }
-        let patience = TimeLimit::Sending(content.len() as u64);
+        let timeout = RequestTimeout::Sending(content.len() as u64);
         let call = Call::new(Method::POST, url)
             .header(CONTENT_TYPE, OCTETS)
             .body(content);
-        let answer = self.call(what.clone(), patience, call).await?;
-        Ok(json::<Object>(&what, answer).await?.head(&what)?.version)
+        let answer = self.call(what.clone(), timeout, call).await?;
+        Ok(object(&what, key, answer).await?.version)
     }
 
     async fn delete(&self, key: &str, version: Option<&str>) -> Result<(), Failure> {
@@ -155,123 +151,131 @@ impl ObjectService for GoogleService {
             url.extend(["?ifGenerationMatch=", version]);
         }
         let call = Call::new(Method::DELETE, url);
-        let deleted = self.call(format!("gcs delete {key}"), TimeLimit::Quick, call);
+        let deleted = self.call(format!("gcs delete {key}"), RequestTimeout::Quick, call);
         deleted.await.map(drop)
     }
 
     async fn list(&self, listing: &ObjectListing, next: Option<&str>) -> Result<ListPage, Failure> {
         let what = format!("gcs list {}", listing.prefix);
-        let most = listing.page.unwrap_or(PAGE).min(PAGE);
+        let most = listing.page_size.unwrap_or(PAGE).min(PAGE);
         let mut url = format!(
             "{}?maxResults={most}&prefix={}&fields=items({FIELDS}),prefixes,nextPageToken",
             self.object(""),
             escaped(&listing.prefix)
         );
-        if listing.folded {
+        if listing.delimited {
             url.push_str("&delimiter=%2F");
         }
-        if let Some(from) = &listing.from {
+        if let Some(from) = &listing.after {
             url.extend(["&startOffset=", &escaped(from)]);
         }
         if let Some(next) = next {
             url.extend(["&pageToken=", &escaped(next)]);
         }
         let call = Call::new(Method::GET, url);
-        let answer = self.call(what.clone(), TimeLimit::Quick, call).await?;
+        let answer = self.call(what.clone(), RequestTimeout::Quick, call).await?;
         json::<Objects>(&what, answer).await?.page(&what)
     }
 
     async fn sign_put(
         &self,
-        key: &str,
-        content: &NewContent,
-        condition: &PutCondition,
+        write: &ObjectWrite<'_>,
         valid: SignatureValidity,
-    ) -> Result<SignedPut, Failure> {
-        let NewContent::Bytes(content) = content else {
-            return Err(Failure::odd("gcs sign", "objects are all of one kind"));
-        };
-        let generation = condition.generation().map(value);
-        let url = self
-            .signed(Method::PUT, key, generation.clone(), valid)
-            .await?;
-        let mut headers = HeaderMap::new();
-        headers.insert(CONTENT_TYPE, OCTETS);
-        headers.extend(generation.map(|generation| (IF_GENERATION, generation)));
-        Ok(SignedPut {
-            url,
-            headers,
-            content: content.clone(),
-        })
+    ) -> Result<SignedRequest, Failure> {
+        let generation = required_generation(&write.condition).map(value);
+        let url = self.signed(Method::PUT, write.key, generation.clone(), valid);
+        let mut call = Call::new(Method::PUT, url.await?).header(CONTENT_TYPE, OCTETS);
+        if let Some(generation) = generation {
+            call = call.header(IF_GENERATION, generation);
+        }
+        let what = self.describe("fenced put", write.key);
+        call.body(write.content.clone()).signed(&what)
     }
 
     async fn sign_read(
         &self,
         key: &str,
         method: UrlMethod,
-        valid: SignatureValidity,
+        lifetime: Duration,
     ) -> Result<String, Failure> {
         let method = match method {
             UrlMethod::Get => Method::GET,
             UrlMethod::Head => Method::HEAD,
         };
+        let valid = validity(self, lifetime).await?;
         self.signed(method, key, None, valid).await
     }
 
-    async fn put_of_other_kind(&self, _key: &str, _content: Bytes) -> Result<Source, Failure> {
-        Err(Failure::odd("gcs put", "objects are all of one kind"))
+    async fn send_signed(&self, key: &str, request: SignedRequest) -> Result<(), Failure> {
+        self.client.send_signed("gcs", key, request).await
     }
 
-    async fn is_copied(&self, _key: &str) -> Result<(), Failure> {
-        Ok(())
+    async fn remove_fenced(
+        &self,
+        directories: &[StorePath],
+        still: StillAllowed<'_>,
+    ) -> Result<Vec<RemovalOutcome>, StoreError> {
+        fence::remove(self, directories, still).await
     }
 
-    fn part_size(&self) -> usize {
-        self.part_size
-    }
-
-    /// The store takes the bytes of an object in their order.
-    fn parallel_parts(&self) -> usize {
-        1
+    async fn prove_fences(&self, key: &str) -> Result<(), StoreError> {
+        fence::prove(self, key).await
     }
 
     async fn begin_large(&self, key: &str) -> Result<LargeUpload, Failure> {
         let call = Call::new(Method::POST, self.upload("resumable", key));
         let kind = HeaderName::from_static("x-upload-content-type");
         let call = call.header(kind, OCTETS);
-        let begun = self.call(format!("gcs begin {key}"), TimeLimit::Quick, call);
+        let begun = self.call(format!("gcs begin {key}"), RequestTimeout::Quick, call);
         Ok(LargeUpload {
             key: key.to_owned(),
             id: begun.await?.required(LOCATION.as_str())?.to_owned(),
         })
     }
 
-    async fn send_part(&self, upload: &LargeUpload, part: Part) -> Result<(), Failure> {
-        self.send_range(upload, &part, None).await.map(drop)
+    /// The last part makes the object: its tag is the object's version.
+    async fn send_part(&self, upload: &LargeUpload, part: Part) -> Result<SentPart, Failure> {
+        let total = part
+            .is_last
+            .then_some(part.offset + part.content.len() as u64);
+        let object = self.send_range(upload, &part, total).await?;
+        let object = object.filter(|object| Some(object.size) == total);
+        Ok(SentPart {
+            index: part.index,
+            tag: object.map(|object| object.version),
+        })
     }
 
-    async fn complete(&self, upload: &LargeUpload, last: Part) -> Result<String, Failure> {
-        let total = last.offset + last.content.len() as u64;
-        match self.send_range(upload, &last, Some(total)).await? {
-            Some(head) if head.size == total => Ok(head.version),
-            _ => Err(Failure::odd(
-                "gcs send part",
-                "the object has another length",
-            )),
-        }
+    async fn complete(
+        self: Arc<Self>,
+        _upload: LargeUpload,
+        mut parts: Vec<SentPart>,
+        _size: u64,
+    ) -> Result<Option<String>, Failure> {
+        let version = parts.pop().and_then(|last| last.tag).map(Some);
+        version.ok_or_else(|| Failure::invalid("gcs send part", "the object has another length"))
     }
 
     /// The store answers with a status of its own, 499.
     async fn abort(&self, upload: &LargeUpload) -> Result<(), Failure> {
         let call = Call::new(Method::DELETE, upload.id.clone());
-        let aborted = self.call(format!("gcs abort {}", upload.key), TimeLimit::Quick, call);
+        let aborted = self.call(
+            format!("gcs abort {}", upload.key),
+            RequestTimeout::Quick,
+            call,
+        );
         match aborted.await {
-            Err(failure) if !matches!(failure.status(), Some(404 | 410 | 499)) => Err(failure),
+            Err(failure) if !matches!(failure.status, Some(404 | 410 | 499)) => Err(failure),
             _ => Ok(()),
         }
     }
 
-    async fn join(&self, sources: &[Source], key: &str) -> Result<(), Failure> {
+    async fn join(
+        self: Arc<Self>,
+        sources: &[ObjectInfo],
+        key: &str,
+        _attempt: PublishAttempt,
+    ) -> Result<(), Failure> {
         self.join_sources(sources, key).await
     }
 }

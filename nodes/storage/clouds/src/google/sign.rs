@@ -6,11 +6,9 @@ use std::time::SystemTime;
 use http::{HeaderName, HeaderValue, Method};
 use object_store::path::Path;
 use object_store::signer::{SignedUrlOptions, Signer as _};
+use roadstead_objects::{Failure, SignatureValidity, escaped_path};
 
 use super::{GoogleService, LoginRights};
-use crate::call::escaped_path;
-use crate::failure::Failure;
-use crate::service::SignatureValidity;
 
 pub(super) const IF_GENERATION: HeaderName = HeaderName::from_static("x-goog-if-generation-match");
 
@@ -36,26 +34,26 @@ impl GoogleService {
             return Err(self.signing.missing(&what));
         }
         self.signing.check(&what)?;
-        let ends = valid.since + valid.time;
+        let ends = valid.since + valid.lifetime;
         let time = ends.duration_since(this_machines_time());
         // At least a second: the signature has whole ones.
         let time = time.ok().filter(|time| time.as_secs() > 0);
-        let time = time.ok_or_else(|| Failure::odd(&what, "this machine's clock is ahead"))?;
+        let time = time.ok_or_else(|| Failure::invalid(&what, "this machine's clock is ahead"))?;
         // The library puts the path into the URL as it is.
         let path = Path::parse(escaped_path(key));
-        let path = path.map_err(|error| Failure::odd(&what, error.to_string()))?;
+        let path = path.map_err(|error| Failure::invalid(&what, error.to_string()))?;
         let mut options = SignedUrlOptions::new();
         if let Some(generation) = generation {
             options = options.with_signed_header(IF_GENERATION, generation);
         }
         let signed = self.account.signed_url_opts(method, &path, time, &options);
         signed.await.map(String::from).map_err(|error| {
-            let said = error.to_string();
+            let details = error.to_string();
             // The library's error has no status.
-            if said.contains("non-2xx status code: 40") {
-                return self.signing.refused(&what, &said);
+            if details.contains("non-2xx status code: 40") {
+                return self.signing.refused(&what, &details);
             }
-            Failure::lost(&what, io::ErrorKind::NotConnected, said)
+            Failure::lost(&what, io::ErrorKind::NotConnected, details)
         })
     }
 }

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use roadstead_clouds::{CloudConnectError, CloudDriver};
+use roadstead_clouds::CloudConnectError;
 use roadstead_config::{AzureCredentials, AzureSettings, AzureVariables, Secret};
+use roadstead_objects::ObjectDriver;
 use roadstead_storage_driver::{FileStore as _, StoreError};
 use roadstead_tests::azurite::{ACCOUNT, Azurite, CONTAINER, KEY};
 
@@ -41,14 +42,14 @@ impl Server {
 
 #[async_trait]
 impl Store for Server {
-    async fn driver(&self, root: &str) -> CloudDriver {
+    async fn driver(&self, root: &str) -> ObjectDriver {
         let driver = connect(&self.settings(root)).await;
         driver.expect("a driver")
     }
 }
 
-async fn connect(settings: &AzureSettings) -> Result<CloudDriver, CloudConnectError> {
-    CloudDriver::azure(settings, &AzureVariables::default()).await
+async fn connect(settings: &AzureSettings) -> Result<ObjectDriver, CloudConnectError> {
+    roadstead_clouds::connect_azure(settings, &AzureVariables::default()).await
 }
 
 /// Release 2 of the reference begins names with a slash, and release 3 does not.

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::TryStreamExt as _;
-use roadstead_clouds::CloudDriver;
+use roadstead_objects::ObjectDriver;
 use roadstead_storage_driver::contract::{self, Promises, Removed};
 use roadstead_storage_driver::{
     BulkReads as _, Driver, FencedWrites as _, FileStore as _, OpenFile, PublishAttempt,
@@ -20,7 +20,7 @@ const MIB: usize = 1 << 20;
 #[async_trait]
 pub(crate) trait Store: Sync {
     /// A driver for one root in the bucket.
-    async fn driver(&self, root: &str) -> CloudDriver;
+    async fn driver(&self, root: &str) -> ObjectDriver;
 }
 
 pub(crate) fn path(text: &str) -> StorePath {
@@ -43,7 +43,7 @@ async fn read(opened: OpenFile) -> Result<Vec<u8>, StoreError> {
     Ok(all)
 }
 
-pub(crate) async fn put(driver: &CloudDriver, at: &str, content: Bytes) {
+pub(crate) async fn put(driver: &ObjectDriver, at: &str, content: Bytes) {
     let write = Put {
         path: path(at),
         content,
@@ -51,7 +51,7 @@ pub(crate) async fn put(driver: &CloudDriver, at: &str, content: Bytes) {
     driver.put(vec![write]).await.expect("written");
 }
 
-async fn stage(driver: &CloudDriver, content: Bytes) -> StagedUpload {
+async fn stage(driver: &ObjectDriver, content: Bytes) -> StagedUpload {
     let mut stage = driver.stage("case").await.expect("a stage");
     for piece in content.chunks(300_000) {
         let piece = content.slice_ref(piece);
@@ -148,7 +148,7 @@ pub(crate) async fn names(store: &dyn Store) {
 }
 
 /// The answer to a client that reads from the store.
-async fn get(driver: &CloudDriver, at: &str, method: UrlMethod) -> String {
+async fn get(driver: &ObjectDriver, at: &str, method: UrlMethod) -> String {
     let url = driver
         .redirect(&path(at), method, Duration::from_mins(5))
         .await;
@@ -269,7 +269,7 @@ pub(crate) async fn publishing(store: &dyn Store) {
 }
 
 /// A dropped upload removes its parts.
-async fn abandoned(driver: &CloudDriver) {
+async fn abandoned(driver: &ObjectDriver) {
     let left = async || {
         let places = driver.staged(far(), None, 10).await;
         places.expect("a listing").len()

@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use roadstead_clouds::{CloudConnectError, CloudDriver};
+use roadstead_clouds::CloudConnectError;
 use roadstead_config::{GcsCredentials, GcsSettings, GoogleVariables};
+use roadstead_objects::ObjectDriver;
 use roadstead_storage_driver::{
     Existing, FencedPut, FencedWrites as _, FencingToken, FileStore as _, Put, UrlMethod,
 };
@@ -36,18 +37,18 @@ impl Server {
         }
     }
 
-    async fn connect(&self, settings: &GcsSettings) -> Result<CloudDriver, CloudConnectError> {
+    async fn connect(&self, settings: &GcsSettings) -> Result<ObjectDriver, CloudConnectError> {
         let variables = GoogleVariables {
             credentials: None,
             emulator: Some(self.google.addr().to_string()),
         };
-        CloudDriver::gcs(settings, &variables).await
+        roadstead_clouds::connect_gcs(settings, &variables).await
     }
 }
 
 #[async_trait]
 impl Store for Server {
-    async fn driver(&self, root: &str) -> CloudDriver {
+    async fn driver(&self, root: &str) -> ObjectDriver {
         let driver = self.connect(&self.settings(root)).await;
         driver.expect("a driver")
     }
@@ -97,12 +98,12 @@ pub(crate) async fn federated(server: &Server) {
         ..server.settings("federated")
     };
     give(SUBJECT_TOKEN);
-    let driver = CloudDriver::gcs(&settings, &variables).await;
+    let driver = roadstead_clouds::connect_gcs(&settings, &variables).await;
     let driver = driver.expect("a driver");
     put(&driver, "/a/data", "content".into()).await;
     assert_eq!(exchange.exchanged(), 1);
     give("another");
-    let refused = CloudDriver::gcs(&settings, &variables).await;
+    let refused = roadstead_clouds::connect_gcs(&settings, &variables).await;
     let refused = refused.expect_err("a refusal").to_string();
     assert!(
         refused.starts_with("storage.gcs.credentials: ")
@@ -139,7 +140,7 @@ pub(crate) async fn without_signatures(server: &Server) {
         .redirect(&path("/a/data"), UrlMethod::Get, Duration::from_mins(5))
         .await;
     assert_eq!(url.expect("no error"), None);
-    let refused = driver.require_fences().await;
+    let refused = roadstead_clouds::require_fences(&driver).await;
     let refused = refused.expect_err("no signing key").to_string();
     assert!(
         refused.starts_with("storage.gcs.credentials: the nodes of a cluster"),

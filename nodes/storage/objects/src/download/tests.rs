@@ -24,12 +24,9 @@ impl ObjectVersion for SlowObject {
         "a slow object".to_owned()
     }
 
-    async fn request(&self, range: Range<u64>) -> Result<BodyStream, BrokenRead> {
+    async fn request(&self, range: Range<u64>) -> Result<BodyStream, Failure> {
         if self.is_replaced && self.breaks_at == Some(range.start) {
-            return Err(BrokenRead {
-                error: StoreError::Damaged,
-                is_gone: true,
-            });
+            return Err(Failure::refused("get", 412, "", ""));
         }
         self.most_open
             .fetch_max(Arc::strong_count(&self.open), Ordering::Relaxed);
@@ -92,7 +89,7 @@ async fn a_slow_client_gets_one_connection() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_early_part_is_resumed_or_ends_the_download_at_its_place() {
+async fn an_early_part_is_resumed_or_ends_the_download_at_its_offset() {
     let at = PACED_PART + EARLY_PART + 5 * STEP;
     for (is_replaced, is_blob, end) in [(false, false, SIZE), (true, false, at), (true, true, SIZE)]
     {

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use futures::TryStreamExt as _;
 use roadstead_config::{S3Parts, S3Settings};
-use roadstead_s3::S3Driver;
+use roadstead_objects::ObjectDriver;
 use roadstead_storage_driver::contract::{self, Promises, Removed};
 use roadstead_storage_driver::{
     BulkReads as _, Driver, FencedWrites as _, FileStore as _, OpenFile, PublishAttempt,
@@ -56,11 +56,13 @@ fn small_parts(make: Make<'_>, root: &str) -> S3Settings {
     }
 }
 
-pub(crate) async fn connect(options: S3Settings) -> S3Driver {
-    S3Driver::connect(&options, None).await.expect("a driver")
+pub(crate) async fn connect(options: S3Settings) -> ObjectDriver {
+    roadstead_s3::connect(&options, None)
+        .await
+        .expect("a driver")
 }
 
-pub(crate) async fn put(driver: &S3Driver, at: &str, content: Bytes) {
+pub(crate) async fn put(driver: &ObjectDriver, at: &str, content: Bytes) {
     let write = Put {
         path: path(at),
         content,
@@ -68,7 +70,7 @@ pub(crate) async fn put(driver: &S3Driver, at: &str, content: Bytes) {
     driver.put(vec![write]).await.expect("written");
 }
 
-pub(crate) async fn stage(driver: &S3Driver, content: Bytes) -> StagedUpload {
+pub(crate) async fn stage(driver: &ObjectDriver, content: Bytes) -> StagedUpload {
     let mut stage = driver.stage("case").await.expect("a stage");
     for piece in content.chunks(300_000) {
         let piece = content.slice_ref(piece);
@@ -249,7 +251,7 @@ pub(crate) async fn killed<T: std::fmt::Debug + Send + 'static>(
 }
 
 pub(crate) fn publishing(
-    driver: &S3Driver,
+    driver: &ObjectDriver,
     places: &[StagedUpload],
     target: &StorePath,
     attempt: PublishAttempt,

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use futures::TryStreamExt as _;
 use roadstead_config::{S3Credentials, S3Settings};
-use roadstead_s3::S3Driver;
+use roadstead_objects::ObjectDriver;
 use roadstead_storage_driver::{FileStore as _, PublishAttempt, Put, StoreError, UploadStore as _};
 
 use crate::cases::{connect, path, pattern, put, read, stage};
@@ -14,7 +14,7 @@ use crate::server::{ADMIN, READER, Seaweed, credentials};
 const LENGTH: usize = 3 << 20;
 
 /// A driver behind a proxy, otherwise with the same options.
-async fn behind(seaweed: &Seaweed, endpoint: String, root: &str) -> S3Driver {
+async fn behind(seaweed: &Seaweed, endpoint: String, root: &str) -> ObjectDriver {
     let options = S3Settings {
         endpoint: Some(endpoint),
         ..seaweed.options(root)

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use roadstead_config::S3Settings;
-use roadstead_s3::S3Driver;
+use roadstead_objects::ObjectDriver;
 use roadstead_storage_driver::{
     FencedWrites as _, FencingToken, FileStore as _, PublishAttempt, PublishOutcome, Put,
     RemovalOutcome, StoreError, UploadStore as _, UrlMethod,
@@ -38,7 +38,7 @@ async fn images_are_pushed_pulled_and_removed_under_each_stores_rules() {
 }
 
 /// Blobs of one place and of several; one ends just past a part.
-async fn blobs(driver: &S3Driver) {
+async fn blobs(driver: &ObjectDriver) {
     for (n, lengths) in [
         vec![0],
         vec![100],
@@ -70,7 +70,7 @@ async fn blobs(driver: &S3Driver) {
 }
 
 /// A client reads from the store directly.
-async fn redirected(driver: &S3Driver, at: &str, length: usize) {
+async fn redirected(driver: &ObjectDriver, at: &str, length: usize) {
     let valid = Duration::from_mins(20);
     let url = driver.redirect(&path(at), UrlMethod::Get, valid).await;
     let url = url.expect("signed").expect("a URL");
@@ -84,7 +84,7 @@ async fn redirected(driver: &S3Driver, at: &str, length: usize) {
 }
 
 /// Links, with and without an epoch.
-async fn links(driver: &S3Driver) {
+async fn links(driver: &ObjectDriver) {
     put(driver, "/links/plain/link", "x".into()).await;
     let write = |path_: &str| Put {
         path: path(path_),
@@ -103,7 +103,7 @@ async fn links(driver: &S3Driver) {
     assert_eq!(names.expect("listed").len(), 3);
 }
 
-async fn removals(driver: &S3Driver) {
+async fn removals(driver: &ObjectDriver) {
     driver.remove(&path("/links/plain")).await.expect("removed");
     let yes = || std::future::ready(true).boxed();
     let collected = [path("/links/new"), path("/links/fenced")];

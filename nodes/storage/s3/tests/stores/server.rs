@@ -1,7 +1,7 @@
 //! A `SeaweedFS` server for one test: on free ports, and stopped when it is dropped.
 
 use roadstead_config::{S3Credentials, S3Settings};
-use roadstead_s3::S3Driver;
+use roadstead_objects::ObjectDriver;
 pub(crate) use roadstead_tests::seaweed::{ADMIN, READER};
 use roadstead_tests::seaweed::{BUCKET, Seaweed as Server};
 
@@ -36,8 +36,8 @@ impl Seaweed {
         &self.endpoint
     }
 
-    pub(crate) async fn driver(&self, root: &str) -> S3Driver {
-        S3Driver::connect(&self.options(root), None)
+    pub(crate) async fn driver(&self, root: &str) -> ObjectDriver {
+        roadstead_s3::connect(&self.options(root), None)
             .await
             .expect("a driver")
     }

@@ -1,0 +1,107 @@
+//! A bucket or container, and this process's state for it.
+
+use std::fmt;
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use lru::LruCache;
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::{ObjectInfo, ObjectKeys, ObjectLocks};
+
+/// Concurrent requests of one call.
+pub const AT_ONCE: usize = 16;
+/// Finished staged objects in memory, so that publishing one needs no HEAD: a few hundred bytes each.
+const REMEMBERED: NonZeroUsize = NonZeroUsize::new(4096).expect("is not zero");
+/// The most memory for parts in flight, of all uploads together; or one part, if that is larger.
+const IN_FLIGHT: u64 = 256 << 20;
+const UNIT: u64 = 1 << 20;
+
+/// The properties of a store that the driver adapts to.
+#[derive(Clone, Copy, Debug)]
+pub struct ServiceProfile {
+    /// The name under which configurations know the driver.
+    pub name: &'static str,
+    /// Bytes of an upload's part, except the last.
+    pub part_size: usize,
+    /// Parts of one upload that may be sent at a time.
+    pub parallel_parts: usize,
+    /// Conditions on writes and deletions always work. Stores that speak S3 may refuse, ignore or misjudge them.
+    pub has_strict_conditions: bool,
+    /// Deleting an object that does not exist is an error.
+    pub reports_missing_deletes: bool,
+    /// Objects with equal versions have equal bytes, and writing the same bytes again keeps the version.
+    pub versions_are_checksums: bool,
+}
+
+/// The state that the driver shares with its service.
+pub struct Bucket {
+    pub profile: ServiceProfile,
+    pub keys: ObjectKeys,
+    /// Objects that are being published or completed.
+    pub locks: ObjectLocks,
+    /// Staged objects that this process finished, by key.
+    pub(crate) finished: Mutex<LruCache<String, ObjectInfo>>,
+    /// Links without a fence are refused: collections may run beside their writes.
+    pub(crate) requires_fences: AtomicBool,
+    memory: Arc<Semaphore>,
+    memory_units: u32,
+}
+
+impl Bucket {
+    pub fn new(profile: ServiceProfile, keys: ObjectKeys) -> Self {
+        let memory_units = units(IN_FLIGHT.max(profile.part_size as u64));
+        Self {
+            profile,
+            keys,
+            locks: ObjectLocks::default(),
+            finished: Mutex::new(LruCache::new(REMEMBERED)),
+            requires_fences: AtomicBool::new(false),
+            memory: Arc::new(Semaphore::new(memory_units as usize)),
+            memory_units,
+        }
+    }
+
+    /// Waits until a part of that size fits into memory.
+    pub async fn reserve_memory(&self, bytes: u64) -> OwnedSemaphorePermit {
+        let units = units(bytes).min(self.memory_units);
+        let permit = Arc::clone(&self.memory).acquire_many_owned(units).await;
+        permit.expect("the semaphore is never closed")
+    }
+
+    /// Forgets the versions of staged objects.
+    pub(crate) fn forget(&self, keys: &[String]) {
+        let mut finished = self.finished.lock();
+        for key in keys {
+            finished.pop(key);
+        }
+    }
+}
+
+fn units(bytes: u64) -> u32 {
+    u32::try_from(bytes.div_ceil(UNIT)).unwrap_or(u32::MAX >> 4)
+}
+
+impl fmt::Debug for Bucket {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Bucket").field(&self.keys).finish()
+    }
+}
+
+/// Runs requests, [`AT_ONCE`] at a time, until one fails. The results have the order of the requests.
+pub async fn all_ordered<T, E>(
+    requests: Vec<impl Future<Output = Result<T, E>>>,
+) -> Result<Vec<T>, E> {
+    stream::iter(requests).buffered(AT_ONCE).try_collect().await
+}
+
+/// As [`all_ordered`], but a slow request does not hold up the others.
+pub async fn all_unordered<T, E>(
+    requests: Vec<impl Future<Output = Result<T, E>>>,
+) -> Result<Vec<T>, E> {
+    let results = stream::iter(requests).buffer_unordered(AT_ONCE);
+    results.try_collect().await
+}

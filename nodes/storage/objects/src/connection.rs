@@ -1,0 +1,155 @@
+//! The connections to a store: they count requests, and track the store's clock.
+
+use std::error::Error;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+use http::header::{DATE, USER_AGENT};
+use http::{HeaderValue, Request, Response};
+use http_body::Body;
+use parking_lot::Mutex;
+use roadstead_http_client::{Client, ClientOptions, Incoming, RequestError, TlsTrust};
+use tokio::time::Instant;
+
+/// The limit of idle connections: the default number of parts that S3 copies at a time.
+const IDLE_CONNECTIONS: usize = 100;
+/// How long after a response the store's time is derived from this machine's clock, which may run faster.
+const SERVER_TIME_VALID: Duration = Duration::from_mins(10);
+/// The default `User-Agent`.
+const AGENT: HeaderValue =
+    HeaderValue::from_static(concat!("roadstead/", env!("CARGO_PKG_VERSION")));
+
+/// A connection pool for one store.
+#[derive(Clone, Debug)]
+pub struct StoreConnection {
+    client: Client,
+    user_agent: HeaderValue,
+    requests: Arc<AtomicU64>,
+    /// The store's time in its last response, and the arrival of that response.
+    server_time: Arc<Mutex<Option<(SystemTime, Instant)>>>,
+}
+
+impl StoreConnection {
+    /// A store in the same data centre accepts a connection within milliseconds, a store on another continent within less
+    /// than this.
+    pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+    /// `idle_timeout` should be shorter than the store's, which then rarely closes a connection during a request.
+    pub fn new(trust: TlsTrust, user_agent: Option<HeaderValue>, idle_timeout: Duration) -> Self {
+        let client = Client::new(&ClientOptions {
+            connect_timeout: Some(Self::CONNECT_TIMEOUT),
+            idle_timeout,
+            parallel: IDLE_CONNECTIONS,
+            response_limit: u64::MAX,
+            ..ClientOptions::new(trust)
+        });
+        Self {
+            client,
+            user_agent: user_agent.unwrap_or(AGENT),
+            requests: Arc::default(),
+            server_time: Arc::default(),
+        }
+    }
+
+    /// The same connections, for servers that give credentials: their clocks are not the store's.
+    #[must_use]
+    pub fn for_credentials(&self) -> Self {
+        Self {
+            server_time: Arc::default(),
+            ..self.clone()
+        }
+    }
+
+    /// The pool itself, which neither counts requests nor reads dates.
+    pub fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// Sends a request once, without a timeout.
+    pub async fn send<B>(&self, mut request: Request<B>) -> Result<Response<Incoming>, RequestError>
+    where
+        B: Body<Data = Bytes> + Send + 'static,
+        B::Error: Into<Box<dyn Error + Send + Sync>>,
+    {
+        // No signature covers this header, so it can be replaced.
+        let agent = self.user_agent.clone();
+        request.headers_mut().insert(USER_AGENT, agent);
+        self.requests.fetch_add(1, Ordering::Relaxed);
+        let response = self.client.send(request).await?;
+        if let Some(time) = response.headers().get(DATE).and_then(parse_date) {
+            *self.server_time.lock() = Some((time, Instant::now()));
+        }
+        Ok(response)
+    }
+
+    /// The store's time, or a moment earlier: the time in its last response, plus the time since. `None` without a
+    /// recent response. After this machine was suspended, the result is earlier still.
+    pub fn time(&self) -> Option<SystemTime> {
+        let server_time = *self.server_time.lock();
+        let recent = server_time.filter(|(_, at)| at.elapsed() < SERVER_TIME_VALID);
+        recent.map(|(time, at)| time + at.elapsed())
+    }
+
+    /// The number of requests so far, retries included.
+    pub fn requests(&self) -> u64 {
+        self.requests.load(Ordering::Relaxed)
+    }
+}
+
+/// Tolerates fractions of a second, as Amazon's SDK does.
+fn parse_date(date: &HeaderValue) -> Option<SystemTime> {
+    let date = date.to_str().ok()?;
+    match date.split_once('.') {
+        Some((seconds, _)) => httpdate::parse_http_date(&format!("{seconds} GMT")).ok(),
+        None => httpdate::parse_http_date(date).ok(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[test]
+    fn a_date_may_have_fractions_of_a_second() {
+        let hour = SystemTime::UNIX_EPOCH + Duration::from_hours(1);
+        for date in [
+            "Thu, 01 Jan 1970 01:00:00 GMT",
+            "Thu, 01 Jan 1970 01:00:00.25 GMT",
+        ] {
+            assert_eq!(parse_date(&HeaderValue::from_static(date)), Some(hour));
+        }
+    }
+
+    /// A server that answers one request, an hour after the epoch by its clock.
+    async fn server() -> String {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}/", listener.local_addr().unwrap());
+        tokio::spawn(async move {
+            let (mut connection, _) = listener.accept().await.unwrap();
+            let _request = connection.read(&mut [0; 1024]).await.unwrap();
+            let response = b"HTTP/1.1 200 OK\r\nDate: Thu, 01 Jan 1970 01:00:00 GMT\r\n\
+                             Content-Length: 0\r\n\r\n";
+            connection.write_all(response).await.unwrap();
+        });
+        url
+    }
+
+    #[tokio::test]
+    async fn the_clock_of_a_credentials_server_is_not_taken_for_the_stores() {
+        let store = StoreConnection::new(TlsTrust::unverified(), None, Duration::from_secs(1));
+        let request = |url: String| Request::get(url).body(String::new()).unwrap();
+        let credentials = store.for_credentials();
+        let answered = credentials.send(request(server().await)).await;
+        assert_eq!(answered.unwrap().status(), 200);
+        assert!(credentials.time().is_some());
+        assert_eq!(store.time(), None);
+        store.send(request(server().await)).await.unwrap();
+        let hour = SystemTime::UNIX_EPOCH + Duration::from_hours(1);
+        assert!(store.time().is_some_and(|time| time >= hour));
+    }
+}

@@ -1,0 +1,280 @@
+//! The driver: each method, and the module that has its work.
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::{StreamExt as _, stream};
+use roadstead_storage_driver::{
+    BulkReads, DirectoryEntry, Expected, FencedPut, FencedWrites, FencingToken, FileStore,
+    FileVersion, OpenFile, PublishAttempt, PublishOutcome, Put, RemovalOutcome, ScanContent,
+    ScannedEntry, StagedUpload, Stat, StillAllowed, StoreError, StorePath, UploadStore,
+    UploadWriter, UrlMethod,
+};
+
+use crate::failure::optional;
+use crate::stage::ObjectStage;
+use crate::{
+    AT_ONCE, Failure, FailureCause, ObjectInfo, ObjectKeys, ObjectService, PutCondition,
+    all_ordered, all_unordered, fence, list, publish, read, remove, replace, scan,
+};
+
+/// A bucket or container of an object store.
+#[derive(Clone, Debug)]
+pub struct ObjectDriver {
+    service: Arc<dyn ObjectService>,
+}
+
+impl ObjectDriver {
+    pub fn new(service: Arc<dyn ObjectService>) -> Self {
+        Self { service }
+    }
+
+    pub fn service(&self) -> &dyn ObjectService {
+        &*self.service
+    }
+
+    /// The number of requests so far, retries included.
+    pub fn requests(&self) -> u64 {
+        self.service.connection().requests()
+    }
+
+    fn keys(&self) -> &ObjectKeys {
+        &self.service.bucket().keys
+    }
+
+    async fn head(&self, path: &StorePath) -> Result<ObjectInfo, StoreError> {
+        let object = self.service.head(&self.keys().file(path)).await;
+        object.map_err(|failure| failure.reading(path))
+    }
+}
+
+#[async_trait]
+impl FileStore for ObjectDriver {
+    fn name(&self) -> &'static str {
+        self.service.bucket().profile.name
+    }
+
+    async fn stat(&self, path: &StorePath) -> Result<Stat, StoreError> {
+        if *path != StorePath::root() {
+            let object = optional(self.service.head(&self.keys().file(path)).await);
+            if let Some(object) = object.map_err(Failure::into_error)? {
+                return Ok(Stat {
+                    size: object.size,
+                    is_directory: false,
+                    modified: object.modified,
+                });
+            }
+        }
+        let is_directory = list::is_directory(self.service(), self.keys().directory(path)).await;
+        if !is_directory.map_err(|failure| failure.reading(path))? {
+            return Err(StoreError::NotFound(path.clone()));
+        }
+        Ok(Stat {
+            size: 0,
+            is_directory: true,
+            modified: None,
+        })
+    }
+
+    async fn get(&self, path: &StorePath, limit: usize) -> Result<Bytes, StoreError> {
+        read::whole(self.service(), path, limit).await
+    }
+
+    async fn open(&self, path: &StorePath) -> Result<OpenFile, StoreError> {
+        Ok(read::open(&self.service, self.head(path).await?))
+    }
+
+    async fn list(
+        &self,
+        directory: &StorePath,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<Vec<DirectoryEntry>, StoreError> {
+        list::list(self.service(), directory, after, limit).await
+    }
+
+    async fn put(&self, writes: Vec<Put>) -> Result<(), StoreError> {
+        let writes = writes.into_iter().map(|Put { path, content }| async move {
+            let key = self.keys().file(&path);
+            self.service.put(&key, content, &PutCondition::None).await
+        });
+        let written = all_unordered(writes.collect()).await;
+        written.map(drop).map_err(Failure::writing)
+    }
+
+    /// The store confirms only durable objects: so it is enough that they exist.
+    async fn settle(&self, paths: &[StorePath]) -> Result<Vec<u64>, StoreError> {
+        let objects = all_ordered(paths.iter().map(|path| self.head(path)).collect()).await?;
+        Ok(objects.iter().map(|object| object.size).collect())
+    }
+
+    async fn remove(&self, path: &StorePath) -> Result<(), StoreError> {
+        remove::remove(self.service(), path).await
+    }
+
+    /// The store returns only durable content.
+    async fn get_settled(&self, path: &StorePath, limit: usize) -> Result<Bytes, StoreError> {
+        self.get(path, limit).await
+    }
+
+    /// Writing costs one request, and so would a check.
+    async fn ensure(&self, writes: Vec<Put>) -> Result<(), StoreError> {
+        self.put(writes).await
+    }
+
+    async fn redirect(
+        &self,
+        path: &StorePath,
+        method: UrlMethod,
+        lifetime: Duration,
+    ) -> Result<Option<String>, StoreError> {
+        let key = self.keys().file(path);
+        match self.service.sign_read(&key, method, lifetime).await {
+            Ok(url) => Ok(Some(url)),
+            Err(failure) if failure.cause == FailureCause::Unsigned => Ok(None),
+            Err(failure) => Err(failure.into_error()),
+        }
+    }
+}
+
+#[async_trait]
+impl FencedWrites for ObjectDriver {
+    async fn put_new(&self, Put { path, content }: Put) -> Result<bool, StoreError> {
+        let created = replace::put_new(self.service(), &self.keys().file(&path), content).await;
+        created.map_err(Failure::writing)
+    }
+
+    async fn remove_if(
+        &self,
+        path: &StorePath,
+        expected: Expected<'_>,
+    ) -> Result<bool, StoreError> {
+        let key = self.keys().file(path);
+        let removed = match expected {
+            Expected::Content(content) => remove::if_content(self.service(), &key, content).await,
+            Expected::Version(seen) => remove::if_version(self.service(), &key, seen).await,
+        };
+        removed.map_err(Failure::writing)
+    }
+
+    async fn creates_once(&self) -> Result<bool, StoreError> {
+        replace::creates_once(self.service()).await
+    }
+
+    async fn versions(&self, paths: &[StorePath]) -> Result<Vec<FileVersion>, StoreError> {
+        let lookups = paths.iter().map(|path| {
+            let key = self.keys().file(path);
+            async move { replace::version(self.service(), &key).await }
+        });
+        let versions = all_ordered(lookups.collect()).await;
+        versions.map_err(Failure::into_error)
+    }
+
+    /// Requests are fenced by their expiry: the store keeps no epochs.
+    async fn begin_epoch(&self, _epoch: u64) -> Result<(), StoreError> {
+        Ok(())
+    }
+
+    async fn epochs(&self) -> Result<Vec<u64>, StoreError> {
+        Ok(Vec::new())
+    }
+
+    /// A request that was signed before the end may arrive until it expires.
+    async fn end_epochs(&self, _epochs: &[u64]) -> Result<Duration, StoreError> {
+        Ok(fence::EXPIRY)
+    }
+
+    async fn remove_fenced(
+        &self,
+        directories: &[StorePath],
+        still: StillAllowed<'_>,
+    ) -> Result<Vec<RemovalOutcome>, StoreError> {
+        self.service.remove_fenced(directories, still).await
+    }
+
+    async fn prove_fences(&self) -> Result<(), StoreError> {
+        self.service.prove_fences(&self.keys().probe("fence")).await
+    }
+
+    async fn put_fenced(
+        &self,
+        token: FencingToken<'_>,
+        writes: Vec<FencedPut>,
+    ) -> Result<(), StoreError> {
+        replace::put_fenced(self.service(), token, writes).await
+    }
+}
+
+#[async_trait]
+impl UploadStore for ObjectDriver {
+    async fn stage(&self, hint: &str) -> Result<Box<dyn UploadWriter>, StoreError> {
+        Ok(Box::new(ObjectStage::new(&self.service, hint)?))
+    }
+
+    async fn open_staged(&self, staging_key: &str) -> Result<OpenFile, StoreError> {
+        let key = self.keys().staged(staging_key).ok_or(StoreError::Damaged)?;
+        let object = self.service.head_staged(&key).await;
+        let object = object.map_err(Failure::publishing)?;
+        Ok(read::open(&self.service, object))
+    }
+
+    async fn publish(
+        &self,
+        segments: &[StagedUpload],
+        target: &StorePath,
+        attempt: PublishAttempt,
+    ) -> Result<PublishOutcome, StoreError> {
+        let (service, key) = (Arc::clone(&self.service), self.keys().file(target));
+        // A separate task: the client may disconnect before the store has copied a large blob, and its retry waits for it.
+        let published = tokio::spawn(publish::publish(service, segments.to_vec(), key, attempt));
+        published.await.map_err(|lost| StoreError::Io {
+            what: "publishing a blob".to_owned(),
+            source: std::io::Error::other(lost),
+        })?
+    }
+
+    async fn discard(&self, staging_keys: &[String]) -> Result<(), StoreError> {
+        let keys = staging_keys.iter().filter_map(|it| self.keys().staged(it));
+        let keys: Vec<String> = keys.collect();
+        self.service.bucket().forget(&keys);
+        let discarded = Arc::clone(&self.service).discard(&keys).await;
+        discarded.map_err(Failure::writing)
+    }
+
+    async fn staged(
+        &self,
+        before: SystemTime,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<Vec<String>, StoreError> {
+        let staged = list::staged(self.service(), before, after, limit).await;
+        staged.map_err(Failure::into_error)
+    }
+
+    async fn sweep(&self, before: SystemTime) -> Result<usize, StoreError> {
+        self.service.sweep(before).await.map_err(Failure::writing)
+    }
+}
+
+#[async_trait]
+impl BulkReads for ObjectDriver {
+    async fn get_each(
+        &self,
+        paths: &[StorePath],
+        limit: usize,
+    ) -> Result<Vec<Result<Bytes, StoreError>>, StoreError> {
+        let reads: Vec<_> = paths.iter().map(|path| self.get(path, limit)).collect();
+        Ok(stream::iter(reads).buffered(AT_ONCE).collect().await)
+    }
+
+    async fn scan(
+        &self,
+        directory: &StorePath,
+        file: &str,
+        read: ScanContent<'_>,
+    ) -> Result<Vec<ScannedEntry>, StoreError> {
+        scan::scan(self.service(), directory, file, read).await
+    }
+}

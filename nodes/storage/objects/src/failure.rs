@@ -1,0 +1,175 @@
+//! Failed requests, and the storage errors that they mean.
+
+use std::io;
+
+use roadstead_storage_driver::{StoreError, StorePath};
+
+/// A request that failed after all retries.
+#[derive(Debug)]
+pub struct Failure {
+    /// The operation and its key.
+    pub what: String,
+    /// `None` when no response came.
+    pub status: Option<u16>,
+    /// The store's error code; empty if there was none.
+    pub code: String,
+    pub message: String,
+    pub kind: io::ErrorKind,
+    pub cause: FailureCause,
+}
+
+/// The meaning of a failure, where each store has its own codes for it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FailureCause {
+    /// There is no such object. A missing bucket is another cause, where the store tells the difference.
+    Absent,
+    /// These credentials may never send the request, or the store refuses it until an operator acts.
+    ReadOnly,
+    Full,
+    /// There are no usable credentials.
+    Credentials,
+    /// The login cannot sign requests.
+    Unsigned,
+    /// The object cannot be overwritten with bytes, because of its kind.
+    OtherKind,
+    /// The object has blocks to which the store adds no others.
+    OtherBlocks,
+    Other,
+}
+
+impl Failure {
+    /// The store refused the request.
+    pub fn refused(what: &str, status: u16, code: &str, message: &str) -> Self {
+        let kind = match status {
+            401 | 403 => io::ErrorKind::PermissionDenied,
+            503 | 504 => io::ErrorKind::TimedOut,
+            _ => io::ErrorKind::Other,
+        };
+        Self {
+            status: Some(status),
+            code: code.to_owned(),
+            ..Self::lost(what, kind, message)
+        }
+    }
+
+    /// No response came.
+    pub fn lost(what: &str, kind: io::ErrorKind, message: impl Into<String>) -> Self {
+        Self {
+            what: what.to_owned(),
+            status: None,
+            code: String::new(),
+            message: message.into(),
+            kind,
+            cause: FailureCause::Other,
+        }
+    }
+
+    /// The response makes no sense, or broke off.
+    pub fn invalid(what: &str, message: impl Into<String>) -> Self {
+        Self::lost(what, io::ErrorKind::UnexpectedEof, message)
+    }
+
+    #[must_use]
+    pub fn with_cause(self, cause: FailureCause) -> Self {
+        Self { cause, ..self }
+    }
+
+    /// A retry may succeed: there was no response, or the store is busy.
+    pub fn is_transient(&self) -> bool {
+        match self.status {
+            None => self.cause == FailureCause::Other,
+            Some(status) => matches!(status, 408 | 429 | 500..600) && !self.is_not_implemented(),
+        }
+    }
+
+    /// There is no such object.
+    pub fn is_absent(&self) -> bool {
+        self.cause == FailureCause::Absent
+    }
+
+    /// The object is not the expected version, or exists already.
+    pub fn is_changed(&self) -> bool {
+        self.status == Some(412) || self.code == "BlobAlreadyExists"
+    }
+
+    /// The expected version of the object does not exist any more.
+    pub fn is_gone(&self) -> bool {
+        self.is_absent() || self.is_changed()
+    }
+
+    /// Another request is writing the object.
+    pub fn is_conflict(&self) -> bool {
+        self.status == Some(409) && !self.is_changed()
+    }
+
+    /// The store does not support the operation, or one of its headers.
+    pub fn is_not_implemented(&self) -> bool {
+        matches!(self.status, Some(405 | 501)) || self.code == "NotImplemented"
+    }
+
+    /// The store refuses the request in this form; another form may work.
+    pub fn is_unsupported(&self) -> bool {
+        let is_transient = self.code == "RequestTimeout" || self.code.contains("Token");
+        self.is_not_implemented() || (self.status == Some(400) && !is_transient)
+    }
+
+    /// As the error of reading a path.
+    pub fn reading(self, path: &StorePath) -> StoreError {
+        if self.is_absent() {
+            return StoreError::NotFound(path.clone());
+        }
+        self.into_error()
+    }
+
+    /// As the error of a write.
+    pub fn writing(self) -> StoreError {
+        let source = || io::Error::new(self.kind, format!("{}: {}", self.what, self.details()));
+        match self.cause {
+            FailureCause::ReadOnly => StoreError::ReadOnly(source()),
+            FailureCause::Full => StoreError::Full(source()),
+            _ => self.into_error(),
+        }
+    }
+
+    /// As the error of using staged objects: a missing or changed one is damage.
+    pub fn publishing(self) -> StoreError {
+        if self.is_gone() {
+            return StoreError::Damaged;
+        }
+        self.writing()
+    }
+
+    /// As an error without a special remedy.
+    pub fn into_error(self) -> StoreError {
+        StoreError::Io {
+            source: io::Error::new(self.kind, self.details()),
+            what: self.what,
+        }
+    }
+
+    fn details(&self) -> String {
+        let status = self.status.map(|status| status.to_string());
+        let parts = [
+            status.as_deref().unwrap_or_default(),
+            &self.code,
+            &self.message,
+        ];
+        let parts: Vec<&str> = parts.into_iter().filter(|part| !part.is_empty()).collect();
+        parts.join(" ")
+    }
+}
+
+/// The text of an element in an error's XML; empty if there is none.
+pub fn xml_element<'a>(xml: &'a str, name: &str) -> &'a str {
+    let rest = xml.split_once(&format!("<{name}>"));
+    let text = rest.and_then(|(_, rest)| rest.split_once("</"));
+    text.map_or("", |(text, _)| text.trim())
+}
+
+/// Turns the failure of an absent object into `None`.
+pub(crate) fn optional<T>(result: Result<T, Failure>) -> Result<Option<T>, Failure> {
+    match result {
+        Err(failure) if failure.is_absent() => Ok(None),
+        result => result.map(Some),
+    }
+}

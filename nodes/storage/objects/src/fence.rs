@@ -1,0 +1,141 @@
+//! Writes that expire, so that the store itself refuses late ones.
+//!
+//! A request is signed first, for a short time and by the store's own clock, as its last response told it. Then the lease is
+//! checked, and then the request is sent. Each retry is signed and checked again.
+
+use std::io;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, SystemTime};
+
+use roadstead_storage_driver::{FencingToken, StoreError};
+use roadstead_util::Backoff;
+
+use crate::{Failure, FailureCause, ObjectService, ObjectWrite, SignatureValidity, list};
+
+/// How long a signature is valid, by the store's clock.
+pub const LIFETIME: Duration = Duration::from_secs(20);
+
+/// How far the clocks of a store's servers may differ, and drift from ours between two responses.
+pub const CLOCK_SKEW: Duration = Duration::from_secs(10);
+
+/// After this time, the store refuses every request signed before.
+pub const EXPIRY: Duration = LIFETIME.saturating_add(CLOCK_SKEW);
+
+/// The timeout of one signed request.
+pub const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Retries of a signed request, and the pauses before them.
+pub const RETRIES: u32 = 4;
+pub const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::MAX);
+
+/// Why a fenced write failed.
+#[derive(Debug)]
+pub enum FencedPutError {
+    /// The lease has expired.
+    Fenced,
+    ByStore(Failure),
+}
+
+impl From<Failure> for FencedPutError {
+    fn from(failure: Failure) -> Self {
+        Self::ByStore(failure)
+    }
+}
+
+impl FencedPutError {
+    pub fn writing(self) -> StoreError {
+        match self {
+            Self::Fenced => StoreError::Fenced,
+            Self::ByStore(failure) => failure.writing(),
+        }
+    }
+}
+
+/// The store's time, or a moment earlier.
+pub async fn store_time(service: &dyn ObjectService) -> Result<SystemTime, Failure> {
+    if service.connection().time().is_none() {
+        list::first_key(service, &service.bucket().keys.staging_prefix()).await?;
+    }
+    service.connection().time().ok_or_else(|| {
+        let what = service.describe("sign", "");
+        Failure::invalid(&what, "the store's answers have no date")
+    })
+}
+
+/// The validity of a signature that begins now.
+pub async fn validity(
+    service: &dyn ObjectService,
+    lifetime: Duration,
+) -> Result<SignatureValidity, Failure> {
+    let since = store_time(service).await?;
+    Ok(SignatureValidity { since, lifetime })
+}
+
+/// Refuses links without a fence from now on. For a login that has signed a request.
+pub fn require(service: &dyn ObjectService) {
+    let required = &service.bucket().requires_fences;
+    required.store(true, Ordering::SeqCst);
+}
+
+/// Writes one object if the condition holds, and only while the lease is held.
+pub(crate) async fn put_one(
+    service: &dyn ObjectService,
+    token: FencingToken<'_>,
+    write: &ObjectWrite<'_>,
+) -> Result<(), FencedPutError> {
+    let mut retries = 0;
+    loop {
+        let validity = validity(service, LIFETIME).await?;
+        let signed = service.sign_put(write, validity).await;
+        if !(token.is_held)() {
+            return Err(FencedPutError::Fenced);
+        }
+        let sent = match signed {
+            Ok(signed) => service.send_signed(write.key, signed).await,
+            // A single registry that cannot sign: its collections run while it is stopped.
+            Err(failure)
+                if failure.cause == FailureCause::Unsigned
+                    && write.copy_of.is_none()
+                    && !service.bucket().requires_fences.load(Ordering::SeqCst) =>
+            {
+                let put = service.put(write.key, write.content.clone(), &write.condition);
+                put.await.map(drop)
+            }
+            Err(failure) => Err(failure),
+        };
+        match sent {
+            Err(failure) if retries < RETRIES && may_retry(&failure) => {}
+            sent => return Ok(sent?),
+        }
+        tokio::time::sleep(BACKOFF.delay(retries)).await;
+        retries += 1;
+    }
+}
+
+/// A retry with a new signature may succeed: the failure is transient, or the request arrived after its expiry.
+pub fn may_retry(failure: &Failure) -> bool {
+    let has_expired = failure.message.to_ascii_lowercase().contains("expired")
+        || ["AuthenticationFailed", "ExpiredToken"].contains(&failure.code.as_str());
+    failure.is_transient() || (matches!(failure.status, Some(400 | 403)) && has_expired)
+}
+
+/// Whether the store accepted a request that it should refuse as expired.
+pub fn is_accepted(sent: Result<(), Failure>) -> Result<bool, StoreError> {
+    match sent {
+        Ok(()) => Ok(true),
+        Err(failure) if matches!(failure.status, Some(400 | 403)) => Ok(false),
+        Err(failure) => Err(failure.writing()),
+    }
+}
+
+/// The error of a store whose fences do not hold.
+pub fn unfit(reason: &str, failure: Option<Failure>) -> StoreError {
+    let what = format!(
+        "the store {reason}: garbage collection cannot run while the registry takes pushes"
+    );
+    let source = match failure {
+        Some(failure) => io::Error::other(failure.into_error()),
+        None => io::ErrorKind::Unsupported.into(),
+    };
+    StoreError::Io { what, source }
+}

@@ -1,0 +1,168 @@
+//! Listing keys: page by page, and as directories in the order of names.
+
+use std::collections::BTreeSet;
+use std::time::SystemTime;
+
+use roadstead_storage_driver::{DirectoryEntry, StoreError, StorePath};
+
+use crate::names::ListedNames;
+use crate::{Failure, ListPage, ObjectInfo, ObjectListing, ObjectService, all_unordered};
+
+/// Additional keys per request: for the directory itself, the previous name, and directories out of order.
+const MARGIN: usize = 8;
+
+/// The pages of a listing, with a request for each.
+pub(crate) struct ListPages<'a> {
+    service: &'a dyn ObjectService,
+    listing: ObjectListing,
+    next: Option<String>,
+    is_complete: bool,
+}
+
+impl<'a> ListPages<'a> {
+    /// All keys with this prefix.
+    pub(crate) fn below(service: &'a dyn ObjectService, prefix: String) -> Self {
+        Self {
+            service,
+            listing: ObjectListing {
+                prefix,
+                ..ObjectListing::default()
+            },
+            next: None,
+            is_complete: false,
+        }
+    }
+
+    /// Skips the keys up to this name below the prefix.
+    fn after(mut self, name: Option<&str>) -> Self {
+        self.listing.after = name.map(|name| format!("{}{name}", self.listing.prefix));
+        self
+    }
+
+    /// A page may be empty without being the last.
+    pub(crate) async fn next_page(&mut self) -> Result<Option<ListPage>, Failure> {
+        if self.is_complete {
+            return Ok(None);
+        }
+        let listed = self.service.list(&self.listing, self.next.as_deref());
+        let mut page = listed.await?;
+        self.next = page.next.take();
+        self.is_complete = self.next.is_none();
+        Ok(Some(page))
+    }
+}
+
+/// The first key with this prefix, if one request finds it. The cheapest request whose failure tells its reason: the
+/// response to a HEAD has no body.
+pub async fn first_key(
+    service: &dyn ObjectService,
+    prefix: &str,
+) -> Result<Option<String>, Failure> {
+    let mut pages = ListPages::below(service, prefix.to_owned());
+    pages.listing.page_size = Some(1);
+    let objects = pages.next_page().await?.unwrap_or_default().objects;
+    Ok(objects.into_iter().next().map(|object| object.key))
+}
+
+/// All objects in a directory and below it.
+pub async fn objects_below(
+    service: &dyn ObjectService,
+    directory: &StorePath,
+) -> Result<Vec<ObjectInfo>, Failure> {
+    let mut pages = ListPages::below(service, service.bucket().keys.directory(directory));
+    let mut all = Vec::new();
+    while let Some(page) = pages.next_page().await? {
+        all.extend(page.objects);
+    }
+    Ok(all)
+}
+
+/// Whether a directory has any object.
+pub(crate) async fn is_directory(
+    service: &dyn ObjectService,
+    prefix: String,
+) -> Result<bool, Failure> {
+    let mut pages = ListPages::below(service, prefix);
+    pages.listing.page_size = Some(1);
+    while let Some(page) = pages.next_page().await? {
+        if !page.objects.is_empty() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Names of a directory, as [`FileStore::list`](roadstead_storage_driver::FileStore::list) returns them.
+pub(crate) async fn list(
+    service: &dyn ObjectService,
+    directory: &StorePath,
+    after: Option<&str>,
+    limit: usize,
+) -> Result<Vec<DirectoryEntry>, StoreError> {
+    let prefix = service.bucket().keys.directory(directory);
+    let entries = entries(service, &prefix, after, limit).await;
+    let entries = entries.map_err(Failure::into_error)?;
+    if entries.is_empty() {
+        let exists = is_directory(service, prefix).await;
+        if !exists.map_err(Failure::into_error)? {
+            return Err(StoreError::NotFound(directory.clone()));
+        }
+    }
+    Ok(entries)
+}
+
+async fn entries(
+    service: &dyn ObjectService,
+    prefix: &str,
+    after: Option<&str>,
+    limit: usize,
+) -> Result<Vec<DirectoryEntry>, Failure> {
+    let mut names = ListedNames::new(prefix, after);
+    let mut pages = ListPages::below(service, prefix.to_owned()).after(after);
+    pages.listing.delimited = true;
+    pages.listing.page_size = Some(limit.saturating_add(MARGIN));
+    while names.len() < limit
+        && let Some(page) = pages.next_page().await?
+    {
+        let files = page.objects.iter().map(|object| object.key.as_str());
+        names.add(files, page.directories.iter().map(String::as_str));
+    }
+    if !pages.is_complete {
+        let checks = names.missed().into_iter().map(|name| async move {
+            let exists = is_directory(service, format!("{prefix}{name}/")).await;
+            exists.map(|exists| exists.then_some(name))
+        });
+        let missed = all_unordered(checks.collect()).await?;
+        names.add_directories(missed.into_iter().flatten());
+    }
+    Ok(names.entries(limit))
+}
+
+/// The staging keys of objects older than `before`, incomplete ones included.
+pub(crate) async fn staged(
+    service: &dyn ObjectService,
+    before: SystemTime,
+    after: Option<&str>,
+    limit: usize,
+) -> Result<Vec<String>, Failure> {
+    let keys = &service.bucket().keys;
+    let wanted = |key: &str| {
+        let staging_key = keys.staging_key(key)?;
+        let is_after = after.is_none_or(|after| staging_key > after);
+        is_after.then(|| staging_key.to_owned())
+    };
+    let incomplete = service.incomplete(before).await?;
+    let mut pages = ListPages::below(service, keys.staging_prefix()).after(after);
+    let mut old = BTreeSet::new();
+    while old.len() < limit
+        && let Some(page) = pages.next_page().await?
+    {
+        for object in page.objects {
+            if object.modified.is_some_and(|modified| modified < before) {
+                old.extend(wanted(&object.key));
+            }
+        }
+    }
+    old.extend(incomplete.iter().filter_map(|key| wanted(key)));
+    Ok(old.into_iter().take(limit).collect())
+}

@@ -1,0 +1,205 @@
+//! Reading objects: bodies that detect stalls and missing bytes, and retries after a broken connection.
+
+use std::error::Error;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fmt, io};
+
+use async_trait::async_trait;
+use bytes::{Bytes, BytesMut};
+use futures::{Stream, StreamExt as _, stream};
+use roadstead_storage_driver::{ByteStream, FileContent, OpenFile, StoreError, StorePath, layout};
+use roadstead_util::error_chain;
+
+use crate::download::{BACKOFF, BREAKS, BodyStream, ObjectVersion, download};
+use crate::{Failure, ObjectInfo, ObjectService};
+
+/// A connection without a byte for so long counts as dead.
+const STALLED: Duration = Duration::from_secs(30);
+
+/// The body of a response.
+pub struct ObjectBody {
+    what: String,
+    /// Bytes, if the response tells.
+    length: Option<u64>,
+    /// The version of the object, if the response tells.
+    pub version: Option<String>,
+    pieces: BodyStream,
+}
+
+impl ObjectBody {
+    /// `what` names the request in errors.
+    pub fn new<E: Error + Send>(
+        what: String,
+        length: Option<u64>,
+        pieces: impl Stream<Item = Result<Bytes, E>> + Send + 'static,
+    ) -> Self {
+        let state = (what.clone(), Box::pin(pieces));
+        let pieces = stream::try_unfold(state, |(what, mut pieces)| async move {
+            match tokio::time::timeout(STALLED, pieces.next()).await {
+                Ok(None) => Ok(None),
+                Ok(Some(Ok(piece))) => Ok(Some((piece, (what, pieces)))),
+                Ok(Some(Err(error))) => Err(Failure::invalid(&what, error_chain(&error))),
+                Err(_elapsed) => Err(Failure::invalid(&what, "stalled")),
+            }
+        });
+        Self {
+            what,
+            length,
+            version: None,
+            pieces: pieces.boxed(),
+        }
+    }
+
+    /// The whole body, up to this length.
+    pub async fn bytes(mut self, limit: usize) -> Result<Bytes, Failure> {
+        let announced = self.length.and_then(|length| usize::try_from(length).ok());
+        let mut all = BytesMut::with_capacity(announced.unwrap_or(0).min(limit));
+        while let Some(piece) = self.pieces.next().await {
+            let piece = piece?;
+            if piece.len() > limit - all.len() {
+                return Err(self.invalid("the answer is longer than expected"));
+            }
+            all.extend_from_slice(&piece);
+        }
+        if announced.is_some_and(|announced| all.len() < announced) {
+            return Err(self.invalid("ended early"));
+        }
+        Ok(all.freeze())
+    }
+
+    fn invalid(&self, message: &str) -> Failure {
+        Failure::invalid(&self.what, message)
+    }
+}
+
+impl fmt::Debug for ObjectBody {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("ObjectBody").field(&self.what).finish()
+    }
+}
+
+/// An object, at its version of when it was opened.
+#[derive(Debug)]
+struct OpenObject {
+    service: Arc<dyn ObjectService>,
+    object: ObjectInfo,
+}
+
+pub(crate) fn open(service: &Arc<dyn ObjectService>, object: ObjectInfo) -> OpenFile {
+    let service = Arc::clone(service);
+    OpenFile {
+        size: object.size,
+        modified: object.modified,
+        object: Box::new(OpenObject { service, object }),
+    }
+}
+
+impl FileContent for OpenObject {
+    fn read(self: Box<Self>, range: Range<u64>) -> ByteStream {
+        download(self, range)
+    }
+}
+
+#[async_trait]
+impl ObjectVersion for OpenObject {
+    fn what(&self) -> String {
+        self.service.describe("get", &self.object.key)
+    }
+
+    async fn request(&self, range: Range<u64>) -> Result<BodyStream, Failure> {
+        Ok(get_range(&*self.service, &self.object, range).await?.pieces)
+    }
+
+    async fn same_blob(&self) -> Option<Arc<dyn ObjectVersion>> {
+        if !layout::is_blob_data(&self.object.key) {
+            return None;
+        }
+        let object = self.service.head(&self.object.key).await.ok();
+        let object = object.filter(|object| object.size == self.object.size)?;
+        let service = Arc::clone(&self.service);
+        Some(Arc::new(Self { service, object }))
+    }
+}
+
+/// Requests a range of this version of an object.
+async fn get_range(
+    service: &dyn ObjectService,
+    object: &ObjectInfo,
+    range: Range<u64>,
+) -> Result<ObjectBody, Failure> {
+    let length = range.end - range.start;
+    let part = (object.version.as_str(), range);
+    let mut body = service.get(&object.key, Some(part)).await?;
+    if *body.length.get_or_insert(length) != length {
+        return Err(body.invalid("is not the range that was asked for"));
+    }
+    Ok(body)
+}
+
+/// Reads a small file.
+pub(crate) async fn whole(
+    service: &dyn ObjectService,
+    path: &StorePath,
+    limit: usize,
+) -> Result<Bytes, StoreError> {
+    let read = small(service, &service.bucket().keys.file(path), limit).await;
+    let read = read.map_err(|failure| failure.reading(path))?;
+    let (content, _version) = read.ok_or_else(|| StoreError::TooLarge {
+        path: path.clone(),
+        limit,
+    })?;
+    Ok(content)
+}
+
+/// The content of an object, and its version if the response tells it. `None` if it is longer than the limit.
+pub(crate) async fn small(
+    service: &dyn ObjectService,
+    key: &str,
+    limit: usize,
+) -> Result<Option<(Bytes, Option<String>)>, Failure> {
+    retried(|| async {
+        let mut body = service.get(key, None).await?;
+        let length = body.length.ok_or_else(|| body.invalid("has no length"))?;
+        let version = body.version.take();
+        match usize::try_from(length) {
+            Ok(length) if length <= limit => Ok(Some((body.bytes(length).await?, version))),
+            _ => Ok(None),
+        }
+    })
+    .await
+}
+
+/// Reads a range of this version of an object.
+pub async fn range(
+    service: &dyn ObjectService,
+    object: &ObjectInfo,
+    range: Range<u64>,
+) -> Result<Bytes, Failure> {
+    let length = usize::try_from(range.end - range.start).map_err(|_larger| {
+        let what = service.describe("get", &object.key);
+        Failure::invalid(&what, "is larger than memory")
+    })?;
+    retried(|| async {
+        let body = get_range(service, object, range.clone()).await?;
+        body.bytes(length).await
+    })
+    .await
+}
+
+/// Retries if the response broke off. The service has already retried requests without a response.
+async fn retried<T, F>(once: impl Fn() -> F) -> Result<T, Failure>
+where
+    F: Future<Output = Result<T, Failure>>,
+{
+    let mut breaks = 0;
+    loop {
+        match once().await {
+            Err(failure) if failure.kind == io::ErrorKind::UnexpectedEof && breaks < BREAKS => {}
+            done => return done,
+        }
+        tokio::time::sleep(BACKOFF.delay(breaks)).await;
+        breaks += 1;
+    }
+}

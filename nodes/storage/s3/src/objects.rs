@@ -1,0 +1,210 @@
+//! Requests on single objects, and listings.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use aws_sdk_s3::Client;
+use aws_sdk_s3::operation::put_object::builders::PutObjectFluentBuilder;
+use aws_sdk_s3::presigning::PresigningConfig;
+use aws_sdk_s3::types::{Object, ObjectCannedAcl, ServerSideEncryption, StorageClass};
+use bytes::Bytes;
+use futures::stream;
+use roadstead_config::{S3Encryption, S3Settings};
+use roadstead_objects::fence::store_time;
+use roadstead_objects::{
+    CONTENT_TYPE, Failure, ListPage, ObjectBody, ObjectInfo, ObjectListing, PutCondition,
+    range_header,
+};
+use roadstead_storage_driver::UrlMethod;
+
+use crate::checksum;
+use crate::failure::{describe, failed, invalid};
+use crate::service::S3Service;
+
+/// The most keys in one response, and in one deletion.
+pub(crate) const PAGE: usize = 1000;
+
+/// Adds the content type and the configured attributes to a request that writes an object.
+macro_rules! with_attributes {
+    ($request:expr, $attributes:expr) => {{
+        let attributes = &$attributes;
+        $request
+            .content_type(CONTENT_TYPE)
+            .set_storage_class(attributes.class.clone())
+            .set_acl(attributes.acl.clone())
+            .set_server_side_encryption(attributes.encryption.clone())
+            .set_ssekms_key_id(attributes.kms_key.clone())
+    }};
+}
+pub(crate) use with_attributes;
+
+/// Storage class, access and encryption of new objects.
+#[derive(Clone, Debug)]
+pub(crate) struct ObjectAttributes {
+    pub(crate) class: Option<StorageClass>,
+    pub(crate) acl: Option<ObjectCannedAcl>,
+    pub(crate) encryption: Option<ServerSideEncryption>,
+    pub(crate) kms_key: Option<String>,
+}
+
+impl ObjectAttributes {
+    pub(crate) fn new(settings: &S3Settings) -> Self {
+        let (encryption, kms_key) = match &settings.encryption {
+            S3Encryption::None => (None, None),
+            S3Encryption::Aes256 => (Some(ServerSideEncryption::Aes256), None),
+            S3Encryption::Kms(key) => (Some(ServerSideEncryption::AwsKms), Some(key.clone())),
+        };
+        let acl = settings.object_acl.as_str();
+        Self {
+            class: settings.storage_class.as_deref().map(StorageClass::from),
+            acl: (acl != "private").then(|| ObjectCannedAcl::from(acl)),
+            encryption,
+            kms_key,
+        }
+    }
+}
+
+/// A version as a condition: none in a store without entity tags.
+pub(crate) fn etag(version: &str) -> Option<String> {
+    (!version.is_empty()).then(|| version.to_owned())
+}
+
+/// A length that the store told.
+pub(crate) fn length(length: Option<i64>) -> Option<u64> {
+    u64::try_from(length?).ok()
+}
+
+pub(crate) async fn head(store: &S3Service, key: &str) -> Result<ObjectInfo, Failure> {
+    const HEAD: &str = "HeadObject";
+    let head = store.clients.quick.head_object();
+    let head = head.bucket(&store.name).key(key).send().await;
+    let head = head.map_err(|error| failed(HEAD, key, &error))?;
+    Ok(ObjectInfo {
+        key: key.to_owned(),
+        size: length(head.content_length).ok_or_else(|| invalid(HEAD, key, "has no length"))?,
+        version: head.e_tag.unwrap_or_default(),
+        modified: head.last_modified.and_then(|time| time.try_into().ok()),
+        md5: None,
+    })
+}
+
+pub(crate) async fn get(
+    store: &S3Service,
+    key: &str,
+    part: Option<(&str, Range<u64>)>,
+) -> Result<ObjectBody, Failure> {
+    const GET: &str = "GetObject";
+    let mut get = store.clients.quick.get_object().bucket(&store.name);
+    if let Some((version, range)) = part {
+        get = get.set_if_match(etag(version)).range(range_header(&range));
+    }
+    let got = get.key(key).send().await;
+    let got = got.map_err(|error| failed(GET, key, &error))?;
+    let length = length(got.content_length).ok_or_else(|| invalid(GET, key, "has no length"))?;
+    let pieces = stream::unfold(got.body, |mut body| async move {
+        body.next().await.map(|piece| (piece, body))
+    });
+    let mut body = ObjectBody::new(describe(GET, key), Some(length), pieces);
+    body.version = Some(got.e_tag.unwrap_or_default());
+    Ok(body)
+}
+
+/// A `PutObject` for this content, without its body.
+pub(crate) async fn put_request(
+    store: &S3Service,
+    client: &Client,
+    key: &str,
+    content: &Bytes,
+    condition: &PutCondition,
+) -> PutObjectFluentBuilder {
+    let checksum = checksum::of(content).await;
+    let put = client.put_object().bucket(&store.name).key(key);
+    let put = with_attributes!(put.content_md5(checksum), store.attributes);
+    match condition {
+        PutCondition::None => put,
+        PutCondition::IsAbsent => put.if_none_match("*"),
+        PutCondition::HasVersion(version) => put.set_if_match(etag(version)),
+    }
+}
+
+/// Writes an object, and returns its entity tag.
+pub(crate) async fn put(
+    store: &S3Service,
+    client: &Client,
+    key: &str,
+    content: Bytes,
+    condition: &PutCondition,
+) -> Result<String, Failure> {
+    let put = put_request(store, client, key, &content, condition).await;
+    let put = put.body(content.into()).send().await;
+    let put = put.map_err(|error| failed("PutObject", key, &error))?;
+    Ok(put.e_tag.unwrap_or_default())
+}
+
+pub(crate) async fn list(
+    store: &S3Service,
+    listing: &ObjectListing,
+    next: Option<&str>,
+) -> Result<ListPage, Failure> {
+    let list = store.clients.quick.list_objects_v2();
+    let list = list.bucket(&store.name).prefix(&listing.prefix);
+    let list = list.set_start_after(listing.after.clone().filter(|_| next.is_none()));
+    let list = list.set_delimiter(listing.delimited.then(|| "/".to_owned()));
+    let list = list.set_max_keys(listing.page_size.unwrap_or(PAGE).min(PAGE).try_into().ok());
+    let list = list.set_continuation_token(next.map(str::to_owned));
+    let page = list.send().await;
+    let page = page.map_err(|error| failed("ListObjectsV2", &listing.prefix, &error))?;
+    let objects = page.contents.unwrap_or_default().into_iter();
+    let directories = page.common_prefixes.unwrap_or_default().into_iter();
+    Ok(ListPage {
+        objects: objects.filter_map(listed).collect(),
+        directories: directories.filter_map(|it| it.prefix).collect(),
+        next: page.next_continuation_token,
+    })
+}
+
+fn listed(object: Object) -> Option<ObjectInfo> {
+    let version = object.e_tag.unwrap_or_default();
+    // The entity tag is the MD5 of an object that was written in one request and that the store did not encrypt with a key of
+    // its own. Other tags match no content.
+    let digits = Some(version.trim_matches('"')).filter(|digits| digits.len() == 32);
+    let md5 = digits.and_then(|digits| u128::from_str_radix(digits, 16).ok());
+    Some(ObjectInfo {
+        key: object.key?,
+        size: length(object.size).unwrap_or(0),
+        version,
+        modified: object.last_modified.and_then(|time| time.try_into().ok()),
+        md5: md5.map(u128::to_be_bytes),
+    })
+}
+
+/// A URL for a client that reads from the store directly.
+pub(crate) async fn presign(
+    store: &S3Service,
+    key: &str,
+    method: UrlMethod,
+    lifetime: Duration,
+) -> Result<String, Failure> {
+    const SIGN: &str = "presign";
+    let mut config = PresigningConfig::builder().expires_in(lifetime);
+    // The store checks the expiry by its own clock. If its responses have no date, this machine's clock has to do.
+    if let Ok(time) = store_time(store).await {
+        config = config.start_time(time);
+    }
+    let config = config.build();
+    let config = config.map_err(|error| invalid(SIGN, key, error.to_string()))?;
+    let signer = &store.clients.signer;
+    let signed = match method {
+        UrlMethod::Get => {
+            let get = signer.get_object().bucket(&store.name).key(key);
+            let signed = get.presigned(config).await;
+            signed.map_err(|error| failed(SIGN, key, &error))?
+        }
+        UrlMethod::Head => {
+            let head = signer.head_object().bucket(&store.name).key(key);
+            let signed = head.presigned(config).await;
+            signed.map_err(|error| failed(SIGN, key, &error))?
+        }
+    };
+    Ok(signed.uri().to_owned())
+}

@@ -1,0 +1,209 @@
+//! A bucket of S3: each operation of the driver, and the module that has its work.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::{Duration, SystemTime};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use roadstead_config::{S3Parts, S3Settings};
+use roadstead_objects::{
+    Bucket, Failure, LargeUpload, ListPage, ObjectBody, ObjectInfo, ObjectKeys, ObjectListing,
+    ObjectService, ObjectWrite, Part, PutCondition, SentPart, ServiceProfile, SignatureValidity,
+    SignedRequest, StoreConnection,
+};
+use roadstead_storage_driver::{
+    PublishAttempt, RemovalOutcome, StillAllowed, StoreError, StorePath, UrlMethod,
+};
+
+use crate::connect::Clients;
+use crate::discards::Discards;
+use crate::objects::ObjectAttributes;
+use crate::{completion, discards, failure, fence, multipart, objects, publish, remove};
+
+/// Parts of one upload in flight, besides the part in memory: with the reference's part size, 30 MiB.
+const PARALLEL_PARTS: usize = 2;
+
+/// A bucket of S3, or of a compatible store.
+pub(crate) struct S3Service {
+    pub(crate) bucket: Bucket,
+    pub(crate) clients: Clients,
+    pub(crate) name: String,
+    pub(crate) parts: S3Parts,
+    pub(crate) attributes: ObjectAttributes,
+    pub(crate) discards: Discards,
+    /// The upload ids of the incomplete staged objects that the last listing found, by key.
+    pub(crate) incomplete: Mutex<BTreeMap<String, String>>,
+    /// Whether the store copies parts only without a condition on their source.
+    pub(crate) copies_unconditionally: AtomicBool,
+}
+
+impl S3Service {
+    pub(crate) fn new(clients: Clients, settings: &S3Settings) -> Self {
+        let profile = ServiceProfile {
+            name: "s3aws",
+            part_size: usize::try_from(settings.parts.chunk).unwrap_or(usize::MAX),
+            parallel_parts: PARALLEL_PARTS,
+            has_strict_conditions: false,
+            reports_missing_deletes: false,
+            versions_are_checksums: true,
+        };
+        Self {
+            bucket: Bucket::new(profile, ObjectKeys::new(&settings.root)),
+            clients,
+            name: settings.bucket.clone(),
+            parts: settings.parts,
+            attributes: ObjectAttributes::new(settings),
+            discards: Discards::default(),
+            incomplete: Mutex::default(),
+            copies_unconditionally: AtomicBool::new(false),
+        }
+    }
+}
+
+impl fmt::Debug for S3Service {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "S3Service({}, {:?})", self.name, self.bucket)
+    }
+}
+
+#[async_trait]
+impl ObjectService for S3Service {
+    fn bucket(&self) -> &Bucket {
+        &self.bucket
+    }
+
+    fn connection(&self) -> &StoreConnection {
+        &self.clients.connection
+    }
+
+    fn describe(&self, operation: &str, key: &str) -> String {
+        let operation = match operation {
+            "get" => "GetObject",
+            "put" => "PutObject",
+            other => other,
+        };
+        failure::describe(operation, key)
+    }
+
+    async fn head(&self, key: &str) -> Result<ObjectInfo, Failure> {
+        objects::head(self, key).await
+    }
+
+    async fn get(
+        &self,
+        key: &str,
+        part: Option<(&str, Range<u64>)>,
+    ) -> Result<ObjectBody, Failure> {
+        objects::get(self, key, part).await
+    }
+
+    async fn put(
+        &self,
+        key: &str,
+        content: Bytes,
+        condition: &PutCondition,
+    ) -> Result<String, Failure> {
+        objects::put(self, &self.clients.quick, key, content, condition).await
+    }
+
+    async fn list(&self, listing: &ObjectListing, next: Option<&str>) -> Result<ListPage, Failure> {
+        objects::list(self, listing, next).await
+    }
+
+    async fn sign_read(
+        &self,
+        key: &str,
+        method: UrlMethod,
+        lifetime: Duration,
+    ) -> Result<String, Failure> {
+        objects::presign(self, key, method, lifetime).await
+    }
+
+    async fn delete(&self, key: &str, version: Option<&str>) -> Result<(), Failure> {
+        remove::object(self, key, version).await
+    }
+
+    async fn delete_all(&self, keys: &[String]) -> Result<(), Failure> {
+        remove::objects(self, keys).await
+    }
+
+    async fn sign_put(
+        &self,
+        write: &ObjectWrite<'_>,
+        validity: SignatureValidity,
+    ) -> Result<SignedRequest, Failure> {
+        fence::sign_put(self, write, validity).await
+    }
+
+    async fn send_signed(&self, key: &str, request: SignedRequest) -> Result<(), Failure> {
+        fence::send(self, key, request).await
+    }
+
+    async fn remove_fenced(
+        &self,
+        directories: &[StorePath],
+        still: StillAllowed<'_>,
+    ) -> Result<Vec<RemovalOutcome>, StoreError> {
+        fence::remove(self, directories, still).await
+    }
+
+    async fn prove_fences(&self, key: &str) -> Result<(), StoreError> {
+        fence::prove(self, key).await
+    }
+
+    async fn put_part_sized(&self, key: &str, content: Bytes) -> Result<String, Failure> {
+        let client = self.clients.for_sending(content.len());
+        objects::put(self, client, key, content, &PutCondition::None).await
+    }
+
+    async fn begin_large(&self, key: &str) -> Result<LargeUpload, Failure> {
+        multipart::create(self, key).await
+    }
+
+    async fn send_part(&self, upload: &LargeUpload, part: Part) -> Result<SentPart, Failure> {
+        multipart::send(self, upload, part.index, part.content).await
+    }
+
+    async fn complete(
+        self: Arc<Self>,
+        upload: LargeUpload,
+        parts: Vec<SentPart>,
+        size: u64,
+    ) -> Result<Option<String>, Failure> {
+        completion::begin(self, upload, parts, size).await
+    }
+
+    async fn abort(&self, upload: &LargeUpload) -> Result<(), Failure> {
+        multipart::abort(self, upload).await
+    }
+
+    async fn head_staged(&self, key: &str) -> Result<ObjectInfo, Failure> {
+        completion::head(self, key).await
+    }
+
+    async fn incomplete(&self, before: SystemTime) -> Result<Vec<String>, Failure> {
+        completion::incomplete(self, before).await
+    }
+
+    async fn discard(self: Arc<Self>, keys: &[String]) -> Result<(), Failure> {
+        discards::discard(&self, keys).await
+    }
+
+    async fn join(
+        self: Arc<Self>,
+        sources: &[ObjectInfo],
+        key: &str,
+        attempt: PublishAttempt,
+    ) -> Result<(), Failure> {
+        publish::join(&self, sources, key, attempt).await
+    }
+
+    async fn sweep(&self, before: SystemTime) -> Result<usize, Failure> {
+        remove::sweep(self, before).await
+    }
+}
