@@ -7,7 +7,7 @@ use roadstead_listen::Listener;
 use roadstead_telemetry::startup;
 
 use super::ServerRole;
-use crate::wiring::storage::BucketPlace;
+use crate::wiring::storage::BucketLocation;
 
 /// Logs addresses, storage and permissions, and settings that should be there.
 pub(super) fn log(config: &Config, role: ServerRole, listeners: &[Listener], has_file: bool) {
@@ -66,9 +66,8 @@ pub(crate) fn place(storage: &StorageSettings) -> String {
     match &storage.driver {
         DriverKind::InMemory => "memory, until the process ends".to_owned(),
         DriverKind::Filesystem { root, .. } => absolute(root).display().to_string(),
-        driver => {
-            BucketPlace::of(driver).map_or_else(|| "no place".to_owned(), |place| place.to_string())
-        }
+        driver => BucketLocation::of(driver)
+            .map_or_else(|| "no place".to_owned(), |bucket| bucket.to_string()),
     }
 }
 

@@ -18,7 +18,7 @@ use roadstead_storage_driver::{Driver, Put, StoreError, StorePath};
 use roadstead_telemetry::metrics::LeaseStatus;
 use uuid::Uuid;
 
-use super::storage::{self, BucketPlace, OpenStorage, SharedStorage};
+use super::storage::{self, BucketLocation, OpenStorage, SharedStorage};
 use crate::debug::LeaseReader;
 use crate::metadata;
 use storage_proof::StorageProof;
@@ -82,7 +82,7 @@ pub(crate) async fn open(config: &Config) -> Result<OpenStorage> {
         DriverKind::Filesystem { root, .. } => {
             format!("storage.filesystem.rootdirectory: {}", root.display())
         }
-        driver => BucketPlace::of(driver).map_or_else(String::new, |place| place.root_setting()),
+        driver => BucketLocation::of(driver).map_or_else(String::new, |it| it.root_setting()),
     };
     let mut proof = StorageProof::new(node_id::new()?, &driver, &metadata, setting.clone());
     // Any other storage is refused at once, for its ids.

@@ -12,7 +12,7 @@ use roadstead_storage_driver::{Driver, FilesystemDriver, MemoryDriver};
 use super::cluster::JoiningNode;
 use super::notifications;
 use crate::configuration::{DEFAULT_ROOT, program_name};
-pub(crate) use bucket::BucketPlace;
+pub(crate) use bucket::BucketLocation;
 use bucket::Writers;
 use root_lock::RootLock;
 
@@ -207,8 +207,8 @@ async fn in_bucket(config: &Config, instance: &str) -> Result<OpenStorage> {
         liveness: Liveness::Answers,
     };
     let claim = Claim::take(Arc::clone(&driver), claimant).await;
-    let claim = claim.map_err(|error| match BucketPlace::of(&config.storage.driver) {
-        Some(place) => place.refused(error),
+    let claim = claim.map_err(|error| match BucketLocation::of(&config.storage.driver) {
+        Some(bucket) => bucket.refused(error),
         None => error.into(),
     })?;
     let driver: Arc<dyn Driver> = Arc::new(ClaimedDriver::new(driver, claim.lease()));

@@ -45,7 +45,7 @@ const HELD_FOR: Duration = Duration::from_secs(30);
 /// How long a claim is valid for other servers: longer, since clocks run at different rates and stores tell whole seconds.
 const DEAD_AFTER: Duration = Duration::from_secs(40);
 /// How often a waiting server checks.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Between writing a claim and reading it again.
 const SETTLE: Duration = Duration::from_millis(500);
 
@@ -81,7 +81,7 @@ pub enum ClaimError {
     #[error(
         "{path} is not what a roadstead writes there; remove it if no other server uses the bucket"
     )]
-    Strange { path: StorePath },
+    Unreadable { path: StorePath },
     #[error(transparent)]
     Store(#[from] StoreError),
 }
@@ -289,11 +289,11 @@ async fn wait_out(
     if !left.is_zero() {
         tracing::info!(
             host = other.host,
-            "the storage may be in use: waiting up to {left:?} for a sign of life"
+            "another server may hold the storage; waiting up to {left:?} for its claim to expire"
         );
     }
     while began.elapsed() < left {
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
         let is_answered = match &question {
             Some(question) => question.is_answered(store).await?,
             None => false,

@@ -1,7 +1,7 @@
 //! The traits that every store implements.
 //!
 //! [`Driver`] is the whole: [`FileStore`] reads and writes files, [`FencedWrites`] keeps late writers out, [`UploadStore`] takes
-//! uploads, and [`BulkReads`] asks many things at once. A method with a default keeps its promise by calling others, at a higher
+//! uploads, and [`BulkReads`] reads many things at once. A method with a default keeps its contract by calling others, at a higher
 //! cost; a driver overrides it where its store knows a cheaper way.
 
 mod bulk;

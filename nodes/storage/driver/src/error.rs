@@ -75,12 +75,12 @@ mod tests {
             StoreError::ReadOnly(cause()),
             StoreError::Io { what, source },
         ] {
-            let (mut told, mut next) = (String::new(), Some(&error as &dyn std::error::Error));
+            let (mut text, mut next) = (String::new(), Some(&error as &dyn std::error::Error));
             while let Some(error) = next {
-                told = format!("{told}: {error}");
+                text = format!("{text}: {error}");
                 next = error.source();
             }
-            assert_eq!(told.matches("cause").count(), 1, "{told}");
+            assert_eq!(text.matches("cause").count(), 1, "{text}");
         }
     }
 }

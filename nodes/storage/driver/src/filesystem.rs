@@ -1,7 +1,7 @@
 //! The `filesystem` driver: the layout as directories and files under one root.
 //!
 //! New files are written under `/roadstead/tmp`, `/roadstead/uploads` or `/roadstead/epochs/<epoch>`, synced, and renamed to
-//! their place, so that the layout never holds half-written files. Disks that are mounted below the root: see
+//! their path, so that the layout never holds half-written files. Disks that are mounted below the root: see
 //! `tree/volumes.rs`.
 
 mod bulk_reads;

@@ -269,24 +269,24 @@ impl<I: Interceptor> UploadStore for Intercepted<I> {
         self.run(call, self.driver.stage_whole(hint, pieces)).await
     }
 
-    async fn open_staged(&self, place: &str) -> Result<OpenFile, StoreError> {
+    async fn open_staged(&self, staging_key: &str) -> Result<OpenFile, StoreError> {
         let call = self.other(Op::OpenStaged, 1);
-        self.run(call, self.driver.open_staged(place)).await
+        self.run(call, self.driver.open_staged(staging_key)).await
     }
 
     async fn publish(
         &self,
-        places: &[StagedUpload],
+        segments: &[StagedUpload],
         target: &StorePath,
         attempt: PublishAttempt,
     ) -> Result<PublishOutcome, StoreError> {
-        let published = self.driver.publish(places, target, attempt);
+        let published = self.driver.publish(segments, target, attempt);
         self.run(self.one(Op::Publish, target), published).await
     }
 
-    async fn discard(&self, places: &[String]) -> Result<(), StoreError> {
-        let call = self.other(Op::Discard, places.len());
-        self.run(call, self.driver.discard(places)).await
+    async fn discard(&self, staging_keys: &[String]) -> Result<(), StoreError> {
+        let call = self.other(Op::Discard, staging_keys.len());
+        self.run(call, self.driver.discard(staging_keys)).await
     }
 
     async fn staged(

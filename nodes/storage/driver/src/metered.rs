@@ -71,17 +71,17 @@ mod tests {
 
     #[tokio::test]
     async fn a_metered_driver_keeps_the_contract_and_reports_actions() {
-        let told = Arc::new(Mutex::new(Vec::new()));
-        let tell = Arc::clone(&told);
+        let actions = Arc::new(Mutex::new(Vec::new()));
+        let recorded = Arc::clone(&actions);
         let meter: DriverMeter = Arc::new(move |driver, action, _took| {
-            tell.lock().unwrap().push((driver, action));
+            recorded.lock().unwrap().push((driver, action));
         });
         let make = move || {
             let driver = MeteredDriver::new(Arc::new(MemoryDriver::new()), Arc::clone(&meter));
             Box::new(driver) as Box<dyn Driver>
         };
         crate::contract::check(&make).await;
-        let told = told.lock().unwrap();
+        let actions = actions.lock().unwrap();
         for action in [
             "Stat",
             "GetContent",
@@ -92,7 +92,7 @@ mod tests {
             "List",
             "Delete",
         ] {
-            assert!(told.contains(&("inmemory", action)), "{action}");
+            assert!(actions.contains(&("inmemory", action)), "{action}");
         }
     }
 }

@@ -14,8 +14,8 @@ use crate::{Driver, StoreError};
 /// Names in one answer of a store: Amazon's.
 const PAGE: u64 = 1000;
 
-/// Directories removed by one call, so that its fence is asked again before the answer is old; and the cost of each: a look
-/// into it, a removal.
+/// Directories removed by one call, so that its fence is asked again before the answer is old; and the cost of each: a listing
+/// of it, a removal.
 const REMOVED: usize = 16;
 const REMOVAL: u64 = 2;
 
@@ -35,10 +35,10 @@ pub struct RateLimit {
 pub type RateLimitedDriver = Intercepted<RateLimiter>;
 
 impl RateLimitedDriver {
-    pub fn new(driver: Arc<dyn Driver>, pace: RateLimit) -> Self {
+    pub fn new(driver: Arc<dyn Driver>, limit: RateLimit) -> Self {
         let limiter = RateLimiter {
-            requests: RateBudget::new(pace.requests),
-            bytes: RateBudget::new(pace.bytes),
+            requests: RateBudget::new(limit.requests),
+            bytes: RateBudget::new(limit.bytes),
         };
         Self::with(driver, limiter)
     }
@@ -153,11 +153,11 @@ mod tests {
     use bytes::Bytes;
 
     fn paced(requests: u64, bytes: u64) -> RateLimitedDriver {
-        let pace = RateLimit {
+        let limit = RateLimit {
             requests: NonZeroU64::new(requests),
             bytes: NonZeroU64::new(bytes),
         };
-        RateLimitedDriver::new(Arc::new(MemoryDriver::new()), pace)
+        RateLimitedDriver::new(Arc::new(MemoryDriver::new()), limit)
     }
 
     #[tokio::test(start_paused = true)]

@@ -53,7 +53,7 @@ async fn fenced(driver: ObjectDriver, writers: Writers) -> Result<Arc<dyn Driver
 
 /// A root directory in an object store, for messages. A URL that stands for a name has no password here.
 #[derive(Clone, Debug)]
-pub(crate) struct BucketPlace<'a> {
+pub(crate) struct BucketLocation<'a> {
     /// The driver's section.
     section: &'static str,
     /// The store's word for a bucket, which is also the name of the setting.
@@ -62,7 +62,7 @@ pub(crate) struct BucketPlace<'a> {
     root: Cow<'a, str>,
 }
 
-impl<'a> BucketPlace<'a> {
+impl<'a> BucketLocation<'a> {
     /// `None` for other storage.
     pub(crate) fn of(driver: &'a DriverKind) -> Option<Self> {
         let (section, kind, name, root) = match driver {
@@ -100,7 +100,7 @@ impl<'a> BucketPlace<'a> {
             ClaimError::InUse { .. } => anyhow::anyhow!(
                 "{section}.rootdirectory: {root:?} of the {kind} {name} {error}; give each its own rootdirectory or {kind}"
             ),
-            ClaimError::Strange { .. } => {
+            ClaimError::Unreadable { .. } => {
                 anyhow::anyhow!("{section}.rootdirectory: {root:?} of the {kind} {name}: {error}")
             }
             ClaimError::Store(error) if error.is_write_refused() => anyhow::anyhow!(
@@ -112,7 +112,7 @@ impl<'a> BucketPlace<'a> {
     }
 }
 
-impl fmt::Display for BucketPlace<'_> {
+impl fmt::Display for BucketLocation<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "the {} {}, under /{}", self.kind, self.name, self.root)
     }

@@ -39,13 +39,13 @@ impl RootLock {
         taken: &str,
     ) -> Result<Self> {
         let path = roadstead_storage_driver::home(root).join(FILE);
-        let place = || format!("storage.filesystem.rootdirectory: {}", path.display());
+        let location = || format!("storage.filesystem.rootdirectory: {}", path.display());
         if let Some(directory) = path.parent() {
-            std::fs::create_dir_all(directory).with_context(place)?;
+            std::fs::create_dir_all(directory).with_context(location)?;
         }
         let mut options = File::options();
         let options = options.read(true).write(true).create(true).truncate(false);
-        let file = options.open(&path).with_context(place)?;
+        let file = options.open(&path).with_context(location)?;
         let locked_root = File::open(root).ok().map(|root| (lock(&root), root));
         let is_taken =
             |locked: &Result<(), TryLockError>| matches!(locked, Err(TryLockError::WouldBlock));
@@ -64,7 +64,7 @@ impl RootLock {
                     "the file system of the storage root does not support locks: make sure that only one registry uses it"
                 );
             }
-            Err(TryLockError::Error(error)) => return Err(error).with_context(place),
+            Err(TryLockError::Error(error)) => return Err(error).with_context(location),
         }
         let locked_root = locked_root.filter(|(locked, _)| locked.is_ok());
         Ok(Self {

@@ -126,13 +126,13 @@ const ROOT: &str = "a b+c/é&=(1)'s <x>~";
 pub(crate) async fn names(store: &dyn Store) {
     let driver = store.driver(ROOT).await;
     for (n, lengths) in [vec![100], vec![6 * MIB, 6 * MIB]].iter().enumerate() {
-        let mut places = Vec::new();
+        let mut segments = Vec::new();
         for length in lengths {
-            places.push(stage(&driver, pattern(0, *length)).await);
+            segments.push(stage(&driver, pattern(0, *length)).await);
         }
         let target = path(&format!("/blobs/{n}/data"));
         let published = driver
-            .publish(&places, &target, PublishAttempt::First)
+            .publish(&segments, &target, PublishAttempt::First)
             .await;
         assert_eq!(published.expect("published"), PublishOutcome::New);
         let read = read(driver.open(&target).await.expect("there")).await;
@@ -216,7 +216,7 @@ pub(crate) async fn large_directories(store: &dyn Store) {
     assert!(matches!(gone, Err(StoreError::NotFound(_))));
 }
 
-/// Blobs of one place and of many, small and in parts; and places that another client removed.
+/// Blobs of one segment and of many, small and in parts; and segments that another client removed.
 pub(crate) async fn publishing(store: &dyn Store) {
     let driver = store.driver("publishing").await;
     for (n, lengths) in [
@@ -228,21 +228,21 @@ pub(crate) async fn publishing(store: &dyn Store) {
     .iter()
     .enumerate()
     {
-        let (mut places, mut total) = (Vec::new(), 0);
+        let (mut segments, mut total) = (Vec::new(), 0);
         for length in lengths {
-            places.push(stage(&driver, pattern(total, *length)).await);
+            segments.push(stage(&driver, pattern(total, *length)).await);
             total += length;
         }
-        // Another node knows nothing of the places.
+        // Another node knows nothing of the segments.
         let elsewhere = store.driver("publishing").await;
         let target = path(&format!("/blobs/{n}/data"));
         let published = elsewhere
-            .publish(&places, &target, PublishAttempt::First)
+            .publish(&segments, &target, PublishAttempt::First)
             .await;
         assert_eq!(published.expect("published"), PublishOutcome::New);
         let read = read(driver.open(&target).await.expect("there")).await;
         assert!(read.expect("read") == pattern(0, total), "{lengths:?}");
-        let names: Vec<String> = places.into_iter().map(|staged| staged.place).collect();
+        let names: Vec<String> = segments.into_iter().map(|staged| staged.place).collect();
         driver.discard(&names).await.expect("given up");
     }
     let (first, second) = (
@@ -271,8 +271,8 @@ pub(crate) async fn publishing(store: &dyn Store) {
 /// A dropped upload removes its parts.
 async fn abandoned(driver: &ObjectDriver) {
     let left = async || {
-        let places = driver.staged(far(), None, 10).await;
-        places.expect("a listing").len()
+        let segments = driver.staged(far(), None, 10).await;
+        segments.expect("a listing").len()
     };
     let before = left().await;
     let mut stage = driver.stage("case").await.expect("a stage");

@@ -1,4 +1,4 @@
-//! Watches the owner of a claim for a sign of life, without taking the claim.
+//! Checks whether the owner of a claim is alive, without taking the claim.
 
 use super::ClaimError;
 use super::question::LivenessQuestion;

@@ -37,7 +37,7 @@ impl LivenessQuestion {
     pub(super) async fn is_answered(&self, store: &dyn Driver) -> Result<bool, ClaimError> {
         match store.get(&self.0, LIMIT).await {
             Err(StoreError::NotFound(_)) => Ok(true),
-            asked => Ok(asked.map(|_| false)?),
+            stat => Ok(stat.map(|_| false)?),
         }
     }
 }
@@ -45,9 +45,9 @@ impl LivenessQuestion {
 /// Answers all open questions.
 pub(super) async fn answer(store: &dyn Driver) -> Result<(), ClaimError> {
     let directory = directory();
-    for asked in store.scan(&directory, "none", ScanContent::Nothing).await? {
+    for entry in store.scan(&directory, "none", ScanContent::Nothing).await? {
         // Questions are named by UUIDs, which any path can hold.
-        let Ok(path) = directory.join(&asked.name) else {
+        let Ok(path) = directory.join(&entry.name) else {
             continue;
         };
         match store.remove(&path).await {

@@ -66,11 +66,11 @@ pub(super) async fn read(store: &dyn Driver) -> Result<Option<ClaimRecord>, Clai
     let path = path();
     let content = match store.get(&path, LIMIT).await {
         Err(StoreError::NotFound(_)) => return Ok(None),
-        Err(StoreError::TooLarge { .. }) => return Err(ClaimError::Strange { path }),
+        Err(StoreError::TooLarge { .. }) => return Err(ClaimError::Unreadable { path }),
         content => content?,
     };
     let record = str::from_utf8(&content).ok().and_then(ClaimRecord::parse);
-    record.map(Some).ok_or(ClaimError::Strange { path })
+    record.map(Some).ok_or(ClaimError::Unreadable { path })
 }
 
 pub(super) async fn write(store: &dyn Driver, record: &ClaimRecord) -> Result<(), StoreError> {
@@ -102,8 +102,8 @@ mod tests {
         let text = format!("{text}answers roadstead/questions\n");
         assert_eq!(record.text(), text);
         assert_eq!(ClaimRecord::parse(&text), Some(record));
-        for strange in ["", "roadstead server 2\n", "roadstead server 1\nowner a\n"] {
-            assert_eq!(ClaimRecord::parse(strange), None);
+        for invalid in ["", "roadstead server 2\n", "roadstead server 1\nowner a\n"] {
+            assert_eq!(ClaimRecord::parse(invalid), None);
         }
     }
 }

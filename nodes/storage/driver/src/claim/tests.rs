@@ -68,7 +68,7 @@ async fn a_released_claim_is_free_at_once() {
         .unwrap();
     let began = Instant::now();
     take(&store, None, "2").await.unwrap();
-    assert!(began.elapsed() < LOOK);
+    assert!(began.elapsed() < POLL_INTERVAL);
 }
 
 #[tokio::test(start_paused = true)]
@@ -77,7 +77,7 @@ async fn a_killed_server_restarts_at_once_and_others_wait() {
     let killed = take(&store, Some("a"), "1").await.unwrap();
     let began = Instant::now();
     let back = take(&store, Some("a"), "2").await.unwrap();
-    assert!(began.elapsed() < LOOK);
+    assert!(began.elapsed() < POLL_INTERVAL);
     let lost = killed.keep().await;
     assert_eq!(
         lost.to_string(),
@@ -89,7 +89,7 @@ async fn a_killed_server_restarts_at_once_and_others_wait() {
     take(&store, Some("b"), "3").await.unwrap();
     let waited = began.elapsed();
     assert!(
-        waited + LOOK >= DEAD_AFTER && waited < DEAD_AFTER * 2,
+        waited + POLL_INTERVAL >= DEAD_AFTER && waited < DEAD_AFTER * 2,
         "{waited:?}"
     );
 }
@@ -185,7 +185,11 @@ async fn a_claim_in_a_bucket_is_not_rewritten_and_keeps_others_out() {
         let refused = Claim::take(Arc::clone(&store), other).await.unwrap_err();
         assert!(matches!(refused, ClaimError::InUse { host } if host == "host-of-1"));
     }
-    assert!(began.elapsed() < (BEAT + LOOK) * 2, "{:?}", began.elapsed());
+    assert!(
+        began.elapsed() < (BEAT + POLL_INTERVAL) * 2,
+        "{:?}",
+        began.elapsed()
+    );
     assert!(first.lease().is_held() && !kept.is_finished());
     kept.abort();
 }
@@ -238,7 +242,7 @@ async fn a_server_of_the_previous_release_ends_when_its_claim_is_taken_back() {
         answers: false,
     };
     record::write(&*store, &older).await.unwrap();
-    sleep(BEAT + LOOK).await;
+    sleep(BEAT + POLL_INTERVAL).await;
     let found = record::read(&*store).await.unwrap().unwrap();
     assert_eq!(found.instance, "1");
     assert!(!kept.is_finished());
@@ -281,7 +285,10 @@ async fn an_unknown_claim_file_is_an_error() {
     };
     store.put(vec![strange]).await.unwrap();
     let refused = take(&store, None, "1").await.unwrap_err();
-    assert!(matches!(refused, ClaimError::Strange { .. }), "{refused}");
+    assert!(
+        matches!(refused, ClaimError::Unreadable { .. }),
+        "{refused}"
+    );
 }
 
 #[tokio::test(start_paused = true)]

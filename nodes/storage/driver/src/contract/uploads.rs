@@ -48,7 +48,7 @@ fn is_pattern(bytes: &[u8], from: usize) -> bool {
         .all(|(at, read)| *read == byte(from + at))
 }
 
-async fn places(driver: &dyn Driver) -> Vec<String> {
+async fn staging_keys(driver: &dyn Driver) -> Vec<String> {
     let future = SystemTime::UNIX_EPOCH + Duration::from_hours(24 * 365 * 200);
     driver
         .staged(future, None, 100)
@@ -65,7 +65,7 @@ pub(super) async fn staging(driver: &dyn Driver) {
     assert_eq!(opened.size, 100_000);
     let read = content(opened, 0..100_000).await;
     assert!(is_pattern(&read, 0), "staged bytes come back");
-    assert_eq!(places(driver).await, [staged.place.as_str()]);
+    assert_eq!(staging_keys(driver).await, [staged.place.as_str()]);
     assert_eq!(
         driver
             .staged(SystemTime::UNIX_EPOCH, None, 10)
@@ -74,20 +74,17 @@ pub(super) async fn staging(driver: &dyn Driver) {
         [""; 0]
     );
     let other = stage(driver, 0, 5).await;
-    assert_ne!(
-        other.place, staged.place,
-        "each stage has a place of its own"
-    );
+    assert_ne!(other.place, staged.place, "each stage has a key of its own");
     driver
         .discard(&[staged.place, other.place])
         .await
         .expect("discarded");
-    assert_eq!(places(driver).await, [""; 0]);
+    assert_eq!(staging_keys(driver).await, [""; 0]);
     let mut abandoned = driver.stage("abandoned").await.expect("a stage");
     abandoned.write(pieces(0, 10)).await.expect("a write");
     drop(abandoned);
     for _ in 0..1000 {
-        if places(driver).await.is_empty() {
+        if staging_keys(driver).await.is_empty() {
             return;
         }
         tokio::time::sleep(Duration::from_millis(5)).await;

@@ -1,4 +1,4 @@
-//! Many questions in one call. The defaults ask one by one; a driver overrides those for which its store has a cheaper way.
+//! Many reads in one call. The defaults read one by one; a driver overrides those for which its store has a cheaper way.
 
 use std::fmt;
 use std::time::SystemTime;
@@ -59,7 +59,7 @@ pub trait BulkReads: FileStore {
         self.which_exist(&files).await
     }
 
-    /// Whether files that existed moments ago still do, where another process may have removed them and looking costs next to
+    /// Whether files that existed moments ago still do, where another process may have removed them and a check costs next to
     /// nothing. A store that would need a request answers yes.
     async fn are_still_there(&self, _paths: &[StorePath]) -> Result<bool, StoreError> {
         Ok(true)
@@ -92,13 +92,13 @@ pub trait BulkReads: FileStore {
     }
 }
 
-/// Asks the same about each path, [`CONCURRENCY`] at a time.
+/// Sends the same request for each path, [`CONCURRENCY`] at a time.
 pub(super) async fn each<'a, T, F: Future<Output = Result<T, StoreError>>>(
     paths: &'a [StorePath],
-    ask: impl Fn(&'a StorePath) -> F,
+    request: impl Fn(&'a StorePath) -> F,
 ) -> Result<Vec<T>, StoreError> {
-    let asked: Vec<F> = paths.iter().map(ask).collect();
-    stream::iter(asked)
+    let requests: Vec<F> = paths.iter().map(request).collect();
+    stream::iter(requests)
         .buffered(CONCURRENCY)
         .try_collect()
         .await

@@ -157,11 +157,11 @@ pub enum Existing {
     /// It stays, whatever its content: of several concurrent writers one creates the file. Where
     /// [`creates_once`](FencedWrites::creates_once) says no, the last one's file stays.
     Keep,
-    /// It may stay if it has the same content, where looking costs less than writing.
+    /// It may stay if it has the same content, where a check costs less than writing.
     KeepEqual,
     /// It stays if it is newer than this version: a writer that was paused for any time does not undo a later write. That is no
     /// error: both calls were under way at the same time, and this one counts as the earlier. Newer is the file of a call that
-    /// looked later; in a bucket, any file that came since. Where the file was removed, the new one is written.
+    /// read its version later; in a bucket, any file that came since. Where the file was removed, the new one is written.
     KeepNewer(FileVersion),
 }
 
@@ -180,7 +180,7 @@ pub struct FileVersion {
 }
 
 impl FileVersion {
-    /// No file exists. `at` is a moment before the look, by the store's clock: that goes on while this machine is suspended.
+    /// No file exists. `at` is a moment before the lookup, by the store's clock: that goes on while this machine is suspended.
     pub fn nothing(at: SystemTime) -> Self {
         Self { version: None, at }
     }

@@ -15,7 +15,7 @@ use crate::{StoreError, StorePath};
 /// Content in pieces, each at most a few hundred KiB.
 pub type ByteStream = BoxStream<'static, Result<Bytes, StoreError>>;
 
-/// Reads and writes files. The promises are those of [`Driver`](crate::Driver).
+/// Reads and writes files. The guarantees are those of [`Driver`](crate::Driver).
 #[async_trait]
 pub trait FileStore: Send + Sync + fmt::Debug {
     /// The name under which configurations know the driver.
@@ -62,7 +62,7 @@ pub trait FileStore: Send + Sync + fmt::Debug {
         Ok(content)
     }
 
-    /// Like [`put`](Self::put), but a file that has this content already may stay, where looking costs less than writing.
+    /// Like [`put`](Self::put), but a file that has this content already may stay, where a check costs less than writing.
     async fn ensure(&self, writes: Vec<Put>) -> Result<(), StoreError> {
         let mut missing = Vec::new();
         for write in writes {

@@ -8,10 +8,10 @@ use crate::{StoreError, StorePath};
 
 const PAGE: usize = 1000;
 
-/// Looks at a time.
+/// Lookups at a time.
 const AT_ONCE: usize = 16;
 
-/// Looks into each directory.
+/// Checks each directory.
 pub(super) async fn one_by_one<D: FileStore + ?Sized>(
     driver: &D,
     directory: &StorePath,
@@ -28,15 +28,15 @@ pub(super) async fn one_by_one<D: FileStore + ?Sized>(
             return Ok(found);
         };
         after = Some(last.name.clone());
-        let looks: Vec<_> = page
+        let lookups: Vec<_> = page
             .into_iter()
             .map(|entry| scanned(driver, directory, entry, file, read))
             .collect();
-        let looked: Vec<ScannedEntry> = stream::iter(looks)
+        let entries: Vec<ScannedEntry> = stream::iter(lookups)
             .buffer_unordered(AT_ONCE)
             .try_collect()
             .await?;
-        found.extend(looked);
+        found.extend(entries);
     }
 }
 
@@ -50,7 +50,7 @@ async fn scanned<D: FileStore + ?Sized>(
     let DirectoryEntry { name, is_directory } = entry;
     let path = directory.join(&name).and_then(|path| path.join(file));
     let file = match path {
-        Ok(path) if is_directory => look(driver, &path, read).await?,
+        Ok(path) if is_directory => find_file(driver, &path, read).await?,
         // The caller decides about a name that is invalid in a path.
         _ => None,
     };
@@ -61,7 +61,7 @@ async fn scanned<D: FileStore + ?Sized>(
     })
 }
 
-async fn look<D: FileStore + ?Sized>(
+async fn find_file<D: FileStore + ?Sized>(
     driver: &D,
     path: &StorePath,
     read: ScanContent<'_>,

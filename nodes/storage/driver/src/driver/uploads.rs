@@ -12,7 +12,7 @@ use crate::{StoreError, StorePath};
 /// Takes the bytes of uploads.
 #[async_trait]
 pub trait UploadStore: Send + Sync + fmt::Debug {
-    /// A new place for an upload's bytes, outside of the layout. `hint` becomes part of the place's name:
+    /// A new segment for an upload's bytes, outside of the layout. `hint` becomes part of its staging key:
     /// letters, digits and dashes.
     async fn stage(&self, hint: &str) -> Result<Box<dyn UploadWriter>, StoreError>;
 
@@ -27,22 +27,23 @@ pub trait UploadStore: Send + Sync + fmt::Debug {
         stage.finish().await
     }
 
-    async fn open_staged(&self, place: &str) -> Result<OpenFile, StoreError>;
+    async fn open_staged(&self, staging_key: &str) -> Result<OpenFile, StoreError>;
 
-    /// Makes the concatenation of `places` the content of `target`, all or nothing, durable. Where `target` has that length
-    /// already, it is made durable and the places stay, unless the attempt is [`PublishAttempt::Replace`]: a replacement would
-    /// fail the readers of a bucket. The places may be gone afterwards, or not.
+    /// Makes the concatenation of `segments` the content of `target`, all or nothing, durable. Where `target` has that length
+    /// already, it is made durable and the segments stay, unless the attempt is [`PublishAttempt::Replace`]: a replacement would
+    /// fail the readers of a bucket. The segments may be gone afterwards, or not.
     async fn publish(
         &self,
-        places: &[StagedUpload],
+        segments: &[StagedUpload],
         target: &StorePath,
         attempt: PublishAttempt,
     ) -> Result<PublishOutcome, StoreError>;
 
-    /// Removes places; unknown ones are ignored.
-    async fn discard(&self, places: &[String]) -> Result<(), StoreError>;
+    /// Removes segments; unknown ones are ignored.
+    async fn discard(&self, staging_keys: &[String]) -> Result<(), StoreError>;
 
-    /// Places without a write since `before`, in byte order, after `after`, at most `limit`: the leftovers of crashes.
+    /// The staging keys of segments without a write since `before`, in byte order, after `after`, at most `limit`: the
+    /// leftovers of crashes.
     async fn staged(
         &self,
         before: SystemTime,
@@ -50,23 +51,24 @@ pub trait UploadStore: Send + Sync + fmt::Debug {
         limit: usize,
     ) -> Result<Vec<String>, StoreError>;
 
-    /// Removes leftovers of crashes from the driver's own temporary places, older than `before`, and returns their number.
+    /// Removes leftovers of crashes from the driver's own temporary files, older than `before`, and returns their number.
     async fn sweep(&self, before: SystemTime) -> Result<usize, StoreError>;
 }
 
-/// A place that takes an upload's bytes. Dropping it before it is finished removes them.
+/// Takes an upload's bytes. Dropping it before it is finished removes them.
 #[async_trait]
 pub trait UploadWriter: Send + fmt::Debug {
     /// Appends all pieces. After an error or a dropped future, the stage is unusable.
     async fn write(&mut self, pieces: Vec<Bytes>) -> Result<(), StoreError>;
 
-    /// Makes the bytes durable and closes the place: it is never written again.
+    /// Makes the bytes durable and closes the segment: it is never written again.
     async fn finish(self: Box<Self>) -> Result<StagedUpload, StoreError>;
 }
 
-/// A finished place.
+/// A finished segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StagedUpload {
+    /// The staging key.
     pub place: String,
     /// Bytes.
     pub length: u64,

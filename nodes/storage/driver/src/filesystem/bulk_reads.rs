@@ -11,9 +11,9 @@ use super::tree::scan;
 use crate::driver::{BulkReads, DirectoryEntry, ScanContent, ScannedEntry};
 use crate::{StoreError, StorePath};
 
-/// Directories looked into by one thread at a time, and threads at a time.
-const LOOKS: usize = 128;
-const LOOKERS: usize = 4;
+/// Directories checked by one thread at a time, and threads at a time.
+const BATCH: usize = 128;
+const THREADS: usize = 4;
 
 #[async_trait]
 impl BulkReads for FilesystemDriver {
@@ -28,12 +28,12 @@ impl BulkReads for FilesystemDriver {
     }
 
     async fn which_exist(&self, paths: &[StorePath]) -> Result<Vec<bool>, StoreError> {
-        let looks = paths.chunks(LOOKS).map(|some| {
+        let batches = paths.chunks(BATCH).map(|some| {
             let some = some.to_vec();
             self.on_disk(move |tree| tree.which_exist(&some))
         });
-        let looks: Vec<_> = looks.collect();
-        stream::iter(looks).buffered(LOOKERS).try_concat().await
+        let batches: Vec<_> = batches.collect();
+        stream::iter(batches).buffered(THREADS).try_concat().await
     }
 
     async fn which_hold(
@@ -45,19 +45,19 @@ impl BulkReads for FilesystemDriver {
         let (directory, file): (_, Arc<str>) = (directory.clone(), file.into());
         let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
         let (names, at) = (Arc::new(names), (directory.clone(), Arc::clone(&file)));
-        let asked = Arc::clone(&names);
+        let wanted = Arc::clone(&names);
         let mut known = self
-            .on_disk(move |tree| Ok(tree.known_to_hold(&at.0, &at.1, &asked)))
+            .on_disk(move |tree| Ok(tree.known_to_hold(&at.0, &at.1, &wanted)))
             .await?;
         let unknown: Vec<usize> = (0..names.len()).filter(|at| !known[*at]).collect();
-        let looks = unknown.chunks(LOOKS).map(|some| {
+        let batches = unknown.chunks(BATCH).map(|some| {
             let some: Vec<String> = some.iter().map(|at| names[*at].clone()).collect();
             let (directory, file) = (directory.clone(), Arc::clone(&file));
             self.on_disk(move |tree| tree.which_hold(&directory, &file, &some))
         });
-        let looks: Vec<_> = looks.collect();
-        let looked: Vec<bool> = stream::iter(looks).buffered(LOOKERS).try_concat().await?;
-        for (at, holds) in unknown.into_iter().zip(looked) {
+        let batches: Vec<_> = batches.collect();
+        let results: Vec<bool> = stream::iter(batches).buffered(THREADS).try_concat().await?;
+        for (at, holds) in unknown.into_iter().zip(results) {
             known[at] = holds;
         }
         Ok(known)
@@ -106,12 +106,12 @@ impl BulkReads for FilesystemDriver {
             return Ok(Vec::new());
         };
         let opened = Arc::new(opened);
-        let looks = names.chunks(LOOKS).map(|some| {
+        let batches = names.chunks(BATCH).map(|some| {
             let (opened, some, file) = (Arc::clone(&opened), some.to_vec(), Arc::clone(&file));
-            self.on_disk(move |_| scan::look(&opened, some, &file, limit))
+            self.on_disk(move |_| scan::find_files(&opened, some, &file, limit))
         });
-        let looks: Vec<_> = looks.collect();
-        let looked = stream::iter(looks).buffered(LOOKERS);
-        looked.try_concat().await
+        let batches: Vec<_> = batches.collect();
+        let results = stream::iter(batches).buffered(THREADS);
+        results.try_concat().await
     }
 }

@@ -36,7 +36,7 @@ impl Cached {
     pub(super) fn get(&self, root: &impl AsFd, name: &str, limit: usize) -> Option<Bytes> {
         let file = self.open(root, name)?;
         let content = &mut [0; SMALL][..SMALL.min(limit + 1)];
-        let read = self.noted(&file, read_at(&file, content, 0))?;
+        let read = self.check_support(&file, read_at(&file, content, 0))?;
         // Longer content is no small file. Content that fits lies in one page of the kernel's, which gives all of it or
         // none.
         let at_end = read < content.len();
@@ -72,7 +72,7 @@ impl Cached {
         opened.ok().map(File::from)
     }
 
-    fn noted(&self, file: &File, read: Result<usize, Errno>) -> Option<usize> {
+    fn check_support(&self, file: &File, read: Result<usize, Errno>) -> Option<usize> {
         // Of a directory it is refused everywhere.
         if matches!(read, Err(Errno::OPNOTSUPP | Errno::NOSYS))
             && file.metadata().is_ok_and(|metadata| metadata.is_file())

@@ -31,10 +31,11 @@ impl InodeId {
             StatxFlags::INO | StatxFlags::BTIME,
         )
         .ok()?;
-        let told = StatxFlags::from_bits_retain(stat.stx_mask).contains(StatxFlags::BTIME);
+        let has_birth_time =
+            StatxFlags::from_bits_retain(stat.stx_mask).contains(StatxFlags::BTIME);
         // The disk of the power-cut tests has no birth times, and never reuses a number.
-        let told = told || cfg!(test);
-        told.then_some(Self {
+        let has_birth_time = has_birth_time || cfg!(test);
+        has_birth_time.then_some(Self {
             device: (stat.stx_dev_major, stat.stx_dev_minor),
             inode: stat.stx_ino,
             born: (stat.stx_btime.tv_sec, stat.stx_btime.tv_nsec),

@@ -62,7 +62,7 @@ const LOCAL: [i128; 10] = [
 fn is_local(directory: &OwnedFd) -> bool {
     // The type's width and sign depend on the architecture.
     let kind = |kind| i128::from(kind) & 0xFFFF_FFFF;
-    fstatfs(directory).is_ok_and(|told| LOCAL.contains(&kind(told.f_type)))
+    fstatfs(directory).is_ok_and(|stat| LOCAL.contains(&kind(stat.f_type)))
 }
 
 /// A directory at a certain change time.
@@ -197,7 +197,7 @@ impl Listings {
     }
 
     /// Call this before looking for files, and pass the result to [`hold`](Self::hold).
-    pub(super) fn looks(&self, opened: &OwnedFd) -> Option<LookupStart> {
+    pub(super) fn begin_lookup(&self, opened: &OwnedFd) -> Option<LookupStart> {
         let stamp = DirectoryVersion::of(opened).filter(DirectoryVersion::is_settled)?;
         let state = self.lock();
         let is_kept = state.kept.iter().any(|one| one.stamp == stamp);
@@ -205,7 +205,7 @@ impl Listings {
         is_kept.then_some(LookupStart { stamp, removals })
     }
 
-    /// Caches which names contain the file, unless the directory changed or a file was removed since `looks`.
+    /// Caches which names contain the file, unless the directory changed or a file was removed since the lookup began.
     pub(super) fn hold(
         &self,
         opened: &OwnedFd,

@@ -19,7 +19,7 @@ const SLICES: usize = 64;
 #[derive(Debug)]
 pub(super) struct FileStage {
     tree: Arc<Tree>,
-    place: String,
+    staging_key: String,
     /// The directory of the file.
     directory: String,
     /// `None` when finished.
@@ -29,11 +29,11 @@ pub(super) struct FileStage {
 }
 
 impl FileStage {
-    pub(super) fn create(tree: Arc<Tree>, place: String) -> Result<Self, StoreError> {
-        let (file, directory) = tree.create_staged(&place)?;
+    pub(super) fn create(tree: Arc<Tree>, staging_key: String) -> Result<Self, StoreError> {
+        let (file, directory) = tree.create_staged(&staging_key)?;
         Ok(Self {
             tree,
-            place,
+            staging_key,
             directory,
             file: Some(Arc::new(file)),
             length: 0,
@@ -44,10 +44,10 @@ impl FileStage {
     /// Writes and syncs a whole upload. Blocks.
     pub(super) fn whole(
         tree: Arc<Tree>,
-        place: String,
+        staging_key: String,
         pieces: &[Bytes],
     ) -> Result<StagedUpload, StoreError> {
-        let mut stage = Self::create(tree, place)?;
+        let mut stage = Self::create(tree, staging_key)?;
         if let Some(file) = &stage.file {
             write_all(file, pieces)?;
             settle(&stage.tree, &stage.directory, file)?;
@@ -60,7 +60,7 @@ impl FileStage {
     fn finished(&mut self) -> StagedUpload {
         self.file = None;
         StagedUpload {
-            place: std::mem::take(&mut self.place),
+            place: std::mem::take(&mut self.staging_key),
             length: self.length,
         }
     }
@@ -134,10 +134,13 @@ impl Drop for FileStage {
         if self.file.take().is_none() {
             return;
         }
-        let (tree, place) = (Arc::clone(&self.tree), std::mem::take(&mut self.place));
+        let (tree, staging_key) = (
+            Arc::clone(&self.tree),
+            std::mem::take(&mut self.staging_key),
+        );
         let discard = move || {
-            if let Err(error) = tree.discard(&place) {
-                tracing::warn!(%error, place, "could not remove an abandoned upload; the periodic sweep removes it");
+            if let Err(error) = tree.discard(&staging_key) {
+                tracing::warn!(%error, staging_key, "could not remove an abandoned upload; the periodic sweep removes it");
             }
         };
         // Freeing a large file takes a while.

@@ -118,12 +118,15 @@ async fn staged_places_cannot_leave_their_directory() {
     let directory = tempfile::tempdir().unwrap();
     let driver = FilesystemDriver::open(directory.path()).unwrap();
     fs::write(directory.path().join("precious"), "x").unwrap();
-    for place in ["../../precious", "..", ".", "", "a/b", "a\0"] {
+    for staging_key in ["../../precious", "..", ".", "", "a/b", "a\0"] {
         assert!(
-            driver.discard(&[place.to_owned()]).await.is_err(),
-            "{place:?}"
+            driver.discard(&[staging_key.to_owned()]).await.is_err(),
+            "{staging_key:?}"
         );
-        assert!(driver.open_staged(place).await.is_err(), "{place:?}");
+        assert!(
+            driver.open_staged(staging_key).await.is_err(),
+            "{staging_key:?}"
+        );
     }
     assert!(fs::exists(directory.path().join("precious")).unwrap());
 }

@@ -150,8 +150,8 @@ impl Tree {
 
     fn prepare(&self) -> Result<(), StoreError> {
         self.make_staging(&self.uploads())?;
-        for place in [layout::blobs(), layout::repositories()] {
-            let directory = self.volume_of(relative(&place)).at(Staging::Temporary);
+        for path in [layout::blobs(), layout::repositories()] {
+            let directory = self.volume_of(relative(&path)).at(Staging::Temporary);
             self.make_staging(&directory)?;
             // On a read-only file system, creating an existing directory succeeds.
             let probe = self.create_in(&directory)?.0;

@@ -14,18 +14,18 @@ use crate::driver::{
 };
 use crate::{StoreError, StorePath};
 
-fn place_for(hint: &str) -> String {
+fn new_staging_key(hint: &str) -> String {
     format!("{hint}.{}", uuid::Uuid::new_v4().simple())
 }
 
 #[async_trait]
 impl UploadStore for FilesystemDriver {
     async fn stage(&self, hint: &str) -> Result<Box<dyn UploadWriter>, StoreError> {
-        let place = place_for(hint);
+        let staging_key = new_staging_key(hint);
         let tree = Arc::clone(&self.tree);
-        self.on_disk(
-            move |_| Ok(Box::new(FileStage::create(tree, place)?) as Box<dyn UploadWriter>),
-        )
+        self.on_disk(move |_| {
+            Ok(Box::new(FileStage::create(tree, staging_key)?) as Box<dyn UploadWriter>)
+        })
         .await
     }
 
@@ -35,33 +35,37 @@ impl UploadStore for FilesystemDriver {
         hint: &str,
         pieces: Vec<Bytes>,
     ) -> Result<StagedUpload, StoreError> {
-        let place = place_for(hint);
+        let staging_key = new_staging_key(hint);
         let tree = Arc::clone(&self.tree);
-        self.on_disk(move |_| FileStage::whole(tree, place, &pieces))
+        self.on_disk(move |_| FileStage::whole(tree, staging_key, &pieces))
             .await
     }
 
-    async fn open_staged(&self, place: &str) -> Result<OpenFile, StoreError> {
-        let place = place.to_owned();
-        self.on_disk(move |tree| FileObject::opened(tree.open_staged(&place)?))
+    async fn open_staged(&self, staging_key: &str) -> Result<OpenFile, StoreError> {
+        let staging_key = staging_key.to_owned();
+        self.on_disk(move |tree| FileObject::opened(tree.open_staged(&staging_key)?))
             .await
     }
 
     async fn publish(
         &self,
-        places: &[StagedUpload],
+        segments: &[StagedUpload],
         target: &StorePath,
         attempt: PublishAttempt,
     ) -> Result<PublishOutcome, StoreError> {
-        let (places, target) = (places.to_vec(), target.clone());
-        self.on_disk(move |tree| tree.publish(&places, &target, attempt))
+        let (segments, target) = (segments.to_vec(), target.clone());
+        self.on_disk(move |tree| tree.publish(&segments, &target, attempt))
             .await
     }
 
-    async fn discard(&self, places: &[String]) -> Result<(), StoreError> {
-        let places = places.to_vec();
-        self.on_disk(move |tree| places.iter().try_for_each(|place| tree.discard(place)))
-            .await
+    async fn discard(&self, staging_keys: &[String]) -> Result<(), StoreError> {
+        let staging_keys = staging_keys.to_vec();
+        self.on_disk(move |tree| {
+            staging_keys
+                .iter()
+                .try_for_each(|staging_key| tree.discard(staging_key))
+        })
+        .await
     }
 
     async fn staged(

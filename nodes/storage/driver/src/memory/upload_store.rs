@@ -17,19 +17,19 @@ impl UploadStore for MemoryDriver {
     async fn stage(&self, hint: &str) -> Result<Box<dyn UploadWriter>, StoreError> {
         let mut store = self.lock();
         store.stages += 1;
-        let place = format!("{hint}.{}", store.stages);
+        let staging_key = format!("{hint}.{}", store.stages);
         Ok(Box::new(MemoryStage {
-            place,
+            staging_key,
             pieces: Vec::new(),
             store: self.clone(),
         }))
     }
 
-    async fn open_staged(&self, place: &str) -> Result<OpenFile, StoreError> {
+    async fn open_staged(&self, staging_key: &str) -> Result<OpenFile, StoreError> {
         Ok(self
             .lock()
             .staged
-            .get(place)
+            .get(staging_key)
             .cloned()
             .ok_or(StoreError::Damaged)?
             .opened())
@@ -37,24 +37,23 @@ impl UploadStore for MemoryDriver {
 
     async fn publish(
         &self,
-        places: &[StagedUpload],
+        segments: &[StagedUpload],
         target: &StorePath,
         attempt: PublishAttempt,
     ) -> Result<PublishOutcome, StoreError> {
         let mut store = self.lock();
-        let total: u64 = places.iter().map(|staged| staged.length).sum();
+        let total: u64 = segments.iter().map(|staged| staged.length).sum();
         let before = store.files.get(target.as_str()).map(File::size);
         if before == Some(total) && attempt != PublishAttempt::Replace {
             return Ok(PublishOutcome::Existed);
         }
         let mut all = Vec::new();
-        for StagedUpload {
-            place,
-            length: expected,
-        } in places
-        {
-            let file = store.staged.get(place).ok_or(StoreError::Damaged)?;
-            if file.size() != *expected {
+        for segment in segments {
+            let file = store
+                .staged
+                .get(&segment.place)
+                .ok_or(StoreError::Damaged)?;
+            if file.size() != segment.length {
                 return Err(StoreError::Damaged);
             }
             all.extend_from_slice(&file.pieces);
@@ -65,10 +64,10 @@ impl UploadStore for MemoryDriver {
         Ok(before.map_or(PublishOutcome::New, |_| PublishOutcome::Replaced))
     }
 
-    async fn discard(&self, places: &[String]) -> Result<(), StoreError> {
+    async fn discard(&self, staging_keys: &[String]) -> Result<(), StoreError> {
         let mut store = self.lock();
-        for place in places {
-            store.staged.remove(place);
+        for staging_key in staging_keys {
+            store.staged.remove(staging_key);
         }
         Ok(())
     }
@@ -81,9 +80,12 @@ impl UploadStore for MemoryDriver {
     ) -> Result<Vec<String>, StoreError> {
         let store = self.lock();
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let places = store.staged.range::<str, _>((from, Bound::Unbounded));
-        let old = places.filter(|(_, file)| file.modified < before);
-        Ok(old.take(limit).map(|(place, _)| place.clone()).collect())
+        let segments = store.staged.range::<str, _>((from, Bound::Unbounded));
+        let old = segments.filter(|(_, file)| file.modified < before);
+        Ok(old
+            .take(limit)
+            .map(|(staging_key, _)| staging_key.clone())
+            .collect())
     }
 
     async fn sweep(&self, _before: SystemTime) -> Result<usize, StoreError> {
@@ -93,7 +95,7 @@ impl UploadStore for MemoryDriver {
 
 #[derive(Debug)]
 struct MemoryStage {
-    place: String,
+    staging_key: String,
     pieces: Vec<Bytes>,
     store: MemoryDriver,
 }
@@ -116,9 +118,9 @@ impl UploadWriter for MemoryStage {
         self.store
             .lock()
             .staged
-            .insert(self.place.clone(), File::new(self.pieces));
+            .insert(self.staging_key.clone(), File::new(self.pieces));
         Ok(StagedUpload {
-            place: self.place,
+            place: self.staging_key,
             length,
         })
     }

@@ -178,7 +178,7 @@ pub(crate) async fn requests_of_a_push(make: Make<'_>) {
     );
 }
 
-/// Several places become one blob in equal parts: copied where a part lies within one place, joined elsewhere.
+/// Several segments become one blob in equal parts: copied where a part lies within one segment, joined elsewhere.
 pub(crate) async fn joining(make: Make<'_>) {
     let driver = connect(small_parts(make, "joining")).await;
     for (n, lengths) in [
@@ -191,22 +191,22 @@ pub(crate) async fn joining(make: Make<'_>) {
     .iter()
     .enumerate()
     {
-        let (mut places, mut total) = (Vec::new(), 0);
+        let (mut segments, mut total) = (Vec::new(), 0);
         for length in lengths {
-            places.push(stage(&driver, pattern(total, *length)).await);
+            segments.push(stage(&driver, pattern(total, *length)).await);
             total += length;
         }
-        // Another node, which did not write the places.
+        // Another node, which did not write the segments.
         let elsewhere = connect(small_parts(make, "joining")).await;
         let target = path(&format!("/{n}/data"));
         let published = elsewhere
-            .publish(&places, &target, PublishAttempt::First)
+            .publish(&segments, &target, PublishAttempt::First)
             .await;
         assert_eq!(published.expect("published"), PublishOutcome::New);
         let read = read(driver.open(&target).await.expect("there")).await;
         assert!(read.expect("read") == pattern(0, total), "{lengths:?}");
         let again = elsewhere
-            .publish(&places, &target, PublishAttempt::First)
+            .publish(&segments, &target, PublishAttempt::First)
             .await;
         assert_eq!(again.expect("again"), PublishOutcome::Existed);
     }
@@ -252,12 +252,12 @@ pub(crate) async fn killed<T: std::fmt::Debug + Send + 'static>(
 
 pub(crate) fn publishing(
     driver: &ObjectDriver,
-    places: &[StagedUpload],
+    segments: &[StagedUpload],
     target: &StorePath,
     attempt: PublishAttempt,
 ) -> impl Future<Output = Result<PublishOutcome, StoreError>> + Send + use<> {
-    let (driver, places, target) = (driver.clone(), places.to_vec(), target.clone());
-    async move { driver.publish(&places, &target, attempt).await }
+    let (driver, segments, target) = (driver.clone(), segments.to_vec(), target.clone());
+    async move { driver.publish(&segments, &target, attempt).await }
 }
 
 /// Each publication is lost while the store copies, and the next one has less to do.
@@ -268,9 +268,9 @@ pub(crate) async fn joining_goes_on(make: Make<'_>) {
         options
     };
     let driver = connect(options(4)).await;
-    let (mut places, mut total) = (Vec::new(), 0);
+    let (mut segments, mut total) = (Vec::new(), 0);
     for length in [25 * MIB, 25 * MIB, 12 * MIB, 9 * MIB] {
-        places.push(stage(&driver, pattern(total, length)).await);
+        segments.push(stage(&driver, pattern(total, length)).await);
         total += length;
     }
     let target = path("/goes-on/data");
@@ -281,7 +281,7 @@ pub(crate) async fn joining_goes_on(make: Make<'_>) {
         } else {
             7
         };
-        killed(publishing(&lost, &places, &target, attempt), async {
+        killed(publishing(&lost, &segments, &target, attempt), async {
             while lost.requests() < looks + 5 {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
@@ -289,7 +289,9 @@ pub(crate) async fn joining_goes_on(make: Make<'_>) {
         .await;
     }
     let last = connect(options(4)).await;
-    let published = last.publish(&places, &target, PublishAttempt::Again).await;
+    let published = last
+        .publish(&segments, &target, PublishAttempt::Again)
+        .await;
     assert_eq!(published.expect("published"), PublishOutcome::New);
     let requests = last.requests();
     assert!(requests < 15 + 8, "{requests} are as many as for all of it");
@@ -298,7 +300,7 @@ pub(crate) async fn joining_goes_on(make: Make<'_>) {
     assert_eq!(driver.sweep(far()).await.expect("swept"), 0);
 }
 
-/// A dropped upload removes its parts; a killed process leaves an incomplete place.
+/// A dropped upload removes its parts; a killed process leaves an incomplete segment.
 pub(crate) async fn abandoned_uploads(make: Make<'_>) {
     let driver = connect(small_parts(make, "abandoned")).await;
     let begin = async || {
@@ -308,8 +310,8 @@ pub(crate) async fn abandoned_uploads(make: Make<'_>) {
         stage
     };
     let left = async || {
-        let places = driver.staged(far(), None, 10).await;
-        places.expect("a listing")
+        let segments = driver.staged(far(), None, 10).await;
+        segments.expect("a listing")
     };
     drop(begin().await);
     let aborted = tokio::time::timeout(SOON, async {
@@ -322,10 +324,10 @@ pub(crate) async fn abandoned_uploads(make: Make<'_>) {
     let old = driver.staged(SystemTime::UNIX_EPOCH, None, 10).await;
     assert_eq!(old.expect("a listing"), [""; 0], "none is that old");
     let swept = driver.sweep(far()).await;
-    assert_eq!(swept.expect("swept"), 0, "an upload may need the place");
-    let places = left().await;
-    assert_eq!(places.len(), 1);
-    driver.discard(&places).await.expect("given up");
+    assert_eq!(swept.expect("swept"), 0, "an upload may need the segment");
+    let segments = left().await;
+    assert_eq!(segments.len(), 1);
+    driver.discard(&segments).await.expect("given up");
     assert_eq!(left().await, [""; 0]);
     // More than fits into the window, so that the driver waits for some.
     let late = killed.write(vec![pattern(0, 33 * MIB)]).await;

@@ -41,7 +41,7 @@ async fn a_retry_finds_its_earlier_upload() {
 
 /// The process ends after it answered its client, and before the store is done.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_incomplete_place_is_completed_by_the_next_request_that_needs_it() {
+async fn an_incomplete_segment_is_completed_by_the_next_request_that_needs_it() {
     let (strict, options) = Strict::with(RULES).await;
     let (first, second) = (connect(options.clone()).await, connect(options).await);
     let (tell, told) = tokio::sync::oneshot::channel();
@@ -62,8 +62,8 @@ async fn an_incomplete_place_is_completed_by_the_next_request_that_needs_it() {
     assert_eq!(published.expect("published"), PublishOutcome::New);
     let read = read(second.open(&target).await.expect("there")).await;
     assert!(read.expect("read") == pattern(0, 11 * MIB));
-    let places = second.staged(far(), None, 10).await.expect("listed");
-    assert_eq!(places.len(), 2, "{places:?}");
+    let segments = second.staged(far(), None, 10).await.expect("listed");
+    assert_eq!(segments.len(), 2, "{segments:?}");
     second.discard(&[given_up]).await.expect("given up");
     assert_eq!(strict.uploads(), 0);
 }

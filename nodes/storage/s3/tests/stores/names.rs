@@ -16,19 +16,19 @@ const ROOT: &str = "a b+c/é&=(1)'s <x>~";
 pub(crate) async fn encoded(make: Make<'_>) {
     let driver = connect(make(ROOT)).await;
     for (n, lengths) in [vec![100], vec![6 * MIB, 6 * MIB]].iter().enumerate() {
-        let mut places = Vec::new();
+        let mut segments = Vec::new();
         for length in lengths {
-            places.push(stage(&driver, pattern(0, *length)).await);
+            segments.push(stage(&driver, pattern(0, *length)).await);
         }
         let target = path(&format!("/blobs/{n}/data"));
         let published = driver
-            .publish(&places, &target, PublishAttempt::First)
+            .publish(&segments, &target, PublishAttempt::First)
             .await;
         assert_eq!(published.expect("published"), PublishOutcome::New);
         let read = read(driver.open(&target).await.expect("there")).await;
         assert_eq!(read.expect("read").len(), lengths.iter().sum::<usize>());
-        let places: Vec<String> = places.into_iter().map(|staged| staged.place).collect();
-        driver.discard(&places).await.expect("given up");
+        let segments: Vec<String> = segments.into_iter().map(|staged| staged.place).collect();
+        driver.discard(&segments).await.expect("given up");
     }
     put(&driver, "/blobs/link", "content".into()).await;
     let valid = Duration::from_mins(5);

@@ -37,7 +37,7 @@ async fn images_are_pushed_pulled_and_removed_under_each_stores_rules() {
     futures::future::join_all(stores).await;
 }
 
-/// Blobs of one place and of several; one ends just past a part.
+/// Blobs of one segment and of several; one ends just past a part.
 async fn blobs(driver: &ObjectDriver) {
     for (n, lengths) in [
         vec![0],
@@ -49,19 +49,19 @@ async fn blobs(driver: &ObjectDriver) {
     .iter()
     .enumerate()
     {
-        let (mut places, mut total) = (Vec::new(), 0);
+        let (mut segments, mut total) = (Vec::new(), 0);
         for length in lengths {
-            places.push(stage(driver, pattern(total, *length)).await);
+            segments.push(stage(driver, pattern(total, *length)).await);
             total += length;
         }
         let target = path(&format!("/docker/registry/v2/blobs/{n}/data"));
         let published = driver
-            .publish(&places, &target, PublishAttempt::First)
+            .publish(&segments, &target, PublishAttempt::First)
             .await;
         assert_eq!(published.expect("published"), PublishOutcome::New);
         let read = read(driver.open(&target).await.expect("there")).await;
         assert!(read.expect("read") == pattern(0, total), "{lengths:?}");
-        let gone: Vec<String> = places.into_iter().map(|staged| staged.place).collect();
+        let gone: Vec<String> = segments.into_iter().map(|staged| staged.place).collect();
         driver.discard(&gone).await.expect("given up");
         redirected(driver, &target.to_string(), total).await;
     }
@@ -119,7 +119,7 @@ async fn removals(driver: &ObjectDriver) {
 
 /// Cloudflare R2 copies parts without checking the version of the source.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_changed_place_is_not_published_without_conditional_copies() {
+async fn a_changed_segment_is_not_published_without_conditional_copies() {
     let (_, options) = Strict::with(rules::R2).await;
     let driver = connect(options.clone()).await;
     let staged = stage(&driver, pattern(0, 11 * MIB)).await;

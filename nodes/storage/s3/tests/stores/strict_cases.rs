@@ -138,7 +138,7 @@ async fn a_lost_publication_is_continued() {
     strict.lose_held();
     let published = last.publish(&staged, &target, PublishAttempt::Again).await;
     assert_eq!(published.expect("published"), PublishOutcome::New);
-    let looks = "head, place, uploads, two pages of parts, three copies, place, complete";
+    let looks = "head, segment, uploads, two pages of parts, three copies, segment, complete";
     assert_eq!(last.requests(), 10, "{looks}");
     assert_eq!((strict.copies(), strict.uploads()), (6, 0));
     let read = read(last.open(&target).await.expect("there")).await;

@@ -60,9 +60,9 @@ async fn the_presence_of_files_is_cached_briefly() {
     let asked = ["0003", "0005", "none"].map(str::to_owned);
     let held = |opened| listings.held(opened, FILE, &asked);
     let opened = settled(root.path());
-    assert!(listings.looks(&opened).is_none(), "no name is kept");
+    assert!(listings.begin_lookup(&opened).is_none(), "no name is kept");
     listings.list(&opened, None, 1).unwrap();
-    let before = listings.looks(&opened).expect("names are kept");
+    let before = listings.begin_lookup(&opened).expect("names are kept");
     assert_eq!(held(&opened), None);
     listings.hold(&opened, before, FILE, &asked, &[true, false, true]);
     assert_eq!(held(&opened), Some(vec![true, false, false]));
@@ -76,7 +76,7 @@ async fn the_presence_of_files_is_cached_briefly() {
     listings.forget_files();
     listings.hold(&opened, before, FILE, &asked, &[true, true, false]);
     assert_eq!(held(&opened), None, "the read may predate the removal");
-    let before = listings.looks(&opened).unwrap();
+    let before = listings.begin_lookup(&opened).unwrap();
     listings.hold(&opened, before, FILE, &asked, &[true, true, false]);
     assert_eq!(held(&opened), Some(vec![true, true, false]));
 

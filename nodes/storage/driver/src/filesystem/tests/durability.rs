@@ -192,8 +192,8 @@ async fn published_content_is_durable_whether_new_or_existing() {
         let mut stage = bench.driver.stage("s").await.unwrap();
         stage.write(vec!["content".into()]).await.unwrap();
         let staged = stage.finish().await.unwrap();
-        let place = format!("/roadstead/uploads/{}", staged.place);
-        bench.survives(&place, "content");
+        let file = format!("/roadstead/uploads/{}", staged.place);
+        bench.survives(&file, "content");
         let target = path(&format!("/p/{n}/data"));
         if n == 1 {
             bench.left_unsynced(target.as_str(), "content");

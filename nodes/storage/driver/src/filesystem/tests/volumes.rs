@@ -65,34 +65,36 @@ fn link(path: StorePath) -> Vec<Put> {
     vec![Put { path, content }]
 }
 
-/// Publishes a blob of one place and of two, with a fenced removal in between.
+/// Publishes a blob of one segment and of two, with a fenced removal in between.
 async fn push_blob(driver: &dyn Driver, digest: &Digest) {
-    let mut places = Vec::new();
+    let mut segments = Vec::new();
     for part in ["one", "two"] {
         let mut stage = driver.stage("upload").await.unwrap();
         stage.write(vec![part.into()]).await.unwrap();
-        places.push(stage.finish().await.unwrap());
+        segments.push(stage.finish().await.unwrap());
     }
     let data = layout::blob_data(digest);
     let published = driver
-        .publish(&places[..1], &data, PublishAttempt::First)
+        .publish(&segments[..1], &data, PublishAttempt::First)
         .await;
     assert_eq!(published.unwrap(), PublishOutcome::New);
     assert_eq!(driver.get(&data, 9).await.unwrap(), "one");
     // It may have been moved, or copied.
-    let first = places[0].place.clone();
+    let first = segments[0].place.clone();
     driver.discard(&[first]).await.unwrap();
     let blob = [layout::blob(digest)];
     let yes = || std::future::ready(true).boxed();
     let gone = driver.remove_fenced(&blob, &yes).await.unwrap();
     assert_eq!(gone, [RemovalOutcome::Removed]);
     let whole = driver.stage_whole("upload", vec!["zero".into()]).await;
-    places[0] = whole.unwrap();
-    let published = driver.publish(&places, &data, PublishAttempt::First).await;
+    segments[0] = whole.unwrap();
+    let published = driver
+        .publish(&segments, &data, PublishAttempt::First)
+        .await;
     assert_eq!(published.unwrap(), PublishOutcome::New);
     assert_eq!(driver.get(&data, 9).await.unwrap(), "zerotwo");
-    let places: Vec<String> = places.into_iter().map(|it| it.place).collect();
-    driver.discard(&places).await.unwrap();
+    let segments: Vec<String> = segments.into_iter().map(|it| it.place).collect();
+    driver.discard(&segments).await.unwrap();
     driver.ensure(link(data.clone())).await.unwrap();
 }
 

@@ -21,7 +21,7 @@ use crate::{StoreError, StorePath};
 const ENDED: &str = "ended-";
 
 /// Prefix of files that hold the path of the epoch's directory on another file system.
-const ELSEWHERE: &str = "elsewhere-";
+const OTHER_VOLUME: &str = "elsewhere-";
 
 /// Longer than any path.
 const PATH_LIMIT: usize = 4096;
@@ -34,10 +34,10 @@ impl Tree {
         self.find_volumes()?;
         let directory = self.epoch(epoch);
         self.make_staging(&directory)?;
-        for elsewhere in self.all_at(Staging::Epoch(epoch)) {
-            if elsewhere != directory {
-                self.write_elsewhere(&directory, &elsewhere)?;
-                match self.make_staging(&elsewhere) {
+        for other in self.all_at(Staging::Epoch(epoch)) {
+            if other != directory {
+                self.record_other_volume(&directory, &other)?;
+                match self.make_staging(&other) {
                     // No write goes to a read-only file system.
                     Ok(()) | Err(StoreError::ReadOnly(_)) => {}
                     Err(error) => return Err(error),
@@ -57,23 +57,23 @@ impl Tree {
     }
 
     /// Records the epoch's directory on another file system, durable.
-    fn write_elsewhere(&self, directory: &str, elsewhere: &str) -> Result<(), StoreError> {
-        let known = self.elsewhere(directory)?;
-        if known.iter().any(|one| one == elsewhere) {
+    fn record_other_volume(&self, directory: &str, other: &str) -> Result<(), StoreError> {
+        let known = self.on_other_volumes(directory)?;
+        if known.iter().any(|one| one == other) {
             return Ok(());
         }
-        let written = self.write_in(directory, elsewhere.as_bytes())?;
-        let name = format!("{directory}/{ELSEWHERE}{}", Uuid::new_v4().simple());
+        let written = self.write_in(directory, other.as_bytes())?;
+        let name = format!("{directory}/{OTHER_VOLUME}{}", Uuid::new_v4().simple());
         let failed = |errno: Errno| write_error("beginning an epoch", errno.into());
         renameat(&self.root, written, &self.root, name).map_err(failed)?;
         self.sync_directory(&self.open_directory(directory).map_err(failed)?)
     }
 
-    fn elsewhere(&self, directory: &str) -> Result<Vec<String>, StoreError> {
+    fn on_other_volumes(&self, directory: &str) -> Result<Vec<String>, StoreError> {
         let directory = StorePath::of(format_args!("/{directory}"));
         let mut found = Vec::new();
         for DirectoryEntry { name, .. } in self.list_if_there(&directory, usize::MAX)? {
-            if name.starts_with(ELSEWHERE) {
+            if name.starts_with(OTHER_VOLUME) {
                 let file = StorePath::of(format_args!("{directory}/{name}"));
                 let path = match self.get(&file, PATH_LIMIT) {
                     // Another process ends the epoch as well, and has removed the file.
@@ -104,9 +104,9 @@ impl Tree {
             self.move_away_epoch(&self.epoch(*epoch), *epoch)?;
         }
         for (ended, epoch) in self.ended(&self.all_epochs(), epochs)? {
-            for elsewhere in self.elsewhere(&ended)? {
-                self.move_away_epoch(&elsewhere, epoch)?;
-                for (ended, _) in self.ended(parent(&elsewhere), &[epoch])? {
+            for other in self.on_other_volumes(&ended)? {
+                self.move_away_epoch(&other, epoch)?;
+                for (ended, _) in self.ended(parent(&other), &[epoch])? {
                     self.empty_out(&ended)?;
                 }
             }

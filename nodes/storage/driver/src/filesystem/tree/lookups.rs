@@ -28,7 +28,7 @@ impl Tree {
             Err(Errno::NOENT | Errno::NOTDIR) => {
                 return self.check_root().map(|()| vec![false; paths.len()]);
             }
-            Err(errno) => return Err(asking(above, errno)),
+            Err(errno) => return Err(lookup_error(above, errno)),
         };
         let below = |name: &&str| name.strip_prefix(common).unwrap_or(name).to_owned();
         self.which_are_in(&opened, names.iter().map(below))
@@ -43,7 +43,7 @@ impl Tree {
         let is_there = |path: String| match statat(opened, path.as_str(), AtFlags::empty()) {
             Ok(_) => Ok(true),
             Err(Errno::NOENT | Errno::NOTDIR) => Ok(false),
-            Err(errno) => Err(asking(&path, errno)),
+            Err(errno) => Err(lookup_error(&path, errno)),
         };
         let there: Vec<bool> = paths.map(is_there).collect::<Result<_, _>>()?;
         if !there.iter().all(|there| *there) {
@@ -79,13 +79,13 @@ impl Tree {
             Err(Errno::NOENT | Errno::NOTDIR) => {
                 return self.check_root().map(|()| vec![false; names.len()]);
             }
-            Err(errno) => return Err(asking(relative(directory), errno)),
+            Err(errno) => return Err(lookup_error(relative(directory), errno)),
         };
-        let looks = self.is_local().then(|| self.listings.looks(&opened));
+        let start = self.is_local().then(|| self.listings.begin_lookup(&opened));
         let paths = names.iter().map(|name| format!("{name}/{file}"));
         let there = self.which_are_in(&opened, paths)?;
-        if let Some(looked) = looks.flatten() {
-            self.listings.hold(&opened, looked, file, names, &there);
+        if let Some(start) = start.flatten() {
+            self.listings.hold(&opened, start, file, names, &there);
         }
         Ok(there)
     }
@@ -102,7 +102,7 @@ impl Tree {
     }
 }
 
-fn asking(name: &str, errno: Errno) -> StoreError {
+fn lookup_error(name: &str, errno: Errno) -> StoreError {
     StoreError::Io {
         what: format!("stat {name}"),
         source: errno.into(),

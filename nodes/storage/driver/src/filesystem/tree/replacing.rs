@@ -3,12 +3,12 @@
 //! A writer *claims* the path: it renames its synced file to `epochs/<epoch>/<hash of the path>.<random>`. Then, in this
 //! order, it unlinks the claims of all other writers, checks for a newer file at the path, and renames its claim to the
 //! path. Of two writers, the later one unlinks the claim of the earlier, or finds its file in place. So after a rename, no
-//! writer that looked before can rename any more, however long it was paused. A writer that loses its claim begins again
+//! writer that checked before can rename any more, however long it was paused. A writer that loses its claim begins again
 //! instead of waiting, since the other may be paused, too.
 //!
-//! A file is newer if its writer looked later: its modification time holds the time of that look, by the file system's
-//! clock. A writer that finds the file of an earlier look replaces it: that writer's client may have given up before this
-//! request began.
+//! A file is newer if its writer read the version later: its modification time holds the time of that lookup, by the file
+//! system's clock. A writer that finds the file of an earlier lookup replaces it: that writer's client may have given up
+//! before this request began.
 
 use std::fs::File;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
@@ -105,15 +105,15 @@ impl Tree {
         puts: &[Put],
         replacements: &[Replacement],
     ) -> Result<(), StoreError> {
-        let mut placed = self.place(Staging::Epoch(epoch), puts)?;
+        let mut installed = self.install(Staging::Epoch(epoch), puts)?;
         for replacement in replacements {
             let path = &replacement.put.path;
             self.on_volume_of(relative(path), |volume| {
                 self.replace_one(&volume.at(Staging::Epoch(epoch)), replacement)
             })?;
-            placed.push(path);
+            installed.push(path);
         }
-        self.settle_names(&placed)
+        self.settle_names(&installed)
     }
 
     /// Replaces one file. `epoch` is the epoch's directory on the file system of the path.
@@ -125,7 +125,7 @@ impl Tree {
             let claim = format!("{epoch}/{claims}{}", Uuid::new_v4().simple());
             renameat(&self.root, &staged, &self.root, &claim)
                 .map_err(|errno| write_error("claiming a path", errno.into()))?;
-            match self.take_place(&claims, &claim, replacement) {
+            match self.rename_claim(&claims, &claim, replacement) {
                 Ok(true) => return Ok(()),
                 // Another writer unlinked the claim. An epoch that ended takes all claims with it.
                 Err(StoreError::Damaged) if self.is_there(epoch)? => pause(attempt),
@@ -144,7 +144,7 @@ impl Tree {
     }
 
     /// Whether the claim replaced the file; `Damaged` if another writer unlinked it.
-    fn take_place(
+    fn rename_claim(
         &self,
         claims: &str,
         claim: &str,
@@ -192,7 +192,7 @@ impl Tree {
         }
     }
 
-    /// Whether the path has a different file than the one seen, from a writer that looked later. A removed file is not
+    /// Whether the path has a different file than the one seen, from a writer with a later lookup. A removed file is not
     /// newer.
     fn is_newer(&self, path: &StorePath, seen: &FileVersion) -> Result<bool, StoreError> {
         let now = match self.open_file(path) {
@@ -201,20 +201,20 @@ impl Tree {
             Err(error) => return Err(error),
         };
         let failed = |error| write_error("comparing a file", error);
-        let looked = now.metadata().and_then(|now| now.modified());
-        Ok(looked.map_err(failed)? >= seen.at() && !is_seen(&now, seen)?)
+        let modified = now.metadata().and_then(|now| now.modified());
+        Ok(modified.map_err(failed)? >= seen.at() && !is_seen(&now, seen)?)
     }
 
-    /// Records the time of the writer's look as the modification time. Where that cannot be set, the file has the time of
+    /// Records the time of the writer's lookup as the modification time. Where that cannot be set, the file has the time of
     /// the write, which is later.
-    fn date(&self, file: &str, looked: SystemTime) {
-        let since = looked.duration_since(SystemTime::UNIX_EPOCH);
+    fn date(&self, file: &str, seen_at: SystemTime) {
+        let since = seen_at.duration_since(SystemTime::UNIX_EPOCH);
         let since = since.unwrap_or_default();
-        let looked = Timespec {
+        let time = Timespec {
             tv_sec: i64::try_from(since.as_secs()).unwrap_or(i64::MAX),
             tv_nsec: since.subsec_nanos().into(),
         };
-        let _or_unlinked_by_another = self.touch(file, looked);
+        let _or_unlinked_by_another = self.touch(file, time);
     }
 
     fn touch(&self, name: &str, at: Timespec) -> Result<(), Errno> {

@@ -36,13 +36,13 @@ impl Tree {
 }
 
 /// The file in each of them, with its content up to `limit` bytes.
-pub(in super::super) fn look(
+pub(in super::super) fn find_files(
     opened: &OwnedFd,
     entries: Vec<DirectoryEntry>,
     file: &str,
     limit: Option<usize>,
 ) -> Result<Vec<ScannedEntry>, StoreError> {
-    let look = |DirectoryEntry { name, is_directory }| {
+    let find = |DirectoryEntry { name, is_directory }| {
         let file = if is_directory {
             let path = format!("{name}/{file}");
             let found = match limit {
@@ -62,7 +62,7 @@ pub(in super::super) fn look(
             file,
         })
     };
-    entries.into_iter().map(look).collect()
+    entries.into_iter().map(find).collect()
 }
 
 fn known(opened: &OwnedFd, path: &str) -> Result<Option<ScannedFile>, Errno> {

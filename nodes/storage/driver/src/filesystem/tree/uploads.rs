@@ -25,22 +25,22 @@ impl Tree {
     /// Returns the directory as well; a sync of it makes the name durable.
     pub(in super::super) fn create_staged(
         &self,
-        place: &str,
+        staging_key: &str,
     ) -> Result<(File, String), StoreError> {
         let directory = self.uploads();
-        let file = self.create(&format!("{directory}/{}", checked(place)?))?;
+        let file = self.create(&format!("{directory}/{}", checked(staging_key)?))?;
         Ok((file, directory))
     }
 
-    pub(in super::super) fn open_staged(&self, place: &str) -> Result<File, StoreError> {
-        self.find_staged(place).map(|(file, _)| file)
+    pub(in super::super) fn open_staged(&self, staging_key: &str) -> Result<File, StoreError> {
+        self.find_staged(staging_key).map(|(file, _)| file)
     }
 
     /// Returns the path as well. An upload may be older than the disk that is mounted on its directory now.
-    fn find_staged(&self, place: &str) -> Result<(File, String), StoreError> {
-        let place = checked(place)?;
+    fn find_staged(&self, staging_key: &str) -> Result<(File, String), StoreError> {
+        let staging_key = checked(staging_key)?;
         for directory in self.all_at(Staging::Uploads) {
-            let name = format!("{directory}/{place}");
+            let name = format!("{directory}/{staging_key}");
             let flags = OFlags::RDONLY | OFlags::CLOEXEC;
             match openat(&self.root, &name, flags, Mode::empty()) {
                 Ok(file) => return Ok((file.into(), name)),
@@ -63,20 +63,20 @@ impl Tree {
 
     pub(in super::super) fn publish(
         &self,
-        places: &[StagedUpload],
+        segments: &[StagedUpload],
         target: &StorePath,
         attempt: PublishAttempt,
     ) -> Result<PublishOutcome, StoreError> {
-        let total: u64 = places.iter().map(|staged| staged.length).sum();
+        let total: u64 = segments.iter().map(|staged| staged.length).sum();
         let (before, may_stay) = (self.length(target)?, attempt != PublishAttempt::Replace);
         if may_stay && before == Some(total) && self.is_settled(target, total)? {
             return Ok(PublishOutcome::Existed);
         }
-        let moved = match places {
+        let moved = match segments {
             [one] => self
                 .whole(one)
                 .and_then(|name| match self.rename(&name, target) {
-                    Err(error) if is_apart(&error) => self.join(places, target),
+                    Err(error) if is_apart(&error) => self.join(segments, target),
                     moved => moved,
                 }),
             many => self.join(many, target),
@@ -127,24 +127,24 @@ impl Tree {
         }
     }
 
-    /// Concatenates the places into one file, and moves that to the target.
-    fn join(&self, places: &[StagedUpload], target: &StorePath) -> Result<(), StoreError> {
+    /// Concatenates the segments into one file, and moves that to the target.
+    fn join(&self, segments: &[StagedUpload], target: &StorePath) -> Result<(), StoreError> {
         self.on_volume_of(relative(target), |volume| {
-            let joined = self.join_in(&volume.at(Staging::Temporary), places)?;
+            let joined = self.join_in(&volume.at(Staging::Temporary), segments)?;
             self.rename(&joined, target).inspect_err(|_| {
                 let _swept_later = self.unlink(&joined);
             })
         })
     }
 
-    /// Concatenates the places into a synced temporary file. Copies in the kernel where it can.
-    fn join_in(&self, directory: &str, places: &[StagedUpload]) -> Result<String, StoreError> {
+    /// Concatenates the segments into a synced temporary file. Copies in the kernel where it can.
+    fn join_in(&self, directory: &str, segments: &[StagedUpload]) -> Result<String, StoreError> {
         let (name, mut joined) = self.create_in(directory)?;
-        let copied = places.iter().try_for_each(|place| {
-            let mut segment = self.open_staged(&place.place)?;
+        let copied = segments.iter().try_for_each(|staged| {
+            let mut segment = self.open_staged(&staged.place)?;
             let length = io::copy(&mut segment, &mut joined)
                 .map_err(|error| write_error("joining chunks", error))?;
-            if length == place.length {
+            if length == staged.length {
                 Ok(())
             } else {
                 Err(StoreError::Damaged)
@@ -162,10 +162,10 @@ impl Tree {
         Ok(name)
     }
 
-    pub(in super::super) fn discard(&self, place: &str) -> Result<(), StoreError> {
-        let place = checked(place)?;
+    pub(in super::super) fn discard(&self, staging_key: &str) -> Result<(), StoreError> {
+        let staging_key = checked(staging_key)?;
         for directory in self.all_at(Staging::Uploads) {
-            let name = format!("{directory}/{place}");
+            let name = format!("{directory}/{staging_key}");
             match unlinkat(&self.root, name, AtFlags::empty()) {
                 Ok(()) | Err(Errno::NOENT) => {}
                 Err(errno) => return Err(write_error("removing an upload's bytes", errno.into())),
@@ -196,7 +196,9 @@ impl Tree {
                 let names = files
                     .map(|entry| entry.name)
                     .filter(|name| checked(name).is_ok() && (is_own || is_generated(name)));
-                all.extend(names.filter(|place| self.is_older(&directory, place, before)));
+                all.extend(
+                    names.filter(|staging_key| self.is_older(&directory, staging_key, before)),
+                );
             }
         }
         all.sort_unstable();
@@ -254,9 +256,11 @@ fn is_generated(name: &str) -> bool {
     id.len() == 32 && uuid::Uuid::try_parse(id).is_ok_and(|id| id.get_version_num() == 4)
 }
 
-/// Checks the name of a place, which comes from the metadata log.
-fn checked(place: &str) -> Result<&str, StoreError> {
+/// Checks a staging key, which comes from the metadata log.
+fn checked(staging_key: &str) -> Result<&str, StoreError> {
     let allowed = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'-');
-    let is_right = !place.is_empty() && place.bytes().all(allowed) && !place.starts_with('.');
-    is_right.then_some(place).ok_or(StoreError::Damaged)
+    let is_right = !staging_key.is_empty()
+        && staging_key.bytes().all(allowed)
+        && !staging_key.starts_with('.');
+    is_right.then_some(staging_key).ok_or(StoreError::Damaged)
 }

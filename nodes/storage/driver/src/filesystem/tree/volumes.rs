@@ -19,7 +19,7 @@ use crate::{StoreError, StorePath};
 /// Roadstead's own directory at the top of a file system that is not the root's.
 const OWN: &str = "_roadstead";
 
-/// Usual places of separate disks, or of links to them. Disks that are mounted elsewhere are found as well.
+/// Usual locations of separate disks, or of links to them. Disks that are mounted elsewhere are found as well.
 const USUAL: [&str; 5] = [
     "docker/registry/v2/blobs",
     "docker/registry/v2/blobs/sha256",
@@ -73,7 +73,7 @@ impl Volumes {
         Arc::clone(&self.0.read())
     }
 
-    fn learn(&self, volume: Arc<Volume>) {
+    fn add(&self, volume: Arc<Volume>) {
         let mut known = self.0.write();
         let mut all = known.to_vec();
         all.retain(|one| one.top != volume.top);
@@ -84,17 +84,17 @@ impl Volumes {
 }
 
 impl Tree {
-    /// Runs `work`, which moves a file between `place` and Roadstead's own directory on its file system. If the known file
+    /// Runs `work`, which moves a file between `path` and Roadstead's own directory on its file system. If the known file
     /// system turns out to be wrong, it runs again on the right one.
     pub(super) fn on_volume_of<T>(
         &self,
-        place: &str,
+        path: &str,
         mut work: impl FnMut(&Volume) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
-        let known = self.volume_of(parent(place));
+        let known = self.volume_of(parent(path));
         match work(&known) {
             Err(error) if is_apart(&error) => {
-                let found = self.find_volume(parent(place))?;
+                let found = self.find_volume(parent(path))?;
                 if found == known {
                     Err(error)
                 } else {
@@ -125,10 +125,10 @@ impl Tree {
     pub(super) fn find_volumes(&self) -> Result<(), StoreError> {
         self.find_volume(".")?;
         let mounted = self.mounted();
-        let places = USUAL.into_iter().chain(mounted.iter().map(String::as_str));
-        // The places share most of their parents.
+        let candidates = USUAL.into_iter().chain(mounted.iter().map(String::as_str));
+        // The candidates share most of their parents.
         let mut examined = HashSet::from(["."]);
-        for mut directory in places {
+        for mut directory in candidates {
             while examined.insert(directory) {
                 if self.identity_of(directory)?.is_some()
                     && self.are_apart(parent(directory), directory)?
@@ -176,7 +176,7 @@ impl Tree {
                     "found another file system below the storage root; files for it are staged on it"
                 );
             }
-            self.volumes.learn(Arc::clone(&found));
+            self.volumes.add(Arc::clone(&found));
         }
         Ok(found)
     }
@@ -232,8 +232,8 @@ impl Tree {
         ) else {
             return Vec::new();
         };
-        let places = mounts.lines().filter_map(|line| line.split(' ').nth(4));
-        let below = places.filter_map(|place| Path::new(place).strip_prefix(&root).ok()?.to_str());
+        let points = mounts.lines().filter_map(|line| line.split(' ').nth(4));
+        let below = points.filter_map(|point| Path::new(point).strip_prefix(&root).ok()?.to_str());
         // Escaped names are invalid in a store's path anyway.
         let ours = |name: &&str| format!("/{name}").parse::<StorePath>().is_ok();
         let ours = below.filter(|name| !name.is_empty()).filter(ours);

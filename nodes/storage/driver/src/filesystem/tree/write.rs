@@ -24,17 +24,17 @@ pub(in super::super) struct Trash(pub(super) String);
 
 impl Tree {
     pub(in super::super) fn put(&self, writes: &[Put]) -> Result<(), StoreError> {
-        let placed = self.place(Staging::Temporary, writes)?;
-        self.settle_names(&placed)
+        let installed = self.install(Staging::Temporary, writes)?;
+        self.settle_names(&installed)
     }
 
-    /// Writes each file in a staging directory and renames it to its place. The names may not survive a power cut yet.
-    pub(super) fn place<'a>(
+    /// Writes each file in a staging directory and renames it to its path. The names may not survive a power cut yet.
+    pub(super) fn install<'a>(
         &self,
         staging: Staging,
         writes: &'a [Put],
     ) -> Result<Vec<&'a StorePath>, StoreError> {
-        let mut placed = Vec::new();
+        let mut installed = Vec::new();
         for Put { path, content } in writes {
             self.on_volume_of(relative(path), |volume| {
                 let temporary = self.write_in(&volume.at(staging), content)?;
@@ -42,9 +42,9 @@ impl Tree {
                     let _swept_later = self.unlink(&temporary);
                 })
             })?;
-            placed.push(path);
+            installed.push(path);
         }
-        Ok(placed)
+        Ok(installed)
     }
 
     /// Removes a file or a directory, durably. The content of a directory goes to a temporary path, which is returned for
@@ -84,7 +84,7 @@ impl Tree {
         }
     }
 
-    /// Moves a file or a directory to a temporary place on its file system.
+    /// Moves a file or a directory to a temporary path on its file system.
     pub(super) fn set_aside(&self, path: &StorePath) -> Result<String, StoreError> {
         self.on_volume_of(relative(path), |volume| {
             let directory = volume.at(Staging::Temporary);
@@ -156,7 +156,7 @@ impl Tree {
             .map_err(|errno| write_error("removing", errno.into()))
     }
 
-    /// Moves a synced file to its place, and creates directories as needed.
+    /// Moves a synced file to its path, and creates directories as needed.
     pub(super) fn rename(&self, from: &str, to: &StorePath) -> Result<(), StoreError> {
         let target = relative(to);
         for _attempt in 0..ATTEMPTS {
