@@ -52,10 +52,6 @@ impl fmt::Display for StoreError {
 impl std::error::Error for StoreError {}
 
 impl StoreError {
-    pub fn is_not_found(&self) -> bool {
-        matches!(self, Self::NotFound(_))
-    }
-
     /// Whether writes fail until an operator acts.
     pub fn is_write_refused(&self) -> bool {
         matches!(self, Self::Full(_) | Self::ReadOnly(_) | Self::Vanished)

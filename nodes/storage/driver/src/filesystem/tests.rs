@@ -225,13 +225,8 @@ async fn an_emptied_root_takes_pushes_again() {
     for entry in fs::read_dir(directory.path()).unwrap() {
         fs::remove_dir_all(entry.unwrap().path()).unwrap();
     }
-    assert!(
-        driver
-            .get(&path("/a/b"), 9)
-            .await
-            .unwrap_err()
-            .is_not_found()
-    );
+    let read = driver.get(&path("/a/b"), 9).await;
+    assert!(matches!(read, Err(StoreError::NotFound(_))));
     driver.put(write("/a/b")).await.unwrap();
     assert!(
         driver

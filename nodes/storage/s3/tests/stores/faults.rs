@@ -133,7 +133,7 @@ pub(crate) async fn refusals(seaweed: &Seaweed) {
         .await
         .expect_err("a stranger");
     assert!(
-        !error.is_not_found() && !error.is_write_refused(),
+        !matches!(error, StoreError::NotFound(_)) && !error.is_write_refused(),
         "{error}"
     );
     let elsewhere = connect(driver(credentials(ADMIN), "no-such-bucket")).await;
@@ -142,7 +142,7 @@ pub(crate) async fn refusals(seaweed: &Seaweed) {
         .await
         .expect_err("no bucket");
     assert!(
-        !error.is_not_found(),
+        !matches!(error, StoreError::NotFound(_)),
         "a bucket is missing, not a file: {error}"
     );
     let all = format!("{options:?} {stranger:?} {reader:?} {error} {error:?}");
@@ -164,6 +164,6 @@ pub(crate) async fn unreachable() {
         .get(&path("/x"), 100)
         .await
         .expect_err("no server listens");
-    assert!(!error.is_not_found(), "{error}");
+    assert!(!matches!(error, StoreError::NotFound(_)), "{error}");
     assert!(error.to_string().contains("refused"), "{error}");
 }
