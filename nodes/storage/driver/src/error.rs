@@ -3,7 +3,7 @@
 use std::fmt;
 use std::io;
 
-use crate::StorePath;
+use crate::{PathError, StorePath};
 
 /// An error of a driver. Its text includes the cause, which is not a [`source`](std::error::Error::source) as well: a caller
 /// that prints all sources would repeat it.
@@ -51,7 +51,19 @@ impl fmt::Display for StoreError {
 
 impl std::error::Error for StoreError {}
 
+impl From<PathError> for StoreError {
+    fn from(error: PathError) -> Self {
+        Self::other("naming a file".to_owned(), error)
+    }
+}
+
 impl StoreError {
+    /// A failure of the action `what` without a remedy of its own.
+    pub fn other(what: String, cause: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
+        let source = io::Error::other(cause);
+        Self::Io { what, source }
+    }
+
     /// Whether writes fail until an operator acts.
     pub fn is_write_refused(&self) -> bool {
         matches!(self, Self::Full(_) | Self::ReadOnly(_) | Self::Vanished)

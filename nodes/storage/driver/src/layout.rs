@@ -8,10 +8,12 @@
 //!         _manifests/revisions/<algorithm>/<hex>/link           the manifest is in this repository
 //!         _manifests/tags/<tag>/current/link                    what the tag points to
 //!         _manifests/tags/<tag>/index/<algorithm>/<hex>/link    what the tag ever pointed to
-//! /roadstead/                                                   Roadstead's own, which the reference never looks at
+//! /roadstead/                                                   Roadstead's own, which the reference never reads: see `own`
 //! ```
 //! A link's content is the digest it stands for, without a newline. Blobs and manifests share the blob store. A
 //! repository exists for the catalog when it has `_manifests`; names nest, and no component of a name starts with `_`.
+
+pub mod own;
 
 use roadstead_oci::{Digest, Name, Tag};
 

@@ -15,6 +15,7 @@ mod memory;
 mod metered;
 mod path;
 mod rate_limiter;
+mod records;
 
 pub use driver::{
     BulkReads, ByteStream, DirectoryEntry, Driver, Existing, Expected, FencedPut, FencedWrites,
@@ -30,3 +31,4 @@ pub use memory::MemoryDriver;
 pub use metered::{CallTimer, DriverMeter, MeteredDriver};
 pub use path::{PathError, StorePath};
 pub use rate_limiter::{RateBudget, RateLimit, RateLimitedDriver, RateLimiter};
+pub use records::{JsonRecord, Optional};

@@ -1,11 +1,12 @@
 //! Paths inside a store.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::str::FromStr;
 
 /// A path from the store's root: `/`-led components of `[A-Za-z0-9._-]+`, none of them `.` or `..`; or `/` alone.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct StorePath(String);
+pub struct StorePath(Cow<'static, str>);
 
 /// A text that is not a valid path.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -14,7 +15,7 @@ pub struct PathError(String);
 
 impl StorePath {
     pub fn root() -> Self {
-        Self("/".to_owned())
+        Self::literal("/")
     }
 
     pub fn as_str(&self) -> &str {
@@ -31,7 +32,7 @@ impl StorePath {
         match self.0.rsplit_once('/')? {
             ("", "") => None,
             ("", _) => Some(Self::root()),
-            (parent, _) => Some(Self(parent.to_owned())),
+            (parent, _) => Some(Self(parent.to_owned().into())),
         }
     }
 
@@ -39,7 +40,16 @@ impl StorePath {
         format!("{}/{component}", self.0.trim_end_matches('/')).parse()
     }
 
-    /// For parts that are valid by their types (names, digests, tags), and literals.
+    /// The last component; empty for the root.
+    pub fn name(&self) -> &str {
+        self.0.rsplit_once('/').map_or("", |(_, name)| name)
+    }
+
+    pub(crate) const fn literal(path: &'static str) -> Self {
+        Self(Cow::Borrowed(path))
+    }
+
+    /// For parts that are valid by their types (names, digests, tags).
     pub(crate) fn of(parts: fmt::Arguments<'_>) -> Self {
         Self::valid(parts.to_string())
     }
@@ -51,7 +61,7 @@ impl StorePath {
 
     fn valid(path: String) -> Self {
         debug_assert!(path.parse::<Self>().is_ok(), "{path}");
-        Self(path)
+        Self(path.into())
     }
 }
 
@@ -65,7 +75,7 @@ impl FromStr for StorePath {
         };
         match text.strip_prefix('/') {
             Some("") => Ok(Self::root()),
-            Some(rest) if rest.split('/').all(component) => Ok(Self(text.to_owned())),
+            Some(rest) if rest.split('/').all(component) => Ok(Self(text.to_owned().into())),
             _ => Err(PathError(text.to_owned())),
         }
     }

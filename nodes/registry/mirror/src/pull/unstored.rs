@@ -44,7 +44,7 @@ impl FileContent for UnstoredBlob {
                     .await
                     .map_err(|error| pull_failed(&error))?,
             };
-            Ok(if is_whole {
+            Ok::<_, StoreError>(if is_whole {
                 let verified = VerifiedDownload::new(download, self.digest, self.hasher);
                 stream::try_unfold(verified, VerifiedDownload::next).boxed()
             } else {

@@ -1,0 +1,101 @@
+//! Roadstead's own records in the store. The module that writes a record describes its format.
+//!
+//! Drivers stage files in `/roadstead/tmp`, `/roadstead/uploads` and `/roadstead/epochs`.
+
+use crate::StorePath;
+
+// Servers and clusters
+
+/// The claim of the single server.
+pub const SERVER: StorePath = StorePath::literal("/roadstead/server");
+/// Liveness questions to the owner of the claim.
+pub const QUESTIONS: StorePath = StorePath::literal("/roadstead/questions");
+/// Written to read the store's clock.
+pub const CLOCK: StorePath = StorePath::literal("/roadstead/clock");
+/// The id of the storage.
+pub const STORE_ID: StorePath = StorePath::literal("/roadstead/store");
+/// The id of the cluster that serves the storage.
+pub const CLUSTER_ID: StorePath = StorePath::literal("/roadstead/cluster");
+/// Proofs that a joining node has the cluster's storage.
+pub const JOINS: StorePath = StorePath::literal("/roadstead/joins");
+/// Lets the nodes compare their password files.
+pub const USERS: StorePath = StorePath::literal("/roadstead/users");
+/// Objects that test a bucket's fences.
+pub const FENCE_PROBES: StorePath = StorePath::literal("/roadstead/fence");
+/// Objects that test a bucket's conditional writes.
+pub const CREATE_PROBES: StorePath = StorePath::literal("/roadstead/created");
+/// Locks for the creation of immutable tags.
+pub const TAG_LOCKS: StorePath = StorePath::literal("/roadstead/immutable");
+
+// Logins
+
+/// Access tokens, their revocations and their last uses.
+pub const TOKENS: StorePath = StorePath::literal("/roadstead/tokens");
+/// Marks that tie access tokens to this storage.
+pub const TOKEN_MARKS: StorePath = StorePath::literal("/roadstead/tokens/marks");
+/// Ended sessions of the web UI.
+pub const LOGOUTS: StorePath = StorePath::literal("/roadstead/logouts");
+
+// Garbage collection
+
+/// A command's request, until its response is complete.
+pub const COLLECT_REQUEST: StorePath = StorePath::literal("/roadstead/collect/asked");
+/// A request to cancel the collection.
+pub const COLLECT_CANCEL: StorePath = StorePath::literal("/roadstead/collect/cancel");
+/// The pages of responses.
+pub const COLLECT_RESPONSES: StorePath = StorePath::literal("/roadstead/collect/said");
+
+// Verification
+
+/// Records of damaged content, and its quarantined bytes.
+pub const DAMAGED: StorePath = StorePath::literal("/roadstead/damaged");
+/// Changes whenever registries have to read [`DAMAGED`] again.
+pub const DAMAGE_CHANGE: StorePath = StorePath::literal("/roadstead/collect/damaged");
+/// The number of broken references at the last verification.
+pub const VERIFY_BROKEN: StorePath = StorePath::literal("/roadstead/verify/broken");
+/// The position of the command's unfinished check of all content.
+pub const VERIFY_COMMAND: StorePath = StorePath::literal("/roadstead/verify/command");
+/// The same for the scheduled check.
+pub const VERIFY_SCHEDULE: StorePath = StorePath::literal("/roadstead/verify/schedule");
+/// The last scheduled verification.
+pub const VERIFY_RUN: StorePath = StorePath::literal("/roadstead/verify/run");
+
+// Retention
+
+/// The rules of the last run, and how much the last runs removed.
+pub const RETENTION_STATE: StorePath = StorePath::literal("/roadstead/retention/state");
+/// Doubtful push times that an operator has confirmed.
+pub const RETENTION_DOUBTS: StorePath = StorePath::literal("/roadstead/retention/doubts");
+/// The fingerprint of each node's settings.
+pub const RETENTION_NODES: StorePath = StorePath::literal("/roadstead/retention/nodes");
+/// The last pulls of manifests.
+pub const PULL_TIMES: StorePath = StorePath::literal("/roadstead/retention/pulls");
+/// Lists of removed tags, which can be restored.
+pub const REMOVED_TAGS: StorePath = StorePath::literal("/roadstead/retention/removed");
+/// Restored tags, by repository.
+pub const RESTORED_TAGS: StorePath = StorePath::literal("/roadstead/retention/restored");
+/// Names the witness, and the period in which the storage was last copied.
+pub const STORE_COPY: StorePath = StorePath::literal("/roadstead/retention/copy");
+/// Files that are written once, so that a new time reveals a copy.
+pub const COPY_WITNESSES: StorePath = StorePath::literal("/roadstead/retention/witness");
+
+// Mirrors
+
+/// What the mirrors fetched, by repository.
+pub const MIRROR_FETCHED: StorePath = StorePath::literal("/roadstead/mirror/fetched");
+/// Claims of nodes on running downloads.
+pub const MIRROR_CLAIMS: StorePath = StorePath::literal("/roadstead/mirror/claims");
+/// Repositories that the upstream serves without a login.
+pub const MIRROR_PUBLIC: StorePath = StorePath::literal("/roadstead/mirror/public");
+/// Pinned images.
+pub const MIRROR_PINS: StorePath = StorePath::literal("/roadstead/mirror/pins");
+/// Evicted content that awaits the collection.
+pub const MIRROR_EVICTED: StorePath = StorePath::literal("/roadstead/mirror/evicted");
+/// Each node's report of sizes and traffic.
+pub const MIRROR_SIZES: StorePath = StorePath::literal("/roadstead/mirror/sizes");
+/// Each node's report of last pulls.
+pub const MIRROR_USES: StorePath = StorePath::literal("/roadstead/mirror/uses");
+/// Commands, until a node takes them.
+pub const MIRROR_REQUESTS: StorePath = StorePath::literal("/roadstead/mirror/requests");
+/// The pages of their replies.
+pub const MIRROR_REPLIES: StorePath = StorePath::literal("/roadstead/mirror/replies");

@@ -1,0 +1,176 @@
+//! Small records in the store, which another process may remove at any time.
+//!
+//! A missing record is not an error, and no failure counts as absence. The paths are in [`layout::own`](crate::layout::own).
+
+use std::marker::PhantomData;
+use std::time::SystemTime;
+
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::{DirectoryEntry, Driver, Put, Stat, StoreError, StorePath};
+
+/// For results of calls whose file may be absent.
+pub trait Optional<T> {
+    /// `None` in place of [`StoreError::NotFound`].
+    fn optional(self) -> Result<Option<T>, StoreError>;
+}
+
+impl<T> Optional<T> for Result<T, StoreError> {
+    fn optional(self) -> Result<Option<T>, StoreError> {
+        match self {
+            Err(StoreError::NotFound(_)) => Ok(None),
+            result => result.map(Some),
+        }
+    }
+}
+
+impl dyn Driver + '_ {
+    pub async fn get_optional(
+        &self,
+        path: &StorePath,
+        limit: usize,
+    ) -> Result<Option<Bytes>, StoreError> {
+        self.get(path, limit).await.optional()
+    }
+
+    /// Also `None` for a file above the limit: only for records whose loss does no harm.
+    pub async fn get_lenient(
+        &self,
+        path: &StorePath,
+        limit: usize,
+    ) -> Result<Option<Bytes>, StoreError> {
+        match self.get(path, limit).await {
+            Err(StoreError::TooLarge { .. }) => Ok(None),
+            content => content.optional(),
+        }
+    }
+
+    pub async fn stat_optional(&self, path: &StorePath) -> Result<Option<Stat>, StoreError> {
+        self.stat(path).await.optional()
+    }
+
+    /// `None` also where the store keeps no time.
+    pub async fn modified(&self, path: &StorePath) -> Result<Option<SystemTime>, StoreError> {
+        Ok(self.stat_optional(path).await?.and_then(|it| it.modified))
+    }
+
+    /// All names in a directory, in byte order.
+    pub async fn list_or_empty(
+        &self,
+        directory: &StorePath,
+    ) -> Result<Vec<DirectoryEntry>, StoreError> {
+        let entries = self.list(directory, None, usize::MAX).await;
+        Ok(entries.optional()?.unwrap_or_default())
+    }
+
+    /// The same as paths, without names that no path can hold: those are not records.
+    pub async fn list_paths(&self, directory: &StorePath) -> Result<Vec<StorePath>, StoreError> {
+        let entries = self.list_or_empty(directory).await?;
+        let paths = entries.iter().map(|entry| directory.join(&entry.name));
+        Ok(paths.filter_map(Result::ok).collect())
+    }
+
+    pub async fn put_one(&self, path: &StorePath, content: Bytes) -> Result<(), StoreError> {
+        let path = path.clone();
+        self.put(vec![Put { path, content }]).await
+    }
+
+    pub async fn remove_if_exists(&self, path: &StorePath) -> Result<(), StoreError> {
+        self.remove(path).await.optional().map(drop)
+    }
+}
+
+impl Put {
+    /// A file whose name says everything. It is not empty, since some copy tools skip empty objects.
+    pub fn flag(path: StorePath) -> Self {
+        let content = Bytes::from_static(b"\n");
+        Self { path, content }
+    }
+}
+
+/// A file that holds a `T` in JSON.
+#[derive(Debug)]
+pub struct JsonRecord<T> {
+    pub path: StorePath,
+    /// The most bytes that are read.
+    limit: usize,
+    value: PhantomData<fn() -> T>,
+}
+
+impl<T> JsonRecord<T> {
+    pub const fn new(path: StorePath, limit: usize) -> Self {
+        Self {
+            path,
+            limit,
+            value: PhantomData,
+        }
+    }
+
+    /// A record that is too large or malformed is an error.
+    pub async fn load(&self, store: &dyn Driver) -> Result<Option<T>, StoreError>
+    where
+        T: DeserializeOwned,
+    {
+        let content = store.get_optional(&self.path, self.limit).await?;
+        let value = content.map(|it| serde_json::from_slice(&it)).transpose();
+        value.map_err(|cause| StoreError::other(format!("decoding {}", self.path), cause))
+    }
+
+    /// A record that is too large or malformed counts as absent.
+    pub async fn load_lenient(&self, store: &dyn Driver) -> Result<Option<T>, StoreError>
+    where
+        T: DeserializeOwned,
+    {
+        let content = store.get_lenient(&self.path, self.limit).await?;
+        Ok(content.and_then(|it| serde_json::from_slice(&it).ok()))
+    }
+
+    pub async fn save(&self, store: &dyn Driver, value: &T) -> Result<(), StoreError>
+    where
+        T: Serialize,
+    {
+        let failed = |cause| StoreError::other(format!("encoding {}", self.path), cause);
+        let content = serde_json::to_vec(value).map_err(failed)?;
+        store.put_one(&self.path, content.into()).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::MemoryDriver;
+
+    const RECORD: JsonRecord<u32> = JsonRecord::new(StorePath::literal("/records/a"), 4);
+
+    #[tokio::test]
+    async fn a_missing_record_is_not_an_error() {
+        let store: &dyn Driver = &MemoryDriver::new();
+        let directory = RECORD.path.parent().unwrap();
+        assert_eq!(RECORD.load(store).await.unwrap(), None);
+        assert_eq!(store.stat_optional(&RECORD.path).await.unwrap(), None);
+        assert_eq!(store.list_paths(&directory).await.unwrap(), []);
+        store.remove_if_exists(&RECORD.path).await.unwrap();
+
+        RECORD.save(store, &7).await.unwrap();
+        assert_eq!(RECORD.load(store).await.unwrap(), Some(7));
+        assert_eq!(store.list_paths(&directory).await.unwrap(), [RECORD.path]);
+    }
+
+    #[tokio::test]
+    async fn an_unreadable_record_is_named_or_counts_as_absent() {
+        let store: &dyn Driver = &MemoryDriver::new();
+        for content in ["{", "12345"] {
+            store.put_one(&RECORD.path, content.into()).await.unwrap();
+            let error = RECORD.load(store).await.unwrap_err().to_string();
+            assert!(error.contains("/records/a: "), "{error}");
+            assert_eq!(RECORD.load_lenient(store).await.unwrap(), None);
+        }
+    }
+
+    #[test]
+    fn a_failure_is_not_absence() {
+        assert!(Err::<(), _>(StoreError::Vanished).optional().is_err());
+    }
+}
