@@ -42,8 +42,9 @@ const ALLOWED: &str = "
     gateway: config http-server metadata-client oci pem telemetry
     powercut:
     bench:
+    mock-http:
     models: machine oci
-    tests: config metadata-client oci powercut
+    tests: config metadata-client mock-http oci powercut
 ";
 
 /// Libraries that only these crates may depend on, apart from tests.

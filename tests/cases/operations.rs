@@ -1,10 +1,10 @@
 //! Operator functions: logs, metrics, health checks, read-only mode, and notifications.
 
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
+use roadstead_mock_http::{MockServer, Response};
 use roadstead_oci::{Algorithm, Digest};
 use roadstead_tests::{
     Answer, Client, Image, Options, Registry, Repository, scratch, wait_for, wait_until,
@@ -201,26 +201,25 @@ fn a_running_registry_can_be_made_read_only() {
 
 /// A notification endpoint, whose response status can be changed.
 pub(crate) struct Receiver {
-    addr: SocketAddr,
+    server: MockServer,
     status: Arc<Mutex<u16>>,
     events: mpsc::Receiver<Value>,
 }
 
 impl Receiver {
     pub(crate) fn start() -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let addr = listener.local_addr().expect("the port number");
         let status = Arc::new(Mutex::new(200));
         let (send, events) = mpsc::channel();
         let answers = Arc::clone(&status);
-        std::thread::spawn(move || {
-            for stream in listener.incoming().flatten() {
-                let (answers, send) = (Arc::clone(&answers), send.clone());
-                std::thread::spawn(move || take(&stream, &answers, &send));
+        let server = MockServer::start(move |request| {
+            let status = *answers.lock().expect("a lock");
+            if status == 200 {
+                let _test_over = send.send(serde_json::from_slice(&request.body).expect("JSON"));
             }
+            Response::new(status).keep_alive()
         });
         Self {
-            addr,
+            server,
             status,
             events,
         }
@@ -234,7 +233,7 @@ impl Receiver {
     pub(crate) fn endpoint_settings(&self) -> String {
         format!(
             "notifications:\n  endpoints:\n    - name: test\n      url: http://{}/events\n      backoff: 100ms\n",
-            self.addr
+            self.server.addr()
         )
     }
 
@@ -244,38 +243,6 @@ impl Receiver {
         let events = envelope["events"].as_array().expect("a list");
         assert_eq!(events.len(), 1);
         events[0].clone()
-    }
-}
-
-/// Reads the requests of one connection in turn.
-fn take(stream: &TcpStream, status: &Mutex<u16>, send: &mpsc::Sender<Value>) {
-    let mut reader = BufReader::new(stream.try_clone().expect("a handle"));
-    loop {
-        let mut length = 0;
-        loop {
-            let mut line = String::new();
-            if reader.read_line(&mut line).unwrap_or(0) == 0 {
-                return;
-            }
-            if line == "\r\n" {
-                break;
-            }
-            let line = line.to_ascii_lowercase();
-            if let Some(value) = line.strip_prefix("content-length:") {
-                length = value.trim().parse().expect("a number");
-            }
-        }
-        let mut body = vec![0; length];
-        reader.read_exact(&mut body).expect("a body");
-        let status = *status.lock().expect("a lock");
-        if status == 200 {
-            let _test_over = send.send(serde_json::from_slice(&body).expect("JSON"));
-        }
-        let answer = format!("HTTP/1.1 {status} x\r\nContent-Length: 0\r\n\r\n");
-        let mut stream = stream;
-        if stream.write_all(answer.as_bytes()).is_err() {
-            return;
-        }
     }
 }
 

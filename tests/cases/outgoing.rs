@@ -1,45 +1,41 @@
 //! Outgoing requests use the proxy from the environment.
 
-use std::io::{BufRead as _, BufReader, Write as _};
-use std::net::{TcpListener, TcpStream};
 use std::process::Command;
-use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
+use roadstead_mock_http::{MockServer, Request, Response};
 use roadstead_oci::{Algorithm, Digest};
 use roadstead_tests::process::Process;
-use roadstead_tests::{Options, Registry, registry, scratch, wait_for};
+use roadstead_tests::{Options, Registry, registry, scratch, wait_until};
 
 const SOON: Duration = Duration::from_mins(1);
 
-/// A proxy that forwards nothing, and records the first line of each request.
+/// A proxy that forwards nothing, and records the requests that have its login.
 struct Proxy {
     /// The proxy URL contains a login.
     url: String,
-    asked: Receiver<String>,
+    server: MockServer,
 }
 
 impl Proxy {
     fn start() -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let addr = listener.local_addr().expect("the proxy's address");
-        let (tell, asked) = channel();
-        std::thread::spawn(move || {
-            for stream in listener.incoming().map_while(Result::ok) {
-                let tell = tell.clone();
-                std::thread::spawn(move || answer(stream, &tell));
-            }
+        let server = MockServer::start(|request| match request.method.as_str() {
+            _ if !has_login(request) => Response::none(),
+            "CONNECT" => Response::new(502),
+            _ => Response::new(200),
         });
-        let url = format!("http://me:hunter2@{addr}");
-        Self { url, asked }
+        let url = format!("http://me:hunter2@{}", server.addr());
+        Self { url, server }
     }
 
-    /// Waits for a request whose first line contains this text. Other requests may come before it.
+    /// Waits for a request whose first line contains this text.
     #[track_caller]
-    fn is_asked(&self, line: &str) {
-        wait_for(&format!("the proxy is asked for {line}"), SOON, || {
-            let asked = self.asked.try_iter();
-            asked.into_iter().find(|asked| asked.contains(line))
+    fn receives(&self, line: &str) {
+        wait_until(&format!("the proxy receives {line}"), SOON, || {
+            let requests = self.server.requests();
+            requests
+                .iter()
+                .any(|request| has_login(request) && request.line().contains(line))
         });
     }
 
@@ -49,27 +45,8 @@ impl Proxy {
     }
 }
 
-fn answer(mut stream: TcpStream, tell: &Sender<String>) {
-    let reader = BufReader::new(stream.try_clone().expect("a socket"));
-    let head: Vec<String> = reader
-        .lines()
-        .map_while(Result::ok)
-        .take_while(|line| !line.is_empty())
-        .collect();
-    let has_login = head
-        .iter()
-        .any(|line| line.eq_ignore_ascii_case("proxy-authorization: Basic bWU6aHVudGVyMg=="));
-    let Some(first) = head.first().filter(|_| has_login) else {
-        return;
-    };
-    let status = if first.starts_with("CONNECT") {
-        "502 Bad Gateway"
-    } else {
-        "200 OK"
-    };
-    let _gone = tell.send(first.clone());
-    let answer = format!("HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: 0\r\n\r\n");
-    let _closed = stream.write_all(answer.as_bytes());
+fn has_login(request: &Request) -> bool {
+    request.header("proxy-authorization") == Some("Basic bWU6aHVudGVyMg==")
 }
 
 #[test]
@@ -87,11 +64,11 @@ health: {http: [{uri: 'https://checked.test/', interval: 1s}]}";
     let digest = Digest::of(Algorithm::Sha256, b"x");
     let pushed = registry.repository("told").push_blob(b"x", &digest);
     pushed.expect_status(201);
-    proxy.is_asked("POST http://told.test/in HTTP/1.1");
-    proxy.is_asked("CONNECT told.test:443 HTTP/1.1");
-    proxy.is_asked("CONNECT checked.test:443 HTTP/1.1");
+    proxy.receives("POST http://told.test/in HTTP/1.1");
+    proxy.receives("CONNECT told.test:443 HTTP/1.1");
+    proxy.receives("CONNECT checked.test:443 HTTP/1.1");
     registry.stop();
-    proxy.is_asked("CONNECT traced.test:4318 HTTP/1.1");
+    proxy.receives("CONNECT traced.test:4318 HTTP/1.1");
     let log = registry.log();
     assert!(log.contains("HTTPS_PROXY: https servers other than those in NO_PROXY are reached through http://127.0.0.1:"));
     assert!(!log.contains("hunter2"), "{log}");
@@ -108,7 +85,7 @@ fn pulls_from_a_mirrored_registry_use_the_proxy() {
     let registry = Registry::roadstead(options);
     let pulled = registry.repository("a").manifest("latest");
     pulled.expect_status(503);
-    proxy.is_asked("CONNECT mirrored.test:443 HTTP/1.1");
+    proxy.receives("CONNECT mirrored.test:443 HTTP/1.1");
 }
 
 #[test]
@@ -129,7 +106,7 @@ http: {tls: {letsencrypt: {hosts: [registry.test], cachefile: acme, directoryurl
         command.env_clear().envs(proxy.variables());
         command.env("REGISTRY_HTTP_ADDR", "127.0.0.1:0");
         let mut process = Process::start(command, &home.path().join("log"));
-        proxy.is_asked(asked);
+        proxy.receives(asked);
         process.kill();
         assert!(!process.log().contains("hunter2"), "{}", process.log());
     }

@@ -5,10 +5,9 @@ use std::path::PathBuf;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use roadstead_mock_http::{MockServer, Response};
 use serde_json::{Value, json};
 use tempfile::TempDir;
-
-use crate::http_server::{HttpServer, Response};
 
 /// The paths of the APIs, their versions, and the kinds that each has here.
 const APIS: [(&str, &str, &[&str]); 2] = [
@@ -19,7 +18,7 @@ const APIS: [(&str, &str, &[&str]); 2] = [
 /// A server with objects in the namespace `default`, which stops when it is dropped.
 #[derive(Debug)]
 pub struct KubernetesApi {
-    _server: HttpServer,
+    _server: MockServer,
     home: TempDir,
 }
 
@@ -42,12 +41,9 @@ impl KubernetesApi {
             documents.insert(api.to_owned(), list);
         }
         let missing = json!({"apiVersion": "v1", "kind": "Status", "status": "Failure", "reason": "NotFound", "code": 404});
-        let server = HttpServer::start(([127, 0, 0, 1], 0).into(), move |request, stream| {
-            match documents.get(&request.path) {
-                Some(document) => Response::json(200, document),
-                None => Response::json(404, &missing),
-            }
-            .send(request, stream)
+        let server = MockServer::start(move |request| match documents.get(request.path()) {
+            Some(document) => Response::json(200, document),
+            None => Response::json(404, &missing),
         });
         let kubeconfig = json!({
             "apiVersion": "v1",

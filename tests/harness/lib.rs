@@ -37,7 +37,6 @@ pub mod containerd;
 pub mod docker;
 pub mod gateway;
 pub mod google;
-mod http_server;
 pub mod image;
 pub mod kubernetes_api;
 pub mod link;

@@ -2,8 +2,11 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+
+use roadstead_mock_http::{Request, Response};
 
 /// The treatment of requests.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -19,6 +22,8 @@ pub enum Weather {
     Unanswered(&'static str, &'static str),
     /// Completing a multipart upload takes this long, and is cancelled when the client disconnects.
     SlowToComplete(Duration),
+    /// Connections break after this many bytes of a response.
+    CutAfter(u64),
 }
 
 /// A port that forwards to another one.
@@ -33,6 +38,7 @@ struct Shared {
     to: SocketAddr,
     weather: Mutex<Weather>,
     seen: Mutex<Vec<String>>,
+    cut_responses: AtomicUsize,
 }
 
 impl Link {
@@ -45,6 +51,7 @@ impl Link {
             to,
             weather: Mutex::default(),
             seen: Mutex::default(),
+            cut_responses: AtomicUsize::new(0),
         });
         let all = Arc::clone(&shared);
         // The thread ends with the test's process.
@@ -68,6 +75,11 @@ impl Link {
 
     pub fn weather(&self) -> Weather {
         *lock(&self.shared.weather)
+    }
+
+    /// The number of responses that [`Weather::CutAfter`] has cut short.
+    pub fn cut_responses(&self) -> usize {
+        self.shared.cut_responses.load(Ordering::SeqCst)
     }
 
     /// The requests since the last call: method and target, with `COPY` for copies within the store.
@@ -102,7 +114,10 @@ fn carry(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> {
     let refused = {
         let mut weather = lock(&shared.weather);
         match *weather {
-            Weather::Fair | Weather::SlowToComplete(_) | Weather::Unanswered(..) => None,
+            Weather::Fair
+            | Weather::SlowToComplete(_)
+            | Weather::Unanswered(..)
+            | Weather::CutAfter(_) => None,
             Weather::Down => return client.shutdown(Shutdown::Both),
             Weather::Refused(left, status, code) => {
                 *weather = match left {
@@ -128,16 +143,7 @@ fn carry(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> {
         }
     }
     if let Some((status, code)) = refused {
-        let body = format!("<Error><Code>{code}</Code><Message>bad weather</Message></Error>");
-        let length = body.len();
-        let answer = format!(
-            "HTTP/1.1 {status} {code}\r\nContent-Type: application/xml\r\nConnection: close\r\n\
-             Content-Length: {length}\r\n\r\n{body}"
-        );
-        client.write_all(answer.as_bytes())?;
-        client.shutdown(Shutdown::Write)?;
-        // Reads the rest of the request, or the response would be lost with the connection.
-        return std::io::copy(&mut client, &mut std::io::sink()).map(drop);
+        return refuse(client, status, code);
     }
     let is_unanswered = is_unanswered(shared, method, target.unwrap_or_default());
     let mut server = TcpStream::connect(shared.to)?;
@@ -148,11 +154,26 @@ fn carry(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> {
     std::thread::spawn(move || drop(std::io::copy(&mut from, &mut on)));
     let answered = if is_unanswered {
         std::io::copy(&mut server, &mut std::io::sink())
+    } else if let Weather::CutAfter(limit) = weather {
+        let passed = std::io::copy(&mut (&server).take(limit), &mut client);
+        if server.read(&mut [0]).is_ok_and(|more| more > 0) {
+            shared.cut_responses.fetch_add(1, Ordering::SeqCst);
+        }
+        passed
     } else {
         std::io::copy(&mut server, &mut client)
     };
     client.shutdown(Shutdown::Both)?;
     answered.map(drop)
+}
+
+fn refuse(mut client: TcpStream, status: u16, code: &str) -> std::io::Result<()> {
+    let body = format!("<Error><Code>{code}</Code><Message>bad weather</Message></Error>");
+    let response = Response::new(status).header("Content-Type", "application/xml");
+    response.body(body).send(&Request::default(), &mut client)?;
+    client.shutdown(Shutdown::Write)?;
+    // Reads the rest of the request, or the response would be lost with the connection.
+    std::io::copy(&mut client, &mut std::io::sink()).map(drop)
 }
 
 /// Whether its client has closed the connection.

@@ -13,7 +13,8 @@ use std::io::Write as _;
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
-use crate::http_server::{HttpServer, Request};
+use roadstead_mock_http::{MockServer, Request};
+
 use crate::image::Content;
 
 pub use fault::Fault;
@@ -29,7 +30,7 @@ const PIECE: usize = 64 << 10;
 /// A registry on its own port, which stops when it is dropped.
 #[derive(Debug)]
 pub struct MockUpstream {
-    server: HttpServer,
+    server: MockServer,
     shared: Arc<Shared>,
 }
 
@@ -50,7 +51,8 @@ impl MockUpstream {
     pub fn at(addr: SocketAddr) -> Self {
         let shared = Arc::new(Shared::default());
         let serving = Arc::clone(&shared);
-        let server = HttpServer::start(addr, move |request, stream| serving.serve(request, stream));
+        let server =
+            MockServer::streaming(addr, move |request, stream| serving.serve(&request, stream));
         let realm = format!("http://{}/token", server.addr());
         shared.lock().logins.realm = realm;
         Self { server, shared }
@@ -197,8 +199,8 @@ impl Shared {
         self.wait_while(|state| state.mended == mended);
     }
 
-    fn serve(&self, request: &Request, stream: &TcpStream) -> std::io::Result<()> {
-        let target = Target::of(&request.method, &request.path);
+    fn serve(&self, request: &Request, stream: &mut TcpStream) -> std::io::Result<()> {
+        let target = Target::of(&request.method, request.path());
         let fault = {
             let mut state = self.lock();
             state.seen.push(SeenRequest::new(target.kind, request));
@@ -226,11 +228,11 @@ impl Shared {
         &self,
         transfer: Transfer,
         fault: Option<Fault>,
-        stream: &TcpStream,
+        stream: &mut TcpStream,
     ) -> std::io::Result<()> {
         let body = fault::body(fault, &transfer.document.bytes[transfer.range.clone()]);
-        let head = transfer.head.header("Content-Length", &body.announced);
-        head.send_head(stream)?;
+        let head = transfer.head.header("Content-Length", body.announced);
+        stream.write_all(&head.head())?;
         let mut at = transfer.range.start;
         for piece in body.bytes.chunks(PIECE) {
             self.send_piece(piece, at, transfer.is_blob, stream)?;
@@ -249,7 +251,7 @@ impl Shared {
         piece: &[u8],
         mut at: usize,
         is_blob: bool,
-        mut stream: &TcpStream,
+        stream: &mut TcpStream,
     ) -> std::io::Result<()> {
         let mut rest = piece;
         while !rest.is_empty() {

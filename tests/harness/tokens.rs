@@ -3,15 +3,15 @@
 mod signer;
 
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use roadstead_mock_http::{MockServer, Request, Response};
 use serde_json::{Value, json};
 
-use crate::http_server::{HttpServer, Request, Response};
 pub use signer::Signer;
 
 /// The audience and the issuer of tokens.
@@ -22,7 +22,7 @@ pub const ISSUER: &str = "the token server";
 /// clients without a password may pull `public/`.
 #[derive(Debug)]
 pub struct TokenServer {
-    server: HttpServer,
+    server: MockServer,
     state: Arc<Mutex<State>>,
 }
 
@@ -56,10 +56,7 @@ impl TokenServer {
             given: Vec::new(),
         }));
         let shared = Arc::clone(&state);
-        let server = HttpServer::start((Ipv4Addr::LOCALHOST, 0).into(), move |request, stream| {
-            let response = lock(&shared).answer(request);
-            response.send(request, stream)
-        });
+        let server = MockServer::start(move |request| lock(&shared).answer(request));
         Self { server, state }
     }
 
@@ -105,19 +102,20 @@ impl TokenServer {
 
 impl State {
     fn answer(&mut self, request: &Request) -> Response {
-        match request.path.as_str() {
+        match request.path() {
             "/jwks.json" => Response::json(200, &self.jwks),
             path if path.ends_with("/token") => self.token(request),
-            _ => Response::json(404, &json!({})),
+            _ => Response::json(404, json!({})),
         }
     }
 
     fn token(&mut self, request: &Request) -> Response {
         let Ok(user) = logged_in(request) else {
-            return Response::json(401, &json!({"details": "wrong user or password"}));
+            return Response::json(401, json!({"details": "wrong user or password"}));
         };
         let scopes: Vec<String> = request
             .fields("scope")
+            .iter()
             .flat_map(|scope| scope.split(' ').map(str::to_owned).collect::<Vec<_>>())
             .filter(|scope| !scope.is_empty())
             .collect();
@@ -158,14 +156,11 @@ struct WrongPassword;
 
 /// The user of a request, if any: by a password in a header or a form.
 fn logged_in(request: &Request) -> Result<Option<String>, WrongPassword> {
-    let (user, password) = match (
-        request.header("authorization"),
-        request.fields("username").next(),
-    ) {
+    let (user, password) = match (request.header("authorization"), request.field("username")) {
         (Some(header), _) => basic(header).ok_or(WrongPassword)?,
         (None, Some(user)) => {
-            let password = request.fields("password").next().unwrap_or_default();
-            (user.to_owned(), password.to_owned())
+            let password = request.field("password").unwrap_or_default();
+            (user, password)
         }
         (None, None) => return Ok(None),
     };

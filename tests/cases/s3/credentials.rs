@@ -1,13 +1,13 @@
 //! Sources of credentials outside the configuration. Every source is on the loopback address, and no request goes to a
 //! machine's metadata service.
 
-use std::io::{BufRead as _, BufReader, Write as _};
-use std::net::TcpListener;
 use std::path::Path;
 
+use roadstead_mock_http::{MockServer, Response};
 use roadstead_tests::run::Run;
 use roadstead_tests::seaweed::ADMIN;
 use roadstead_tests::{Options, Registry, Seaweed, registry, scratch};
+use serde_json::json;
 
 /// A bucket of this store, without configured keys.
 fn storage(seaweed: &Seaweed, root: &str) -> String {
@@ -73,28 +73,17 @@ fn serve(directory: &Path, storage: &str) -> Run {
 /// The variables of Kubernetes and ECS.
 #[test]
 fn container_credentials_are_used() {
-    let asked = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let url = format!(
-        "http://{}/keys",
-        asked.local_addr().expect("the server's address")
-    );
-    let seaweed = Seaweed::start();
-    std::thread::spawn(move || {
-        let (key, secret) = ADMIN;
-        let body = format!(
-            r#"{{"AccessKeyId":"{key}","SecretAccessKey":"{secret}","Token":"","Expiration":"2126-01-01T00:00:00Z"}}"#
+    let server = MockServer::start(|request| {
+        assert_eq!(
+            (request.method.as_str(), request.target.as_str()),
+            ("GET", "/keys")
         );
-        for mut client in asked.incoming().flatten() {
-            let lines = BufReader::new(&client).lines().map_while(Result::ok);
-            let path = lines.take_while(|line| !line.is_empty()).next();
-            assert!(path.is_some_and(|path| path.starts_with("GET /keys ")));
-            let answer = format!(
-                "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}",
-                body.len()
-            );
-            client.write_all(answer.as_bytes()).expect("answered");
-        }
+        let (key, secret) = ADMIN;
+        let credentials = json!({"AccessKeyId": key, "SecretAccessKey": secret, "Token": "", "Expiration": "2126-01-01T00:00:00Z"});
+        Response::json(200, credentials)
     });
+    let url = format!("{}/keys", server.url());
+    let seaweed = Seaweed::start();
     let options = Options::default().storage(storage(&seaweed, "container"));
     let options = options
         .env("AWS_CONTAINER_CREDENTIALS_FULL_URI", &url)

@@ -1,11 +1,8 @@
 //! Microsoft Entra ID, and the service that gives tokens to a machine with a managed identity, for one test.
 
-use std::net::SocketAddr;
-
 use jsonwebtoken::{EncodingKey, Header, encode};
+use roadstead_mock_http::{MockServer, Request, Response};
 use serde_json::json;
-
-use crate::http_server::{HttpServer, Request, Response};
 
 /// The tenant, an application in it, and the application's secret.
 pub const TENANT: &str = "a-tenant";
@@ -20,15 +17,14 @@ const EXPIRY: u64 = 4_102_444_800;
 /// A server that gives tokens for [`Azurite::with_tokens`](super::Azurite::with_tokens). Dropping it ends it.
 #[derive(Debug)]
 pub struct Identity {
-    server: HttpServer,
+    server: MockServer,
 }
 
 impl Identity {
     #[track_caller]
     pub fn start() -> Self {
-        let any = SocketAddr::from(([127, 0, 0, 1], 0));
         Self {
-            server: HttpServer::start(any, |request, stream| answer(request).send(request, stream)),
+            server: MockServer::start(answer),
         }
     }
 
@@ -44,8 +40,8 @@ impl Identity {
 }
 
 fn answer(request: &Request) -> Response {
-    let field = |name| request.fields(name).next().unwrap_or_default();
-    let is_allowed = match (request.method.as_str(), request.path.as_str()) {
+    let field = |name| request.field(name).unwrap_or_default();
+    let is_allowed = match (request.method.as_str(), request.path()) {
         ("GET", "/machine") => {
             field("resource").starts_with("https://storage.azure.com")
                 && request.header("metadata") == Some("true")
@@ -59,7 +55,7 @@ fn answer(request: &Request) -> Response {
         _ => false,
     };
     if !is_allowed {
-        return Response::json(401, &json!({"error": "invalid_client"}));
+        return Response::json(401, json!({"error": "invalid_client"}));
     }
     let claims = json!({
         "aud": "https://storage.azure.com",

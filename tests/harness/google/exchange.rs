@@ -1,13 +1,11 @@
 //! Google's exchange of tokens for workload identity federation, for one test.
 
-use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use roadstead_mock_http::{MockServer, Request, Response};
 use serde_json::json;
-
-use crate::http_server::{HttpServer, Request, Response};
 
 /// The token of the other provider.
 pub const SUBJECT_TOKEN: &str = "a-token-of-another-provider";
@@ -17,7 +15,7 @@ const AUDIENCE: &str =
 /// A server that exchanges [`SUBJECT_TOKEN`] for a token of a service account. Dropping it ends it.
 #[derive(Debug)]
 pub struct TokenExchange {
-    server: HttpServer,
+    server: MockServer,
     exchanged: Arc<AtomicUsize>,
 }
 
@@ -26,16 +24,15 @@ impl TokenExchange {
     pub fn start() -> Self {
         let exchanged = Arc::new(AtomicUsize::new(0));
         let counted = Arc::clone(&exchanged);
-        let any = SocketAddr::from(([127, 0, 0, 1], 0));
-        let server = HttpServer::start(any, move |request, stream| {
+        let server = MockServer::start(move |request| {
             let answer = answer(request).unwrap_or_else(|| {
                 let refusal = json!({"error": "invalid_grant"});
                 Response::json(400, &refusal)
             });
-            if request.path.contains("serviceAccounts") {
+            if request.path().contains("serviceAccounts") {
                 counted.fetch_add(1, Ordering::Relaxed);
             }
-            answer.send(request, stream)
+            answer
         });
         Self { server, exchanged }
     }
@@ -66,8 +63,8 @@ impl TokenExchange {
 
 /// `None` for a refusal.
 fn answer(request: &Request) -> Option<Response> {
-    let is = |name, value: &str| request.fields(name).any(|field| field == value);
-    if request.path.ends_with(":generateAccessToken") {
+    let is = |name, value: &str| request.fields(name).iter().any(|field| field == value);
+    if request.path().ends_with(":generateAccessToken") {
         let is_known = request.header("authorization") == Some("Bearer federated");
         let token = json!({"accessToken": "of-the-account", "expireTime": "2100-01-01T00:00:00Z"});
         return is_known.then(|| Response::json(200, &token));

@@ -2,12 +2,13 @@
 //! conditions on the generations of objects.
 
 use std::io::{Read as _, Write as _};
-use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::sync::{Mutex, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use jsonwebtoken::{Algorithm, DecodingKey};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use roadstead_mock_http::{MockServer, Response};
 use roadstead_oci::{Algorithm as DigestAlgorithm, Digest};
 use serde_json::Value;
 
@@ -25,7 +26,7 @@ const QUERY: &AsciiSet = &NON_ALPHANUMERIC
 /// A port in front of the emulator.
 #[derive(Debug)]
 pub(super) struct Gate {
-    addr: SocketAddr,
+    server: MockServer,
 }
 
 struct Shared {
@@ -38,30 +39,24 @@ struct Shared {
 
 impl Gate {
     pub(super) fn to(emulator: SocketAddr, public_key: &[u8]) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let addr = listener.local_addr().expect("the socket's address");
-        let shared = Arc::new(Shared {
+        let shared = Shared {
             emulator,
             key: DecodingKey::from_rsa_der(public_key),
             writes: Mutex::default(),
+        };
+        let any = SocketAddr::from(([127, 0, 0, 1], 0));
+        let server = MockServer::streaming(any, move |request, client| {
+            shared.forward(request.into(), client)
         });
-        // The thread ends with the test's process.
-        std::thread::spawn(move || {
-            for client in listener.incoming().flatten() {
-                let shared = Arc::clone(&shared);
-                // Clients may close connections at any time.
-                std::thread::spawn(move || drop(shared.carry(client)));
-            }
-        });
-        Self { addr }
+        Self { server }
     }
 
     pub(super) fn addr(&self) -> SocketAddr {
-        self.addr
+        self.server.addr()
     }
 }
 
-/// A request, complete.
+/// A request with a decoded query, which the gate may change.
 struct Request {
     method: String,
     path: String,
@@ -71,9 +66,7 @@ struct Request {
 }
 
 impl Shared {
-    /// One request per connection.
-    fn carry(&self, mut client: TcpStream) -> std::io::Result<()> {
-        let mut request = Request::read(&mut client)?;
+    fn forward(&self, mut request: Request, client: &mut TcpStream) -> std::io::Result<()> {
         let _turn = (request.method != "GET")
             .then(|| self.writes.lock().unwrap_or_else(PoisonError::into_inner));
         let refused = self.refused(&mut request)?;
@@ -81,9 +74,11 @@ impl Shared {
             Some((status, code)) => {
                 let body =
                     format!("<Error><Code>{code}</Code><Message>by the gate</Message></Error>");
-                let length = body.len();
-                format!("HTTP/1.1 {status} {code}\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n{body}")
-                    .into_bytes()
+                [
+                    Response::new(status).body(body.clone()).head(),
+                    body.into_bytes(),
+                ]
+                .concat()
             }
             None => self.ask(&request)?,
         };
@@ -164,57 +159,24 @@ impl Shared {
     }
 }
 
-impl Request {
-    fn read(client: &mut TcpStream) -> std::io::Result<Self> {
-        let (mut all, mut piece) = (Vec::new(), vec![0; 64 << 10]);
-        let mut head: Option<(Self, usize)> = None;
-        loop {
-            if let Some((request, length)) = &mut head
-                && all.len() >= *length
-            {
-                request.body = all;
-                return Ok(head.expect("the head is parsed").0);
-            }
-            let read = client.read(&mut piece)?;
-            if read == 0 {
-                return Err(std::io::ErrorKind::UnexpectedEof.into());
-            }
-            all.extend_from_slice(&piece[..read]);
-            if head.is_none()
-                && let Some(at) = all.windows(4).position(|four| four == b"\r\n\r\n")
-            {
-                let rest = all.split_off(at + 4);
-                let request = Self::parse(&String::from_utf8_lossy(&all));
-                let length = request.header("content-length").unwrap_or("0").parse();
-                head = Some((request, length.expect("a length")));
-                all = rest;
-            }
-        }
-    }
-
-    fn parse(head: &str) -> Self {
-        let mut lines = head.lines();
-        let mut words = lines.next().unwrap_or_default().split(' ');
-        let method = words.next().unwrap_or_default().to_owned();
-        let target = words.next().unwrap_or_default();
-        let (path, query) = target.split_once('?').unwrap_or((target, ""));
+impl From<roadstead_mock_http::Request> for Request {
+    fn from(request: roadstead_mock_http::Request) -> Self {
         let decoded = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
-        let query = query.split('&').filter(|pair| !pair.is_empty());
+        let query = request.query().split('&').filter(|pair| !pair.is_empty());
         let query = query.map(|pair| pair.split_once('=').unwrap_or((pair, "")));
-        let headers = lines.filter_map(|line| line.split_once(": "));
         Self {
-            method,
-            path: path.to_owned(),
+            path: request.path().to_owned(),
             query: query
                 .map(|(name, value)| (decoded(name), decoded(value)))
                 .collect(),
-            headers: headers
-                .map(|(name, value)| (name.to_ascii_lowercase(), value.to_owned()))
-                .collect(),
-            body: Vec::new(),
+            method: request.method,
+            headers: request.headers,
+            body: request.body,
         }
     }
+}
 
+impl Request {
     fn parameter(&self, name: &str) -> Option<&str> {
         let found = self.query.iter().find(|(known, _)| known == name);
         found.map(|(_, value)| value.as_str())

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
+use roadstead_mock_http::{Request, Response};
 use serde_json::{Value, json};
 
-use crate::http_server::{Request, Response};
 use crate::image::{Content, Document};
 
 #[derive(Debug, Default)]
@@ -44,7 +44,7 @@ impl HostedRepository {
 
     pub(super) fn tags(&self, name: &str) -> Response {
         let tags: Vec<&String> = self.tags.keys().collect();
-        Response::json(200, &json!({"name": name, "tags": tags}))
+        Response::json(200, json!({"name": name, "tags": tags}))
     }
 
     pub(super) fn referrers(&self, subject: &str) -> Response {

@@ -3,10 +3,10 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
+use roadstead_mock_http::Response;
 use serde_json::json;
 
 use super::UpstreamRequest;
-use crate::http_server::Response;
 
 /// The treatment of a request. Faults of bodies concern manifests and blobs; other responses stay complete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,7 +75,7 @@ pub(super) fn refusal(status: u16) -> Response {
         _other => ("UNKNOWN", "something failed"),
     };
     let document = json!({"errors": [{"code": code, "message": message}]});
-    Response::json(status, &document).header("Retry-After", &60)
+    Response::json(status, &document).header("Retry-After", 60)
 }
 
 /// The complete response to any request, for faults that do not concern bodies.

@@ -4,10 +4,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use roadstead_mock_http::{Request, Response};
 use serde_json::{Value, json};
 
 use super::requests::Target;
-use crate::http_server::{Request, Response};
 use crate::tokens::basic;
 
 /// The password of every user.
@@ -65,11 +65,11 @@ impl Logins {
                 return Response::json(401, &details);
             }
         };
-        let scopes: Vec<&str> = request.fields("scope").collect();
+        let scopes = request.fields("scope");
         let number = ISSUED.fetch_add(1, Ordering::Relaxed);
         let claims = json!({"number": number, "user": user, "scopes": scopes});
         let token = STANDARD.encode(claims.to_string());
-        Response::json(200, &json!({"token": token, "expires_in": 300}))
+        Response::json(200, json!({"token": token, "expires_in": 300}))
     }
 
     /// The challenge for a request whose credentials are missing or insufficient.

@@ -1,6 +1,6 @@
 //! Requests as a registry sees them.
 
-use crate::http_server::Request;
+use roadstead_mock_http::Request;
 
 /// The kind of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,7 +43,7 @@ impl SeenRequest {
     pub(super) fn new(kind: UpstreamRequest, request: &Request) -> Self {
         Self {
             kind,
-            path: request.path.clone(),
+            path: request.path().to_owned(),
             authorization: request.header("authorization").map(str::to_owned),
             range: request.header("range").map(str::to_owned),
         }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
+use roadstead_mock_http::{Request, Response};
 use serde_json::json;
 
 use super::UpstreamRequest;
@@ -11,7 +12,6 @@ use super::content::{self, HostedRepository};
 use super::fault::{self, FaultRule};
 use super::logins::Logins;
 use super::requests::{SeenRequest, Target};
-use crate::http_server::{Request, Response};
 use crate::image::Document;
 
 #[derive(Debug, Default)]
@@ -57,10 +57,10 @@ impl State {
             return Reply::Short(challenge);
         }
         if target.kind == UpstreamRequest::Ping {
-            return Reply::Short(Response::json(200, &json!({})));
+            return Reply::Short(Response::json(200, json!({})));
         }
         if let Some(base) = self.redirect.as_ref().filter(|_| target.is_content()) {
-            let location = format!("{base}{}", request.path);
+            let location = format!("{base}{}", request.path());
             return Reply::Short(Response::new(307).header("Location", &location));
         }
         let Some(repository) = repository else {
@@ -94,10 +94,10 @@ impl State {
             self.pulls_left = Some(left);
             head = head
                 .header("ratelimit-limit", "100;w=21600")
-                .header("ratelimit-remaining", &format!("{left};w=21600"));
+                .header("ratelimit-remaining", format!("{left};w=21600"));
         }
         if request.method == "HEAD" {
-            return Reply::Short(head.header("Content-Length", &document.bytes.len()));
+            return Reply::Short(head.header("Content-Length", document.bytes.len()));
         }
         let is_blob = !target.kind.is_manifest();
         Reply::Body(Transfer {

@@ -5,7 +5,6 @@ mod helpers;
 mod listings;
 mod logins;
 mod manifests;
-mod mock;
 mod redirects;
 mod tokens;
 
@@ -13,10 +12,10 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use roadstead_config::{AnonymousPulls, MirrorCredentials, MirrorSettings, Secret};
+use roadstead_mock_http::{MockServer, Request, Response};
 use roadstead_oci::{Algorithm, Digest, Name, Reference};
 
 use crate::{PullError, PullIdentity, UpstreamRegistry};
-use mock::{MockRequest, MockResponse, MockServer};
 
 /// The type of [`MANIFEST`].
 const INDEX: &str = "application/vnd.oci.image.index.v1+json";
@@ -89,22 +88,28 @@ async fn resolve_as(
 }
 
 /// The manifest, to `GET` and `HEAD`.
-fn manifest() -> MockResponse {
-    MockResponse::new(200, MANIFEST)
+fn manifest() -> Response {
+    Response::new(200)
+        .body(MANIFEST)
         .header("content-type", INDEX)
         .header("docker-content-digest", digest(MANIFEST.as_bytes()))
 }
 
 /// Refuses a request, and names this server's own token server.
-fn challenge(request: &MockRequest) -> MockResponse {
-    let host = request.header("host");
+fn challenge(request: &Request) -> Response {
+    let host = request.header("host").unwrap_or_default();
     let challenge = format!(
         "Bearer realm=\"http://{host}/token\",service=\"mock\",scope=\"repository:library/nginx:pull\""
     );
-    MockResponse::new(401, "").header("www-authenticate", challenge)
+    Response::new(401).header("www-authenticate", challenge)
 }
 
-fn token(token: &str, expires_in: u64) -> MockResponse {
+/// The header `Authorization`; empty without it.
+fn authorization(request: &Request) -> &str {
+    request.header("authorization").unwrap_or_default()
+}
+
+fn token(token: &str, expires_in: u64) -> Response {
     let document = format!(r#"{{"token":"{token}","expires_in":{expires_in}}}"#);
-    MockResponse::new(200, &document)
+    Response::new(200).body(document)
 }

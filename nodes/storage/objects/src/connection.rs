@@ -109,8 +109,7 @@ fn parse_date(date: &HeaderValue) -> Option<SystemTime> {
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-    use tokio::net::TcpListener;
+    use roadstead_mock_http::{MockServer, Response as MockResponse};
 
     use super::*;
 
@@ -125,30 +124,19 @@ mod tests {
         }
     }
 
-    /// A server that answers one request, an hour after the epoch by its clock.
-    async fn server() -> String {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let url = format!("http://{}/", listener.local_addr().unwrap());
-        tokio::spawn(async move {
-            let (mut connection, _) = listener.accept().await.unwrap();
-            let _request = connection.read(&mut [0; 1024]).await.unwrap();
-            let response = b"HTTP/1.1 200 OK\r\nDate: Thu, 01 Jan 1970 01:00:00 GMT\r\n\
-                             Content-Length: 0\r\n\r\n";
-            connection.write_all(response).await.unwrap();
-        });
-        url
-    }
-
     #[tokio::test]
     async fn the_clock_of_a_credentials_server_is_not_taken_for_the_stores() {
+        let server = MockServer::start(|_| {
+            MockResponse::new(200).header("Date", "Thu, 01 Jan 1970 01:00:00 GMT")
+        });
         let store = StoreConnection::new(TlsTrust::unverified(), None, Duration::from_secs(1));
         let request = |url: String| Request::get(url).body(String::new()).unwrap();
         let credentials = store.for_credentials();
-        let answered = credentials.send(request(server().await)).await;
+        let answered = credentials.send(request(server.url())).await;
         assert_eq!(answered.unwrap().status(), 200);
         assert!(credentials.time().is_some());
         assert_eq!(store.time(), None);
-        store.send(request(server().await)).await.unwrap();
+        store.send(request(server.url())).await.unwrap();
         let hour = SystemTime::UNIX_EPOCH + Duration::from_hours(1);
         assert!(store.time().is_some_and(|time| time >= hour));
     }

@@ -1,10 +1,9 @@
 //! Traces that reach a collector in this process.
 
-use std::io::{BufRead as _, BufReader, Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::TcpListener;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, channel};
 
+use roadstead_mock_http::{Connection, MockServer, Response};
 use tracing_subscriber::layer::SubscriberExt as _;
 
 use super::*;
@@ -12,17 +11,12 @@ use crate::request::RequestFields;
 
 const TIMEOUT: Duration = Duration::from_mins(1);
 
-/// The first line and the body of each request that the collector received.
-type Requests = Receiver<(String, Vec<u8>)>;
-
-/// A collector that accepts one connection, and reports its requests.
-fn collector() -> (String, Requests) {
-    let (address, requests) = collector_over(|stream| stream);
-    (format!("http://{address}"), requests)
+fn collector() -> MockServer {
+    MockServer::start(|_| Response::new(200).keep_alive())
 }
 
-/// The same over TLS, with its certificate for `127.0.0.1`.
-fn secure_collector() -> (String, Requests, String) {
+/// A collector over TLS, with its URL and its certificate for `127.0.0.1`.
+fn secure_collector() -> (MockServer, String, String) {
     let pair = rcgen::KeyPair::generate().unwrap();
     let params = rcgen::CertificateParams::new(vec!["127.0.0.1".to_owned()]).unwrap();
     let certificate = params.self_signed(&pair).unwrap();
@@ -33,51 +27,19 @@ fn secure_collector() -> (String, Requests, String) {
     let config = config.with_no_client_auth();
     let config = config.with_single_cert(vec![certificate.der().clone()], key);
     let config = Arc::new(config.unwrap());
-    let (address, requests) = collector_over(move |stream| {
-        let session = rustls::ServerConnection::new(config).unwrap();
-        rustls::StreamOwned::new(session, stream)
-    });
-    (format!("https://{address}"), requests, certificate.pem())
+    let accept = move |socket| -> Box<dyn Connection> {
+        let session = rustls::ServerConnection::new(Arc::clone(&config)).unwrap();
+        Box::new(rustls::StreamOwned::new(session, socket))
+    };
+    let server = MockServer::start_over(accept, |_| Response::new(200).keep_alive());
+    let url = format!("https://{}", server.addr());
+    (server, url, certificate.pem())
 }
 
-fn collector_over<S: Read + Write>(
-    over: impl FnOnce(TcpStream) -> S + Send + 'static,
-) -> (SocketAddr, Requests) {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap();
-    let (sender, requests) = channel();
-    std::thread::spawn(move || {
-        let (stream, _) = listener.accept().unwrap();
-        let mut reader = BufReader::new(over(stream));
-        loop {
-            let mut path = String::new();
-            if reader.read_line(&mut path).unwrap_or(0) == 0 {
-                return;
-            }
-            let mut length = 0;
-            loop {
-                let mut header = String::new();
-                reader.read_line(&mut header).unwrap();
-                let header = header.trim().to_ascii_lowercase();
-                if header.is_empty() {
-                    break;
-                }
-                if let Some(value) = header.strip_prefix("content-length:") {
-                    length = value.trim().parse().unwrap();
-                }
-            }
-            let mut body = vec![0; length];
-            reader.read_exact(&mut body).unwrap();
-            reader
-                .get_mut()
-                .write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n")
-                .unwrap();
-            if sender.send((path.trim().to_owned(), body)).is_err() {
-                return;
-            }
-        }
-    });
-    (address, requests)
+/// The first line and the body of the collector's first request.
+fn first_batch(collector: &MockServer) -> (String, Vec<u8>) {
+    let request = collector.requests().into_iter().next().expect("a batch");
+    (request.line(), request.body)
 }
 
 fn traced_to(endpoint: &str) -> TraceCollector {
@@ -105,7 +67,8 @@ fn contains(body: &[u8], part: &[u8]) -> bool {
 
 #[test]
 fn a_request_reaches_the_collector_without_its_secrets() {
-    let (address, requests) = collector();
+    let server = collector();
+    let address = server.url();
     let traces = start(&traced_to(&address)).unwrap();
     let subscriber = tracing_subscriber::registry().with(traces.layer());
     tracing::subscriber::with_default(subscriber, || {
@@ -123,7 +86,7 @@ fn a_request_reaches_the_collector_without_its_secrets() {
         tracing::info!("response completed");
     });
     traces.finish(TIMEOUT);
-    let (path, body) = requests.recv_timeout(TIMEOUT).expect("a batch arrives");
+    let (path, body) = first_batch(&server);
     assert_eq!(path, "POST /v1/traces HTTP/1.1");
     for part in [
         "GET",
@@ -141,12 +104,13 @@ fn a_request_reaches_the_collector_without_its_secrets() {
 
 #[test]
 fn an_endpoint_for_traces_only_is_used_unchanged() {
-    let (address, requests) = collector();
+    let server = collector();
+    let address = server.url();
     send_one_span(&TraceCollector {
         is_whole: true,
         ..traced_to(&format!("{address}/in"))
     });
-    let (line, _) = requests.recv_timeout(TIMEOUT).expect("a batch arrives");
+    let (line, _) = first_batch(&server);
     assert_eq!(line, "POST /in HTTP/1.1");
 }
 
@@ -193,30 +157,30 @@ fn send_one_span(collector: &TraceCollector) {
 fn a_collector_with_an_untrusted_certificate_gets_no_traces() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("collector.pem");
-    let (address, requests, certificate) = secure_collector();
+    let (server, address, certificate) = secure_collector();
     std::fs::write(&path, certificate).unwrap();
     send_one_span(&TraceCollector {
         certificate: Some(path.clone()),
         ..traced_to(&address)
     });
-    let (line, body) = requests.recv_timeout(TIMEOUT).expect("a batch arrives");
+    let (line, body) = first_batch(&server);
     assert_eq!(line, "POST /v1/traces HTTP/1.1");
     assert!(contains(&body, b"something"));
 
     // Neither the system's authorities nor another collector's certificate verify this collector.
-    let (address, requests, _) = secure_collector();
+    let (server, address, _) = secure_collector();
     send_one_span(&traced_to(&address));
     assert!(
-        requests.recv_timeout(TIMEOUT).is_err(),
+        server.requests().is_empty(),
         "an untrusted collector got a batch"
     );
-    let (address, requests, _) = secure_collector();
+    let (server, address, _) = secure_collector();
     send_one_span(&TraceCollector {
         certificate: Some(path),
         ..traced_to(&address)
     });
     assert!(
-        requests.recv_timeout(TIMEOUT).is_err(),
+        server.requests().is_empty(),
         "an untrusted collector got a batch"
     );
 }

@@ -1,36 +1,14 @@
 //! Requests to servers that answer too much, too late, or with a certificate of their own.
 
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::io::Write as _;
 use std::sync::Arc;
 
 use http_body_util::Empty;
+use roadstead_mock_http::{Connection, MockServer, Response as MockResponse};
 use rustls::RootCertStore;
 use tokio_rustls::rustls;
 
 use super::*;
-
-/// Answers each connection's first request with these bytes.
-fn server<S: Read + Write>(
-    answer: Vec<u8>,
-    accept: impl Fn(TcpStream) -> S + Send + 'static,
-) -> SocketAddr {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap();
-    std::thread::spawn(move || {
-        for stream in listener.incoming().map_while(Result::ok) {
-            let mut stream = accept(stream);
-            let (mut request, mut byte) = (Vec::new(), [0]);
-            while !request.ends_with(b"\r\n\r\n") && stream.read(&mut byte).is_ok_and(|n| n > 0) {
-                request.push(byte[0]);
-            }
-            // The client may have closed the connection.
-            let _sent = stream.write_all(&answer);
-            let _sent = stream.flush();
-        }
-    });
-    address
-}
 
 async fn get(client: &Client, url: &str, largest: usize) -> Result<Bytes, RequestError> {
     let request = Request::get(url).body(Empty::<Bytes>::new()).unwrap();
@@ -41,11 +19,8 @@ async fn get(client: &Client, url: &str, largest: usize) -> Result<Bytes, Reques
 
 #[tokio::test]
 async fn a_body_is_read_up_to_a_limit() {
-    let address = server(
-        b"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 3\r\n\r\nabc".into(),
-        |tcp| tcp,
-    );
-    let url = format!("http://{address}/");
+    let server = MockServer::start(|_| MockResponse::new(200).body("abc"));
+    let url = server.url();
     let client = Client::new(&ClientOptions::new(TlsTrust::system()));
     assert_eq!(get(&client, &url, 3).await.unwrap(), "abc");
     let error = get(&client, &url, 2).await.unwrap_err();
@@ -54,13 +29,12 @@ async fn a_body_is_read_up_to_a_limit() {
 
 #[tokio::test]
 async fn endless_interim_responses_are_an_error() {
-    let interim = b"HTTP/1.1 100 Continue\r\n\r\n".repeat(10_000);
-    let address = server(interim, |tcp| tcp);
+    let server = MockServer::start(|_| MockResponse::endless_interim());
     let client = Client::new(&ClientOptions {
         response_limit: 100_000,
         ..ClientOptions::new(TlsTrust::system())
     });
-    let error = get(&client, &format!("http://{address}/"), 1).await;
+    let error = get(&client, &server.url(), 1).await;
     let error = error.unwrap_err().to_string();
     assert!(error.contains("the response is too long"), "{error}");
 }
@@ -77,12 +51,9 @@ async fn a_client_for_https_refuses_other_urls() {
 
 #[tokio::test]
 async fn a_port_without_tls_is_named_as_the_cause() {
-    let address = server(Vec::new(), |mut tcp| {
-        tcp.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").unwrap();
-        tcp
-    });
+    let server = MockServer::start(|_| MockResponse::new(200));
     let client = Client::new(&ClientOptions::new(TlsTrust::unverified()));
-    let error = get(&client, &format!("https://{address}/"), 1).await;
+    let error = get(&client, &format!("https://{}/", server.addr()), 1).await;
     let error = error.unwrap_err().to_string();
     assert!(error.contains("does not speak TLS"), "{error}");
 }
@@ -101,12 +72,12 @@ async fn certificates_are_verified_against_the_trusted_authorities() {
             key.signing_key.serialize_der().try_into().unwrap(),
         );
     let config = Arc::new(config.unwrap());
-    let answer = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
-    let address = server(answer.into(), move |tcp| {
+    let accept = move |tcp| -> Box<dyn Connection> {
         let session = rustls::ServerConnection::new(Arc::clone(&config)).unwrap();
-        rustls::StreamOwned::new(session, tcp)
-    });
-    let url = format!("https://localhost:{}/", address.port());
+        Box::new(rustls::StreamOwned::new(session, tcp))
+    };
+    let server = MockServer::start_over(accept, |_| MockResponse::new(200).body("ok"));
+    let url = format!("https://localhost:{}/", server.addr().port());
     let mut roots = RootCertStore::empty();
     roots.add(certificate).unwrap();
     let mut file = tempfile::NamedTempFile::new().unwrap();

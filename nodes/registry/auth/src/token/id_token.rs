@@ -86,7 +86,8 @@ mod tests {
     #[tokio::test]
     async fn only_a_token_of_the_provider_for_this_client_and_login_is_valid() {
         let [signer, other] = [SignatureAlgorithm::ES256; 2].map(Signer::new);
-        let issuer = provider(&signer);
+        let provider = provider(&signer);
+        let issuer = provider.url();
         let verifier = IdTokenVerifier::new(&issuer, "registry").unwrap();
         let verify = async |signer: &Signer, claim: &str, value: Value| {
             let mut claims = json!({"iss": issuer, "aud": "registry", "sub": "1", "exp": NOW + 60, "nonce": "n"});
@@ -115,8 +116,9 @@ mod tests {
     #[tokio::test]
     async fn a_provider_without_keys_is_an_outage() {
         let signer = Signer::new(SignatureAlgorithm::ES256);
+        let provider = provider(&signer);
         // The provider has no metadata there.
-        let issuer = format!("{}/missing", provider(&signer));
+        let issuer = format!("{}/missing", provider.url());
         let claims =
             json!({"iss": issuer, "aud": "registry", "sub": "1", "exp": NOW + 60, "nonce": "n"});
         let token = signer.sign(&json!({"alg": "ES256", "kid": "k"}), &claims);

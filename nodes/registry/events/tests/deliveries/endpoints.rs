@@ -6,11 +6,10 @@ use roadstead_config::EventAction;
 use roadstead_events::{EnvelopeType, NotificationBuildError, RecordError};
 
 use super::*;
-use crate::receiver::Reply;
 
 #[tokio::test]
 async fn events_arrive_one_by_one_in_order() {
-    let mut receiver = Receiver::always(Reply::Status(202)).await;
+    let mut receiver = Receiver::always(reply(202));
     let mut told = endpoint("a", receiver.url());
     told.headers = vec![
         header("Authorization", &["Bearer s3cret"]),
@@ -20,17 +19,17 @@ async fn events_arrive_one_by_one_in_order() {
     running.record([0]).await;
     let first = receiver.next().await;
     assert_eq!(
-        (first.method.as_str(), first.path.as_str()),
+        (first.method.as_str(), first.target.as_str()),
         ("POST", "/hook")
     );
     assert_eq!(
-        first.header("content-type"),
+        first.header_values("content-type"),
         ["application/vnd.docker.distribution.events.v2+json"]
     );
-    assert_eq!(first.header("authorization"), ["Bearer s3cret"]);
-    assert_eq!(first.header("x-two"), ["1", "2"]);
+    assert_eq!(first.header_values("authorization"), ["Bearer s3cret"]);
+    assert_eq!(first.header_values("x-two"), ["1", "2"]);
     let agent = format!("roadstead/{}", env!("CARGO_PKG_VERSION"));
-    assert_eq!(first.header("user-agent"), [agent]);
+    assert_eq!(first.header_values("user-agent"), [agent]);
     assert!(
         first
             .body
@@ -66,10 +65,9 @@ async fn the_client_adapts_to_the_content_type_of_an_endpoint() {
     for refusal in [400, 406, 415, 422] {
         for (known, first) in [(v1, v1), (v1, v2), (v2, v1), (v2, v2)] {
             let mut receiver = Receiver::answering(move |request| {
-                let is_known = request.header("content-type") == [known.as_str()];
-                Reply::Status(if is_known { 200 } else { refusal })
-            })
-            .await;
+                let is_known = request.header_values("content-type") == [known.as_str()];
+                reply(if is_known { 200 } else { refusal })
+            });
             let mut options = options(QueueLocation::Memory, [endpoint("a", receiver.url())]);
             options.envelope_type = first;
             let running = Running::start(options);
@@ -89,22 +87,22 @@ async fn the_client_adapts_to_the_content_type_of_an_endpoint() {
 
 #[tokio::test]
 async fn a_configured_content_type_replaces_ours() {
-    let mut receiver = Receiver::first([Reply::Status(415)]).await;
+    let mut receiver = Receiver::first([reply(415)]);
     let mut told = endpoint("a", receiver.url());
     told.headers = vec![header("content-type", &["application/json"])];
     let running = Running::start(options(QueueLocation::Memory, [told]));
     running.record([0]).await;
     for _refused_then_taken in 0..2 {
         let sent = receiver.next().await;
-        assert_eq!(sent.header("content-type"), ["application/json"]);
+        assert_eq!(sent.header_values("content-type"), ["application/json"]);
     }
     running.stop().await;
 }
 
 #[tokio::test]
 async fn an_unresponsive_endpoint_delays_no_other() {
-    let mut hanging = Receiver::always(Reply::Hang).await;
-    let mut other = Receiver::always(Reply::Status(200)).await;
+    let mut hanging = Receiver::always(Response::none().stalled());
+    let mut other = Receiver::always(reply(200));
     let both = [
         endpoint("slow", hanging.url()),
         endpoint("fast", other.url()),
@@ -112,7 +110,7 @@ async fn an_unresponsive_endpoint_delays_no_other() {
     let running = Running::start(options(QueueLocation::Memory, both));
     running.record(0..100).await;
     assert_eq!(other.numbers(100).await, (0..100).collect::<Vec<_>>());
-    assert_eq!(hanging.next().await.number(), 0);
+    assert_eq!(number(&hanging.next().await), 0);
     assert_eq!(running.stats("slow").metrics.pending, 100);
     running
         .until("fast", "nothing waits", |stats| stats.metrics.pending == 0)
@@ -121,7 +119,7 @@ async fn an_unresponsive_endpoint_delays_no_other() {
 
 #[tokio::test]
 async fn a_timeout_is_retried() {
-    let mut receiver = Receiver::first([Reply::Hang]).await;
+    let mut receiver = Receiver::first([Response::none().stalled()]);
     let mut told = endpoint("a", receiver.url());
     told.timeout = Duration::from_millis(20);
     let running = Running::start(options(QueueLocation::Memory, [told]));
@@ -137,7 +135,7 @@ async fn a_timeout_is_retried() {
 /// The client must stop reading them at the timeout at the latest.
 #[tokio::test]
 async fn endless_interim_responses_end_the_connection() {
-    let mut receiver = Receiver::first([Reply::Interim, Reply::Interim]).await;
+    let mut receiver = Receiver::first([Response::endless_interim(), Response::endless_interim()]);
     let mut told = endpoint("a", receiver.url());
     told.timeout = Duration::from_mins(10);
     let running = Running::start(options(QueueLocation::Memory, [told]));
@@ -149,7 +147,7 @@ async fn endless_interim_responses_end_the_connection() {
     assert_eq!(receiver.numbers(3).await, [0, 0, 0]);
     running.stop().await;
     let closed = async {
-        while receiver.connections() > 0 {
+        while receiver.server.connections() > 0 {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
@@ -158,13 +156,8 @@ async fn endless_interim_responses_end_the_connection() {
 
 #[tokio::test]
 async fn a_refused_event_is_retried_before_later_ones() {
-    let replies = [
-        Reply::Status(500),
-        Reply::Close,
-        Reply::Status(404),
-        Reply::Status(204),
-    ];
-    let mut receiver = Receiver::first(replies).await;
+    let replies = [reply(500), Response::none(), reply(404), reply(204)];
+    let mut receiver = Receiver::first(replies);
     let running = Running::start(options(
         QueueLocation::Memory,
         [endpoint("a", receiver.url())],
@@ -184,7 +177,7 @@ async fn a_refused_event_is_retried_before_later_ones() {
 
 #[tokio::test]
 async fn the_status_counts_even_if_the_body_fails() {
-    let mut receiver = Receiver::always(Reply::Unfinished(200)).await;
+    let mut receiver = Receiver::always(Response::new(200).header("Content-Length", 2).stalled());
     let running = Running::start(options(
         QueueLocation::Memory,
         [endpoint("a", receiver.url())],
@@ -200,8 +193,8 @@ async fn the_status_counts_even_if_the_body_fails() {
 
 #[tokio::test]
 async fn filters_apply_to_each_endpoint() {
-    let mut all = Receiver::always(Reply::Status(200)).await;
-    let mut some = Receiver::always(Reply::Status(200)).await;
+    let mut all = Receiver::always(reply(200));
+    let mut some = Receiver::always(reply(200));
     let mut choosy = endpoint("some", some.url());
     choosy.ignored_actions = vec![EventAction::Pull];
     choosy.ignored_media_types = vec!["application/octet-stream".to_owned()];

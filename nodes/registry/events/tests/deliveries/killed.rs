@@ -4,7 +4,6 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Command, Stdio};
 
 use super::*;
-use crate::receiver::Reply;
 
 /// Events recorded before the kill, at least.
 const BEFORE: usize = 40;
@@ -52,7 +51,7 @@ async fn recorded_events_survive_a_kill() {
     recorded.extend(lines.map_while(Result::ok).filter_map(number));
     assert_eq!(recorded, (0..recorded.len() as u64).collect::<Vec<_>>());
 
-    let mut receiver = Receiver::always(Reply::Status(200)).await;
+    let mut receiver = Receiver::always(reply(200));
     let home = on_disk(directory.path());
     let running = Running::start(options(home, [endpoint("a", receiver.url())]));
     assert_eq!(receiver.numbers(recorded.len()).await, recorded);

@@ -20,11 +20,12 @@ use roadstead_events::{
     EndpointStats, EnvelopeType, Event, EventActor, EventKind, EventQueueLimits, EventRequest,
     EventSource, EventTarget, Events, NotificationOptions, NotificationService, QueueLocation,
 };
+use roadstead_mock_http::{Request, Response};
 use time::macros::datetime;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use receiver::{Receiver, soon};
+use receiver::{Receiver, number, redirect, reply, soon};
 
 fn event(number: u64) -> Event {
     Event {

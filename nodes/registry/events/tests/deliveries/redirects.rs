@@ -1,10 +1,9 @@
 //! Endpoints that redirect.
 
 use super::*;
-use crate::receiver::{Received, Reply};
 
 /// Delivers one event to a receiver. Returns all requests until it was accepted.
-async fn requests(mut receiver: Receiver) -> (Vec<Received>, EndpointStats) {
+async fn requests(mut receiver: Receiver) -> (Vec<Request>, EndpointStats) {
     let mut told = endpoint("a", receiver.url());
     told.headers = vec![header("Authorization", &["Bearer s3cret"])];
     let running = Running::start(options(QueueLocation::Memory, [told]));
@@ -17,7 +16,7 @@ async fn requests(mut receiver: Receiver) -> (Vec<Received>, EndpointStats) {
     let mut requests = Vec::new();
     loop {
         let request = receiver.next().await;
-        if !request.body.is_empty() && request.number() == 8 {
+        if !request.body.is_empty() && number(&request) == 8 {
             break;
         }
         requests.push(request);
@@ -26,12 +25,12 @@ async fn requests(mut receiver: Receiver) -> (Vec<Received>, EndpointStats) {
     (requests, stats)
 }
 
-fn lines(requests: &[Received]) -> Vec<String> {
-    let line = |request: &Received| {
+fn lines(requests: &[Request]) -> Vec<String> {
+    let line = |request: &Request| {
         format!(
             "{} {} {}",
             request.method,
-            request.path,
+            request.target,
             request.body.len() > 2
         )
     };
@@ -40,15 +39,12 @@ fn lines(requests: &[Received]) -> Vec<String> {
 
 #[tokio::test]
 async fn statuses_3xx_without_a_redirect_are_accepted() {
-    for (reply, status) in [
-        (Reply::Status(304), "304 Not Modified"),
-        (Reply::Status(302), "302 Found"),
-        (
-            Reply::Redirect(300, "/else".to_owned()),
-            "300 Multiple Choices",
-        ),
+    for (response, status) in [
+        (reply(304), "304 Not Modified"),
+        (reply(302), "302 Found"),
+        (redirect(300, "/else"), "300 Multiple Choices"),
     ] {
-        let (requests, stats) = requests(Receiver::first([reply]).await).await;
+        let (requests, stats) = requests(Receiver::first([response])).await;
         assert_eq!(lines(&requests), ["POST /hook true"]);
         assert_eq!(stats.metrics.statuses[status], 1);
     }
@@ -56,8 +52,8 @@ async fn statuses_3xx_without_a_redirect_are_accepted() {
 
 #[tokio::test]
 async fn permanent_and_temporary_redirects_repeat_the_request() {
-    let replies = [307, 308].map(|status| Reply::Redirect(status, "else?where".to_owned()));
-    let (requests, stats) = requests(Receiver::first(replies).await).await;
+    let replies = [307, 308].map(|status| redirect(status, "else?where"));
+    let (requests, stats) = requests(Receiver::first(replies)).await;
     let there = "POST /else?where true".to_owned();
     assert_eq!(
         lines(&requests),
@@ -65,28 +61,34 @@ async fn permanent_and_temporary_redirects_repeat_the_request() {
     );
     assert_eq!(stats.metrics.statuses["200 OK"], 1);
     assert_eq!(requests[0].body, requests[2].body);
-    assert_eq!(requests[2].header("authorization"), ["Bearer s3cret"]);
+    assert_eq!(
+        requests[2].header_values("authorization"),
+        ["Bearer s3cret"]
+    );
 }
 
 #[tokio::test]
 async fn redirects_301_to_303_become_a_get() {
     for status in [301, 302, 303] {
-        let replies = [Reply::Redirect(status, "/else".to_owned())];
-        let (requests, _) = requests(Receiver::first(replies).await).await;
+        let replies = [redirect(status, "/else")];
+        let (requests, _) = requests(Receiver::first(replies)).await;
         assert_eq!(lines(&requests), ["POST /hook true", "GET /else false"]);
-        assert!(requests[1].header("content-type").is_empty());
+        assert!(requests[1].header_values("content-type").is_empty());
     }
 }
 
 #[tokio::test]
 async fn redirects_to_another_host_have_no_secrets() {
-    let mut other = Receiver::always(Reply::Status(200)).await;
-    let location = format!("http://localhost:{}/else", other.port);
-    let (requests, _) = requests(Receiver::first([Reply::Redirect(307, location)]).await).await;
-    assert_eq!(requests[0].header("authorization"), ["Bearer s3cret"]);
+    let mut other = Receiver::always(reply(200));
+    let location = format!("http://localhost:{}/else", other.server.addr().port());
+    let (requests, _) = requests(Receiver::first([redirect(307, &location)])).await;
+    assert_eq!(
+        requests[0].header_values("authorization"),
+        ["Bearer s3cret"]
+    );
     let elsewhere = other.next().await;
-    assert_eq!(elsewhere.number(), 7);
-    assert!(elsewhere.header("authorization").is_empty());
+    assert_eq!(number(&elsewhere), 7);
+    assert!(elsewhere.header_values("authorization").is_empty());
 }
 
 #[tokio::test]
@@ -95,12 +97,12 @@ async fn a_redirect_loop_is_an_error_and_is_retried() {
     let receiver = Receiver::answering(move |_| {
         count += 1;
         if count <= 12 {
-            Reply::Redirect(307, "/hook".to_owned())
+            redirect(307, "/hook")
         } else {
-            Reply::Status(200)
+            reply(200)
         }
     });
-    let (requests, stats) = requests(receiver.await).await;
+    let (requests, stats) = requests(receiver).await;
     // Eleven requests in the first attempt; the second is redirected once more.
     assert_eq!(requests.len(), 13);
     assert_eq!((stats.metrics.errors, stats.metrics.successes), (1, 1));
@@ -108,7 +110,7 @@ async fn a_redirect_loop_is_an_error_and_is_retried() {
 
 #[tokio::test]
 async fn a_redirect_to_another_scheme_is_an_error() {
-    let replies = [Reply::Redirect(307, "ftp://127.0.0.1/".to_owned())];
-    let (_, stats) = requests(Receiver::first(replies).await).await;
+    let replies = [redirect(307, "ftp://127.0.0.1/")];
+    let (_, stats) = requests(Receiver::first(replies)).await;
     assert_eq!((stats.metrics.errors, stats.metrics.successes), (1, 1));
 }

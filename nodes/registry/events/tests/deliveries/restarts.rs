@@ -1,13 +1,12 @@
 //! Queued events, over restarts and changes of the configuration.
 
 use super::*;
-use crate::receiver::Reply;
 
 #[tokio::test]
 async fn undelivered_events_are_delivered_after_a_restart() {
     let directory = tempfile::tempdir().unwrap();
     let home = on_disk(directory.path());
-    let refusing = Receiver::always(Reply::Status(503)).await;
+    let refusing = Receiver::always(reply(503));
     let running = Running::start(options(home.clone(), [endpoint("a", refusing.url())]));
     running.record(0..50).await;
     running
@@ -15,7 +14,7 @@ async fn undelivered_events_are_delivered_after_a_restart() {
         .await;
     running.stop().await;
     // The endpoint has a new URL; its queue is the same.
-    let mut taking = Receiver::always(Reply::Status(200)).await;
+    let mut taking = Receiver::always(reply(200));
     let running = Running::start(options(home.clone(), [endpoint("a", taking.url())]));
     running.record([50]).await;
     assert_eq!(taking.numbers(51).await, (0..=50).collect::<Vec<_>>());
@@ -35,7 +34,7 @@ async fn undelivered_events_are_delivered_after_a_restart() {
 async fn events_before_the_run_are_stored_and_after_it_refused() {
     let directory = tempfile::tempdir().unwrap();
     let home = on_disk(directory.path());
-    let mut taking = Receiver::always(Reply::Status(200)).await;
+    let mut taking = Receiver::always(reply(200));
     let (service, events) = options(home.clone(), [endpoint("a", taking.url())])
         .build()
         .unwrap();
@@ -87,7 +86,7 @@ async fn the_queue_of_a_removed_endpoint_is_dropped() {
 async fn a_disabled_endpoint_keeps_its_queue_and_receives_nothing() {
     let directory = tempfile::tempdir().unwrap();
     let home = on_disk(directory.path());
-    let refusing = Receiver::always(Reply::Status(503)).await;
+    let refusing = Receiver::always(reply(503));
     let running = Running::start(options(home.clone(), [endpoint("a", refusing.url())]));
     running.record([0]).await;
     running.stop().await;
@@ -96,7 +95,7 @@ async fn a_disabled_endpoint_keeps_its_queue_and_receives_nothing() {
     let running = Running::start(disabled);
     running.record([1]).await;
     running.stop().await;
-    let mut taking = Receiver::always(Reply::Status(200)).await;
+    let mut taking = Receiver::always(reply(200));
     let running = Running::start(options(home, [endpoint("a", taking.url())]));
     running.record([2]).await;
     assert_eq!(taking.numbers(2).await, [0, 2]);
@@ -105,8 +104,8 @@ async fn a_disabled_endpoint_keeps_its_queue_and_receives_nothing() {
 
 #[tokio::test]
 async fn endpoints_of_the_same_name_have_queues_of_their_own() {
-    let mut first = Receiver::always(Reply::Status(200)).await;
-    let mut second = Receiver::always(Reply::Status(200)).await;
+    let mut first = Receiver::always(reply(200));
+    let mut second = Receiver::always(reply(200));
     let both = [endpoint("", first.url()), endpoint("", second.url())];
     let running = Running::start(options(QueueLocation::Memory, both));
     running.record(0..3).await;
@@ -117,7 +116,7 @@ async fn endpoints_of_the_same_name_have_queues_of_their_own() {
 
 #[tokio::test]
 async fn a_full_queue_drops_and_counts_its_oldest_events() {
-    let mut receiver = Receiver::first([Reply::Status(503)]).await;
+    let mut receiver = Receiver::first([reply(503)]);
     let mut limited = options(QueueLocation::Memory, [endpoint("a", receiver.url())]);
     limited.limits.events = 3;
     let (service, events) = limited.build().unwrap();

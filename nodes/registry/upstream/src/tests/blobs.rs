@@ -20,35 +20,42 @@ async fn download(server: &MockServer, from: u64) -> Result<(Option<u64>, Vec<u8
 
 #[tokio::test]
 async fn a_download_may_begin_in_the_middle() {
-    let server = MockServer::start(|request| match request.header("range") {
-        "bytes=4-" => MockResponse::new(206, "456789").header("content-range", "bytes 4-9/10"),
-        "" => MockResponse::new(200, LAYER),
-        range => panic!("{range}"),
-    })
-    .await;
+    let server = MockServer::start(
+        |request| match request.header("range").unwrap_or_default() {
+            "bytes=4-" => Response::new(206)
+                .body("456789")
+                .header("content-range", "bytes 4-9/10"),
+            "" => Response::new(200).body(LAYER),
+            range => panic!("{range}"),
+        },
+    );
     assert_eq!(download(&server, 0).await, Ok((Some(10), LAYER.into())));
     assert_eq!(download(&server, 4).await, Ok((Some(10), b"456789".into())));
 }
 
 #[tokio::test]
 async fn a_registry_may_ignore_ranges() {
-    let server = MockServer::start(|_| MockResponse::new(200, LAYER)).await;
+    let server = MockServer::start(|_| Response::new(200).body(LAYER));
     assert_eq!(download(&server, 4).await, Ok((Some(10), b"456789".into())));
     let server = MockServer::start(|_| {
-        MockResponse::new(206, "6789").header("content-range", "bytes 6-9/10")
-    })
-    .await;
+        Response::new(206)
+            .body("6789")
+            .header("content-range", "bytes 6-9/10")
+    });
     let error = download(&server, 4).await.unwrap_err();
     assert!(matches!(error, PullError::Invalid(_)), "{error}");
 }
 
 #[tokio::test]
 async fn a_download_that_ends_early_is_an_error() {
-    let cut = MockServer::start(|_| MockResponse::new(200, "0123").header("content-length", 10));
+    let cut = MockServer::start(|_| Response::new(200).body("0123").header("content-length", 10));
     // A part that claims to reach to the end.
-    let short =
-        MockServer::start(|_| MockResponse::new(206, "45").header("content-range", "bytes 4-9/10"));
-    for (server, from) in [(cut.await, 0), (short.await, 4)] {
+    let short = MockServer::start(|_| {
+        Response::new(206)
+            .body("45")
+            .header("content-range", "bytes 4-9/10")
+    });
+    for (server, from) in [(cut, 0), (short, 4)] {
         let error = download(&server, from).await.unwrap_err();
         assert!(matches!(error, PullError::Unavailable(_)), "{error}");
     }
@@ -56,9 +63,11 @@ async fn a_download_that_ends_early_is_an_error() {
 
 #[tokio::test]
 async fn a_page_or_nothing_is_no_blob() {
-    let page = MockResponse::new(200, "<html>").header("content-type", "text/html; charset=utf-8");
-    for response in [page, MockResponse::new(200, "")] {
-        let server = MockServer::start(move |_| response.clone()).await;
+    let page = Response::new(200)
+        .body("<html>")
+        .header("content-type", "text/html; charset=utf-8");
+    for response in [page, Response::new(200)] {
+        let server = MockServer::start(move |_| response.clone());
         let error = download(&server, 0).await.unwrap_err();
         assert!(matches!(error, PullError::Invalid(_)), "{error}");
         let registry = registry(&server);
@@ -66,7 +75,7 @@ async fn a_page_or_nothing_is_no_blob() {
         let found = registry.find_blob(PullIdentity::Configured, name(), &layer);
         assert!(matches!(found.await, Err(PullError::Invalid(_))));
     }
-    let server = MockServer::start(|_| MockResponse::new(200, "")).await;
+    let server = MockServer::start(|_| Response::new(200));
     let registry = registry(&server);
     let nothing = digest(b"");
     let empty = registry.blob(PullIdentity::Configured, name(), &nothing, 0);
@@ -76,11 +85,11 @@ async fn a_page_or_nothing_is_no_blob() {
 #[tokio::test]
 async fn a_stalled_download_ends() {
     let server = MockServer::start(|_| {
-        MockResponse::new(200, "0123")
+        Response::new(200)
+            .body("0123")
             .header("content-length", 10)
             .stalled()
-    })
-    .await;
+    });
     let registry = registry(&server);
     let layer = digest(LAYER.as_bytes());
     let blob = registry.blob(PullIdentity::Configured, name(), &layer, 0);
@@ -95,7 +104,7 @@ async fn a_stalled_download_ends() {
 
 #[tokio::test]
 async fn a_download_keeps_to_the_bandwidth() {
-    let server = MockServer::start(|_| MockResponse::new(200, LAYER)).await;
+    let server = MockServer::start(|_| Response::new(200).body(LAYER));
     let settings = MirrorSettings {
         bandwidth: Some(2),
         ..settings(&server.url())
@@ -113,16 +122,17 @@ async fn a_download_keeps_to_the_bandwidth() {
 
 #[tokio::test]
 async fn the_size_is_found_where_only_get_is_signed() {
-    let server =
-        MockServer::start(
-            |request| match (request.method.as_str(), request.header("range")) {
-                ("GET", "bytes=0-0") => {
-                    MockResponse::new(206, "0").header("content-range", "bytes 0-0/10")
-                }
-                _ => MockResponse::new(403, ""),
-            },
-        )
-        .await;
+    let server = MockServer::start(|request| {
+        match (
+            request.method.as_str(),
+            request.header("range").unwrap_or_default(),
+        ) {
+            ("GET", "bytes=0-0") => Response::new(206)
+                .body("0")
+                .header("content-range", "bytes 0-0/10"),
+            _ => Response::new(403),
+        }
+    });
     let registry = registry(&server);
     let layer = digest(LAYER.as_bytes());
     let found = registry.find_blob(PullIdentity::Configured, name(), &layer);

@@ -35,13 +35,12 @@ fn exec(command: &Path, lifetime: Option<Duration>) -> MirrorCredentials {
 }
 
 /// Amazon's registry: accepts one password, says 403 for expired ones, and 401 without.
-async fn amazon(valid: fn() -> &'static str) -> MockServer {
-    MockServer::start(move |request| match request.header("authorization") {
-        "" => MockResponse::new(401, "").header("www-authenticate", "Basic realm=\"mock\""),
+fn amazon(valid: fn() -> &'static str) -> MockServer {
+    MockServer::start(move |request| match authorization(request) {
+        "" => Response::new(401).header("www-authenticate", "Basic realm=\"mock\""),
         header if header == valid() => manifest(),
-        _ => MockResponse::new(403, "Your authorization token has expired."),
+        _ => Response::new(403).body("Your authorization token has expired."),
     })
-    .await
 }
 
 #[tokio::test]
@@ -55,8 +54,7 @@ async fn a_helper_without_a_lifetime_is_asked_once_until_its_password_is_refused
         } else {
             "Basic QVdTOjE="
         }
-    })
-    .await;
+    });
     let directory = TempDir::new().unwrap();
     let command = helper(&directory, COUNTING);
     let registry = registry_with(&server, exec(&command, None));
@@ -79,11 +77,10 @@ async fn a_helper_without_a_lifetime_is_asked_once_until_its_password_is_refused
 
 #[tokio::test]
 async fn the_lifetime_of_a_helpers_response_is_respected() {
-    let server = MockServer::start(|request| match request.header("authorization") {
-        "" => MockResponse::new(401, "").header("www-authenticate", "Basic realm=\"mock\""),
+    let server = MockServer::start(|request| match authorization(request) {
+        "" => Response::new(401).header("www-authenticate", "Basic realm=\"mock\""),
         _ => manifest(),
-    })
-    .await;
+    });
     let directory = TempDir::new().unwrap();
     let command = helper(&directory, COUNTING);
     let registry = registry_with(&server, exec(&command, Some(Duration::from_hours(1))));
@@ -105,14 +102,13 @@ async fn the_lifetime_of_a_helpers_response_is_respected() {
 
 #[tokio::test]
 async fn a_helper_may_give_an_identity_token_or_nothing() {
-    let server = MockServer::start(|request| match request.header("authorization") {
+    let server = MockServer::start(|request| match authorization(request) {
         "Bearer full" => manifest(),
-        _ if request.body.ends_with("refresh_token=abc") => token("full", 60),
-        _ if request.path.starts_with("/token") => token("anonymous", 60),
-        "Bearer anonymous" => MockResponse::new(404, ""),
+        _ if request.text().ends_with("refresh_token=abc") => token("full", 60),
+        _ if request.target.starts_with("/token") => token("anonymous", 60),
+        "Bearer anonymous" => Response::new(404),
         _ => challenge(request),
-    })
-    .await;
+    });
     let directory = TempDir::new().unwrap();
     let script = r#"echo '{"Username":"<token>","Secret":"abc"}'"#;
     let command = helper(&directory, script);
@@ -128,11 +124,10 @@ async fn a_helper_may_give_an_identity_token_or_nothing() {
 
 #[tokio::test]
 async fn a_failing_helper_is_named() {
-    let server = MockServer::start(|request| match request.path.as_str() {
-        path if path.starts_with("/token") => MockResponse::new(403, ""),
+    let server = MockServer::start(|request| match request.target.as_str() {
+        path if path.starts_with("/token") => Response::new(403),
         _ => challenge(request),
-    })
-    .await;
+    });
     let directory = TempDir::new().unwrap();
     for (script, expected) in [
         ("echo no keychain; exit 3", "exit status: 3: no keychain"),

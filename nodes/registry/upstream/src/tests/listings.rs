@@ -12,19 +12,19 @@ fn page(tags: &[&str], has_more: bool) -> UpstreamTags {
 
 #[tokio::test]
 async fn tags_come_in_pages() {
-    let server = MockServer::start(|request| match request.path.as_str() {
-        "/v2/library/nginx/tags/list?n=2" => MockResponse::new(200, r#"{"tags":["a","b"]}"#)
-            .header(
+    let server = MockServer::start(|request| match request.target.as_str() {
+        "/v2/library/nginx/tags/list?n=2" => {
+            Response::new(200).body(r#"{"tags":["a","b"]}"#).header(
                 "link",
                 "</v2/library/nginx/tags/list?last=b&n=2>; rel=\"next\"",
-            ),
+            )
+        }
         "/v2/library/nginx/tags/list?n=2&last=b" => {
-            MockResponse::new(200, r#"{"name":"library/nginx","tags":["c"]}"#)
+            Response::new(200).body(r#"{"name":"library/nginx","tags":["c"]}"#)
         }
         // Some registries ignore both parameters.
-        _ => MockResponse::new(200, r#"{"tags":["a","b","c","d"]}"#),
-    })
-    .await;
+        _ => Response::new(200).body(r#"{"tags":["a","b","c","d"]}"#),
+    });
     let registry = registry(&server);
     let tags = async |after: Option<&str>, limit| {
         let after: Option<Tag> = after.map(|tag| tag.parse().unwrap());
@@ -49,22 +49,24 @@ fn index(referrer: &[u8]) -> String {
 async fn referrers_come_from_the_api_or_from_the_tag() {
     let subject = digest(b"image");
     let api = MockServer::start(|request| {
-        if request.path.ends_with("page=2") {
-            return MockResponse::new(200, index(b"second"));
+        if request.target.ends_with("page=2") {
+            return Response::new(200).body(index(b"second"));
         }
-        let link = format!("<{}?page=2>; rel=\"next\"", request.path);
-        MockResponse::new(200, index(b"first")).header("link", link)
-    })
-    .await;
+        let link = format!("<{}?page=2>; rel=\"next\"", request.target);
+        Response::new(200)
+            .body(index(b"first"))
+            .header("link", link)
+    });
     let tagged = MockServer::start(|request| {
-        if request.path.contains("/manifests/sha256-") {
-            MockResponse::new(200, index(b"first")).header("content-type", INDEX)
+        if request.target.contains("/manifests/sha256-") {
+            Response::new(200)
+                .body(index(b"first"))
+                .header("content-type", INDEX)
         } else {
-            MockResponse::new(404, "404 page not found")
+            Response::new(404).body("404 page not found")
         }
-    })
-    .await;
-    let neither = MockServer::start(|_| MockResponse::new(404, "")).await;
+    });
+    let neither = MockServer::start(|_| Response::new(404));
     for (server, expected) in [
         (api, vec![digest(b"first"), digest(b"second")]),
         (tagged, vec![digest(b"first")]),

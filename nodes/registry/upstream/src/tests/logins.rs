@@ -8,47 +8,46 @@ use super::*;
 const BASIC: &str = "Basic dXNlcjpzZWNyZXQ=";
 
 /// Asks for a token, and gives one for `user:secret`. Without a login, only `library/nginx` is there.
-async fn private_registry(refusal: u16) -> MockServer {
+fn private_registry(refusal: u16) -> MockServer {
     MockServer::start(move |request| {
-        if request.path.starts_with("/token") {
-            return match request.header("authorization") {
+        if request.target.starts_with("/token") {
+            return match authorization(request) {
                 "" => token("anonymous", 300),
                 BASIC => token("full", 300),
-                _ => MockResponse::new(refusal, ""),
+                _ => Response::new(refusal),
             };
         }
-        match request.header("authorization") {
+        match authorization(request) {
             "Bearer full" => manifest(),
-            "Bearer anonymous" if request.path.contains("nginx") => manifest(),
-            "Bearer anonymous" => MockResponse::new(404, ""),
+            "Bearer anonymous" if request.target.contains("nginx") => manifest(),
+            "Bearer anonymous" => Response::new(404),
             _ => challenge(request),
         }
     })
-    .await
 }
 
 #[tokio::test]
 async fn the_password_goes_to_the_token_server_alone() {
-    let server = private_registry(401).await;
+    let server = private_registry(401);
     let registry = registry_with(&server, password("user", "secret"));
     resolve(&registry).await.unwrap();
-    let asked = &server.requests("/token")[0];
-    assert_eq!(asked.header("authorization"), BASIC);
-    assert!(asked.path.ends_with("&account=user"), "{}", asked.path);
-    let pulls = server.requests("/v2/");
-    assert_eq!(pulls[1].header("authorization"), "Bearer full");
+    let asked = &server.requests_to("/token")[0];
+    assert_eq!(asked.header("authorization"), Some(BASIC));
+    assert!(asked.target.ends_with("&account=user"), "{}", asked.target);
+    let pulls = server.requests_to("/v2/");
+    assert_eq!(pulls[1].header("authorization"), Some("Bearer full"));
     resolve_as(&registry, PullIdentity::Anonymous)
         .await
         .unwrap();
-    let last = server.requests("/v2/").pop().unwrap();
-    assert_eq!(last.header("authorization"), "Bearer anonymous");
+    let last = server.requests_to("/v2/").pop().unwrap();
+    assert_eq!(last.header("authorization"), Some("Bearer anonymous"));
 }
 
 #[tokio::test]
 async fn a_refused_login_leaves_public_images() {
     // ghcr.io says 403 for an expired login.
     for status in [401, 403] {
-        let server = private_registry(status).await;
+        let server = private_registry(status);
         let registry = registry_with(&server, password("user", "old"));
         resolve(&registry).await.unwrap();
         let private = "me/private".parse().unwrap();
@@ -64,13 +63,13 @@ async fn a_refused_login_leaves_public_images() {
 
 #[tokio::test]
 async fn a_refused_login_is_not_repeated_for_a_minute() {
-    let server = private_registry(401).await;
+    let server = private_registry(401);
     let registry = registry_with(&server, password("user", "old"));
     let logins = || {
-        let asked = server.requests("/token");
+        let asked = server.requests_to("/token");
         let logins = asked
             .iter()
-            .filter(|request| !request.header("authorization").is_empty());
+            .filter(|request| request.header("authorization").is_some());
         logins.count()
     };
     for repository in ["a", "b", "c"] {
@@ -88,18 +87,16 @@ async fn a_refused_login_is_not_repeated_for_a_minute() {
 
 #[tokio::test]
 async fn a_token_server_elsewhere_gets_the_password_only_if_it_is_listed() {
-    let tokens = MockServer::start(|request| match request.header("authorization") {
+    let tokens = MockServer::start(|request| match authorization(request) {
         "" => token("anonymous", 300),
         _ => token("full", 300),
-    })
-    .await;
+    });
     let realm = format!("Bearer realm=\"{}/token\"", tokens.url());
-    let server = MockServer::start(move |request| match request.header("authorization") {
+    let server = MockServer::start(move |request| match authorization(request) {
         "Bearer full" => manifest(),
-        "Bearer anonymous" => MockResponse::new(403, ""),
-        _ => MockResponse::new(401, "").header("www-authenticate", &realm),
-    })
-    .await;
+        "Bearer anonymous" => Response::new(403),
+        _ => Response::new(401).header("www-authenticate", &realm),
+    });
     let settings = MirrorSettings {
         credentials: password("user", "secret"),
         ..settings(&server.url())
@@ -107,11 +104,11 @@ async fn a_token_server_elsewhere_gets_the_password_only_if_it_is_listed() {
     let registry = UpstreamRegistry::new(&settings).unwrap();
     let error = resolve(&registry).await.unwrap_err().to_string();
     assert!(error.contains("list it under realms"), "{error}");
-    let asked = tokens.requests("/");
+    let asked = tokens.requests_to("/");
     assert!(
         asked
             .iter()
-            .all(|request| request.header("authorization").is_empty())
+            .all(|request| request.header("authorization").is_none())
     );
 
     let host = tokens.url().replace("http://", "");
@@ -126,22 +123,21 @@ async fn a_token_server_elsewhere_gets_the_password_only_if_it_is_listed() {
 #[tokio::test]
 async fn an_identity_token_is_exchanged() {
     let server = MockServer::start(|request| match request.method.as_str() {
-        "POST" if request.body.ends_with("&refresh_token=s%2Bcret") => {
-            MockResponse::new(200, r#"{"access_token":"full"}"#)
+        "POST" if request.text().ends_with("&refresh_token=s%2Bcret") => {
+            Response::new(200).body(r#"{"access_token":"full"}"#)
         }
-        "POST" => MockResponse::new(400, r#"{"error":"invalid_grant"}"#),
-        _ if request.header("authorization") == "Bearer full" => manifest(),
-        _ if request.path.starts_with("/token") => MockResponse::new(403, ""),
+        "POST" => Response::new(400).body(r#"{"error":"invalid_grant"}"#),
+        _ if authorization(request) == "Bearer full" => manifest(),
+        _ if request.target.starts_with("/token") => Response::new(403),
         _ => challenge(request),
-    })
-    .await;
+    });
     let identity = |text: &str| MirrorCredentials::IdentityToken(Secret::from(text.to_owned()));
     resolve(&registry_with(&server, identity("s+cret")))
         .await
         .unwrap();
     let form = "grant_type=refresh_token&service=mock&scope=repository%3Alibrary%2Fnginx%3Apull\
                 &client_id=roadstead&refresh_token=s%2Bcret";
-    assert_eq!(server.requests("/token")[0].body, form);
+    assert_eq!(server.requests_to("/token")[0].text(), form);
     let error = resolve(&registry_with(&server, identity("old"))).await;
     assert!(
         matches!(error, Err(PullError::LoginRefused(_))),
@@ -151,11 +147,10 @@ async fn an_identity_token_is_exchanged() {
 
 #[tokio::test]
 async fn a_registry_without_tokens_gets_the_password() {
-    let server = MockServer::start(|request| match request.header("authorization") {
+    let server = MockServer::start(|request| match authorization(request) {
         BASIC => manifest(),
-        _ => MockResponse::new(401, "").header("www-authenticate", "Basic realm=\"mock\""),
-    })
-    .await;
+        _ => Response::new(401).header("www-authenticate", "Basic realm=\"mock\""),
+    });
     let registry = registry_with(&server, password("user", "secret"));
     resolve(&registry).await.unwrap();
     resolve(&registry).await.unwrap();

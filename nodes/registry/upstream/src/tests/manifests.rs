@@ -19,7 +19,7 @@ async fn fetch(server: &MockServer, reference: &Reference) -> Result<Vec<u8>, Pu
 
 #[tokio::test]
 async fn a_tag_is_resolved_without_a_pull() {
-    let server = MockServer::start(|_| manifest()).await;
+    let server = MockServer::start(|_| manifest());
     let registry = registry(&server);
     let resolved = registry.resolve(PullIdentity::Configured, name(), tag());
     let resolved = resolved.await.unwrap();
@@ -27,20 +27,26 @@ async fn a_tag_is_resolved_without_a_pull() {
     assert_eq!(resolved.size, MANIFEST.len() as u64);
     assert_eq!(resolved.media_type, INDEX);
     assert_eq!(server.log(), ["HEAD /v2/library/nginx/manifests/latest"]);
-    let accepted = server.requests("/")[0].header("accept").to_owned();
+    let accepted = server.requests_to("/")[0]
+        .header("accept")
+        .unwrap_or_default()
+        .to_owned();
     assert!(!accepted.is_empty());
     assert_eq!(fetch(&server, tag()).await.unwrap(), MANIFEST.as_bytes());
 }
 
 #[tokio::test]
 async fn a_tag_is_fetched_if_head_says_too_little() {
-    let plain = || MockResponse::new(200, MANIFEST).header("content-type", INDEX);
+    let plain = || {
+        Response::new(200)
+            .body(MANIFEST)
+            .header("content-type", INDEX)
+    };
     let refusing = MockServer::start(move |request| match request.method.as_str() {
-        "HEAD" => MockResponse::new(405, ""),
+        "HEAD" => Response::new(405),
         _ => plain(),
-    })
-    .await;
-    for server in [MockServer::start(move |_| plain()).await, refusing] {
+    });
+    for server in [MockServer::start(move |_| plain()), refusing] {
         let resolved = resolve(&registry(&server)).await;
         assert_eq!(resolved, Ok(digest(MANIFEST.as_bytes())));
         assert_eq!(server.log().len(), 2);
@@ -49,22 +55,26 @@ async fn a_tag_is_fetched_if_head_says_too_little() {
 
 #[tokio::test]
 async fn wrong_content_is_refused() {
-    let page = || MockResponse::new(200, "<html>Log in</html>").header("content-type", "text/html");
+    let page = || {
+        Response::new(200)
+            .body("<html>Log in</html>")
+            .header("content-type", "text/html")
+    };
     let lie = manifest().header("x", 1);
     let other = "sha256:0000000000000000000000000000000000000000000000000000000000000000";
     let by_digest: Reference = other.parse().unwrap();
     for (response, reference) in [
         (page(), tag().clone()),
-        (MockResponse::new(200, ""), tag().clone()),
-        (MockResponse::new(200, "x".repeat(101)), tag().clone()),
+        (Response::new(200), tag().clone()),
+        (Response::new(200).body("x".repeat(101)), tag().clone()),
         (page().header("docker-content-digest", other), tag().clone()),
         (lie, by_digest),
     ] {
-        let server = MockServer::start(move |_| response.clone()).await;
+        let server = MockServer::start(move |_| response.clone());
         let error = fetch(&server, &reference).await.unwrap_err();
         assert!(matches!(error, PullError::Invalid(_)), "{error}");
     }
-    let server = MockServer::start(move |_| page()).await;
+    let server = MockServer::start(move |_| page());
     let error = resolve(&registry(&server)).await.unwrap_err();
     assert!(matches!(error, PullError::Invalid(_)), "{error}");
 }
@@ -72,7 +82,7 @@ async fn wrong_content_is_refused() {
 #[tokio::test]
 async fn a_message_in_json_is_not_taken_for_a_manifest() {
     for message in ["{}", r#"{"message":"down for maintenance"}"#] {
-        let server = MockServer::start(move |_| MockResponse::new(200, message)).await;
+        let server = MockServer::start(move |_| Response::new(200).body(message));
         let error = resolve(&registry(&server)).await.unwrap_err();
         assert!(matches!(error, PullError::Invalid(_)), "{error}");
     }
@@ -80,7 +90,7 @@ async fn a_message_in_json_is_not_taken_for_a_manifest() {
 
 #[tokio::test]
 async fn a_manifest_that_breaks_off_is_a_failure_of_the_connection() {
-    let server = MockServer::start(|_| manifest().header("content-length", 1000)).await;
+    let server = MockServer::start(|_| manifest().header("content-length", 1000));
     let registry = registry(&server);
     let fetched = registry.manifest(PullIdentity::Configured, name(), tag(), 2000);
     let error = fetched.await.unwrap_err();
@@ -95,12 +105,11 @@ async fn a_connection_that_breaks_before_the_response_is_replaced_once() {
         if has_failed.swap(true, Ordering::Relaxed) {
             manifest()
         } else {
-            MockResponse::none()
+            Response::none()
         }
-    })
-    .await;
+    });
     resolve(&registry(&server)).await.unwrap();
-    let server = MockServer::start(|_| MockResponse::none()).await;
+    let server = MockServer::start(|_| Response::none());
     let error = resolve(&registry(&server)).await.unwrap_err();
     assert!(matches!(error, PullError::Unavailable(_)), "{error}");
     assert_eq!(server.log().len(), 2);
@@ -109,16 +118,15 @@ async fn a_connection_that_breaks_before_the_response_is_replaced_once() {
 #[tokio::test]
 async fn the_allowance_is_remembered() {
     let server = MockServer::start(|request| {
-        let response = if request.path.ends_with("latest") {
+        let response = if request.target.ends_with("latest") {
             manifest()
         } else {
-            MockResponse::new(429, "").header("retry-after", 30)
+            Response::new(429).header("retry-after", 30)
         };
         response
             .header("ratelimit-limit", "100;w=21600")
             .header("ratelimit-remaining", "76;w=21600")
-    })
-    .await;
+    });
     let registry = registry(&server);
     assert_eq!(registry.allowance(PullIdentity::Configured), None);
     resolve(&registry).await.unwrap();
@@ -139,10 +147,12 @@ async fn the_allowance_is_remembered() {
 
 #[tokio::test]
 async fn a_silent_registry_delays_a_pull_for_four_seconds() {
-    let server = MockServer::start(|_| MockResponse::none().stalled()).await;
+    let server = MockServer::start(|_| Response::none().stalled());
     let registry = registry(&server);
     let pull = tokio::spawn(async move { resolve(&registry).await });
-    server.received(1).await;
+    while server.log().is_empty() {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
     // The clock now jumps to the next time limit.
     tokio::time::pause();
     let start = Instant::now();
@@ -159,7 +169,7 @@ async fn the_url_may_have_a_path() {
         ("/v2/", ""),
         ("/docker/hub/", "/docker/hub"),
     ] {
-        let server = MockServer::start(|_| manifest()).await;
+        let server = MockServer::start(|_| manifest());
         let settings = settings(&format!("{}{path}", server.url()));
         resolve(&UpstreamRegistry::new(&settings).unwrap())
             .await

@@ -7,22 +7,20 @@ use super::*;
 #[tokio::test]
 async fn a_store_gets_no_authorization() {
     // As S3, which refuses requests with two kinds of authorization.
-    let store = MockServer::start(|request| match request.header("authorization") {
-        "" => MockResponse::new(200, "layer"),
-        _ => MockResponse::new(400, "Only one auth mechanism allowed"),
-    })
-    .await;
+    let store = MockServer::start(|request| match authorization(request) {
+        "" => Response::new(200).body("layer"),
+        _ => Response::new(400).body("Only one auth mechanism allowed"),
+    });
     let location = format!("{}/bucket?signature=x", store.url());
     let server = MockServer::start(move |request| {
-        if request.path.starts_with("/token") {
+        if request.target.starts_with("/token") {
             token("t", 300)
-        } else if request.header("authorization") == "Bearer t" {
-            MockResponse::new(307, "").header("location", &location)
+        } else if authorization(request) == "Bearer t" {
+            Response::new(307).header("location", &location)
         } else {
             challenge(request)
         }
-    })
-    .await;
+    });
     let registry = registry_with(&server, password("user", "secret"));
     let layer = digest(b"layer");
     let blob = registry
@@ -38,31 +36,28 @@ async fn a_store_gets_no_authorization() {
 async fn a_host_with_a_challenge_of_its_own_gets_an_anonymous_token() {
     // As registry.k8s.io, which redirects manifests as well.
     let other = MockServer::start(|request| {
-        if request.path.starts_with("/token") {
-            assert_eq!(request.header("authorization"), "");
+        if request.target.starts_with("/token") {
+            assert_eq!(authorization(request), "");
             return token("other", 300);
         }
-        match request.header("authorization") {
+        match authorization(request) {
             "Bearer other" => manifest(),
             "" => challenge(request),
             header => panic!("{header} is for another host"),
         }
-    })
-    .await;
+    });
     let location = format!("{}/v2/images/nginx/manifests/latest", other.url());
-    let server =
-        MockServer::start(move |_| MockResponse::new(307, "").header("location", &location)).await;
+    let server = MockServer::start(move |_| Response::new(307).header("location", &location));
     let registry = registry_with(&server, password("user", "secret"));
     resolve(&registry).await.unwrap();
     resolve(&registry).await.unwrap();
-    assert_eq!(other.requests("/token").len(), 1);
+    assert_eq!(other.requests_to("/token").len(), 1);
     assert_eq!(other.log().len(), 4);
 }
 
 #[tokio::test]
 async fn a_redirect_in_a_circle_ends() {
-    let server =
-        MockServer::start(|_| MockResponse::new(302, "").header("location", "/again")).await;
+    let server = MockServer::start(|_| Response::new(302).header("location", "/again"));
     let error = resolve(&registry(&server)).await.unwrap_err();
     assert!(matches!(error, PullError::Invalid(_)), "{error}");
 }

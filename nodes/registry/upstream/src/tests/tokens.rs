@@ -9,26 +9,25 @@ use futures::future::join_all;
 use super::*;
 
 /// Gives the tokens `t1`, `t2`, ..., of which only the last is valid.
-async fn token_registry(expires_in: u64) -> MockServer {
+fn token_registry(expires_in: u64) -> MockServer {
     let issued = AtomicUsize::new(0);
     MockServer::start(move |request| {
-        if request.path.starts_with("/token") {
+        if request.target.starts_with("/token") {
             let number = issued.fetch_add(1, Ordering::Relaxed) + 1;
             return token(&format!("t{number}"), expires_in);
         }
         let valid = format!("Bearer t{}", issued.load(Ordering::Relaxed));
-        if request.header("authorization") == valid {
+        if authorization(request) == valid {
             manifest()
         } else {
             challenge(request)
         }
     })
-    .await
 }
 
 #[tokio::test]
 async fn a_token_is_shared_until_it_expires() {
-    let server = token_registry(300).await;
+    let server = token_registry(300);
     let registry = registry(&server);
     for _ in 0..3 {
         assert_eq!(resolve(&registry).await, Ok(digest(MANIFEST.as_bytes())));
@@ -45,32 +44,31 @@ async fn a_token_is_shared_until_it_expires() {
 
 #[tokio::test]
 async fn requests_at_the_same_time_wait_for_one_token() {
-    let server = token_registry(300).await;
+    let server = token_registry(300);
     let registry = registry(&server);
     for resolved in join_all((0..20).map(|_| resolve(&registry))).await {
         resolved.unwrap();
     }
-    assert_eq!(server.requests("/token").len(), 1);
+    assert_eq!(server.requests_to("/token").len(), 1);
 }
 
 #[tokio::test]
 async fn a_refused_token_is_renewed_once() {
-    let server = token_registry(300).await;
+    let server = token_registry(300);
     let first = registry(&server);
     resolve(&first).await.unwrap();
     // Another client's token replaces the first one.
     resolve(&registry(&server)).await.unwrap();
     resolve(&first).await.unwrap();
-    assert_eq!(server.requests("/token").len(), 3);
+    assert_eq!(server.requests_to("/token").len(), 3);
 
     let refusing = MockServer::start(|request| {
-        if request.path.starts_with("/token") {
+        if request.target.starts_with("/token") {
             token("t", 300)
         } else {
             challenge(request)
         }
-    })
-    .await;
+    });
     // Some registries say so for what does not exist.
     let error = resolve(&registry(&refusing)).await.unwrap_err();
     assert!(matches!(error, PullError::Denied(_)), "{error}");
@@ -88,22 +86,21 @@ async fn the_token_server_may_change() {
         } else {
             "old"
         };
-        if request.path.starts_with(&format!("/{place}?")) {
+        if request.target.starts_with(&format!("/{place}?")) {
             return token(place, 60);
         }
-        if request.header("authorization") == format!("Bearer {place}") {
+        if authorization(request) == format!("Bearer {place}") {
             return manifest();
         }
-        let host = request.header("host");
+        let host = request.header("host").unwrap_or_default();
         let challenge = format!("Bearer realm=\"http://{host}/{place}\"");
-        let status = if request.path.starts_with("/v2/") {
+        let status = if request.target.starts_with("/v2/") {
             401
         } else {
             500
         };
-        MockResponse::new(status, "").header("www-authenticate", challenge)
-    })
-    .await;
+        Response::new(status).header("www-authenticate", challenge)
+    });
     let registry = registry(&server);
     resolve(&registry).await.unwrap();
     has_moved.store(true, Ordering::Relaxed);
@@ -123,19 +120,18 @@ async fn the_scope_of_a_challenge_may_be_missing_or_special() {
         (",scope=\"a b\"", "scope=a&scope=b"),
     ] {
         let server = MockServer::start(move |request| {
-            if request.path.starts_with("/token") {
+            if request.target.starts_with("/token") {
                 return token("t", 300);
             }
-            if request.header("authorization") == "Bearer t" {
+            if authorization(request) == "Bearer t" {
                 return manifest();
             }
-            let host = request.header("host");
+            let host = request.header("host").unwrap_or_default();
             let challenge = format!("Bearer realm=\"http://{host}/token\"{scope}");
-            MockResponse::new(401, "").header("www-authenticate", challenge)
-        })
-        .await;
+            Response::new(401).header("www-authenticate", challenge)
+        });
         resolve(&registry(&server)).await.unwrap();
-        let asked = server.requests("/token")[0].path.clone();
+        let asked = server.requests_to("/token")[0].target.clone();
         assert_eq!(asked, format!("/token?{expected}"));
     }
 }
@@ -160,13 +156,12 @@ async fn failures_of_the_token_server_are_typed() {
         ),
     ] {
         let server = MockServer::start(move |request| {
-            if request.path.starts_with("/token") {
-                MockResponse::new(status, "").header("retry-after", 7)
+            if request.target.starts_with("/token") {
+                Response::new(status).header("retry-after", 7)
             } else {
                 challenge(request)
             }
-        })
-        .await;
+        });
         assert_eq!(resolve(&registry(&server)).await, Err(expected));
     }
 }

@@ -1,22 +1,25 @@
 //! Faults of the store, and of the connection to it.
 
-use std::sync::atomic::Ordering;
-
 use futures::TryStreamExt as _;
 use roadstead_config::{S3Credentials, S3Settings};
 use roadstead_objects::ObjectDriver;
 use roadstead_storage_driver::{FileStore as _, PublishAttempt, Put, StoreError, UploadStore as _};
+use roadstead_tests::{Link, Weather};
 
 use crate::cases::{connect, path, pattern, put, read, stage};
-use crate::proxy;
 use crate::server::{ADMIN, READER, Seaweed, credentials};
 
 const LENGTH: usize = 3 << 20;
 
+fn proxy_to(seaweed: &Seaweed) -> Link {
+    let addr = seaweed.endpoint().trim_start_matches("http://");
+    Link::to(addr.parse().expect("an address"))
+}
+
 /// A driver behind a proxy, otherwise with the same options.
-async fn behind(seaweed: &Seaweed, endpoint: String, root: &str) -> ObjectDriver {
+async fn behind(seaweed: &Seaweed, proxy: &Link, root: &str) -> ObjectDriver {
     let options = S3Settings {
-        endpoint: Some(endpoint),
+        endpoint: Some(format!("http://{}", proxy.addr())),
         ..seaweed.options(root)
     };
     connect(options).await
@@ -31,18 +34,18 @@ pub(crate) async fn downloads_go_on(seaweed: &Seaweed) {
         .publish(&[staged], &target, PublishAttempt::First)
         .await
         .expect("published");
-    let (endpoint, faults) = proxy::start(seaweed.endpoint()).await;
-    faults.cut.store(700_000, Ordering::Relaxed);
-    let driver = behind(seaweed, endpoint, "broken").await;
+    let proxy = proxy_to(seaweed);
+    proxy.set(Weather::CutAfter(700_000));
+    let driver = behind(seaweed, &proxy, "broken").await;
     let opened = driver.open(&target).await.expect("opened");
     let all = read(opened).await.expect("read");
     assert!(all == pattern(0, LENGTH), "its bytes, each once");
-    let broken = faults.broken.load(Ordering::Relaxed);
+    let broken = proxy.cut_responses();
     assert!(broken >= 4, "{broken} connections were broken");
     let whole = driver.get(&target, LENGTH).await;
     assert!(whole.is_err(), "less than the whole is an error");
-    faults.cut.store(100, Ordering::Relaxed);
-    let driver = behind(seaweed, faults.endpoint.clone(), "broken").await;
+    proxy.set(Weather::CutAfter(100));
+    let driver = behind(seaweed, &proxy, "broken").await;
     assert!(
         driver.open(&target).await.is_err(),
         "no answer is no absence"
@@ -55,9 +58,9 @@ pub(crate) async fn replaced_while_read(seaweed: &Seaweed) {
     let at = "/replaced/data";
     let direct = seaweed.driver("replaced").await;
     put(&direct, at, pattern(0, LENGTH)).await;
-    let (endpoint, faults) = proxy::start(seaweed.endpoint()).await;
-    faults.cut.store(700_000, Ordering::Relaxed);
-    let driver = behind(seaweed, endpoint, "replaced").await;
+    let proxy = proxy_to(seaweed);
+    proxy.set(Weather::CutAfter(700_000));
+    let driver = behind(seaweed, &proxy, "replaced").await;
     let opened = driver.open(&target).await.expect("opened");
     put(&direct, at, pattern(1, LENGTH)).await;
     let read = read(opened).await;
@@ -91,14 +94,14 @@ pub(crate) async fn blob_written_again_while_read(seaweed: &Seaweed) {
 pub(crate) async fn slow_down(seaweed: &Seaweed) {
     let direct = seaweed.driver("slow").await;
     put(&direct, "/x", "content".into()).await;
-    let (endpoint, faults) = proxy::start(seaweed.endpoint()).await;
-    let driver = behind(seaweed, endpoint, "slow").await;
-    faults.refuse.store(2, Ordering::Relaxed);
+    let proxy = proxy_to(seaweed);
+    let driver = behind(seaweed, &proxy, "slow").await;
+    proxy.set(Weather::Refused(2, 503, "SlowDown"));
     let got = driver.get(&path("/x"), 100).await;
     assert_eq!(got.expect("in the end"), "content");
     assert_eq!(driver.requests(), 3, "two were refused");
-    faults.refuse.store(1000, Ordering::Relaxed);
-    let driver = behind(seaweed, faults.endpoint.clone(), "slow").await;
+    proxy.set(Weather::Refused(1000, 503, "SlowDown"));
+    let driver = behind(seaweed, &proxy, "slow").await;
     let error = driver.get(&path("/x"), 100).await.expect_err("never");
     let text = error.to_string();
     assert!(text.contains("503 SlowDown"), "{text}");

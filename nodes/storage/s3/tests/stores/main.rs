@@ -6,7 +6,6 @@ mod faults;
 mod late;
 mod names;
 mod profiles;
-mod proxy;
 mod server;
 mod strict;
 mod strict_cases;

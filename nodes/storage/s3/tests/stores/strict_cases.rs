@@ -7,8 +7,7 @@ use roadstead_storage_driver::{
     FencedWrites as _, FileStore as _, PublishAttempt, PublishOutcome, StoreError, UploadStore as _,
 };
 
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpListener;
+use roadstead_mock_http::{MockServer, Response};
 
 use crate::cases::{self, connect, far, killed, path, pattern, publishing, read, stage};
 use crate::names;
@@ -249,10 +248,10 @@ async fn fences_hold() {
 /// A store that accepts every request cannot fence late writes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_store_that_accepts_expired_requests_is_detected() {
-    let endpoint = accepts_everything().await;
+    let store = accepts_everything();
     let (_, options) = Strict::start().await;
     let options = S3Settings {
-        endpoint: Some(endpoint),
+        endpoint: Some(store.url()),
         ..options
     };
     let proved = connect(options).await.prove_fences().await;
@@ -260,28 +259,10 @@ async fn a_store_that_accepts_expired_requests_is_detected() {
     assert!(error.contains("have expired"), "{error}");
 }
 
-async fn accepts_everything() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let address = listener.local_addr().expect("its address");
-    tokio::spawn(async move {
-        while let Ok((mut stream, _)) = listener.accept().await {
-            tokio::spawn(async move {
-                let (mut asked, mut buffer) = (Vec::new(), [0; 4096]);
-                while !asked.windows(4).any(|end| end == b"\r\n\r\n") {
-                    match stream.read(&mut buffer).await {
-                        Ok(0) | Err(_) => return,
-                        Ok(read) => asked.extend_from_slice(&buffer[..read]),
-                    }
-                }
-                let listing = "<ListBucketResult></ListBucketResult>";
-                let answer = format!(
-                    "HTTP/1.1 200 OK\r\nDate: Sat, 21 Nov 2026 20:00:00 GMT\r\nConnection: close\r\n\
-                     Content-Length: {}\r\n\r\n{listing}",
-                    listing.len()
-                );
-                let _gone_already = stream.write_all(answer.as_bytes()).await;
-            });
-        }
-    });
-    format!("http://{address}")
+fn accepts_everything() -> MockServer {
+    MockServer::start(|_| {
+        Response::new(200)
+            .header("Date", "Sat, 21 Nov 2026 20:00:00 GMT")
+            .body("<ListBucketResult></ListBucketResult>")
+    })
 }

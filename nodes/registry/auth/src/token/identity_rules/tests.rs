@@ -1,11 +1,11 @@
 //! Tokens of an issuer that the test starts.
 
-use std::io::{Read as _, Write as _};
-use std::net::{IpAddr, Ipv4Addr, TcpListener};
+use std::net::{IpAddr, Ipv4Addr};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use roadstead_config::AccessAction;
+use roadstead_mock_http::{MockServer, Response};
 use serde_json::json;
 
 use super::super::forge::{NOW, Signer, now};
@@ -17,26 +17,19 @@ use crate::{
 
 const CLIENT: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
-/// An OIDC provider with one key. Returns its URL.
-pub(in crate::token) fn provider(signer: &Signer) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let issuer = format!("http://{}", listener.local_addr().unwrap());
-    let keys = json!({"keys": [signer.jwk("k")]}).to_string();
-    let about = json!({"issuer": issuer, "jwks_uri": format!("{issuer}/keys")}).to_string();
-    std::thread::spawn(move || {
-        while let Ok((mut stream, _)) = listener.accept() {
-            let (mut request, mut byte) = (Vec::new(), [0]);
-            while !request.ends_with(b"\r\n\r\n") && stream.read(&mut byte).is_ok_and(|n| n > 0) {
-                request.push(byte[0]);
-            }
-            let is_discovery = request.starts_with(b"GET /.well-known/openid-configuration ");
-            let body = if is_discovery { &about } else { &keys };
-            let head = "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length:";
-            // The client may have closed the connection.
-            let _sent = write!(stream, "{head} {}\r\n\r\n{body}", body.len());
+/// An OIDC provider with one key. Its URL is the issuer.
+pub(in crate::token) fn provider(signer: &Signer) -> MockServer {
+    let keys = json!({"keys": [signer.jwk("k")]});
+    MockServer::start(move |request| {
+        if request.method != "GET" || request.target != "/.well-known/openid-configuration" {
+            return Response::json(200, &keys);
         }
-    });
-    issuer
+        let issuer = format!("http://{}", request.header("host").unwrap());
+        Response::json(
+            200,
+            json!({"issuer": issuer, "jwks_uri": format!("{issuer}/keys")}),
+        )
+    })
 }
 
 struct Service {
@@ -44,11 +37,13 @@ struct Service {
     issuer: String,
     signer: Signer,
     _directory: tempfile::TempDir,
+    _provider: MockServer,
 }
 
 async fn service(anonymous: bool) -> Service {
     let signer = Signer::new(SignatureAlgorithm::RS256);
-    let issuer = provider(&signer);
+    let provider = provider(&signer);
+    let issuer = provider.url();
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("htpasswd");
     std::fs::write(&file, HtpasswdFile::line("ann", "secret", 4).unwrap()).unwrap();
@@ -83,6 +78,7 @@ async fn service(anonymous: bool) -> Service {
         issuer,
         signer,
         _directory: directory,
+        _provider: provider,
     }
 }
 

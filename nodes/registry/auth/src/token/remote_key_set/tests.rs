@@ -1,10 +1,10 @@
 //! Key sets that change on the token server.
 
 use std::future;
-use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use roadstead_mock_http::{MockServer, Response};
 use serde_json::json;
 
 use super::super::algorithm::SignatureAlgorithm;
@@ -138,35 +138,15 @@ fn invalid_urls_are_refused() {
     assert!(RemoteKeySet::new("https://auth.example/jwks").is_ok());
 }
 
-/// A server that sends these answers, one for each connection.
-fn serve(answers: Vec<Vec<u8>>) -> std::net::SocketAddr {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap();
-    std::thread::spawn(move || {
-        for answer in answers {
-            let (mut stream, _) = listener.accept().unwrap();
-            let mut request = Vec::new();
-            let mut byte = [0];
-            while !request.ends_with(b"\r\n\r\n") && stream.read(&mut byte).is_ok_and(|n| n > 0) {
-                request.push(byte[0]);
-                // The hello of a TLS client has no such end.
-                if !request.starts_with(b"GET ") && request.len() >= 4 {
-                    break;
-                }
-            }
-            // The client may have closed the connection.
-            let _sent = stream.write_all(&answer);
-        }
-    });
-    address
-}
-
-fn answer(status: &str, body: &[u8]) -> Vec<u8> {
-    let head = format!(
-        "HTTP/1.1 {status}\r\nContent-Length: {}\r\nLocation: http://127.0.0.1:1/\r\nConnection: close\r\n\r\n",
-        body.len()
-    );
-    [head.as_bytes(), body].concat()
+/// A server that sends these statuses and bodies in turn.
+fn serve(answers: Vec<(u16, Vec<u8>)>) -> MockServer {
+    let next = AtomicUsize::new(0);
+    MockServer::start(move |_| {
+        let (status, body) = answers[next.fetch_add(1, Ordering::SeqCst)].clone();
+        Response::new(status)
+            .header("Location", "/moved")
+            .body(body)
+    })
 }
 
 async fn fetch_from(url: &str) -> Result<Vec<u8>, FetchError> {
@@ -176,13 +156,13 @@ async fn fetch_from(url: &str) -> Result<Vec<u8>, FetchError> {
 #[tokio::test]
 async fn a_set_is_fetched_over_http_without_redirects() {
     let large = vec![b' '; MAX_BYTES + 1];
-    let address = serve(vec![
-        answer("200 OK", &set(&["one"])),
-        answer("302 Found", b""),
-        answer("500 Oh", &set(&["one"])),
-        answer("200 OK", &large),
+    let server = serve(vec![
+        (200, set(&["one"])),
+        (302, Vec::new()),
+        (500, set(&["one"])),
+        (200, large),
     ]);
-    let url = format!("http://{address}/jwks");
+    let url = format!("{}/jwks", server.url());
     assert!(jwks::parse(&fetch_from(&url).await.unwrap()).is_ok());
     for status in [302, 500] {
         let error = fetch_from(&url).await.unwrap_err();
@@ -197,8 +177,8 @@ async fn a_set_is_fetched_over_http_without_redirects() {
 
 #[tokio::test]
 async fn an_https_url_is_not_fetched_without_tls() {
-    let address = serve(vec![answer("200 OK", &set(&["one"]))]);
-    let error = fetch_from(&format!("https://{address}/jwks")).await;
+    let server = serve(vec![(200, set(&["one"]))]);
+    let error = fetch_from(&format!("https://{}/jwks", server.addr())).await;
     assert!(matches!(error, Err(FetchError::Request(_))));
 }
 

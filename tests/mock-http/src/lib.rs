@@ -1,0 +1,14 @@
+//! The HTTP/1.1 server of all tests: a function turns each [`Request`] into a [`Response`].
+//!
+//! Each connection has a thread, so the server needs no runtime, and a paused clock does not affect it. Request bodies
+//! need a `Content-Length`.
+
+mod request;
+mod response;
+mod server;
+#[cfg(test)]
+mod tests;
+
+pub use request::Request;
+pub use response::Response;
+pub use server::{Connection, MockServer};
