@@ -1,8 +1,7 @@
 //! Published instructions for the CNCF registry's image: five set-ups, step by step, with this registry's image under
 //! the same name, on a machine with its own engine.
 //!
-//! Each set-up is one test, because a machine takes seconds to start. Its steps are functions whose names begin with
-//! the ids of the instructions that they test; [`rows`] lists all ids.
+//! Each set-up is one test, because a machine takes seconds to start. Its steps are functions.
 
 #![expect(clippy::panic, reason = "a failed step fails its case")]
 
@@ -13,7 +12,6 @@ mod howto;
 mod image;
 mod network;
 mod proxied;
-mod rows;
 
 use roadstead_tests::Machine;
 

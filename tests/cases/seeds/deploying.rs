@@ -31,19 +31,19 @@ fn the_deployment_guide_works() {
     machine.add_image("ubuntu");
     machine.add_names(&["myregistrydomain.com"]);
     machine.run("mkdir -p /path");
-    a001_a005_on_localhost(&machine);
-    a101_another_storage_can_be_configured(&machine);
-    a008_images_are_stored_in_a_mounted_directory(&machine);
-    a111_a112_responses_have_the_headers_for_proxies(&machine);
-    a103_a_chain_is_bundled(&machine);
-    a102_a105_on_a_domain_with_tls(&machine);
-    a118_users_are_restricted(&machine);
-    a114_a115_a116_a117_health_for_balancers(&machine);
-    a119_users_can_log_in(&machine);
-    a123_the_compose_file_works(&machine);
+    images_are_served_on_localhost(&machine);
+    another_storage_can_be_configured(&machine);
+    images_are_stored_in_a_mounted_directory(&machine);
+    responses_have_the_headers_for_proxies(&machine);
+    a_chain_is_bundled(&machine);
+    images_are_served_on_a_domain_with_tls(&machine);
+    users_are_restricted(&machine);
+    balancers_can_check_the_health(&machine);
+    users_can_log_in(&machine);
+    the_compose_file_works(&machine);
 }
 
-fn a001_a005_on_localhost(machine: &Machine) {
+fn images_are_served_on_localhost(machine: &Machine) {
     machine.run("docker run -d -p 5000:5000 --restart=always --name registry registry:2");
     answers(machine, "http://localhost:5000/v2/");
     machine.run("docker tag ubuntu localhost:5000/ubuntu");
@@ -51,7 +51,7 @@ fn a001_a005_on_localhost(machine: &Machine) {
     machine.run(STOPPED);
 }
 
-fn a101_another_storage_can_be_configured(machine: &Machine) {
+fn another_storage_can_be_configured(machine: &Machine) {
     machine
         .run("docker run -d -p 5000:5000 --name registry -e REGISTRY_STORAGE=inmemory registry:2");
     answers(machine, "http://localhost:5000/v2/");
@@ -60,7 +60,7 @@ fn a101_another_storage_can_be_configured(machine: &Machine) {
     machine.run(STOPPED);
 }
 
-fn a008_images_are_stored_in_a_mounted_directory(machine: &Machine) {
+fn images_are_stored_in_a_mounted_directory(machine: &Machine) {
     let run = "cd /path; docker run -d -p 5000:5000 --restart=always --name registry \\
           -v `pwd`/data:/var/lib/registry \\
           registry:2";
@@ -73,7 +73,7 @@ fn a008_images_are_stored_in_a_mounted_directory(machine: &Machine) {
     machine.run("docker image rm localhost:5000/ubuntu; docker pull localhost:5000/ubuntu");
 }
 
-fn a111_a112_responses_have_the_headers_for_proxies(machine: &Machine) {
+fn responses_have_the_headers_for_proxies(machine: &Machine) {
     for (method, path) in [
         ("GET", "/v2/"),
         ("GET", "/v2/none/tags/list"),
@@ -104,7 +104,7 @@ fn a111_a112_responses_have_the_headers_for_proxies(machine: &Machine) {
 }
 
 /// A root authority, an intermediate one, and a certificate signed by it, in the form in which issuers deliver them.
-fn a103_a_chain_is_bundled(machine: &Machine) {
+fn a_chain_is_bundled(machine: &Machine) {
     machine.run(
         "mkdir -p /path/certs /root/issuer; cd /root/issuer
          openssl req -x509 -newkey rsa:2048 -nodes -days 30 -subj /CN=root -keyout root.key -out root.crt
@@ -121,7 +121,7 @@ fn a103_a_chain_is_bundled(machine: &Machine) {
     );
 }
 
-fn a102_a105_on_a_domain_with_tls(machine: &Machine) {
+fn images_are_served_on_a_domain_with_tls(machine: &Machine) {
     machine.run(
         "cd /path; docker run -d -p 5000:5000 --restart=always --name registry \\
           -v `pwd`/certs:/certs \\
@@ -157,7 +157,7 @@ fn a102_a105_on_a_domain_with_tls(machine: &Machine) {
     machine.run(STOPPED);
 }
 
-fn a118_users_are_restricted(machine: &Machine) {
+fn users_are_restricted(machine: &Machine) {
     machine.run(
         "cd /path; mkdir auth
          docker run --entrypoint htpasswd registry:2 -Bbn testuser testpassword > auth/htpasswd",
@@ -176,7 +176,7 @@ fn a118_users_are_restricted(machine: &Machine) {
     answers(machine, "https://myregistrydomain.com:5000/v2/");
 }
 
-fn a114_a115_a116_a117_health_for_balancers(machine: &Machine) {
+fn balancers_can_check_the_health(machine: &Machine) {
     let curl = "curl -si --cacert /root/issuer/root.crt https://myregistrydomain.com:5000";
     let head = machine.run(&format!("{curl}/v2/")).text();
     assert!(head.contains(" 401 "), "{head}");
@@ -193,7 +193,7 @@ fn a114_a115_a116_a117_health_for_balancers(machine: &Machine) {
     assert!(root.contains(" 200 "), "{root}");
 }
 
-fn a119_users_can_log_in(machine: &Machine) {
+fn users_can_log_in(machine: &Machine) {
     machine.run("docker tag ubuntu myregistrydomain.com:5000/ubuntu");
     let refused = machine
         .fails("docker push myregistrydomain.com:5000/ubuntu")
@@ -216,7 +216,7 @@ fn a119_users_can_log_in(machine: &Machine) {
     machine.run(STOPPED);
 }
 
-fn a123_the_compose_file_works(machine: &Machine) {
+fn the_compose_file_works(machine: &Machine) {
     machine.write("/root/composed/docker-compose.yml", COMPOSED);
     machine.run("cd composed; docker-compose up -d");
     answers(machine, "https://myregistrydomain.com:5000/v2/");

@@ -52,23 +52,23 @@ fn the_guide_for_a_registry_at_home_works() {
     let machine = Machine::with_registry(&["registry:latest", "registry:2"]);
     machine.add_image("my-image");
     machine.add_names(&["nuc.local", "myregistry.local"]);
-    a001_the_container_runs_without_arguments(&machine);
-    a025_the_version_is_reported(&machine);
-    a002_a003_a004_images_are_pushed_and_pulled(&machine);
-    a006_a008_a_removed_container_loses_its_images(&machine);
-    a010_the_compose_file_works(&machine);
-    a012_containers_reach_the_registry_by_name(&machine);
-    a011_the_registry_restarts_after_a_reboot(&machine);
-    a008_images_outlive_the_container(&machine);
-    a013_htpasswd_creates_a_user(&machine);
-    a015_a016_a018_a_login_is_required(&machine);
-    a014_every_bcrypt_variant_is_accepted(&machine);
-    a017_a_misspelt_variable_is_explained(&machine);
-    a019_without_tls_the_client_refuses_to_log_in(&machine);
-    a026_a027_certificates_are_renewed(&machine);
+    the_container_runs_without_arguments(&machine);
+    the_version_is_reported(&machine);
+    images_are_pushed_and_pulled(&machine);
+    a_removed_container_loses_its_images(&machine);
+    the_compose_file_works(&machine);
+    containers_reach_the_registry_by_name(&machine);
+    the_registry_restarts_after_a_reboot(&machine);
+    images_outlive_the_container(&machine);
+    htpasswd_creates_a_user(&machine);
+    a_login_is_required(&machine);
+    every_bcrypt_variant_is_accepted(&machine);
+    a_misspelt_variable_is_explained(&machine);
+    without_tls_the_client_refuses_to_log_in(&machine);
+    certificates_are_renewed(&machine);
 }
 
-fn a001_the_container_runs_without_arguments(machine: &Machine) {
+fn the_container_runs_without_arguments(machine: &Machine) {
     machine.run("docker run -d -p 5000:5000 --name registry registry:latest");
     answers(machine, "http://localhost:5000/v2/");
     assert_eq!(
@@ -77,7 +77,7 @@ fn a001_the_container_runs_without_arguments(machine: &Machine) {
     );
 }
 
-fn a025_the_version_is_reported(machine: &Machine) {
+fn the_version_is_reported(machine: &Machine) {
     let said = machine.run("docker logs registry 2>&1").text();
     let listening = said.lines().find(|line| line.contains("listening on"));
     let listening = listening.unwrap_or_else(|| panic!("{said}"));
@@ -86,7 +86,7 @@ fn a025_the_version_is_reported(machine: &Machine) {
     }
 }
 
-fn a002_a003_a004_images_are_pushed_and_pulled(machine: &Machine) {
+fn images_are_pushed_and_pulled(machine: &Machine) {
     machine.run("docker image tag my-image localhost:5000/my-image");
     pushed_and_pulled_back(machine, "localhost:5000/my-image");
     let again = machine.run("docker pull localhost:5000/my-image").text();
@@ -100,7 +100,7 @@ fn a002_a003_a004_images_are_pushed_and_pulled(machine: &Machine) {
     assert_eq!(all, both);
 }
 
-fn a006_a008_a_removed_container_loses_its_images(machine: &Machine) {
+fn a_removed_container_loses_its_images(machine: &Machine) {
     let volumes = "docker volume ls --quiet | wc -l";
     assert_eq!(machine.run(volumes).text(), "1", "the image names a volume");
     let ended = machine.run(
@@ -123,7 +123,7 @@ fn a006_a008_a_removed_container_loses_its_images(machine: &Machine) {
     );
 }
 
-fn a010_the_compose_file_works(machine: &Machine) {
+fn the_compose_file_works(machine: &Machine) {
     machine.write("/home/docker/registry/docker-compose.yml", COMPOSED);
     machine.run(&format!(
         "{HERE}; docker-compose build; docker-compose up -d"
@@ -135,7 +135,7 @@ fn a010_the_compose_file_works(machine: &Machine) {
     ));
 }
 
-fn a012_containers_reach_the_registry_by_name(machine: &Machine) {
+fn containers_reach_the_registry_by_name(machine: &Machine) {
     let beside = "docker run --rm --network registry_registry my-image wget -S -O -";
     let base = machine.run(&format!("{beside} http://registry:5000/v2/"));
     assert_eq!(base.text(), "{}");
@@ -146,13 +146,13 @@ fn a012_containers_reach_the_registry_by_name(machine: &Machine) {
     assert!(opened.text().contains(location), "{}", opened.text());
 }
 
-fn a011_the_registry_restarts_after_a_reboot(machine: &Machine) {
+fn the_registry_restarts_after_a_reboot(machine: &Machine) {
     machine.run("restart-docker");
     answers(machine, "http://localhost:5000/v2/");
     machine.run("docker image rm localhost:5000/my-image; docker pull localhost:5000/my-image");
 }
 
-fn a008_images_outlive_the_container(machine: &Machine) {
+fn images_outlive_the_container(machine: &Machine) {
     machine.run(&format!(
         "{HERE}; docker-compose down; docker-compose up -d"
     ));
@@ -161,7 +161,7 @@ fn a008_images_outlive_the_container(machine: &Machine) {
     machine.run(&format!("{HERE}; docker-compose down"));
 }
 
-fn a013_htpasswd_creates_a_user(machine: &Machine) {
+fn htpasswd_creates_a_user(machine: &Machine) {
     let line = "docker run --rm --entrypoint htpasswd registry:latest -Bbn testuser testpassword";
     let said = machine.run(line).text();
     assert!(said.starts_with("testuser:$2y$05$"), "{said}");
@@ -171,7 +171,7 @@ fn a013_htpasswd_creates_a_user(machine: &Machine) {
     machine.fails(&format!("{HERE}; htpasswd -vb htpass.txt testuser other"));
 }
 
-fn a015_a016_a018_a_login_is_required(machine: &Machine) {
+fn a_login_is_required(machine: &Machine) {
     machine.write("/home/docker/registry/docker-compose.yml", WITH_USERS);
     machine.run(&format!("{HERE}; docker-compose up -d"));
     answers(machine, "http://localhost:5000/v2/");
@@ -201,7 +201,7 @@ fn a015_a016_a018_a_login_is_required(machine: &Machine) {
     machine.run("docker rm --force --volumes file");
 }
 
-fn a014_every_bcrypt_variant_is_accepted(machine: &Machine) {
+fn every_bcrypt_variant_is_accepted(machine: &Machine) {
     for kind in ["2a", "2b", "2y"] {
         // Edited in place, because the container mounts this file, not its directory.
         machine.run(&format!(
@@ -215,7 +215,7 @@ fn a014_every_bcrypt_variant_is_accepted(machine: &Machine) {
     }
 }
 
-fn a017_a_misspelt_variable_is_explained(machine: &Machine) {
+fn a_misspelt_variable_is_explained(machine: &Machine) {
     let said = machine
         .fails(
             "docker run --rm -e REGISTRY_AUTH_HTPASSWORD_REALM=basic-realm \
@@ -229,7 +229,7 @@ fn a017_a_misspelt_variable_is_explained(machine: &Machine) {
     );
 }
 
-fn a019_without_tls_the_client_refuses_to_log_in(machine: &Machine) {
+fn without_tls_the_client_refuses_to_log_in(machine: &Machine) {
     let login = "docker --context default login --username testuser --password testpassword http://nuc.local:5000";
     let said = machine.fails(login).said();
     assert!(
@@ -239,7 +239,7 @@ fn a019_without_tls_the_client_refuses_to_log_in(machine: &Machine) {
 }
 
 /// In the layout of certbot: symlinks to the newest numbered files.
-fn a026_a027_certificates_are_renewed(machine: &Machine) {
+fn certificates_are_renewed(machine: &Machine) {
     let issue = |number: u8| {
         machine.run(&format!(
             "mkdir -p /etc/letsencrypt/live/hub /etc/letsencrypt/archive/hub; cd /etc/letsencrypt/archive/hub

@@ -37,14 +37,14 @@ MY_REG_TLS_DIR=/var/lib/my_registry_tls MY_REG_TLS_CRT=certificate.pem MY_REG_TL
 fn the_guide_for_a_registry_configured_by_variables_works() {
     let machine = Machine::with_registry(&["registry:latest"]);
     machine.add_image("alpine");
-    a205_a206_a207_the_start_is_logged(&machine);
-    a007_an_interrupt_stops_the_registry(&machine);
-    a201_a202_a213_a216_another_configuration_is_mounted(&machine);
-    a204_a216_with_tls(&machine);
-    a214_the_compose_file_reads_an_env_file(&machine);
+    the_start_is_logged(&machine);
+    an_interrupt_stops_the_registry(&machine);
+    another_configuration_is_mounted(&machine);
+    images_are_served_with_tls(&machine);
+    the_compose_file_reads_an_env_file(&machine);
 }
 
-fn a205_a206_a207_the_start_is_logged(machine: &Machine) {
+fn the_start_is_logged(machine: &Machine) {
     machine.run(
         "mkdir /var/lib/my_registry; chown 4321:4321 /var/lib/my_registry
          docker run --rm -p 5001:5000 -v /var/lib/my_registry:/var/lib/registry --name my_registry registry \
@@ -64,7 +64,7 @@ fn a205_a206_a207_the_start_is_logged(machine: &Machine) {
     pushed_and_pulled_back(machine, "localhost:5001/alpine:latest");
 }
 
-fn a007_an_interrupt_stops_the_registry(machine: &Machine) {
+fn an_interrupt_stops_the_registry(machine: &Machine) {
     let ended =
         machine.run("docker kill --signal INT my_registry >&2; docker wait my_registry || true");
     assert!(
@@ -77,7 +77,7 @@ fn a007_an_interrupt_stops_the_registry(machine: &Machine) {
     assert_eq!(owner, "4321", "the directory keeps its owner");
 }
 
-fn a201_a202_a213_a216_another_configuration_is_mounted(machine: &Machine) {
+fn another_configuration_is_mounted(machine: &Machine) {
     let config = "version: 0.1\nstorage: {filesystem: {rootdirectory: /var/lib/registry}}\n\
         http: {addr: ':5000', headers: {X-Mine: [mounted]}}\n";
     machine.write("/var/lib/my_registry.yml", config);
@@ -108,7 +108,7 @@ fn a201_a202_a213_a216_another_configuration_is_mounted(machine: &Machine) {
     }
 }
 
-fn a204_a216_with_tls(machine: &Machine) {
+fn images_are_served_with_tls(machine: &Machine) {
     machine.run(
         "mkdir /var/lib/my_registry_tls; cd /var/lib/my_registry_tls
          openssl req -x509 -newkey rsa:2048 -nodes -days 30 -subj /CN=unused -addext subjectAltName=DNS:localhost \
@@ -136,7 +136,7 @@ fn a204_a216_with_tls(machine: &Machine) {
     machine.until("the container is removed", "! docker inspect my_registry");
 }
 
-fn a214_the_compose_file_reads_an_env_file(machine: &Machine) {
+fn the_compose_file_reads_an_env_file(machine: &Machine) {
     machine.write("/root/registry-compose/.env", DOT_ENV);
     machine.write("/root/registry-compose/docker-compose.yml", COMPOSED);
     machine.run("cd registry-compose; docker-compose up -d");

@@ -19,18 +19,18 @@ fn the_image_and_its_shipped_files_work() {
     let machine = Machine::with_registry(&["registry:2", "roadstead:latest"]);
     machine.add_image("app");
     machine.add_nginx(&["nginx"]);
-    a215_the_entry_point_accepts_all_argument_forms(&machine);
-    a215_the_garbage_collect_command_works(&machine);
-    a203_the_registry_listens_on_ipv4_and_ipv6(&machine);
-    a216_the_container_can_run_as_another_user(&machine);
-    a201_either_configuration_starts(&machine);
-    a013_passwords_are_managed(&machine);
+    the_entry_point_accepts_all_argument_forms(&machine);
+    the_garbage_collect_command_works(&machine);
+    the_registry_listens_on_ipv4_and_ipv6(&machine);
+    the_container_can_run_as_another_user(&machine);
+    either_configuration_starts(&machine);
+    passwords_are_managed(&machine);
     the_shipped_compose_files_start(&machine);
-    a116_the_shipped_haproxy_takes_an_open_registry_out(&machine);
+    the_shipped_haproxy_takes_an_open_registry_out(&machine);
     the_dockerfile_makes_the_same_image(&machine);
 }
 
-fn a215_the_entry_point_accepts_all_argument_forms(machine: &Machine) {
+fn the_entry_point_accepts_all_argument_forms(machine: &Machine) {
     let said = |arguments: &str| {
         machine
             .run(&format!("docker run --rm registry:2 {arguments}"))
@@ -55,7 +55,7 @@ fn a215_the_entry_point_accepts_all_argument_forms(machine: &Machine) {
     }
 }
 
-fn a215_the_garbage_collect_command_works(machine: &Machine) {
+fn the_garbage_collect_command_works(machine: &Machine) {
     machine.run(
         "docker run -d -p 5000:5000 --name registry -v /srv/data:/var/lib/registry \
            -e REGISTRY_STORAGE_DELETE_ENABLED=true registry:2",
@@ -88,7 +88,7 @@ fn a215_the_garbage_collect_command_works(machine: &Machine) {
     assert_eq!(machine.run(blobs).text(), "0");
 }
 
-fn a203_the_registry_listens_on_ipv4_and_ipv6(machine: &Machine) {
+fn the_registry_listens_on_ipv4_and_ipv6(machine: &Machine) {
     machine.run("docker run -d --network host --name registry registry:2");
     for host in ["127.0.0.1", "[::1]", "192.168.1.177"] {
         answers(machine, &format!("http://{host}:5000/v2/"));
@@ -96,7 +96,7 @@ fn a203_the_registry_listens_on_ipv4_and_ipv6(machine: &Machine) {
     machine.run("docker rm --force --volumes registry");
 }
 
-fn a216_the_container_can_run_as_another_user(machine: &Machine) {
+fn the_container_can_run_as_another_user(machine: &Machine) {
     machine.run(
         "install -d -o 4321 -g 4321 /srv/theirs
          docker run -d -p 5000:5000 --name registry --user 4321:4321 -v /srv/theirs:/var/lib/registry registry:2",
@@ -109,7 +109,7 @@ fn a216_the_container_can_run_as_another_user(machine: &Machine) {
 }
 
 /// Images of the reference's third version have their configuration in another place, with other settings.
-fn a201_either_configuration_starts(machine: &Machine) {
+fn either_configuration_starts(machine: &Machine) {
     let (v2, v3) = (
         "/etc/docker/registry/config.yml",
         "/etc/distribution/config.yml",
@@ -150,7 +150,7 @@ fn a201_either_configuration_starts(machine: &Machine) {
     );
 }
 
-fn a013_passwords_are_managed(machine: &Machine) {
+fn passwords_are_managed(machine: &Machine) {
     let ours = "docker run --rm -i -v /srv/users:/users --entrypoint htpasswd registry:2";
     machine.run("mkdir /srv/users");
     let said = |arguments: &str| machine.run(&format!("{ours} {arguments}")).stderr;
@@ -216,7 +216,7 @@ fn the_shipped_compose_files_start(machine: &Machine) {
 }
 
 /// A health check of a registry without a login fails, and one of a registry with a login succeeds.
-fn a116_the_shipped_haproxy_takes_an_open_registry_out(machine: &Machine) {
+fn the_shipped_haproxy_takes_an_open_registry_out(machine: &Machine) {
     machine.write("/etc/haproxy/registry.cfg", deployed("samples/haproxy.cfg"));
     machine.run(
         "cat nginx/nginx/domain.crt nginx/nginx/domain.key > /etc/haproxy/registry.pem

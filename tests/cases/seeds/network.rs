@@ -31,17 +31,17 @@ fn the_guide_for_a_registry_in_a_local_network_works() {
     let machine = Machine::with_registry(&["registry:latest", "registry:2.8.3"]);
     machine.add_image("hello-world");
     machine.add_names(&["registry-server"]);
-    a301_a_certificate_signs_itself(&machine);
-    a302_apaches_file_of_users(&machine);
-    a303_a304_the_compose_file_works(&machine);
-    a306_docker_trusts_the_certificate(&machine);
-    a020_a309_images_are_pushed_by_a_user(&machine);
-    a305_yes_lets_images_be_deleted(&machine);
-    a306_a308_containerd_pulls_with_a_secret(&machine);
-    a307_an_insecure_registry_is_trusted(&machine);
+    a_self_signed_certificate_is_created(&machine);
+    apaches_htpasswd_creates_a_user(&machine);
+    the_compose_file_works(&machine);
+    docker_trusts_the_certificate(&machine);
+    images_are_pushed_by_a_user(&machine);
+    deletion_is_enabled_by_the_value_yes(&machine);
+    containerd_pulls_with_a_secret(&machine);
+    an_insecure_registry_is_trusted(&machine);
 }
 
-fn a301_a_certificate_signs_itself(machine: &Machine) {
+fn a_self_signed_certificate_is_created(machine: &Machine) {
     machine.run(
         r#"sudo mkdir -p /etc/docker-registry/ /etc/docker-registry/certs /etc/docker-registry/private
 
@@ -52,20 +52,20 @@ fn a301_a_certificate_signs_itself(machine: &Machine) {
     );
 }
 
-fn a302_apaches_file_of_users(machine: &Machine) {
+fn apaches_htpasswd_creates_a_user(machine: &Machine) {
     machine.run(
         "sudo mkdir -p /etc/docker-registry/auth
          sudo htpasswd -cBb /etc/docker-registry/auth/passwd user_1 password_1",
     );
 }
 
-fn a303_a304_the_compose_file_works(machine: &Machine) {
+fn the_compose_file_works(machine: &Machine) {
     machine.write("/root/private/docker-compose.yaml", COMPOSED);
     machine.run("cd private; sudo docker compose up -d");
     answers(machine, "https://registry-server:5000/v2/");
 }
 
-fn a306_docker_trusts_the_certificate(machine: &Machine) {
+fn docker_trusts_the_certificate(machine: &Machine) {
     let refused = machine.fails(LOGIN).said();
     assert!(refused.contains("certificate"), "{refused}");
     machine.run(
@@ -78,7 +78,7 @@ fn a306_docker_trusts_the_certificate(machine: &Machine) {
     machine.fails("docker login -u user_1 -p password_2 registry-server:5000");
 }
 
-fn a020_a309_images_are_pushed_by_a_user(machine: &Machine) {
+fn images_are_pushed_by_a_user(machine: &Machine) {
     let said = machine
         .run("echo password_1 | docker login -u user_1 --password-stdin registry-server:5000")
         .text();
@@ -93,7 +93,7 @@ fn a020_a309_images_are_pushed_by_a_user(machine: &Machine) {
     machine.run(LOGIN);
 }
 
-fn a305_yes_lets_images_be_deleted(machine: &Machine) {
+fn deletion_is_enabled_by_the_value_yes(machine: &Machine) {
     let curl = "curl -sS --fail -u user_1:password_1 --cacert /etc/docker-registry/certs/private-registry.crt";
     let url = "https://registry-server:5000/v2/deleted/manifests";
     machine.run(
@@ -107,7 +107,7 @@ fn a305_yes_lets_images_be_deleted(machine: &Machine) {
     machine.fails(&format!("{curl} -I {url}/latest"));
 }
 
-fn a306_a308_containerd_pulls_with_a_secret(machine: &Machine) {
+fn containerd_pulls_with_a_secret(machine: &Machine) {
     // The machine's openssl.cnf may prefer other groups.
     let show = "openssl s_client -groups X25519:P-256 -connect registry-server:5000 -showcerts \
                 </dev/null 2>&1";
@@ -135,7 +135,7 @@ fn a306_a308_containerd_pulls_with_a_secret(machine: &Machine) {
     machine.run(&format!("{ctr} --user user_1:password_1 {image}"));
 }
 
-fn a307_an_insecure_registry_is_trusted(machine: &Machine) {
+fn an_insecure_registry_is_trusted(machine: &Machine) {
     machine.run(
         "rm -r /etc/docker/certs.d /usr/local/share/ca-certificates/ca.crt
          update-ca-certificates --fresh",

@@ -65,17 +65,17 @@ fn the_guide_for_a_registry_behind_nginx_works() {
     machine.add_nginx(&["nginx:1.9"]);
     machine.add_image("elasticsearch");
     machine.add_names(&["datacapture"]);
-    a401_a402_a403_the_compose_file_works(&machine);
-    a404_a408_a409_requests_pass(&machine);
-    a405_old_clients_are_turned_away(&machine);
-    a212_a406_a410_requests_are_logged(&machine);
-    a122_a411_a412_a413_the_proxy_asks_for_users(&machine);
-    a414_the_proxy_speaks_tls(&machine);
-    a416_images_go_through_the_proxy(&machine);
-    a417_the_directory_is_moved(&machine);
+    the_compose_file_works(&machine);
+    requests_pass_the_proxy(&machine);
+    old_clients_are_turned_away(&machine);
+    requests_are_logged(&machine);
+    the_proxy_asks_for_users(&machine);
+    the_proxy_speaks_tls(&machine);
+    images_go_through_the_proxy(&machine);
+    the_directory_is_moved(&machine);
 }
 
-fn a401_a402_a403_the_compose_file_works(machine: &Machine) {
+fn the_compose_file_works(machine: &Machine) {
     machine.run("mkdir ~/docker-registry && cd $_; mkdir data; mkdir ~/docker-registry/nginx");
     machine.write("/root/docker-registry/docker-compose.yml", COMPOSED);
     machine.write("/root/docker-registry/nginx/registry.conf", NGINX);
@@ -84,7 +84,7 @@ fn a401_a402_a403_the_compose_file_works(machine: &Machine) {
     machine.run("docker exec docker-registry_registry_1 test -d /data");
 }
 
-fn a404_a408_a409_requests_pass(machine: &Machine) {
+fn requests_pass_the_proxy(machine: &Machine) {
     machine.until(
         "the registry answered behind nginx",
         "curl -sf http://localhost:5043/v2/",
@@ -109,7 +109,7 @@ fn a404_a408_a409_requests_pass(machine: &Machine) {
     assert_eq!(sent.text(), "same");
 }
 
-fn a405_old_clients_are_turned_away(machine: &Machine) {
+fn old_clients_are_turned_away(machine: &Machine) {
     for agent in ["docker/1.4.1 go/go1.3.3", "Go 1.1 package http"] {
         let asked = format!("--user-agent '{agent}' http://localhost:5043/v2/");
         assert_eq!(status(machine, &asked), "404", "{agent}");
@@ -117,7 +117,7 @@ fn a405_old_clients_are_turned_away(machine: &Machine) {
 }
 
 /// The scheme and host of the client's request to nginx, not of nginx's request to the registry.
-fn a212_a406_a410_requests_are_logged(machine: &Machine) {
+fn requests_are_logged(machine: &Machine) {
     let gateway = machine.run(
         "curl -s -A tutorial http://localhost:5043/v2/ >&2
          docker inspect --format '{{range .NetworkSettings.Networks}}{{.Gateway}}{{end}}' docker-registry_nginx_1",
@@ -149,7 +149,7 @@ fn a212_a406_a410_requests_are_logged(machine: &Machine) {
     assert!(log.lines().any(|line| line.ends_with(combined)), "{log}");
 }
 
-fn a122_a411_a412_a413_the_proxy_asks_for_users(machine: &Machine) {
+fn the_proxy_asks_for_users(machine: &Machine) {
     // The tutorial types the password at a prompt; the hash is in Apache's own format, which nginx supports.
     machine.run(
         "cd ~/docker-registry/nginx; printf 'PASSWORD' | htpasswd -i -c registry.password USERNAME
@@ -168,7 +168,7 @@ fn a122_a411_a412_a413_the_proxy_asks_for_users(machine: &Machine) {
 }
 
 /// `-subj` answers the questions of `openssl req`. (Current clients also require the name as an alternative name.)
-fn a414_the_proxy_speaks_tls(machine: &Machine) {
+fn the_proxy_speaks_tls(machine: &Machine) {
     machine.run(
         "cd ~/docker-registry/nginx
          openssl genrsa -out devdockerCA.key 2048
@@ -192,7 +192,7 @@ fn a414_the_proxy_speaks_tls(machine: &Machine) {
     );
 }
 
-fn a416_images_go_through_the_proxy(machine: &Machine) {
+fn images_go_through_the_proxy(machine: &Machine) {
     let said = machine
         .run("echo PASSWORD | docker login -u USERNAME --password-stdin datacapture:5043")
         .text();
@@ -214,7 +214,7 @@ fn a416_images_go_through_the_proxy(machine: &Machine) {
     );
 }
 
-fn a417_the_directory_is_moved(machine: &Machine) {
+fn the_directory_is_moved(machine: &Machine) {
     machine.run(
         "cd ~/docker-registry
          docker-compose stop; docker-compose rm --force
