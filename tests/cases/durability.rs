@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use roadstead_oci::{Algorithm, Digest};
 use roadstead_powercut::{Cut, Image as Remains};
-use roadstead_tests::{Content, Family, Image, Options, Registry, image::noise, wait_until};
+use roadstead_tests::{Content, Family, Image, Options, Registry, image::noise, wait_for_work};
 
 use crate::uploads::path_of;
 use disk::Disk;
@@ -341,7 +341,7 @@ fn a_killed_registry_loses_nothing_and_leaves_no_partial_files() {
                     }
                 });
             }
-            wait_until("some was acknowledged", Duration::from_secs(20), || {
+            wait_for_work("some was acknowledged", Duration::from_secs(20), || {
                 promises.lock().expect("fine").len() > 10
             });
             registry.kill();

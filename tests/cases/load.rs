@@ -11,7 +11,7 @@ use std::thread;
 use std::time::Duration;
 
 use roadstead_oci::{Algorithm, Digest, Hasher};
-use roadstead_tests::{Options, Registry, image::noise, wait_until};
+use roadstead_tests::{Options, Registry, image::noise, wait_for_work, wait_until};
 
 use crate::uploads::path_of;
 
@@ -374,7 +374,7 @@ fn a_drain_ends_at_its_deadline() {
 
 fn wait_until_uploading(registry: &Registry) {
     let uploads = registry.root().join("roadstead/uploads");
-    wait_until("the upload began", Duration::from_secs(10), || {
+    wait_for_work("the upload began", Duration::from_secs(10), || {
         std::fs::read_dir(&uploads).is_ok_and(|uploads| uploads.count() == 1)
     });
 }

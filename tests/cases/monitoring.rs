@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use roadstead_tests::process::Process;
-use roadstead_tests::{Options, Registry, Run, free_ports, scratch, tools, wait_until};
+use roadstead_tests::{Options, Registry, Run, free_ports, scratch, tools, wait_for_work};
 use serde_json::{Value, json};
 
 fn shipped(name: &str) -> PathBuf {
@@ -63,7 +63,7 @@ fn a_healthy_registry_raises_no_alert() {
     prometheus.wait_for_log("Prometheus answers", Duration::from_secs(30), |log| {
         log.contains("ready to receive web requests").then_some(())
     });
-    wait_until("the alerts were evaluated", Duration::from_secs(30), || {
+    wait_for_work("the alerts were evaluated", Duration::from_secs(30), || {
         // Rules are evaluated as often as metrics are read.
         let read = asked(
             port,

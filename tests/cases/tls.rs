@@ -11,7 +11,7 @@ use std::time::Duration;
 use roadstead_tests::image::layout;
 use roadstead_tests::proxy::certificate;
 use roadstead_tests::tools::{CurlOutput, curl, skopeo};
-use roadstead_tests::{Image, Options, Registry, Run, scratch, wait_until};
+use roadstead_tests::{Image, Options, Registry, Run, scratch, wait_for_work, wait_until};
 
 /// A registry that serves the certificate in `dir`.
 fn with_certificate(dir: &Path) -> Options {
@@ -273,7 +273,7 @@ fn a_registry_can_serve_on_a_unix_socket() {
         .env("REGISTRY_HTTP_ADDR", &socket)
         .current_dir(dir.path());
     let _process = roadstead_tests::process::Process::start(command, &dir.path().join("log"));
-    wait_until("the socket exists", Duration::from_secs(20), || {
+    wait_for_work("the socket exists", Duration::from_secs(20), || {
         socket.try_exists().expect("a directory")
     });
     let path = socket.display().to_string();

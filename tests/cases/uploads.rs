@@ -7,7 +7,9 @@ use std::thread;
 use std::time::Duration;
 
 use roadstead_oci::{Algorithm, Digest};
-use roadstead_tests::{Answer, Image, Options, Registry, Repository, image::noise, wait_until};
+use roadstead_tests::{
+    Answer, Image, Options, Registry, Repository, image::noise, wait_for_work, wait_until,
+};
 
 const ROUNDS: u64 = 200;
 
@@ -248,7 +250,7 @@ fn unacknowledged_bytes_leave_no_files() {
     );
     stream.write_all(head.as_bytes()).expect("sent");
     stream.write_all(&noise(1, 2_000_000)).expect("sent");
-    wait_until("the bytes arrived", Duration::from_secs(10), || left() == 1);
+    wait_for_work("the bytes arrived", Duration::from_secs(10), || left() == 1);
     drop(stream);
     wait_until(
         "the bytes of an aborted request are removed",
@@ -259,7 +261,7 @@ fn unacknowledged_bytes_leave_no_files() {
     let mut stream = TcpStream::connect(registry.addr()).expect("connected");
     stream.write_all(head.as_bytes()).expect("sent");
     stream.write_all(&noise(1, 2_000_000)).expect("sent");
-    wait_until("the bytes arrived", Duration::from_secs(10), || left() == 1);
+    wait_for_work("the bytes arrived", Duration::from_secs(10), || left() == 1);
     registry.kill();
     registry.restart();
     wait_until(

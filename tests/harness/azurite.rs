@@ -14,7 +14,7 @@ use crate::process::Process;
 use crate::proxy::certificate;
 use crate::registry::target_profile;
 use crate::run::Run;
-use crate::wait::wait_until;
+use crate::wait::wait_for_work;
 
 /// The storage account of each server.
 pub const ACCOUNT: &str = "images";
@@ -78,7 +78,7 @@ impl Azurite {
                 process
             },
         };
-        wait_until("Azurite has a container", START, || {
+        wait_for_work("Azurite has a container", START, || {
             // The certificate is self-signed.
             let curl = Run::new("curl").args(["--silent", "--insecure", "--fail", "--disable"]);
             let url = azurite.signed("", "restype=container&");

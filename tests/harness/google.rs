@@ -15,7 +15,7 @@ use crate::ports::free_port;
 use crate::process::Process;
 use crate::registry::target_profile;
 use crate::run::Run;
-use crate::wait::wait_until;
+use crate::wait::wait_for_work;
 use gate::Gate;
 
 /// The bucket of each server.
@@ -52,7 +52,7 @@ impl Google {
             home,
             gate,
         };
-        wait_until("the emulator has a bucket", START, || {
+        wait_for_work("the emulator has a bucket", START, || {
             let url = format!("{}/storage/v1/b?project=tests", google.url());
             let body = json!({ "name": BUCKET }).to_string();
             let made = ureq::post(&url).header("content-type", "application/json");

@@ -86,7 +86,7 @@ pub use run::{Output, Run};
 pub use seaweed::Seaweed;
 pub use systemd::Systemd;
 pub use tokens::{Signer, TokenServer};
-pub use wait::{poll, wait_for, wait_until, wait_until_async};
+pub use wait::{poll, wait_for, wait_for_work, wait_until, wait_until_async};
 
 /// An empty temporary directory, which is removed with its content when it is dropped.
 pub fn scratch() -> tempfile::TempDir {

@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use crate::process::Process;
 use crate::registry::{program, search_path};
 use crate::run::{Output, Run};
-use crate::wait::poll;
+use crate::wait::{poll, poll_work};
 
 /// The time until the engine's socket exists.
 const STARTS_WITHIN: Duration = Duration::from_mins(2);
@@ -149,20 +149,22 @@ impl Machine {
         self.script(script).fails()
     }
 
-    /// Repeats lines of bash until the last one succeeds. A failure shows the output of the last attempt.
+    /// Repeats lines of bash until the last one succeeds, and returns their output. A failure shows the output of the
+    /// last attempt.
     #[track_caller]
-    pub fn until(&self, sentence: &str, script: &str) {
-        let tried = format!("if ( {script}\n ) >&2; then echo yes; fi");
-        let mut said = String::new();
-        let held = poll(HOLDS_WITHIN, || {
-            let output = self.script(&tried).ok();
-            said.clone_from(&output.stderr);
-            (output.text() == "yes").then_some(())
+    pub fn until(&self, sentence: &str, script: &str) -> Output {
+        // As a condition, the lines continue after a failure.
+        let tried = format!("( {script}\n ) || exit 1");
+        let mut last = String::new();
+        let held = poll_work(HOLDS_WITHIN, || {
+            let output = self.script(&tried).output();
+            last = output.said();
+            output.status.success().then_some(output)
         });
-        assert!(
-            held.is_some(),
-            "waited {HOLDS_WITHIN:?} in vain until {sentence}:\n{said}"
-        );
+        let Some(output) = held else {
+            panic!("waited {HOLDS_WITHIN:?} in vain until {sentence}:\n{last}");
+        };
+        output
     }
 
     /// Writes a file.
@@ -186,6 +188,8 @@ impl Machine {
             .args(["bash", "-c"])
             .arg(format!("set -euo pipefail; cd; {script}"))
             .env("HOME", "/root")
+            // The script's deadline applies, not the minute that docker-compose allows for each call.
+            .env("COMPOSE_HTTP_TIMEOUT", "3600")
             .deadline(SCRIPT_WITHIN)
     }
 

@@ -16,7 +16,7 @@ use crate::process::Process;
 use crate::registry::search_path;
 use crate::run::Run;
 use crate::scratch;
-use crate::wait::wait_until;
+use crate::wait::wait_for_work;
 
 const RESOLV_CONF: &str = "resolv.conf";
 
@@ -180,7 +180,7 @@ fn hold() -> Process {
     let mut holder = Process::start(command, &log.path().join("log"));
     let of = |pid: &str| std::fs::read_link(format!("/proc/{pid}/ns/net")).ok();
     let own = of("self");
-    wait_until("the network namespace exists", STARTS_WITHIN, || {
+    wait_for_work("the network namespace exists", STARTS_WITHIN, || {
         let ended = holder.ended();
         assert!(
             ended.is_none(),

@@ -14,7 +14,7 @@ use crate::gateway::unused_address;
 use crate::process::Process;
 use crate::run::Run;
 use crate::tools::curl;
-use crate::wait::wait_until;
+use crate::wait::wait_for_work;
 
 const STARTS_WITHIN: Duration = Duration::from_secs(30);
 
@@ -96,7 +96,7 @@ impl Pebble {
             .env("PEBBLE_WFE_NONCEREJECT", "0")
             .env("PEBBLE_AUTHZREUSE", "0");
         self.process = Some(Process::start(command, &self.home.path().join("log")));
-        wait_until("pebble answers", STARTS_WITHIN, || {
+        wait_for_work("pebble answers", STARTS_WITHIN, || {
             let url = format!("https://{}:{ROOTS_PORT}/roots/0", self.host);
             let asked = Run::new("curl").args(["-q", "-s", "-k", "-f", &url]).ends();
             if asked.status.success() {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::wait::{poll, wait_for};
+use crate::wait::{poll_work, wait_for};
 
 /// The size of the log excerpt that is shown when a test fails.
 const LINES_SHOWN: usize = 40;
@@ -83,7 +83,7 @@ impl Process {
     /// Reads the log until `find` returns a value.
     ///
     /// # Panics
-    /// When the process ends first, or `find` returns nothing within `deadline`.
+    /// When the process ends first, or `find` returns nothing within `deadline`, which is that of [`poll_work`].
     #[track_caller]
     pub fn wait_for_log<T>(
         &mut self,
@@ -91,7 +91,7 @@ impl Process {
         deadline: Duration,
         find: impl Fn(&str) -> Option<T>,
     ) -> T {
-        let found = poll(deadline, || {
+        let found = poll_work(deadline, || {
             // The status is read before the log, so that the last lines of an ended process are included.
             let ended = self.ended();
             match (find(&self.log()), ended) {

@@ -14,7 +14,7 @@ use crate::ports::free_port;
 use crate::process::Process;
 use crate::registry::search_path;
 use crate::run::Run;
-use crate::wait::{poll, wait_until};
+use crate::wait::{poll, wait_for_work};
 
 /// The time that a proxy has to end after SIGTERM, before it is killed.
 const ENDS_WITHIN: Duration = Duration::from_secs(20);
@@ -234,7 +234,7 @@ impl Proxy {
             .env_clear()
             .env("PATH", search_path());
         let process = Process::start(command, &home.path().join("log"));
-        wait_until("the proxy listens", Duration::from_secs(20), || {
+        wait_for_work("the proxy listens", Duration::from_secs(20), || {
             TcpStream::connect(addr).is_ok()
         });
         Self {

@@ -9,7 +9,7 @@ use tempfile::TempDir;
 use crate::ports::free_port;
 use crate::process::Process;
 use crate::run::Run;
-use crate::wait::wait_until;
+use crate::wait::wait_for_work;
 
 const STARTS_WITHIN: Duration = Duration::from_secs(30);
 
@@ -67,7 +67,7 @@ impl Redis {
 
     #[track_caller]
     fn wait_until_ready(&self) {
-        wait_until("Redis responds", STARTS_WITHIN, || {
+        wait_for_work("Redis responds", STARTS_WITHIN, || {
             self.says(&["PING"]) == "PONG"
         });
     }

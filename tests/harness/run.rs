@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use crate::process::not_started;
 use crate::registry::search_path;
-use crate::wait::poll;
+use crate::wait::poll_work;
 
-/// The deadline of a client, which transfers a few megabytes over the loopback interface.
+/// The deadline of a client on an idle machine. It transfers a few megabytes over the loopback interface.
 const DEADLINE: Duration = Duration::from_mins(1);
 
 /// The deadline of programs that transfer whole images.
@@ -143,7 +143,7 @@ impl Run {
                 panic!("{}", not_started(&program, &error))
             });
         let look = || child.try_wait().expect("a child can be waited for");
-        let ended = poll(self.deadline, look);
+        let ended = poll_work(self.deadline, look);
         let status = ended.unwrap_or_else(|| {
             child.kill().expect("a child can be killed");
             child.wait().expect("a child can be reaped")

@@ -12,7 +12,7 @@ use crate::ports::free_ports;
 use crate::process::Process;
 use crate::registry::target_profile;
 use crate::run::Run;
-use crate::wait::wait_until;
+use crate::wait::wait_for_work;
 
 /// The access key and secret of an identity with all permissions.
 pub const ADMIN: (&str, &str) = ("admins-key", "a-secret-of-the-tests");
@@ -66,7 +66,7 @@ impl Seaweed {
 
     #[track_caller]
     fn wait_until_ready(&mut self) {
-        wait_until("SeaweedFS accepts objects", START, || {
+        wait_for_work("SeaweedFS accepts objects", START, || {
             let ended = self.process.ended();
             assert!(ended.is_none(), "SeaweedFS ended: {ended:?}");
             self.can_write()

@@ -9,7 +9,7 @@ use tempfile::TempDir;
 use crate::process::Process;
 use crate::registry::{program, search_path};
 use crate::run::Run;
-use crate::wait::{poll, wait_for, wait_until};
+use crate::wait::{poll, wait_for, wait_for_work};
 
 const STARTS_WITHIN: Duration = Duration::from_mins(1);
 
@@ -50,7 +50,7 @@ impl Systemd {
             first,
             _home: home,
         };
-        wait_until("systemd answered", STARTS_WITHIN, || {
+        wait_for_work("systemd answered", STARTS_WITHIN, || {
             let state = machine.script("systemctl is-system-running").output();
             ["running", "degraded"].contains(&state.text().as_str())
         });

@@ -12,6 +12,9 @@ const LOOK_EVERY: Duration = Duration::from_millis(10);
 /// processors from the awaited work.
 const LONGEST_PAUSE: Duration = Duration::from_millis(250);
 
+/// Bounds [`poll_work`], so that a hang is reported with its logs before the test runner ends the test.
+const MOST_SLOWDOWN: u32 = 4;
+
 fn thread_time() -> Duration {
     Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
 }
@@ -23,6 +26,19 @@ fn thread_time() -> Duration {
 #[track_caller]
 pub fn wait_until(sentence: &str, deadline: Duration, mut condition: impl FnMut() -> bool) {
     wait_for(sentence, deadline, || condition().then_some(()));
+}
+
+/// Like [`wait_until`], with the deadline of [`poll_work`].
+///
+/// # Panics
+/// When the condition does not hold within `deadline`.
+#[track_caller]
+pub fn wait_for_work(sentence: &str, deadline: Duration, mut condition: impl FnMut() -> bool) {
+    let held = poll_work(deadline, || condition().then_some(()));
+    assert!(
+        held.is_some(),
+        "waited {deadline:?} in vain until {sentence}"
+    );
 }
 
 /// Polls until `look` returns a value.
@@ -40,15 +56,52 @@ pub fn wait_for<T>(sentence: &str, deadline: Duration, look: impl FnMut() -> Opt
 }
 
 /// Like [`wait_for`], but returns `None` at the deadline, so that the caller can report the failure.
-pub fn poll<T>(deadline: Duration, mut look: impl FnMut() -> Option<T>) -> Option<T> {
+pub fn poll<T>(deadline: Duration, look: impl FnMut() -> Option<T>) -> Option<T> {
+    poll_slowed(deadline, || 1, look)
+}
+
+/// Like [`poll`], for work that takes as long as its share of the processors dictates: the start of a process, a key
+/// generation, an image build. The deadline is that of an idle machine, and runs slower while threads wait for a
+/// processor. Not for checks of the product's own timeouts.
+pub fn poll_work<T>(deadline: Duration, look: impl FnMut() -> Option<T>) -> Option<T> {
+    poll_slowed(deadline, threads_per_processor, look)
+}
+
+/// The runnable threads of each processor at this moment, apart from the caller; 1 on an idle machine.
+fn threads_per_processor() -> u32 {
+    // `0.10 0.20 0.30 RUNNABLE/ALL LAST_PID`
+    let load = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
+    let runnable = load.split([' ', '/']).nth(3);
+    let runnable = runnable.and_then(|count| count.parse::<usize>().ok());
+    let processors = std::thread::available_parallelism().map_or(1, usize::from);
+    let each = runnable.unwrap_or(0).saturating_sub(1) / processors;
+    u32::try_from(each)
+        .unwrap_or(u32::MAX)
+        .clamp(1, MOST_SLOWDOWN)
+}
+
+fn poll_slowed<T>(
+    deadline: Duration,
+    slowdown: fn() -> u32,
+    mut look: impl FnMut() -> Option<T>,
+) -> Option<T> {
     let begun = Instant::now();
+    let (mut counted, mut counted_until) = (Duration::ZERO, begun);
     loop {
-        let before = thread_time();
+        let (computed, checked_at) = (thread_time(), Instant::now());
         let found = look();
-        if found.is_some() || begun.elapsed() >= deadline {
+        if found.is_some() {
             return found;
         }
-        let pause = (thread_time().saturating_sub(before) * 10).max(begun.elapsed() / 50);
+        let now = Instant::now();
+        counted += (now - counted_until) / slowdown();
+        counted_until = now;
+        if counted >= deadline {
+            return None;
+        }
+        // A check that runs a program or sends a request computes in other processes.
+        let cost = (thread_time().saturating_sub(computed) * 10).max((now - checked_at) * 4);
+        let pause = cost.max(begun.elapsed() / 50);
         #[expect(
             clippy::disallowed_methods,
             reason = "cases without a runtime have nothing to stall"
@@ -88,6 +141,13 @@ mod tests {
             (looks == 3).then_some(looks)
         });
         assert_eq!(found, 3);
+    }
+
+    #[test]
+    fn a_deadline_runs_slower_on_a_busy_machine() {
+        let (begun, deadline) = (Instant::now(), Duration::from_millis(20));
+        assert_eq!(poll_slowed(deadline, || 4, || None::<()>), None);
+        assert!(begun.elapsed() >= deadline * 4);
     }
 
     #[test]

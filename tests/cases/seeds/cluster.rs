@@ -1,6 +1,8 @@
 //! The compose file of a whole cluster: images are pushed and pulled while containers are killed.
 
-use roadstead_tests::Machine;
+use std::time::Duration;
+
+use roadstead_tests::{Machine, wait_for};
 
 use super::image::{composed, deployed};
 use super::pushed_and_pulled_back;
@@ -9,6 +11,8 @@ const HERE: &str = "cd ~/cluster";
 
 /// Members, nodes and gateways.
 const HEALTHY: usize = 7;
+
+const ELECTS_WITHIN: Duration = Duration::from_mins(2);
 
 #[test]
 fn a_composed_cluster_survives_killed_containers() {
@@ -67,19 +71,19 @@ fn healthy(machine: &Machine, count: usize) {
 }
 
 fn status_lists_the_cluster(machine: &Machine) {
-    let status = machine.run(&format!(
-        "{HERE}; docker-compose exec -T meta-2 roadstead cluster status --config /etc/roadstead/member.yml"
-    ));
-    let table = status.text();
-    for words in [
+    let status = format!(
+        "{HERE}; table=$(docker-compose exec -T meta-2 roadstead cluster status --config /etc/roadstead/member.yml) && echo \"$table\""
+    );
+    let lists = [
         "leads",
         "meta-1:7000",
         "meta-3:7000",
         "node-1:5000",
         "node-2:5000",
-    ] {
-        assert!(table.contains(words), "{words}: {table}");
-    }
+    ]
+    .map(|words| format!(" && [[ $table = *{words}* ]]"));
+    // On a busy machine an election or a lost lease can come between the health checks and this command.
+    machine.until("the status lists the cluster", &(status + &lists.concat()));
     let secret = machine
         .run("docker inspect cluster_redis_1 cluster_nginx_1")
         .text();
@@ -125,9 +129,10 @@ fn the_leader_is_killed(machine: &Machine) {
         "{HERE}; docker-compose exec -T meta-1 roadstead cluster status --json --config /etc/roadstead/member.yml"
     );
     // On a busy machine members may answer slowly.
-    machine.until("the group has a leader", &status);
-    let leader = machine.run(&status);
-    let leader = leader.json()["group"]["leader"].as_u64().expect("a leader");
+    let leader = wait_for("the group has a leader", ELECTS_WITHIN, || {
+        let status = machine.until("the members answer", &status).json();
+        status["group"]["leader"].as_u64()
+    });
     machine.run(&format!("docker kill cluster_meta-{leader}_1"));
     machine.run("docker tag app hub.local/without");
     pushed_and_pulled_back(machine, "hub.local/without");

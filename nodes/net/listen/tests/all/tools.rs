@@ -1,6 +1,7 @@
 //! External programs.
 
 use std::process::Stdio;
+use std::time::Duration;
 
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
@@ -42,6 +43,10 @@ impl Ended {
 
 /// Runs a program to its end, with this standard input.
 pub(crate) async fn run(program: &str, arguments: &[&str], input: &str) -> Ended {
+    run_within(SOON, program, arguments, input).await
+}
+
+async fn run_within(deadline: Duration, program: &str, arguments: &[&str], input: &str) -> Ended {
     let mut child = Command::new(program)
         .args(arguments)
         .stdin(Stdio::piped())
@@ -54,7 +59,7 @@ pub(crate) async fn run(program: &str, arguments: &[&str], input: &str) -> Ended
     // The program may have ended without reading.
     let _best_effort = stdin.write_all(input.as_bytes()).await;
     drop(stdin);
-    let ended = timeout(SOON, child.wait_with_output());
+    let ended = timeout(deadline, child.wait_with_output());
     let ended = ended.await.expect("the program ends").unwrap();
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     Ended {
@@ -63,8 +68,12 @@ pub(crate) async fn run(program: &str, arguments: &[&str], input: &str) -> Ended
     }
 }
 
+/// Creates keys and certificates. The search for the primes of an RSA key takes a random time: up to ten seconds of a
+/// processor for 4096 bits, and many times that on a busy machine.
 pub(crate) async fn openssl(arguments: &[&str]) {
-    run("openssl", arguments, "").await.succeeded();
+    run_within(Duration::from_mins(3), "openssl", arguments, "")
+        .await
+        .succeeded();
 }
 
 /// curl without its configuration file.
