@@ -20,7 +20,10 @@ mod store;
 mod upgrades;
 mod upload;
 
+use std::time::Duration;
+
 use roadstead_oci::{Algorithm, Digest};
+use tokio::time::Instant;
 
 fn digest(bytes: &[u8]) -> Digest {
     Digest::of(Algorithm::Sha256, bytes)
@@ -42,4 +45,14 @@ fn number(name: &str) -> Option<u64> {
 /// The factor by which `ROADSTEAD_SOAK` lengthens a case.
 pub(crate) fn soak() -> u64 {
     number("ROADSTEAD_SOAK").unwrap_or(1).max(1)
+}
+
+/// Pauses a client for as long as its last round took. These cases last as long as leases and collections do, so clients
+/// that never pause only take the processors from other cases. A soak has no pauses.
+pub(crate) fn rest_after(round_began: Instant) {
+    /// A round that a fault has held up is no reason to pause for long.
+    const LONGEST: Duration = Duration::from_millis(500);
+    if soak() == 1 {
+        session::pause(round_began.elapsed().min(LONGEST));
+    }
 }

@@ -13,14 +13,19 @@ use std::time::Duration;
 use roadstead_oci::{Algorithm, Digest, Hasher};
 use roadstead_tests::{Options, Registry, image::noise, wait_for_work, wait_until};
 
+use crate::failures::soak;
 use crate::uploads::path_of;
 
-const GIB: u64 = 1 << 30;
 const TRANSFERS: u64 = 10;
 /// The maximum memory of a process.
 const RESIDENT: u64 = 128 << 20;
 
-/// A gibibyte of data in blocks of one MiB; no two blocks or transfers are the same.
+/// The size of each transfer: twice the memory that the process may take for all ten, or a GiB with `ROADSTEAD_SOAK=2`.
+fn size() -> u64 {
+    if soak() > 1 { 1 << 30 } else { 2 * RESIDENT }
+}
+
+/// The data of a transfer, in blocks of one MiB; no two blocks or transfers are the same.
 struct Content {
     block: Vec<u8>,
     seed: u64,
@@ -35,7 +40,7 @@ impl Content {
     }
 
     fn for_each(&mut self, mut take: impl FnMut(&[u8])) {
-        for n in 0..GIB >> 20 {
+        for n in 0..size() >> 20 {
             self.block[..8].copy_from_slice(&(self.seed << 32 | n).to_be_bytes());
             take(&self.block);
         }
@@ -98,7 +103,8 @@ fn in_parallel(work: impl Fn(u64) + Sync) {
 }
 
 #[test]
-fn ten_concurrent_transfers_of_one_gibibyte_take_little_memory() {
+fn ten_concurrent_large_transfers_take_little_memory() {
+    let size = size();
     let registry = Registry::roadstead(Options::default());
     let addr = registry.addr();
     let digests: Vec<Digest> = (0..TRANSFERS).map(|n| Content::new(n).digest()).collect();
@@ -109,7 +115,7 @@ fn ten_concurrent_transfers_of_one_gibibyte_take_little_memory() {
         let mut stream = request(
             addr,
             &format!(
-                "PUT {path}&digest={digest} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: {GIB}\r\n\r\n"
+                "PUT {path}&digest={digest} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: {size}\r\n\r\n"
             ),
         );
         Content::new(n).for_each(|block| stream.write_all(block).expect("the body is taken"));
@@ -123,7 +129,7 @@ fn ten_concurrent_transfers_of_one_gibibyte_take_little_memory() {
             "GET /v2/load/{n}/blobs/{digest} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
         );
         let (status, length) = answered(request(addr, &get));
-        assert_eq!((status.as_str(), length), ("HTTP/1.1 200 OK", GIB));
+        assert_eq!((status.as_str(), length), ("HTTP/1.1 200 OK", size));
     });
     let pulled = peak(registry.pid());
     assert!(pulled < RESIDENT, "pulling took {} MiB", pulled >> 20);

@@ -10,6 +10,7 @@ use roadstead_tests::{Answer, Client, Content, Document, Family, Image};
 use tokio::time::Instant;
 
 use crate::failures::dice::Dice;
+use crate::failures::rest_after;
 
 /// Images whose layers and configurations all clients push.
 const IMAGES: u64 = 5;
@@ -181,6 +182,7 @@ impl Writer {
     fn work(&mut self) {
         while !self.shared.stop.load(Ordering::Relaxed) {
             self.round += 1;
+            let began = Instant::now();
             let content = self.content();
             let mut tag = format!("t{}", self.round);
             if !self.push(&tag, &content) {
@@ -200,6 +202,7 @@ impl Writer {
                 1 => self.delete(&content.root().digest.to_string()),
                 _ => self.delete(&tag),
             }
+            rest_after(began);
         }
     }
 

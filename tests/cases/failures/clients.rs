@@ -155,6 +155,7 @@ impl Worker {
         let mut round = 0;
         while !self.record.is_stopped() {
             round += 1;
+            let began = Instant::now();
             match (self.dice.below(6), images.len()) {
                 (0..=1, _) | (_, 0) => {
                     let seed = self.number << 32 | round;
@@ -182,6 +183,7 @@ impl Worker {
                 }
             }
             self.record.done(Kind::Push);
+            super::rest_after(began);
         }
     }
 
