@@ -1,5 +1,7 @@
+# shellcheck shell=bash
 # Sourced by `deb` and `tar` in the repository's root.
 
+# shellcheck disable=SC2034 # The scripts that source this file use it.
 packages="$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}/packages")"
 
 fail() {
