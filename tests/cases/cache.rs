@@ -52,7 +52,7 @@ fn assert_can_be_deleted(repository: &Repository, bytes: &[u8]) {
 }
 
 /// A log line may appear shortly after its event.
-fn says(registry: &Registry, words: &str) {
+fn wait_for_log_line(registry: &Registry, words: &str) {
     wait_until(&format!("the log says {words:?}"), SOON, || {
         registry.log().contains(words)
     });
@@ -68,18 +68,18 @@ fn the_start_log_names_the_cache() {
         "redis not configured",
         "using inmemory blob descriptor cache",
     ] {
-        says(&registry, &format!("msg=\"{sentence}\""));
+        wait_for_log_line(&registry, &format!("msg=\"{sentence}\""));
     }
     assert_can_be_deleted(&registry.repository("cached"), b"a layer");
 
     let redis = Redis::start();
     let registry = Registry::under_test(with_redis(&redis));
-    says(&registry, "msg=\"using redis blob descriptor cache\"");
+    wait_for_log_line(&registry, "msg=\"using redis blob descriptor cache\"");
     let log = registry.log();
     assert!(!log.contains("redis not configured"), "{log}");
 
     let registry = Registry::under_test(Options::default());
-    says(&registry, "msg=\"redis not configured\"");
+    wait_for_log_line(&registry, "msg=\"redis not configured\"");
     assert!(!registry.log().contains("blob descriptor cache"));
 }
 
@@ -163,6 +163,6 @@ fn cache_hits_and_misses_are_counted() {
             "roadstead_cache_redis_up 1",
         ]
         .iter()
-        .all(|line| text.lines().any(|said| said == *line))
+        .all(|line| text.lines().any(|output| output == *line))
     });
 }

@@ -244,13 +244,16 @@ fn collected_while_no_server_runs(store: &dyn ObjectStore) {
     };
     // The command asks the running registry, which keeps recent content.
     let asked = collect(&registry).env("REGISTRY_METADATA_DIR", "elsewhere");
-    let said = asked.ok().text();
-    assert!(said.contains("0 blobs and 0 manifests eligible"), "{said}");
+    let output = asked.ok().text();
+    assert!(
+        output.contains("0 blobs and 0 manifests eligible"),
+        "{output}"
+    );
     registry.stop();
-    let said = collect(&registry).ok().text();
+    let output = collect(&registry).ok().text();
     let config = deleted.config().digest.to_string();
     let expected = format!("blob eligible for deletion: {config}");
-    assert!(said.contains(&expected), "{said}");
+    assert!(output.contains(&expected), "{output}");
     let has_data = |digest: &str| {
         let hex = digest.split_once(':').expect("a digest").1;
         let (shard, _) = hex.split_at(2);

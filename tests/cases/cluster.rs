@@ -67,12 +67,12 @@ fn a_killed_node_is_removed_after_its_lease() {
 fn a_node_with_a_different_configuration_is_refused() {
     let cluster = Cluster::start(1);
     let other = cluster.node_with("http:\n  secret: another\n  addr: 127.0.0.1:0\n", None);
-    let said = cluster.refused(&other);
-    assert!(said.contains("http.secret must be the same"), "{said}");
+    let output = cluster.refused(&other);
+    assert!(output.contains("http.secret must be the same"), "{output}");
     let elsewhere = roadstead_tests::scratch();
     let other = cluster.node_with("http:\n  addr: 127.0.0.1:0\n", Some(elsewhere.path()));
-    let said = cluster.refused(&other);
-    assert!(said.contains("storage"), "{said}");
+    let output = cluster.refused(&other);
+    assert!(output.contains("storage"), "{output}");
 }
 
 /// This includes cached descriptors, which another node may have deleted.
@@ -136,7 +136,7 @@ fn pulls_work_without_the_metadata_service() {
     let refused = refused.expect_status(503);
     assert!(refused.header("retry-after").is_some());
     wait_until("the lease has run out", DEADLINE, || {
-        cluster.node(0).said("refuses pushes")
+        cluster.node(0).has_logged("refuses pushes")
     });
     let refused = open().expect_status(503);
     assert!(refused.header("retry-after").is_some());
@@ -181,7 +181,7 @@ fn the_secret_can_be_replaced_during_uploads() {
         }
         [0, 1]
             .iter()
-            .all(|n| cluster.node(*n).said("signing secret replaced"))
+            .all(|n| cluster.node(*n).has_logged("signing secret replaced"))
     });
     first
         .close_upload(&at, &bytes[9..], &digest)
@@ -193,9 +193,9 @@ fn the_secret_can_be_replaced_during_uploads() {
 #[test]
 fn a_secret_outside_the_cluster_state_is_not_replaced() {
     let cluster = Cluster::start(0);
-    let said = cluster.command(&["rotate-secret"]).fails();
-    let said = said.said();
-    assert!(said.contains("keeps no secret"), "{said}");
+    let output = cluster.command(&["rotate-secret"]).fails();
+    let output = output.printed();
+    assert!(output.contains("keeps no secret"), "{output}");
 }
 
 /// A different Redis only costs performance: the log names the setting.
@@ -206,7 +206,7 @@ fn a_node_with_another_redis_gets_a_warning() {
     for redis in [&one, &one, &other] {
         cluster.add_with_redis(&redis.addr());
     }
-    let reported = |n: usize| cluster.node(n).said("differs from the other nodes");
+    let reported = |n: usize| cluster.node(n).has_logged("differs from the other nodes");
     assert_eq!([0, 1, 2].map(reported), [false, false, true]);
     let bytes = b"pushed at one, pulled at all";
     let digest = Digest::of(Algorithm::Sha256, bytes);

@@ -3,10 +3,10 @@
 //!
 //! `ROADSTEAD_SOAK=N` makes the load N times as long.
 
-mod asked;
 mod bucket;
 mod damaged;
 mod notifications;
+mod requested;
 mod soak;
 mod writers;
 
@@ -139,7 +139,7 @@ fn overs(log: &str) -> usize {
 }
 
 /// After the deletion of all tags, a collection leaves an empty store.
-fn check_and_empty(clients: &[Client], kept: &[(String, String, Content)], place: BlobStore<'_>) {
+fn check_and_empty(clients: &[Client], kept: &[(String, String, Content)], store: BlobStore<'_>) {
     for client in clients {
         for (name, tag, content) in kept {
             client.repository(name).assert_serves(tag, content);
@@ -155,7 +155,7 @@ fn check_and_empty(clients: &[Client], kept: &[(String, String, Content)], place
     let mut left = Vec::new();
     poll(DEADLINE, || {
         pause(LIST_EVERY);
-        left = place.files();
+        left = store.files();
         left.is_empty().then_some(())
     });
     assert!(left.is_empty(), "unreferenced files are left: {left:#?}");
@@ -168,20 +168,20 @@ fn check_and_empty(clients: &[Client], kept: &[(String, String, Content)], place
 #[test]
 fn a_registry_collects_during_pushes() {
     let registry = Registry::roadstead(Options::default().yaml(GC));
-    let place = BlobStore::Directory(registry.root());
-    collects(&registry, WINDOW, 3 * times(), place);
+    let store = BlobStore::Directory(registry.root());
+    collects(&registry, WINDOW, 3 * times(), store);
 }
 
 /// Waits for this many runs, and then for an empty store.
-fn collects(registry: &Registry, window: Duration, runs: usize, place: BlobStore<'_>) {
+fn collects(registry: &Registry, window: Duration, runs: usize, store: BlobStore<'_>) {
     let writers = Writers::start(&[registry.url()], WRITERS, window, 81);
     wait_until("the registry has collected several times", soaked(), || {
-        overs(&registry.log()) >= runs || !writers.shared.is_well()
+        overs(&registry.log()) >= runs || !writers.shared.has_no_violation()
     });
     let pushed = writers.shared.counts().pushed.load(Ordering::Relaxed);
     let kept = writers.stop();
     assert!(pushed > 0 && !kept.is_empty());
-    check_and_empty(&[registry.client()], &kept, place);
+    check_and_empty(&[registry.client()], &kept, store);
 }
 
 fn times() -> usize {
@@ -245,7 +245,7 @@ fn clients(cluster: &Cluster) -> Vec<Client> {
 /// Each node once; a node stays paused until the others have finished this many runs.
 fn fail(cluster: &mut Cluster, keys: &str, shared: &Shared, asleep_for: usize) {
     wait_until("a node collects", DEADLINE, || {
-        condemned(cluster) > 0 || !shared.is_well()
+        condemned(cluster) > 0 || !shared.has_no_violation()
     });
     let asleep = (coordinator(cluster) + 1) % 3;
     cluster.signal(asleep, Signal::STOP);
@@ -253,19 +253,19 @@ fn fail(cluster: &mut Cluster, keys: &str, shared: &Shared, asleep_for: usize) {
     wait_until(
         "the other nodes have collected without the paused one",
         DEADLINE,
-        || runs(cluster) >= before + asleep_for || !shared.is_well(),
+        || runs(cluster) >= before + asleep_for || !shared.has_no_violation(),
     );
     cluster.signal(asleep, Signal::CONT);
     let leads = coordinator(cluster);
     let removals = |cluster: &Cluster| cluster.node(leads).log().matches(REMOVING).count();
     let before = removals(cluster);
     wait_until("the coordinator removes", DEADLINE, || {
-        removals(cluster) > before || !shared.is_well()
+        removals(cluster) > before || !shared.has_no_violation()
     });
     cluster.kill(leads);
     let before = runs(cluster);
     wait_until("another node continues", DEADLINE, || {
-        runs(cluster) > before || !shared.is_well()
+        runs(cluster) > before || !shared.has_no_violation()
     });
     cluster.restart_with(leads, keys);
     shared.serve_at(&urls(cluster));

@@ -11,7 +11,7 @@ use rustix::process::Signal;
 use tokio::time::Instant;
 
 /// The longest wait of any case.
-const PATIENCE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 const GET: &[u8] = b"GET /v2/ HTTP/1.1\r\nHost: x\r\n\r\n";
 
@@ -38,7 +38,7 @@ fn drains_before_it_closes(addr: SocketAddr, process: &mut Process) {
     let mut kept = TcpStream::connect(addr).expect("a connection");
     assert!(!ask(&mut kept).contains("Connection: close"));
     process.signal(Signal::TERM);
-    wait_until("the health check reports the stop", PATIENCE, || {
+    wait_until("the health check reports the stop", TIMEOUT, || {
         client.get("/readyz").status == 503
     });
     let reported = client.get("/readyz").expect_status(503);
@@ -49,7 +49,7 @@ fn drains_before_it_closes(addr: SocketAddr, process: &mut Process) {
     assert_eq!(kept.read(&mut [0]).expect("closed"), 0);
     // A second signal ends the process at once.
     let again = Instant::now();
-    wait_until("the process ended at once", PATIENCE, || {
+    wait_until("the process ended at once", TIMEOUT, || {
         process.signal(Signal::TERM);
         process.ended().is_some()
     });

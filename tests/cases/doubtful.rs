@@ -19,8 +19,8 @@ fn roadstead(arguments: &[&str], config: &Path) -> Run {
 
 #[track_caller]
 fn assert_refused(run: Run, words: &str) {
-    let said = run.fails().said();
-    assert!(said.contains(words), "{words}: {said}");
+    let output = run.fails().printed();
+    assert!(output.contains(words), "{words}: {output}");
 }
 
 /// A copy of a file with another text in one place.
@@ -190,7 +190,7 @@ fn a_node_with_doubtful_settings_cancels_the_open_collection() {
     });
     cluster.restart_with(0, &keys.replace("window", "windw"));
     wait_until("it is cancelled", DEADLINE, || {
-        cluster.node(0).said("garbage collection: cancelled")
+        cluster.node(0).has_logged("garbage collection: cancelled")
     });
     cluster
         .node(0)

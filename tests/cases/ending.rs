@@ -10,7 +10,7 @@ use roadstead_tests::{Client, Options, Registry, scratch, wait_for};
 use rustix::process::{Pid, Signal, kill_process};
 
 /// The longest wait of any case.
-const PATIENCE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A process that is killed when it is dropped.
 struct Server(Child);
@@ -63,7 +63,7 @@ fn an_unread_output_blocks_neither_requests_nor_the_shutdown() {
     kill_process(Pid::from_child(&server.0), Signal::TERM).expect("the process runs");
     let ended = wait_for(
         "the process ended despite full output pipes",
-        PATIENCE,
+        TIMEOUT,
         || server.0.try_wait().expect("a child"),
     );
     assert_eq!(ended.code(), Some(0));
@@ -81,7 +81,7 @@ fn a_hangup_signal_ends_no_process() {
     registry.process().signal(Signal::HUP);
     registry
         .process()
-        .wait_for_log("the log mentions the signal", PATIENCE, |log| {
+        .wait_for_log("the log mentions the signal", TIMEOUT, |log| {
             log.contains("SIGHUP").then_some(())
         });
     registry.client().get("/v2/").expect_status(200);
@@ -93,20 +93,20 @@ fn a_hangup_signal_ends_no_process() {
 fn a_drain_does_not_wait_for_idle_clients() {
     let options = Options::default().env("REGISTRY_HTTP_DRAINTIMEOUT", "1h");
     let mut registry = Registry::roadstead(options);
-    let said = |bytes: &[u8]| {
+    let connect_and_send = |bytes: &[u8]| {
         let mut stream = TcpStream::connect(registry.addr()).expect("a connection");
         stream.write_all(bytes).expect("the bytes are sent");
         stream
     };
-    let _half_a_head = said(b"GET /v2/ HTTP/1.1\r\nHost: x\r\n");
-    let _silent = said(b"");
+    let _half_a_head = connect_and_send(b"GET /v2/ HTTP/1.1\r\nHost: x\r\n");
+    let _silent = connect_and_send(b"");
     // The HTTP/2 preface, and an empty SETTINGS frame.
-    let mut http2 = said(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0");
+    let mut http2 = connect_and_send(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0");
     let mut settings = [0; 9];
     http2
         .read_exact(&mut settings)
         .expect("the server's SETTINGS frame");
-    let mut kept = said(b"GET /v2/ HTTP/1.1\r\nHost: x\r\n\r\n");
+    let mut kept = connect_and_send(b"GET /v2/ HTTP/1.1\r\nHost: x\r\n\r\n");
     let mut status = [0; 15];
     kept.read_exact(&mut status).expect("an answer");
     assert_eq!(&status, b"HTTP/1.1 200 OK");

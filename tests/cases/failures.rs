@@ -3,10 +3,8 @@
 //!
 //! `ROADSTEAD_SOAK=N` makes the long cases N times as long. `ROADSTEAD_SEED=N` repeats a failed upload seed.
 
-mod asking;
 mod clients;
 mod cost;
-pub(crate) mod dice;
 mod drill;
 mod fleet;
 mod gateways;
@@ -14,6 +12,8 @@ mod history;
 mod machine;
 mod members;
 mod nodes;
+mod record;
+pub(crate) mod rng;
 pub(crate) mod session;
 mod sessions;
 mod store;
@@ -30,7 +30,7 @@ fn digest(bytes: &[u8]) -> Digest {
 }
 
 /// Prints a figure to the test log.
-pub(crate) fn say(words: &str) {
+pub(crate) fn report(words: &str) {
     #[expect(clippy::print_stderr, reason = "a figure for the test log")]
     {
         eprintln!("{words}");

@@ -58,10 +58,10 @@ fn both_programs_verify_each_others_hashes() {
     htpasswd(dir, &["-BbC", "4", "file", "carol", "three"]).ok();
     for (user, password) in [("alice", "one"), ("bob", "two"), ("carol", "three")] {
         for tool in [htpasswd, apaches] {
-            let said = tool(dir, &["-vb", "file", user, password]).ok().stderr;
-            assert_eq!(said, format!("Password for user {user} correct.\n"));
+            let output = tool(dir, &["-vb", "file", user, password]).ok().stderr;
+            assert_eq!(output, format!("Password for user {user} correct.\n"));
             let refused = tool(dir, &["-vb", "file", user, "wrong"]).fails();
-            assert_eq!(refused.status.code(), Some(3), "{}", refused.said());
+            assert_eq!(refused.status.code(), Some(3), "{}", refused.printed());
         }
     }
     let line = htpasswd(dir, &["-nbB", "dora", "four"]).ok().text();
@@ -119,10 +119,10 @@ fn passwords_are_typed_twice_and_not_echoed() {
             .args(["-c", TYPIST, typed, &program]);
         typist.args(args)
     };
-    let said = type_into("secret,secret", &["-c", "file", "alice"])
+    let output = type_into("secret,secret", &["-c", "file", "alice"])
         .ok()
         .text();
-    let lines: Vec<&str> = said.lines().map(str::trim_end).collect();
+    let lines: Vec<&str> = output.lines().map(str::trim_end).collect();
     let expected = [
         "New password:",
         "Re-type new password:",

@@ -36,7 +36,7 @@ mod retention;
 mod s3;
 mod samples;
 mod secrets;
-mod seeds;
+mod setups;
 mod start;
 mod tls;
 mod units;

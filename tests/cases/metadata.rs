@@ -3,5 +3,5 @@
 mod deaths;
 pub(crate) mod group;
 mod members;
+mod outsiders;
 mod sleep;
-mod strangers;

@@ -40,7 +40,7 @@ fn steps(output: &Output) -> Vec<&str> {
 fn the_program_is_built_with_the_profile_of_a_benchmark() {
     let home = scratch();
     let output = optimize(home.path(), "99.1.8", r#"echo "step: benchmark $2""#);
-    assert!(output.status.success(), "{}", output.said());
+    assert!(output.status.success(), "{}", output.printed());
     let home = home.path().canonicalize().expect("a directory");
     let work = format!("{}/my target/pgo", home.display());
     let program = format!("{work}/host/dist/roadstead");
@@ -59,16 +59,16 @@ fn the_program_is_built_with_the_profile_of_a_benchmark() {
 fn another_version_of_llvm_is_refused_before_the_first_build() {
     let output = optimize(scratch().path(), "19.1.7", "true");
     assert!(!output.status.success());
-    assert!(steps(&output).is_empty(), "{}", output.said());
+    assert!(steps(&output).is_empty(), "{}", output.printed());
     let remedy = "llvm-profdata 99 is not installed: rustup component add llvm-tools";
-    assert!(output.stderr.contains(remedy), "{}", output.said());
+    assert!(output.stderr.contains(remedy), "{}", output.printed());
 }
 
 #[test]
 fn a_failed_benchmark_gives_no_program() {
     let output = optimize(scratch().path(), "99.1.8", "exit 1");
     assert!(!output.status.success());
-    assert_eq!(steps(&output).len(), 2, "{}", output.said());
+    assert_eq!(steps(&output).len(), 2, "{}", output.printed());
     assert_eq!(output.text(), "");
 }
 
@@ -80,6 +80,6 @@ fn no_image_is_built_of_another_program_when_the_path_is_empty() {
         .args(["--program", "", "roadstead:latest"])
         .env("PATH", format!("{}:/usr/bin:/bin", home.path().display()))
         .fails();
-    let said = output.said();
-    assert_eq!(said.trim(), "deploy/image/build: --program needs a path");
+    let message = output.printed();
+    assert_eq!(message.trim(), "deploy/image/build: --program needs a path");
 }

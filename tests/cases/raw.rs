@@ -17,7 +17,7 @@ pub(crate) struct Raw(TcpStream);
 
 /// One response as received: its status, head and body.
 #[derive(Debug)]
-pub(crate) struct Heard {
+pub(crate) struct RawResponse {
     pub(crate) status: u16,
     pub(crate) head: String,
     pub(crate) body: Vec<u8>,
@@ -43,7 +43,7 @@ impl Raw {
     }
 
     /// Sends bytes. A closed connection is a valid response of the peer, so write errors are ignored.
-    pub(crate) fn say(mut self, bytes: &[u8]) -> Self {
+    pub(crate) fn send(mut self, bytes: &[u8]) -> Self {
         let _taken_or_not = self.0.write_all(bytes);
         self
     }
@@ -56,20 +56,20 @@ impl Raw {
 
     /// Reads until the peer closes the connection.
     #[track_caller]
-    pub(crate) fn hear(mut self) -> Vec<u8> {
-        let mut heard = Vec::new();
-        match self.0.read_to_end(&mut heard) {
+    pub(crate) fn receive(mut self) -> Vec<u8> {
+        let mut response = Vec::new();
+        match self.0.read_to_end(&mut response) {
             Ok(_) => {}
             Err(error) if error.kind() == ErrorKind::ConnectionReset => {}
             Err(error) => panic!("the registry neither answers nor closes: {error}"),
         }
-        heard
+        response
     }
 
     /// All responses until the peer closes. The requests must not be `HEAD`s.
     #[track_caller]
-    pub(crate) fn answers(self) -> Vec<Heard> {
-        let bytes = self.hear();
+    pub(crate) fn answers(self) -> Vec<RawResponse> {
+        let bytes = self.receive();
         let mut rest = bytes.as_slice();
         let mut all = Vec::new();
         while !rest.is_empty() {
@@ -82,7 +82,7 @@ impl Raw {
 
     /// The single response before the peer closes.
     #[track_caller]
-    pub(crate) fn answer(self) -> Heard {
+    pub(crate) fn answer(self) -> RawResponse {
         let mut all = self.answers();
         assert_eq!(all.len(), 1, "{all:?}");
         all.remove(0)
@@ -91,7 +91,7 @@ impl Raw {
 
 /// Removes one response from the front.
 #[track_caller]
-fn first_answer(bytes: &[u8]) -> (Heard, &[u8]) {
+fn first_answer(bytes: &[u8]) -> (RawResponse, &[u8]) {
     let shown = || String::from_utf8_lossy(bytes).into_owned();
     let end = bytes
         .windows(4)
@@ -114,16 +114,16 @@ fn first_answer(bytes: &[u8]) -> (Heard, &[u8]) {
     assert!(rest.len() >= length, "a cut answer: {}", shown());
     let (body, rest) = rest.split_at(length);
     let body = body.to_vec();
-    (Heard { status, head, body }, rest)
+    (RawResponse { status, head, body }, rest)
 }
 
 /// Sends one request and returns its response; the peer must then close the connection.
 #[track_caller]
-pub(crate) fn ask(registry: &Registry, method: &str, target: &str, headers: &str) -> Heard {
+pub(crate) fn ask(registry: &Registry, method: &str, target: &str, headers: &str) -> RawResponse {
     let request = format!(
         "{method} {target} HTTP/1.1\r\nHost: registry\r\nConnection: close\r\n{headers}\r\n"
     );
-    Raw::to(registry).say(request.as_bytes()).answer()
+    Raw::to(registry).send(request.as_bytes()).answer()
 }
 
 /// The parts of a `multipart/byteranges` response: headers and bytes of each.

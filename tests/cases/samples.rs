@@ -58,8 +58,8 @@ fn configurations_in_the_documentation_are_valid() {
         let blocks = blocks.filter_map(|block| block.split("```").next());
         for yaml in blocks.filter(|block| block.starts_with("version:")) {
             std::fs::write(&file, yaml).expect("a configuration");
-            let said = registry::command().arg("check").arg(&file).ok().said();
-            assert!(!said.contains("warning"), "{}: {said}", page.display());
+            let output = registry::command().arg("check").arg(&file).ok().printed();
+            assert!(!output.contains("warning"), "{}: {output}", page.display());
             checked.push(page.clone());
         }
     }
@@ -74,9 +74,9 @@ fn warnings_are_reported_together_with_mistakes() {
     std::fs::write(&file, yaml).expect("a configuration");
     for command in ["check", "serve"] {
         let refused = registry::command().arg(command).arg(&file).fails();
-        let said = refused.said();
-        assert!(said.contains("tags.maxtags (line 5)"), "{said}");
-        assert!(said.contains("did you mean addr?"), "{said}");
+        let output = refused.printed();
+        assert!(output.contains("tags.maxtags (line 5)"), "{output}");
+        assert!(output.contains("did you mean addr?"), "{output}");
     }
 }
 
@@ -89,7 +89,11 @@ fn a_misspelt_variable_is_reported_with_the_right_spelling() {
         .env("REGISTRY_AUTH_HTPASSWD_PATH", "/auth/htpasswd")
         .fails();
     let expected = "did you mean REGISTRY_AUTH_HTPASSWD_REALM?";
-    assert!(refused.said().contains(expected), "{}", refused.said());
+    assert!(
+        refused.printed().contains(expected),
+        "{}",
+        refused.printed()
+    );
 }
 
 #[test]
@@ -101,7 +105,11 @@ fn a_registry_needs_a_storage() {
     std::fs::write(&file, yaml).expect("a configuration");
     registry::command().arg("check").arg(&file).ok();
     for command in ["serve", "registry", "garbage-collect"] {
-        let refused = registry::command().arg(command).arg(&file).fails().said();
+        let refused = registry::command()
+            .arg(command)
+            .arg(&file)
+            .fails()
+            .printed();
         assert!(refused.contains("storage is missing"), "{refused}");
     }
     let alone = registry::command()
@@ -111,6 +119,6 @@ fn a_registry_needs_a_storage() {
     assert!(
         reported.text().contains("NO MEMBER ANSWERS"),
         "{}",
-        reported.said()
+        reported.printed()
     );
 }

@@ -20,10 +20,10 @@ const PIECE: usize = 6;
 /// Checks that the output of a program contains no part of the marker: as text, hexadecimal digits or a list of
 /// numbers, neither of the marker nor of its decoded bytes.
 #[track_caller]
-fn assert_hidden(case: &str, said: &str) {
+fn assert_hidden(case: &str, output: &str) {
     let decoded = STANDARD.decode(MARKER).expect("base64");
-    let lower = said.to_lowercase();
-    let numbers = format!(" {} ", said.replace([',', '[', ']', '\n'], " "));
+    let lower = output.to_lowercase();
+    let numbers = format!(" {} ", output.replace([',', '[', ']', '\n'], " "));
     let numbers = numbers.split_whitespace().collect::<Vec<_>>().join(" ");
     for bytes in [MARKER.as_bytes(), &decoded] {
         for piece in bytes.windows(PIECE) {
@@ -32,10 +32,10 @@ fn assert_hidden(case: &str, said: &str) {
             let hexadecimal = each(|byte| format!("{byte:02x}")).concat();
             let list = each(u8::to_string).join(" ");
             let leaks =
-                said.contains(&*text) || lower.contains(&hexadecimal) || numbers.contains(&list);
+                output.contains(&*text) || lower.contains(&hexadecimal) || numbers.contains(&list);
             assert!(
                 !leaks,
-                "{case}: the output contains a part of the secret:\n{said}"
+                "{case}: the output contains a part of the secret:\n{output}"
             );
         }
     }
@@ -43,22 +43,22 @@ fn assert_hidden(case: &str, said: &str) {
 
 /// Sets a key of the format's table; `endpoints[].headers.*[]` becomes a list with a map with a list.
 fn put(root: &mut Value, key: &str, value: Value) {
-    let mut place = root;
+    let mut section = root;
     for segment in key.split('.') {
         let name = segment.trim_end_matches("[]");
         let name = if name.starts_with('*') { "x" } else { name };
-        if !place.is_object() {
-            *place = json!({});
+        if !section.is_object() {
+            *section = json!({});
         }
-        place = &mut place[name];
+        section = &mut section[name];
         for _list in 0..(segment.len() - segment.trim_end_matches("[]").len()) / "[]".len() {
-            if !place.is_array() {
-                *place = json!([{}]);
+            if !section.is_array() {
+                *section = json!([{}]);
             }
-            place = &mut place[0];
+            section = &mut section[0];
         }
     }
-    *place = value;
+    *section = value;
 }
 
 #[test]

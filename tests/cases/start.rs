@@ -77,14 +77,16 @@ fn a_second_registry_on_one_root_is_refused() {
         .env("REGISTRY_HTTP_ADDR", "localhost:0")
         .fails();
     assert!(
-        second.said().contains("storage.filesystem.rootdirectory"),
+        second
+            .printed()
+            .contains("storage.filesystem.rootdirectory"),
         "{}",
-        second.said()
+        second.printed()
     );
     assert!(
-        second.said().contains("in use by another roadstead"),
+        second.printed().contains("in use by another roadstead"),
         "{}",
-        second.said()
+        second.printed()
     );
 }
 
@@ -99,10 +101,10 @@ fn a_port_in_use_is_reported_with_its_setting() {
         .fails();
     assert!(
         refused
-            .said()
+            .printed()
             .contains(&format!("http.addr: {addr} is in use")),
         "{}",
-        refused.said()
+        refused.printed()
     );
 }
 
@@ -126,14 +128,14 @@ fn all_mistakes_are_reported_at_once_and_an_unprotected_registry_does_not_start(
     for command in ["check", "serve"] {
         let refused = registry::command().arg(command).arg(&file).fails();
         assert!(
-            refused.said().contains("storage.delete.enabled"),
+            refused.printed().contains("storage.delete.enabled"),
             "{}",
-            refused.said()
+            refused.printed()
         );
         assert!(
-            refused.said().contains("auth.htpasswd"),
+            refused.printed().contains("auth.htpasswd"),
             "{}",
-            refused.said()
+            refused.printed()
         );
     }
 }

@@ -255,10 +255,10 @@ fn an_unusable_certificate_is_reported_with_its_setting() {
         .env("REGISTRY_HTTP_TLS_KEY", &key)
         .dir(dir.path())
         .fails();
-    let said = refused.said();
+    let message = refused.printed();
     assert!(
-        said.contains("http.tls") && said.contains("key.pem"),
-        "{said}"
+        message.contains("http.tls") && message.contains("key.pem"),
+        "{message}"
     );
 }
 

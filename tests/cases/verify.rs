@@ -82,7 +82,7 @@ fn verify(config: &Path, options: &[&str], code: i32) -> Output {
     // A repair in a bucket makes its default `metadata.dir` in the working directory.
     let directory = scratch();
     let output = run.dir(directory.path()).deadline(SOON).output();
-    assert_eq!(output.status.code(), Some(code), "{}", output.said());
+    assert_eq!(output.status.code(), Some(code), "{}", output.printed());
     output
 }
 

@@ -49,17 +49,17 @@ pub struct Answer {
 impl Client {
     /// `base` is a scheme and an authority: `http://127.0.0.1:5000`.
     pub fn new(base: &str) -> Self {
-        Self::with_patience(base, DEADLINE)
+        Self::with_timeout(base, DEADLINE)
     }
 
     /// A client that considers a connection broken after this time without a complete response.
-    pub fn with_patience(base: &str, patience: Duration) -> Self {
-        Self::of(base, patience, |config| config)
+    pub fn with_timeout(base: &str, timeout: Duration) -> Self {
+        Self::of(base, timeout, |config| config)
     }
 
     fn of(
         base: &str,
-        patience: Duration,
+        timeout: Duration,
         how: impl FnOnce(ConfigBuilder<AgentScope>) -> ConfigBuilder<AgentScope>,
     ) -> Self {
         let config = ureq::Agent::config_builder()
@@ -67,7 +67,7 @@ impl Client {
             .max_redirects(0)
             .max_redirects_will_error(false)
             .accept(ureq::config::AutoHeaderValue::None)
-            .timeout_global(Some(patience))
+            .timeout_global(Some(timeout))
             .allow_non_standard_methods(true)
             .proxy(None);
         Self {

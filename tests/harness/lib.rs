@@ -11,11 +11,10 @@
 //! | [`machine`] | [`Machine`]: namespaces with a docker engine that runs containers, for published instructions |
 //! | [`systemd`] | [`Systemd`]: namespaces with systemd as the first process, for the shipped units |
 //! | [`redis`] | [`Redis`]: a Redis server that can be killed, paused and inspected |
-//! | [`seaweed`], [`link`] | an S3 object store; a proxy to it that records requests, and can cause faults |
+//! | [`seaweed`], [`fault_proxy`] | an S3 object store; a proxy to it that records requests, and can cause faults |
 //! | [`azurite`], [`google`] | emulators of Azure Blob Storage and Google Cloud Storage |
 //! | [`object_store`] | [`ObjectStore`]: what these stores have in common, so that a case can run on each |
-//! | [`network`], [`cable`] | hosts with their own addresses; connections between them, and to servers, that can be cut
-//! |
+//! | [`network`], [`tcp_proxy`] | hosts with their own addresses; connections between them, and to servers, that can be cut |
 //! | [`mock_upstream`] | [`MockUpstream`]: a registry to mirror, which counts requests and can limit, fail, hang and send wrong content |
 //! | [`tokens`] | [`TokenServer`], which authenticates users and issues tokens; [`Signer`], which signs any claims |
 //! | [`oidc`] | [`OidcProvider`]: a provider at which browsers log in |
@@ -31,15 +30,14 @@
 
 pub mod azurite;
 pub mod browser;
-pub mod cable;
 pub mod client;
 pub mod containerd;
 pub mod docker;
+pub mod fault_proxy;
 pub mod gateway;
 pub mod google;
 pub mod image;
 pub mod kubernetes_api;
-pub mod link;
 pub mod machine;
 pub mod mail;
 pub mod mock_upstream;
@@ -56,21 +54,21 @@ pub mod registry;
 pub mod run;
 pub mod seaweed;
 pub mod systemd;
+pub mod tcp_proxy;
 pub mod tokens;
 pub mod tools;
 pub mod wait;
 
 pub use azurite::Azurite;
 pub use browser::Browser;
-pub use cable::Cable;
 pub use client::{Answer, Client, Download, Repository};
 pub use containerd::Containerd;
 pub use docker::Docker;
+pub use fault_proxy::{FaultProxy, ProxyFault};
 pub use gateway::Gateway;
 pub use google::Google;
 pub use image::{Content, Document, Family, Image};
 pub use kubernetes_api::KubernetesApi;
-pub use link::{Link, Weather};
 pub use machine::Machine;
 pub use mail::{MailMode, MailServer};
 pub use mock_upstream::{Fault, MockUpstream, UpstreamAuth, UpstreamRequest};
@@ -85,6 +83,7 @@ pub use registry::{Kind, Options, Registry};
 pub use run::{Output, Run};
 pub use seaweed::Seaweed;
 pub use systemd::Systemd;
+pub use tcp_proxy::TcpProxy;
 pub use tokens::{Signer, TokenServer};
 pub use wait::{poll, wait_for, wait_for_work, wait_until, wait_until_async};
 

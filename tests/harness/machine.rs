@@ -158,7 +158,7 @@ impl Machine {
         let mut last = String::new();
         let held = poll_work(HOLDS_WITHIN, || {
             let output = self.script(&tried).output();
-            last = output.said();
+            last = output.printed();
             output.status.success().then_some(output)
         });
         let Some(output) = held else {

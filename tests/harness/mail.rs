@@ -14,7 +14,7 @@ use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use rustls_pki_types::PrivateKeyDer;
 
 /// A silent client is disconnected after this time.
-const PATIENCE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The server's response to mails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -190,7 +190,7 @@ impl Drop for MailServer {
 }
 
 fn serve(mut stream: TcpStream, shared: &Shared, send: &mpsc::Sender<Mail>) -> std::io::Result<()> {
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     let manner = *shared.manner.lock().expect("a lock");
     if manner == MailMode::IsSilent {
         // Until the client disconnects.

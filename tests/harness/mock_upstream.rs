@@ -122,7 +122,7 @@ impl MockUpstream {
         self.shared.lock().pulls_left = Some(left);
     }
 
-    /// All requests meet this fault, until [`mend`](Self::mend).
+    /// All requests meet this fault, until [`heal`](Self::heal).
     pub fn fail(&self, fault: Fault) {
         self.add_fault(None, fault, None);
     }
@@ -143,10 +143,10 @@ impl MockUpstream {
     }
 
     /// Ends all faults, and the requests that hang.
-    pub fn mend(&self) {
+    pub fn heal(&self) {
         let mut state = self.shared.lock();
         state.faults.clear();
-        state.mended += 1;
+        state.healed += 1;
         self.shared.changed.notify_all();
     }
 
@@ -179,7 +179,7 @@ impl MockUpstream {
 impl Drop for MockUpstream {
     fn drop(&mut self) {
         self.release();
-        self.mend();
+        self.heal();
     }
 }
 
@@ -195,8 +195,8 @@ impl Shared {
     }
 
     fn hang(&self) {
-        let mended = self.lock().mended;
-        self.wait_while(|state| state.mended == mended);
+        let healed = self.lock().healed;
+        self.wait_while(|state| state.healed == healed);
     }
 
     fn serve(&self, request: &Request, stream: &mut TcpStream) -> std::io::Result<()> {

@@ -155,7 +155,7 @@ impl NetworkHost {
 
     /// Restores a link that was [cut](Self::cut).
     #[track_caller]
-    pub fn mend(&self, other: &Self) {
+    pub fn heal(&self, other: &Self) {
         self.route("del", other);
         other.route("del", self);
     }
@@ -213,9 +213,9 @@ mod tests {
         let probe = format!("exec 3<>/dev/tcp/{}/7", to.addr());
         let mut command = from.command("timeout");
         command.args(["1", "bash", "-c", &probe]);
-        let said = command.output().expect("bash runs");
+        let printed = command.output().expect("bash runs");
         // The port is closed, and only a reachable host can refuse the connection.
-        String::from_utf8_lossy(&said.stderr).contains("refused")
+        String::from_utf8_lossy(&printed.stderr).contains("refused")
     }
 
     #[test]
@@ -227,13 +227,13 @@ mod tests {
     }
 
     #[test]
-    fn places_reach_each_other_unless_they_are_cut_off() {
+    fn hosts_reach_each_other_unless_they_are_cut_off() {
         let network = Network::start();
         let (one, two) = (network.join(), network.join());
         assert!(reaches(&one, &two) && reaches(&two, &one));
         one.cut(&two);
         assert!(!reaches(&one, &two) && !reaches(&two, &one));
-        one.mend(&two);
+        one.heal(&two);
         assert!(reaches(&one, &two) && reaches(&two, &one));
     }
 }

@@ -141,7 +141,7 @@ impl Process {
 impl Drop for Process {
     fn drop(&mut self) {
         self.kill();
-        let said = self.log();
+        let output = self.log();
         if std::thread::panicking() {
             #[expect(clippy::print_stderr, reason = "shown beside the test that failed")]
             {
@@ -149,14 +149,14 @@ impl Drop for Process {
                     "--- {} ({}) said at last:\n{}--- of a case that failed: {}",
                     self.name,
                     self.log.file_name().unwrap_or_default().display(),
-                    last(&said),
+                    last(&output),
                     REASON.with_borrow(String::clone)
                 );
             }
         } else {
             assert!(
-                !said.contains("panicked at"),
-                "{} panicked:\n{said}",
+                !output.contains("panicked at"),
+                "{} panicked:\n{output}",
                 self.name
             );
         }

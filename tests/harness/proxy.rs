@@ -61,9 +61,9 @@ impl Proxy {
     }
 
     /// nginx without TLS, which sends requests to each of `nodes` in turn, even to failed nodes: it does not retry, and
-    /// never marks a node as down. A request fails if its node sends nothing for `patience` seconds.
+    /// never marks a node as down. A request fails if its node sends nothing for `timeout` seconds.
     #[track_caller]
-    pub fn round_robin(nodes: &[SocketAddr], patience: u32) -> Self {
+    pub fn round_robin(nodes: &[SocketAddr], timeout: u32) -> Self {
         let servers: Vec<String> = nodes
             .iter()
             .map(|node| format!("server {node} max_fails=0;"))
@@ -89,9 +89,9 @@ impl Proxy {
                        proxy_request_buffering off;
                        proxy_buffering off;
                        proxy_next_upstream off;
-                       proxy_connect_timeout {patience}s;
-                       proxy_read_timeout {patience}s;
-                       proxy_send_timeout {patience}s;
+                       proxy_connect_timeout {timeout}s;
+                       proxy_read_timeout {timeout}s;
+                       proxy_send_timeout {timeout}s;
                      }}
                    }}
                  }}"
@@ -193,7 +193,7 @@ impl Proxy {
     }
 
     /// Whether the haproxy of [`connections`](Self::connections) considers all of its servers ready.
-    pub fn takes_all_for_ready(&self) -> bool {
+    pub fn all_servers_are_ready(&self) -> bool {
         let Ok(mut socket) = UnixStream::connect(self.home.path().join(STATS)) else {
             return false;
         };

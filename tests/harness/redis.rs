@@ -55,7 +55,7 @@ impl Redis {
 
     /// The output of `redis-cli` for a command, without the last line end.
     #[track_caller]
-    pub fn says(&self, command: &[&str]) -> String {
+    pub fn command(&self, command: &[&str]) -> String {
         let port = self.port.to_string();
         let mut arguments = vec!["-p", port.as_str()];
         if let Some(password) = &self.password {
@@ -68,7 +68,7 @@ impl Redis {
     #[track_caller]
     fn wait_until_ready(&self) {
         wait_for_work("Redis responds", STARTS_WITHIN, || {
-            self.says(&["PING"]) == "PONG"
+            self.command(&["PING"]) == "PONG"
         });
     }
 

@@ -37,7 +37,7 @@ impl Output {
     }
 
     /// Both streams, for messages that a program may write to either.
-    pub fn said(&self) -> String {
+    pub fn printed(&self) -> String {
         format!("{}\n{}", self.text(), self.stderr)
     }
 
@@ -96,7 +96,7 @@ impl Run {
             output.status.success(),
             "{shown}: {}\n{}",
             output.status,
-            output.said()
+            output.printed()
         );
         output
     }
@@ -114,7 +114,7 @@ impl Run {
         assert!(
             !output.status.success(),
             "{shown} was to fail:\n{}",
-            output.said()
+            output.printed()
         );
         output
     }
@@ -142,8 +142,8 @@ impl Run {
                 let program = self.command.get_program().to_string_lossy();
                 panic!("{}", not_started(&program, &error))
             });
-        let look = || child.try_wait().expect("a child can be waited for");
-        let ended = poll_work(self.deadline, look);
+        let check = || child.try_wait().expect("a child can be waited for");
+        let ended = poll_work(self.deadline, check);
         let status = ended.unwrap_or_else(|| {
             child.kill().expect("a child can be killed");
             child.wait().expect("a child can be reaped")
@@ -158,7 +158,7 @@ impl Run {
             ended.is_some(),
             "{shown}: still running after {:?}\n{}",
             self.deadline,
-            output.said()
+            output.printed()
         );
         (shown, output)
     }

@@ -85,8 +85,8 @@ impl Seaweed {
         let file = self.home.path().join("first");
         std::fs::write(&file, "x").expect("a file");
         let put = self.curl_status().arg("--upload-file").arg(&file);
-        let said = put.arg(self.url("elsewhere/first")).ends();
-        said.status.success() && said.text() == "200"
+        let output = put.arg(self.url("elsewhere/first")).ends();
+        output.status.success() && output.text() == "200"
     }
 
     /// As [`curl`](Self::curl), but prints only the status.
@@ -181,8 +181,8 @@ impl Seaweed {
     pub fn versions(&self, key: &str) -> usize {
         let prefix = key.replace('/', "%2F");
         let url = format!("http://{}/{BUCKET}?prefix={prefix}&versions=", self.addr);
-        let said = self.curl().arg("--fail").arg(url).ok().text();
-        said.matches(&format!("<Key>{key}</Key>")).count()
+        let output = self.curl().arg("--fail").arg(url).ok().text();
+        output.matches(&format!("<Key>{key}</Key>")).count()
     }
 
     /// Stores a file as an object.
@@ -198,8 +198,8 @@ impl Seaweed {
     #[track_caller]
     pub fn multiparts(&self) -> usize {
         let url = format!("http://{}/{BUCKET}?uploads=", self.addr);
-        let said = self.curl().arg("--fail").arg(url).ok().text();
-        said.matches("<UploadId>").count()
+        let output = self.curl().arg("--fail").arg(url).ok().text();
+        output.matches("<UploadId>").count()
     }
 
     /// Starts a multipart upload, and does not finish it.

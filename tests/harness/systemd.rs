@@ -68,15 +68,15 @@ impl Systemd {
     /// Repeats lines of bash until all of them succeed; shows the last output if they never do.
     #[track_caller]
     pub fn until(&self, sentence: &str, script: &str) {
-        let mut said = String::new();
+        let mut message = String::new();
         let succeeded = poll(STARTS_WITHIN, || {
             let output = self.script(script).output();
-            said = output.said();
+            message = output.printed();
             output.status.success().then_some(())
         });
         assert!(
             succeeded.is_some(),
-            "timeout while waiting until {sentence}: {said}"
+            "timeout while waiting until {sentence}: {message}"
         );
     }
 

@@ -6,7 +6,7 @@ use rustix::time::{ClockId, clock_gettime};
 use tokio::time::Instant;
 
 /// The polling interval: short compared with every awaited event, long compared with most checks.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The interval grows up to this in a long wait, and for a check that reads megabytes of logs: polling must not take the
 /// processors from the awaited work.
@@ -41,13 +41,13 @@ pub fn wait_for_work(sentence: &str, deadline: Duration, mut condition: impl FnM
     );
 }
 
-/// Polls until `look` returns a value.
+/// Polls until `check` returns a value.
 ///
 /// # Panics
 /// When there is no value within `deadline`.
 #[track_caller]
-pub fn wait_for<T>(sentence: &str, deadline: Duration, look: impl FnMut() -> Option<T>) -> T {
-    let found = poll(deadline, look);
+pub fn wait_for<T>(sentence: &str, deadline: Duration, check: impl FnMut() -> Option<T>) -> T {
+    let found = poll(deadline, check);
     assert!(
         found.is_some(),
         "waited {deadline:?} in vain until {sentence}"
@@ -56,15 +56,15 @@ pub fn wait_for<T>(sentence: &str, deadline: Duration, look: impl FnMut() -> Opt
 }
 
 /// Like [`wait_for`], but returns `None` at the deadline, so that the caller can report the failure.
-pub fn poll<T>(deadline: Duration, look: impl FnMut() -> Option<T>) -> Option<T> {
-    poll_slowed(deadline, || 1, look)
+pub fn poll<T>(deadline: Duration, check: impl FnMut() -> Option<T>) -> Option<T> {
+    poll_slowed(deadline, || 1, check)
 }
 
 /// Like [`poll`], for work that takes as long as its share of the processors dictates: the start of a process, a key
 /// generation, an image build. The deadline is that of an idle machine, and runs slower while threads wait for a
 /// processor. Not for checks of the product's own timeouts.
-pub fn poll_work<T>(deadline: Duration, look: impl FnMut() -> Option<T>) -> Option<T> {
-    poll_slowed(deadline, threads_per_processor, look)
+pub fn poll_work<T>(deadline: Duration, check: impl FnMut() -> Option<T>) -> Option<T> {
+    poll_slowed(deadline, threads_per_processor, check)
 }
 
 /// The runnable threads of each processor at this moment, apart from the caller; 1 on an idle machine.
@@ -83,13 +83,13 @@ fn threads_per_processor() -> u32 {
 fn poll_slowed<T>(
     deadline: Duration,
     slowdown: fn() -> u32,
-    mut look: impl FnMut() -> Option<T>,
+    mut check: impl FnMut() -> Option<T>,
 ) -> Option<T> {
     let begun = Instant::now();
     let (mut counted, mut counted_until) = (Duration::ZERO, begun);
     loop {
         let (computed, checked_at) = (thread_time(), Instant::now());
-        let found = look();
+        let found = check();
         if found.is_some() {
             return found;
         }
@@ -106,7 +106,7 @@ fn poll_slowed<T>(
             clippy::disallowed_methods,
             reason = "cases without a runtime have nothing to stall"
         )]
-        std::thread::sleep(pause.clamp(LOOK_EVERY, LONGEST_PAUSE));
+        std::thread::sleep(pause.clamp(POLL_INTERVAL, LONGEST_PAUSE));
     }
 }
 
@@ -125,7 +125,7 @@ pub async fn wait_until_async(
             begun.elapsed() < deadline,
             "waited {deadline:?} in vain until {sentence}"
         );
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -135,10 +135,10 @@ mod tests {
 
     #[test]
     fn a_value_before_the_deadline_is_returned() {
-        let mut looks = 0;
+        let mut checks = 0;
         let found = wait_for("the third look", Duration::from_secs(5), || {
-            looks += 1;
-            (looks == 3).then_some(looks)
+            checks += 1;
+            (checks == 3).then_some(checks)
         });
         assert_eq!(found, 3);
     }

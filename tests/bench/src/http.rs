@@ -12,7 +12,7 @@ use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use rustls_pki_types::ServerName;
 
 /// A server that sends nothing for this long is broken, however busy the machine is.
-const PATIENCE: Duration = Duration::from_mins(2);
+const TIMEOUT: Duration = Duration::from_mins(2);
 
 /// The buffer size for a body.
 const PIECE: usize = 1 << 20;
@@ -91,8 +91,8 @@ impl Connection {
     pub(crate) fn open(target: &Target) -> Result<Self> {
         let tcp = TcpStream::connect(target.addr)?;
         tcp.set_nodelay(true)?;
-        tcp.set_read_timeout(Some(PATIENCE))?;
-        tcp.set_write_timeout(Some(PATIENCE))?;
+        tcp.set_read_timeout(Some(TIMEOUT))?;
+        tcp.set_write_timeout(Some(TIMEOUT))?;
         let stream = match &target.tls {
             None => Stream::Plain(tcp),
             Some(config) => {
@@ -317,12 +317,12 @@ mod tests {
 
     use super::*;
 
-    fn answered(said: &'static str) -> Connection {
+    fn answered(output: &'static str) -> Connection {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let addr = listener.local_addr().unwrap();
         let connection = Connection::open(&Target { addr, tls: None }).unwrap();
         let (mut server, _) = listener.accept().unwrap();
-        server.write_all(said.as_bytes()).unwrap();
+        server.write_all(output.as_bytes()).unwrap();
         connection
     }
 

@@ -66,9 +66,9 @@ impl Process {
     }
 
     /// The beginning of the log.
-    pub(crate) fn said(&self) -> String {
-        let said = fs::read_to_string(&self.log).unwrap_or_default();
-        said.chars().take(4096).collect()
+    pub(crate) fn printed(&self) -> String {
+        let message = fs::read_to_string(&self.log).unwrap_or_default();
+        message.chars().take(4096).collect()
     }
 
     /// The number of log lines with this text, since the first start.

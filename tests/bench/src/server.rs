@@ -216,7 +216,7 @@ pub(crate) fn answers(process: &mut Process, target: &Target, path: &str) -> Res
             bail!(
                 "{} does not answer {path}: {}",
                 process.name(),
-                process.said()
+                process.printed()
             );
         }
         pause(LOOK_EVERY);

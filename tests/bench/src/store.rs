@@ -73,7 +73,7 @@ impl Store {
         let put = || Connection::open(target)?.call("PUT", &path, "", b"x");
         while put().map_or(0, |answer| answer.status) != 200 {
             if self.process.has_ended()? || begun.elapsed() > STARTS_WITHIN {
-                bail!("SeaweedFS takes no objects: {}", self.process.said());
+                bail!("SeaweedFS takes no objects: {}", self.process.printed());
             }
             pause(LOOK_EVERY * 40);
         }

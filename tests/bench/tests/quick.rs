@@ -32,17 +32,17 @@ fn the_mix_loses_nothing_and_is_never_refused_under_collections_and_faults() {
         .args(["--quick", "--soak", "0"])
         .output()
         .expect("the soak starts");
-    let said = String::from_utf8_lossy(&ran.stdout);
+    let printed = String::from_utf8_lossy(&ran.stdout);
     assert!(
         ran.status.success(),
-        "{said}{}",
+        "{printed}{}",
         String::from_utf8_lossy(&ran.stderr)
     );
     assert!(
-        said.contains("\n0 refused pushes, 0 failed or wrong reads; 0 of "),
-        "{said}"
+        printed.contains("\n0 refused pushes, 0 failed or wrong reads; 0 of "),
+        "{printed}"
     );
-    assert!(!said.contains(" 0 images pushed"), "{said}");
+    assert!(!printed.contains(" 0 images pushed"), "{printed}");
 }
 
 /// The names of all rows.
@@ -75,10 +75,10 @@ fn measured(chosen: &[&str]) {
         .current_dir(home.path())
         .output()
         .expect("the benchmark starts");
-    let said = String::from_utf8_lossy(&ran.stdout);
+    let printed = String::from_utf8_lossy(&ran.stdout);
     assert!(
         ran.status.success(),
-        "{said}{}",
+        "{printed}{}",
         String::from_utf8_lossy(&ran.stderr)
     );
 

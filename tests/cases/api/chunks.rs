@@ -186,7 +186,7 @@ fn cut_off(registry: &Registry, location: &str, headers: &str, bytes: &[u8]) {
     let target = path_of(location);
     let head =
         format!("PATCH {target} HTTP/1.1\r\nHost: x\r\nContent-Length: {length}\r\n{headers}\r\n");
-    drop(Raw::to(registry).say(head.as_bytes()).say(bytes));
+    drop(Raw::to(registry).send(head.as_bytes()).send(bytes));
 }
 
 /// Docker streams layers this way; after an interruption it can only query the offset.

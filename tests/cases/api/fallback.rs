@@ -36,14 +36,16 @@ fn referrers_under_the_fallback_tag_are_listed() {
     let annotations = json!({"kind": "kept"});
     let kept = super::steps::put_with(&repository, "kept", &json!({"annotations": annotations}));
     keep(&repository, &subject, &[&kept]);
-    let said = image(
+    let output = image(
         &repository,
         &json!({"subject": subject.descriptor(), "artifactType": "a/b"}),
     );
-    let digest = said.digest.to_string();
-    repository.push_manifest(&digest, &said).expect_status(201);
+    let digest = output.digest.to_string();
+    repository
+        .push_manifest(&digest, &output)
+        .expect_status(201);
     for _ in 0..2 {
-        assert_eq!(listed(&registry, &subject), sorted(&[&kept, &said]));
+        assert_eq!(listed(&registry, &subject), sorted(&[&kept, &output]));
         let entries = registry.repository("old").referrers(&subject.digest);
         let of_tag = entries
             .iter()
@@ -60,9 +62,9 @@ fn a_referrer_in_both_lists_appears_once() {
     let repository = registry.repository("old");
     let subject = put(&repository, "subject");
     let fields = json!({"subject": subject.descriptor()});
-    let said = super::steps::put_with(&repository, "said", &fields);
-    keep(&repository, &subject, &[&said, &said]);
-    assert_eq!(listed(&registry, &subject), sorted(&[&said]));
+    let output = super::steps::put_with(&repository, "said", &fields);
+    keep(&repository, &subject, &[&output, &output]);
+    assert_eq!(listed(&registry, &subject), sorted(&[&output]));
 }
 
 /// The tag cannot override the `subject` of a manifest, nor list a deleted manifest.

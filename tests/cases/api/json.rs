@@ -14,7 +14,7 @@ fn is_refused(repository: &Repository, bytes: &[u8]) {
 }
 
 /// The registry still answers, and has stored nothing.
-fn is_well(registry: &Registry, name: &str) {
+fn has_no_violation(registry: &Registry, name: &str) {
     registry.client().get("/v2/").expect_status(200);
     let listed = registry.client().get(&format!("/v2/{name}/tags/list"));
     refused(listed, 404, "NAME_UNKNOWN");
@@ -47,7 +47,7 @@ fn a_body_that_is_not_json_is_refused() {
     for body in bodies {
         is_refused(&repository, body);
     }
-    is_well(&registry, "not/json");
+    has_no_violation(&registry, "not/json");
 }
 
 /// Valid JSON, but not a manifest.
@@ -75,7 +75,7 @@ fn json_without_the_right_schema_version_is_refused() {
     ] {
         is_refused(&repository, body.to_string().as_bytes());
     }
-    is_well(&registry, "not/manifest");
+    has_no_violation(&registry, "not/manifest");
 }
 
 /// Nested more deeply than any stack allows.
@@ -100,7 +100,7 @@ fn deeply_nested_json_is_refused() {
             is_refused(&repository, body.as_bytes());
         }
     }
-    is_well(&registry, "deep");
+    has_no_violation(&registry, "deep");
 }
 
 /// A valid image manifest except for one field.
@@ -160,7 +160,7 @@ fn a_field_of_the_wrong_type_is_refused() {
             refused(pushed, 400, "MANIFEST_INVALID");
         }
     }
-    is_well(&registry, "types");
+    has_no_violation(&registry, "types");
 }
 
 /// Invalid descriptors in every position.
@@ -214,7 +214,7 @@ fn an_invalid_descriptor_is_refused() {
         let pushed = repository.push_manifest("tag", &Document::new(INDEX, list.to_string()));
         refused(pushed, 400, "MANIFEST_INVALID");
     }
-    is_well(&registry, "descriptors");
+    has_no_violation(&registry, "descriptors");
 }
 
 /// Documents that two parsers would read differently.
@@ -239,7 +239,7 @@ fn an_ambiguous_document_is_refused() {
     }
     let both = with("manifests", &json!([])).to_string();
     is_refused(&repository, both.as_bytes());
-    is_well(&registry, "two");
+    has_no_violation(&registry, "two");
 }
 
 /// Numbers that exceed every integer type.
@@ -265,7 +265,7 @@ fn a_size_out_of_range_is_refused() {
         assert_ne!(body, text);
         is_refused(&repository, body.as_bytes());
     }
-    is_well(&registry, "numbers");
+    has_no_violation(&registry, "numbers");
     let largest = text.replacen("\"size\":2", "\"size\":18446744073709551615", 1);
     let pushed = repository.push_manifest("tag", &Document::new(MANIFEST, largest));
     pushed.expect_status(201);

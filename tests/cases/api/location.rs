@@ -3,10 +3,10 @@
 use roadstead_tests::{Options, Registry};
 
 use super::steps::{roadstead, session_of};
-use crate::raw::{Heard, Raw, ask};
+use crate::raw::{Raw, RawResponse, ask};
 
-fn location(heard: &Heard) -> &str {
-    let line = heard.head.lines().find_map(|line| {
+fn location(response: &RawResponse) -> &str {
+    let line = response.head.lines().find_map(|line| {
         let (name, value) = line.split_once(": ")?;
         name.eq_ignore_ascii_case("location").then_some(value)
     });
@@ -18,9 +18,9 @@ fn opened(registry: &Registry, host: &str) -> String {
     let request = format!(
         "POST /v2/a/blobs/uploads/ HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"
     );
-    let heard = Raw::to(registry).say(request.as_bytes()).answer();
-    assert_eq!(heard.status, 202, "{}", heard.head);
-    location(&heard).to_owned()
+    let response = Raw::to(registry).send(request.as_bytes()).answer();
+    assert_eq!(response.status, 202, "{}", response.head);
+    location(&response).to_owned()
 }
 
 #[test]
@@ -53,12 +53,12 @@ fn an_invalid_host_gives_a_location_without_a_host() {
         let request = format!(
             "POST /v2/a/blobs/uploads/ HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"
         );
-        let heard = Raw::to(&registry).say(request.as_bytes()).answer();
-        if heard.status == 202 {
-            let location = location(&heard);
+        let response = Raw::to(&registry).send(request.as_bytes()).answer();
+        if response.status == 202 {
+            let location = location(&response);
             assert!(location.starts_with("/v2/a/blobs/uploads/"), "{location}");
         } else {
-            assert_eq!(heard.status, 400, "{host}");
+            assert_eq!(response.status, 400, "{host}");
         }
     }
 }
@@ -104,7 +104,7 @@ fn all_routes_are_below_the_prefix() {
 fn a_request_target_may_be_an_absolute_url() {
     let registry = roadstead();
     let target = "http://proxied.example.com/v2/a/blobs/uploads/";
-    let heard = ask(&registry, "POST", target, "Content-Length: 0\r\n");
-    assert_eq!(heard.status, 202);
-    assert!(location(&heard).starts_with(target), "{}", heard.head);
+    let response = ask(&registry, "POST", target, "Content-Length: 0\r\n");
+    assert_eq!(response.status, 202);
+    assert!(location(&response).starts_with(target), "{}", response.head);
 }

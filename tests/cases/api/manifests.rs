@@ -21,8 +21,8 @@ fn a_manifest_is_pushed_by_tag_and_by_digest() {
         assert!(pushed.body.is_empty());
         has(&pushed, "content-length", "0");
         has(&pushed, "docker-content-digest", &digest);
-        let place = repository.path(&format!("manifests/{digest}"));
-        assert!(pushed.location().ends_with(&place));
+        let target = repository.path(&format!("manifests/{digest}"));
+        assert!(pushed.location().ends_with(&target));
         let pulled = registry.client().get(pushed.location());
         assert_eq!(pulled.expect_status(200).body, manifest.bytes);
         has_no(&pushed, "oci-subject");
@@ -196,16 +196,16 @@ fn a_too_large_manifest_returns_413_before_its_body_arrives() {
         )
     };
     let announced = head("Content-Length: 99999999999");
-    let answer = Raw::to(&registry).say(announced.as_bytes()).answer();
+    let answer = Raw::to(&registry).send(announced.as_bytes()).answer();
     assert_eq!(answer.status, 413);
     let streamed = head("Transfer-Encoding: chunked");
     let bytes = noise(1, FOUR_MEBIBYTES + 1);
     let chunk = format!("{:x}\r\n", bytes.len());
     let answer = Raw::to(&registry)
-        .say(streamed.as_bytes())
-        .say(chunk.as_bytes())
-        .say(&bytes)
-        .say(b"\r\n0\r\n\r\n")
+        .send(streamed.as_bytes())
+        .send(chunk.as_bytes())
+        .send(&bytes)
+        .send(b"\r\n0\r\n\r\n")
         .answer();
     assert_eq!(answer.status, 413);
     let text = String::from_utf8(answer.body).expect("text");

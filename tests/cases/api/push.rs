@@ -101,15 +101,15 @@ fn an_empty_blob_is_accepted() {
 fn content_with_another_digest_is_refused_and_not_stored() {
     let registry = roadstead();
     let repository = registry.repository("other");
-    let said = sha256(b"said");
-    let whole = post_whole(&repository, b"sent", &said.to_string());
+    let output = sha256(b"said");
+    let whole = post_whole(&repository, b"sent", &output.to_string());
     refused(whole, 400, "DIGEST_INVALID");
     let session = repository.open_upload();
-    let closed = repository.close_upload(&session, b"sent", &said);
+    let closed = repository.close_upload(&session, b"sent", &output);
     refused(closed, 400, "DIGEST_INVALID");
-    let again = repository.close_upload(&session, b"said", &said);
+    let again = repository.close_upload(&session, b"said", &output);
     refused(again, 404, "BLOB_UPLOAD_UNKNOWN");
-    for digest in [&said, &sha256(b"sent")] {
+    for digest in [&output, &sha256(b"sent")] {
         refused(repository.blob(digest), 404, "BLOB_UNKNOWN");
     }
 }

@@ -5,7 +5,7 @@ use roadstead_tests::image::noise;
 use serde_json::json;
 
 use super::steps::{MANIFEST, put_with, roadstead, sha256, sha512};
-use super::wire::is_well;
+use super::wire::has_no_violation;
 use crate::raw::Raw;
 
 /// Random numbers from a seed.
@@ -200,8 +200,8 @@ fn request(chance: &mut RandomNumbers, parts: &[&str]) -> String {
 }
 
 /// The status of the final response, after any interim `100 Continue`.
-fn status(heard: &[u8]) -> Option<u16> {
-    let text = String::from_utf8_lossy(heard);
+fn status(response: &[u8]) -> Option<u16> {
+    let text = String::from_utf8_lossy(response);
     let mut statuses = text
         .lines()
         .filter_map(|line| line.strip_prefix("HTTP/1.1 "));
@@ -219,9 +219,9 @@ fn random_requests_cause_no_server_error() {
     let mut seen = std::collections::BTreeMap::new();
     for seed in 0..3000 {
         let request = request(&mut RandomNumbers::of(seed), &parts);
-        let heard = Raw::to(&registry).say(request.as_bytes()).hear();
+        let response = Raw::to(&registry).send(request.as_bytes()).receive();
         let status =
-            status(&heard).unwrap_or_else(|| panic!("seed {seed}: no answer to {request}"));
+            status(&response).unwrap_or_else(|| panic!("seed {seed}: no answer to {request}"));
         assert!(status < 500, "seed {seed}: {status} to {request}");
         *seen.entry(status).or_insert(0) += 1;
     }
@@ -230,7 +230,7 @@ fn random_requests_cause_no_server_error() {
     }
     let pulled = registry.repository("kept").manifest("kept");
     assert_eq!(pulled.expect_status(200).body, kept.bytes);
-    is_well(&registry);
+    has_no_violation(&registry);
 }
 
 /// Some bytes of a valid request are changed, removed or doubled.
@@ -250,12 +250,12 @@ fn damaged_requests_do_no_harm() {
                 _ => bytes.insert(at, bytes[at]),
             }
         }
-        let heard = Raw::to(&registry).say(&bytes).close_half().hear();
-        let status = status(&heard).unwrap_or(0);
+        let response = Raw::to(&registry).send(&bytes).close_half().receive();
+        let status = status(&response).unwrap_or(0);
         let shown = String::from_utf8_lossy(&bytes);
         assert!(status < 500, "seed {seed}: {status} to {shown}");
     }
-    is_well(&registry);
+    has_no_violation(&registry);
 }
 
 /// Random bytes, alone and after the start of a valid request.
@@ -271,12 +271,12 @@ fn random_bytes_do_no_harm() {
             "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
         ];
         let begun = begun[usize::try_from(seed % 4).expect("small")];
-        let heard = Raw::to(&registry).say(begun.as_bytes()).say(&noise);
-        let heard = heard.close_half().hear();
-        let status = status(&heard).unwrap_or(0);
+        let response = Raw::to(&registry).send(begun.as_bytes()).send(&noise);
+        let response = response.close_half().receive();
+        let status = status(&response).unwrap_or(0);
         assert!(status < 500 && status != 200, "seed {seed}: {status}");
     }
-    is_well(&registry);
+    has_no_violation(&registry);
 }
 
 /// Some bytes of a manifest are changed: it is stored exactly, or refused.
@@ -311,5 +311,5 @@ fn a_damaged_manifest_is_refused_or_served_unchanged() {
         }
     }
     assert!(accepted > 0, "no damaged manifest was accepted");
-    is_well(&registry);
+    has_no_violation(&registry);
 }

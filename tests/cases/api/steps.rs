@@ -150,7 +150,7 @@ pub(super) fn is_error(answer: Answer) -> Answer {
     answer
 }
 
-/// The path and query of the next page, which the `Link` header names relative to the host.
+/// The path and query of the next page, which the `FaultProxy` header names relative to the host.
 #[track_caller]
 pub(super) fn next_page(answer: &Answer) -> Option<String> {
     let link = answer.header("link")?;

@@ -3,7 +3,7 @@
 use roadstead_tests::image::noise;
 
 use super::steps::{blob, has, put, refused, roadstead};
-use crate::raw::{Heard, ask};
+use crate::raw::{RawResponse, ask};
 
 /// Path traversal finds nothing, in any spelling.
 #[test]
@@ -39,18 +39,18 @@ fn no_path_leaves_the_storage() {
             format!("/v2/_catalog?last={up}/{up}/secret"),
             format!("/v2/a/tags/list?last={up}/{up}/secret"),
         ] {
-            let heard = ask(&registry, "GET", &target, "");
-            let is_listing = heard.status == 200 && target.contains("?last=");
-            let is_refused = matches!(heard.status, 301 | 400 | 404);
-            assert!(is_listing || is_refused, "{target}: {}", heard.head);
-            assert!(!contains(&heard, "a secret"), "{target}");
+            let response = ask(&registry, "GET", &target, "");
+            let is_listing = response.status == 200 && target.contains("?last=");
+            let is_refused = matches!(response.status, 301 | 400 | 404);
+            assert!(is_listing || is_refused, "{target}: {}", response.head);
+            assert!(!contains(&response, "a secret"), "{target}");
         }
     }
 }
 
-fn contains(heard: &Heard, text: &str) -> bool {
-    let body = String::from_utf8_lossy(&heard.body);
-    body.contains(text) || heard.head.contains(text)
+fn contains(response: &RawResponse, text: &str) -> bool {
+    let body = String::from_utf8_lossy(&response.body);
+    body.contains(text) || response.head.contains(text)
 }
 
 /// Unknown, repeated, truncated and very many query parameters.
@@ -82,8 +82,8 @@ fn unusual_queries_are_accepted() {
             "tags/list".to_owned(),
         ] {
             let target = format!("{}?{query}", repository.path(&path));
-            let heard = ask(&registry, "GET", &target, "");
-            assert_eq!(heard.status, 200, "{path} {}", query.len());
+            let response = ask(&registry, "GET", &target, "");
+            assert_eq!(response.status, 200, "{path} {}", query.len());
         }
     }
     // Of a repeated parameter, the first value counts.
@@ -131,9 +131,9 @@ fn unusual_headers_are_accepted() {
             long.as_str(),
         ] {
             for path in &paths {
-                let heard = ask(&registry, "GET", path, &format!("{name}: {value}\r\n"));
-                let is_answered = matches!(heard.status, 200 | 400 | 417 | 431);
-                assert!(is_answered, "{name}: {value:.20}: {}", heard.head);
+                let response = ask(&registry, "GET", path, &format!("{name}: {value}\r\n"));
+                let is_answered = matches!(response.status, 200 | 400 | 417 | 431);
+                assert!(is_answered, "{name}: {value:.20}: {}", response.head);
             }
         }
     }

@@ -8,7 +8,7 @@ use crate::uploads::path_of;
 
 /// Checks that the registry still answers, and has not panicked.
 #[track_caller]
-pub(super) fn is_well(registry: &Registry) {
+pub(super) fn has_no_violation(registry: &Registry) {
     registry.client().get("/v2/").expect_status(200);
     let log = registry.log();
     assert!(!log.contains("panicked"), "{log}");
@@ -18,12 +18,12 @@ pub(super) fn is_well(registry: &Registry) {
 /// The response before the connection closes, if any. It is neither a 2xx nor a 5xx.
 #[track_caller]
 fn is_turned_away(registry: &Registry, bytes: &[u8]) {
-    for heard in Raw::to(registry).say(bytes).close_half().answers() {
+    for response in Raw::to(registry).send(bytes).close_half().answers() {
         let shown = String::from_utf8_lossy(bytes);
         assert!(
-            (400..500).contains(&heard.status),
+            (400..500).contains(&response.status),
             "{shown:.80}: {}",
-            heard.head
+            response.head
         );
     }
 }
@@ -57,15 +57,15 @@ fn an_invalid_request_line_is_refused() {
     for line in lines {
         is_turned_away_or_http2(&registry, line);
     }
-    is_well(&registry);
+    has_no_violation(&registry);
 }
 
 /// An HTTP/2 preface gets HTTP/2 frames, or no response.
 #[track_caller]
 fn is_turned_away_or_http2(registry: &Registry, bytes: &[u8]) {
     if bytes.starts_with(b"PRI") {
-        let heard = Raw::to(registry).say(bytes).close_half().hear();
-        assert!(!heard.starts_with(b"HTTP/1.1 2"));
+        let response = Raw::to(registry).send(bytes).close_half().receive();
+        assert!(!response.starts_with(b"HTTP/1.1 2"));
     } else {
         is_turned_away(registry, bytes);
     }
@@ -97,7 +97,7 @@ fn invalid_headers_are_refused() {
         let request = format!("POST /v2/a/blobs/uploads/ HTTP/1.1\r\nHost: x\r\n{headers}\r\n");
         is_turned_away(&registry, request.as_bytes());
     }
-    is_well(&registry);
+    has_no_violation(&registry);
 }
 
 /// RFC 9112, section 3.2: a request without exactly one `Host` is invalid.
@@ -106,8 +106,8 @@ fn an_http_1_1_request_needs_exactly_one_host() {
     let registry = roadstead();
     for hosts in ["", "Host: a\r\nHost: b\r\n"] {
         let request = format!("GET /v2/ HTTP/1.1\r\nConnection: close\r\n{hosts}\r\n");
-        let heard = Raw::to(&registry).say(request.as_bytes()).answer();
-        assert_eq!(heard.status, 400, "{}", heard.head);
+        let response = Raw::to(&registry).send(request.as_bytes()).answer();
+        assert_eq!(response.status, 400, "{}", response.head);
     }
 }
 
@@ -115,18 +115,18 @@ fn an_http_1_1_request_needs_exactly_one_host() {
 #[test]
 fn an_http_1_0_request_needs_no_host() {
     let registry = roadstead();
-    let heard = Raw::to(&registry).say(b"GET /v2/ HTTP/1.0\r\n\r\n");
-    let heard = heard.answer();
+    let response = Raw::to(&registry).send(b"GET /v2/ HTTP/1.0\r\n\r\n");
+    let response = response.answer();
     assert_eq!(
-        (heard.status, heard.body.as_slice()),
+        (response.status, response.body.as_slice()),
         (200, b"{}".as_slice())
     );
-    let heard = Raw::to(&registry)
-        .say(b"POST /v2/a/blobs/uploads/ HTTP/1.0\r\nContent-Length: 0\r\n\r\n")
+    let response = Raw::to(&registry)
+        .send(b"POST /v2/a/blobs/uploads/ HTTP/1.0\r\nContent-Length: 0\r\n\r\n")
         .answer();
-    assert_eq!(heard.status, 202);
+    assert_eq!(response.status, 202);
     let location = "/v2/a/blobs/uploads/";
-    let line = heard
+    let line = response
         .head
         .lines()
         .find(|line| line.starts_with("Location: "));
@@ -135,11 +135,11 @@ fn an_http_1_0_request_needs_no_host() {
     let digest = sha256(b"blob");
     let whole =
         format!("POST {location}?digest={digest} HTTP/1.0\r\nContent-Length: 4\r\n\r\nblob");
-    let heard = Raw::to(&registry).say(whole.as_bytes()).answer();
-    assert_eq!(heard.status, 201);
+    let response = Raw::to(&registry).send(whole.as_bytes()).answer();
+    assert_eq!(response.status, 201);
     let blob = format!("GET /v2/a/blobs/{digest} HTTP/1.0\r\n\r\n");
-    let heard = Raw::to(&registry).say(blob.as_bytes()).answer();
-    assert_eq!(heard.body, b"blob");
+    let response = Raw::to(&registry).send(blob.as_bytes()).answer();
+    assert_eq!(response.body, b"blob");
 }
 
 /// Responses come in request order, and a refused request does not end the others.
@@ -164,10 +164,10 @@ fn requests_may_be_pipelined() {
         request("DELETE", &blob_path, ""),
         request("GET", &blob_path, "Connection: close\r\n"),
     ];
-    let heard = Raw::to(&registry).say(all.concat().as_bytes()).answers();
-    let statuses: Vec<u16> = heard.iter().map(|one| one.status).collect();
+    let response = Raw::to(&registry).send(all.concat().as_bytes()).answers();
+    let statuses: Vec<u16> = response.iter().map(|one| one.status).collect();
     assert_eq!(statuses, [200, 404, 200, 400, 400, 200, 202, 404]);
-    assert_eq!(heard[2].body, b"blob");
+    assert_eq!(response[2].body, b"blob");
 }
 
 /// A truncated or invalidly framed body does not count as complete.
@@ -193,24 +193,24 @@ fn an_invalid_chunked_body_stores_no_blob() {
         "4;\r\r\nblob\r\n0\r\n\r\n",
     ] {
         let request = format!("{head}{body}");
-        for heard in Raw::to(&registry)
-            .say(request.as_bytes())
+        for response in Raw::to(&registry)
+            .send(request.as_bytes())
             .close_half()
             .answers()
         {
             assert!(
-                (400..500).contains(&heard.status),
+                (400..500).contains(&response.status),
                 "{body:?}: {}",
-                heard.head
+                response.head
             );
         }
         let absent = registry.repository("framed").blob(&digest);
         absent.expect_status(404);
     }
     let right = format!("{head}2;x=y\r\nbl\r\n2\r\nob\r\n0\r\nTrailer: x\r\n\r\n");
-    let heard = Raw::to(&registry).say(right.as_bytes()).answer();
-    assert_eq!(heard.status, 201);
-    is_well(&registry);
+    let response = Raw::to(&registry).send(right.as_bytes()).answer();
+    assert_eq!(response.status, 201);
+    has_no_violation(&registry);
 }
 
 /// With both `Content-Length` and `Transfer-Encoding`, the framing counts or the request is refused.
@@ -239,12 +239,12 @@ fn a_request_cannot_be_smuggled_in_a_body() {
     ] {
         let request =
             format!("PUT /v2/smuggled/manifests/x HTTP/1.1\r\nHost: x\r\n{headers}\r\n{body}");
-        let heard = Raw::to(&registry).say(request.as_bytes()).close_half();
-        for heard in heard.answers() {
+        let response = Raw::to(&registry).send(request.as_bytes()).close_half();
+        for response in response.answers() {
             assert!(
-                (400..500).contains(&heard.status),
+                (400..500).contains(&response.status),
                 "{headers}: {}",
-                heard.head
+                response.head
             );
         }
         repository.manifest("tag").expect_status(200);
@@ -258,11 +258,11 @@ fn a_half_closed_connection_gets_its_response() {
     let digest = sha256(b"blob");
     let path = format!("/v2/half/blobs/uploads/?digest={digest}");
     let request = format!("POST {path} HTTP/1.1\r\nHost: x\r\nContent-Length: 4\r\n\r\nblob");
-    let heard = Raw::to(&registry).say(request.as_bytes()).close_half();
-    assert_eq!(heard.answer().status, 201);
+    let response = Raw::to(&registry).send(request.as_bytes()).close_half();
+    assert_eq!(response.answer().status, 201);
     let request = b"GET /v2/ HTTP/1.1\r\nHost: x\r\n\r\n";
-    let heard = Raw::to(&registry).say(request).close_half();
-    assert_eq!(heard.answer().status, 200);
+    let response = Raw::to(&registry).send(request).close_half();
+    assert_eq!(response.answer().status, 200);
 }
 
 /// Broken connections are released, and other clients are served meanwhile.
@@ -277,7 +277,7 @@ fn a_connection_may_break_at_any_point() {
         "PUT {path}&digest={digest} HTTP/1.1\r\nHost: x\r\nContent-Range: 0-9\r\nContent-Length: 10\r\n\r\n0123456789"
     );
     for end in 0..whole.len() {
-        drop(Raw::to(&registry).say(&whole.as_bytes()[..end]));
+        drop(Raw::to(&registry).send(&whole.as_bytes()[..end]));
     }
     registry
         .client()
@@ -285,7 +285,7 @@ fn a_connection_may_break_at_any_point() {
         .expect_status(204);
     let closed = repository.close_upload(&session, b"0123456789", &digest);
     closed.expect_status(201);
-    is_well(&registry);
+    has_no_violation(&registry);
 }
 
 /// `100 Continue` is sent only if the registry wants the body.
@@ -299,15 +299,15 @@ fn a_client_gets_100_continue_only_if_its_body_is_wanted() {
         )
     };
     let wanted = Raw::to(&registry)
-        .say(head(path_of(&session)).as_bytes())
-        .say(b"blob");
-    let heard = String::from_utf8(wanted.hear()).expect("text");
+        .send(head(path_of(&session)).as_bytes())
+        .send(b"blob");
+    let response = String::from_utf8(wanted.receive()).expect("text");
     assert!(
-        heard.starts_with("HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 202 "),
-        "{heard}"
+        response.starts_with("HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 202 "),
+        "{response}"
     );
     let refused = head("/v2/expect/blobs/uploads/x?_state=y");
-    let heard = Raw::to(&registry).say(refused.as_bytes()).hear();
-    let heard = String::from_utf8(heard).expect("text");
-    assert!(heard.starts_with("HTTP/1.1 404 "), "{heard}");
+    let response = Raw::to(&registry).send(refused.as_bytes()).receive();
+    let response = String::from_utf8(response).expect("text");
+    assert!(response.starts_with("HTTP/1.1 404 "), "{response}");
 }

@@ -139,8 +139,8 @@ fn invalid_requests_for_tokens_name_the_remedy() {
         ),
         (&["revoke", "ci"], "there is no valid token \"ci\""),
     ] {
-        let said = token(&config, args).fails().said();
-        assert!(said.contains(expected), "{said}");
+        let output = token(&config, args).fails().printed();
+        assert!(output.contains(expected), "{output}");
     }
 }
 

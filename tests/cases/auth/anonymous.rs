@@ -30,14 +30,14 @@ fn docker_pulls_public_images_and_logs_in_to_push() {
     docker.build(&image, &[("file", noise(1, 100_000))]);
     let id = docker.id(&image);
 
-    let said = docker.fails(&["push", &image]).said();
-    assert!(is_refusal(&said), "{said}");
-    let said = docker
+    let output = docker.fails(&["push", &image]).printed();
+    assert!(is_refusal(&output), "{output}");
+    let output = docker
         .fails(&["login", "-u", "ann", "-p", "guessed", &host])
-        .said();
+        .printed();
     assert!(
-        said.contains("wrong user or password") || is_refusal(&said),
-        "{said}"
+        output.contains("wrong user or password") || is_refusal(&output),
+        "{output}"
     );
     docker.fails(&["push", &image]);
 
@@ -51,13 +51,13 @@ fn docker_pulls_public_images_and_logs_in_to_push() {
     docker.run(&["image", "rm", &image, &private]);
     docker.run(&["pull", &image]);
     assert_eq!(docker.id(&image), id);
-    let said = docker.fails(&["pull", &private]).said();
-    assert!(is_refusal(&said), "{said}");
+    let output = docker.fails(&["pull", &private]).printed();
+    assert!(is_refusal(&output), "{output}");
 
     // Bob is authenticated but may not push: the client gets that answer, and no request for another password.
     docker.run(&["login", "-u", "bob", "-p", "bob", &host]);
-    let said = docker.fails(&["push", &image]).said();
-    assert!(said.contains("denied"), "{said}");
+    let output = docker.fails(&["push", &image]).printed();
+    assert!(output.contains("denied"), "{output}");
     docker.run(&["pull", &image]);
     assert_no_secret_in(registry);
 }
@@ -75,8 +75,8 @@ fn skopeo_and_podman_pull_public_images_and_log_in_to_push() {
     let plain = ["--src-tls-verify=false", "--dest-tls-verify=false"];
     let refused = |flags: &[&str], from: &str, to: &str| {
         let args = [&["copy"], &plain[..], flags, &[from, to]].concat();
-        let said = skopeo_fails(&args).said();
-        assert!(is_refusal(&said), "{said}");
+        let output = skopeo_fails(&args).printed();
+        assert!(is_refusal(&output), "{output}");
     };
     refused(&[], &source, &public);
     refused(&["--dest-creds=ann:guessed"], &source, &public);
@@ -91,17 +91,17 @@ fn skopeo_and_podman_pull_public_images_and_log_in_to_push() {
     let podman = Podman::new();
     let [public, private] = ["public/s:v1", "private/s:v1"].map(|name| registry.image(name));
     podman.pull(&public);
-    let said = podman.pull_fails(&private).said();
-    assert!(is_refusal(&said), "{said}");
+    let output = podman.pull_fails(&private).printed();
+    assert!(is_refusal(&output), "{output}");
     let again = registry.image("public/p:v1");
-    let said = podman.push_fails(&public, &again).said();
-    assert!(is_refusal(&said), "{said}");
+    let output = podman.push_fails(&public, &again).printed();
+    assert!(is_refusal(&output), "{output}");
     let host = registry.addr().to_string();
     let login = |password| ["login", "--tls-verify=false", "-u", "ann", "-p", password];
-    let said = podman
+    let output = podman
         .fails(&[&login("guessed")[..], &[&host]].concat())
-        .said();
-    assert!(said.contains("invalid username/password"), "{said}");
+        .printed();
+    assert!(output.contains("invalid username/password"), "{output}");
     podman.run(&[&login("nna")[..], &[&host]].concat());
     podman.push(&public, &again);
     podman.pull(&private);
@@ -109,14 +109,14 @@ fn skopeo_and_podman_pull_public_images_and_log_in_to_push() {
 }
 
 /// The message of each client when the registry denies access.
-fn is_refusal(said: &str) -> bool {
+fn is_refusal(output: &str) -> bool {
     let refusals = [
         "unauthorized",
         "denied",
         "authentication required",
         "invalid username/password",
     ];
-    refusals.iter().any(|words| said.contains(words))
+    refusals.iter().any(|words| output.contains(words))
 }
 
 fn assert_no_secret_in(registry: &Registry) {

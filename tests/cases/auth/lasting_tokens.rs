@@ -147,7 +147,7 @@ fn tokens_survive_the_loss_of_the_metadata_service_and_the_way_to_a_single_regis
         token(&member, &["list"]).ok().text().contains("kept")
     });
     assert!(
-        !cluster.node(0).said("restored copy"),
+        !cluster.node(0).has_logged("restored copy"),
         "{}",
         cluster.node(0).log()
     );
@@ -234,12 +234,12 @@ fn a_revocation_wins_over_an_older_log_and_over_older_files() {
     token(&registry.config(), &["revoke", "leaked"]).ok();
 
     // Each start repairs the older side, on which the next one depends.
-    for (older, place) in [
+    for (older, location) in [
         ("older-log", log),
         ("older-files", tokens),
         ("older-log", log),
     ] {
-        site.copy(older, place);
+        site.copy(older, location);
         registry.restart();
         secrets.assert_at(&registry.url(), &format!("with the {older}"));
         registry.stop();

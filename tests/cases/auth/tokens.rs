@@ -105,14 +105,18 @@ fn skopeo_pushes_and_pulls_with_tokens_signed_under_a_certificate() {
         "--dest-creds=ann:wrong",
         "--dest-no-creds",
     ] {
-        let said = skopeo_fails(&["copy", "--dest-tls-verify=false", login, &source, &name]).said();
+        let output =
+            skopeo_fails(&["copy", "--dest-tls-verify=false", login, &source, &name]).printed();
         let refused = [
             "unauthorized",
             "denied",
             "invalid username/password",
             "wrong user or password",
         ];
-        assert!(refused.iter().any(|words| said.contains(words)), "{said}");
+        assert!(
+            refused.iter().any(|words| output.contains(words)),
+            "{output}"
+        );
     }
     let log = trusting.registry.log();
     assert!(!log.contains("eyJ") && !log.contains("nna"), "{log}");
@@ -130,8 +134,8 @@ fn docker_logs_in_pushes_mounts_and_pulls_with_tokens() {
     docker.run(&["login", "-u", "ann", "-p", "nna", &host]);
     docker.run(&["push", &first]);
     docker.run(&["tag", &first, &second]);
-    let said = docker.run(&["push", &second]).said();
-    assert!(said.contains("Mounted from one/image"), "{said}");
+    let output = docker.run(&["push", &second]).printed();
+    assert!(output.contains("Mounted from one/image"), "{output}");
     // Docker orders the actions of a push differently from the registry's challenge.
     let both = [
         "repository:two/image:push,pull",
@@ -143,10 +147,10 @@ fn docker_logs_in_pushes_mounts_and_pulls_with_tokens() {
     docker.run(&["image", "rm", &first, &second]);
     docker.run(&["login", "-u", "bob", "-p", "bob", &host]);
     docker.run(&["pull", &second]);
-    let said = docker.fails(&["push", &second]).said();
+    let output = docker.fails(&["push", &second]).printed();
     assert!(
-        said.contains("denied") || said.contains("unauthorized"),
-        "{said}"
+        output.contains("denied") || output.contains("unauthorized"),
+        "{output}"
     );
 }
 

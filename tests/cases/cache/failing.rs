@@ -2,7 +2,7 @@
 
 use roadstead_tests::{Image, Kind, Redis, Registry, wait_until};
 
-use super::{SOON, assert_can_be_deleted, says, with_redis};
+use super::{SOON, assert_can_be_deleted, wait_for_log_line, with_redis};
 
 /// Pushes, pulls and deletions while Redis runs, is paused, is killed, and returns empty.
 #[test]
@@ -13,12 +13,12 @@ fn deletions_are_visible_at_once_in_any_state_of_redis() {
     let mut redis = Redis::start();
     let registry = Registry::roadstead(with_redis(&redis));
     let repository = registry.repository("a/b");
-    says(&registry, "redis is used");
+    wait_for_log_line(&registry, "redis is used");
     assert_can_be_deleted(&repository, b"while it runs");
     redis.pause();
     assert_can_be_deleted(&repository, b"while it is paused");
     // After this many requests the registry must have noticed the failure.
-    says(&registry, "redis failed: continuing without it");
+    wait_for_log_line(&registry, "redis failed: continuing without it");
     assert_can_be_deleted(&repository, b"while it is given up");
     redis.resume();
     assert_can_be_deleted(&repository, b"while it comes back");
@@ -55,7 +55,7 @@ fn an_unreachable_redis_is_logged_as_a_warning() {
     let mut redis = Redis::start();
     redis.kill();
     let registry = Registry::roadstead(with_redis(&redis));
-    says(&registry, "redis cannot be used");
+    wait_for_log_line(&registry, "redis cannot be used");
     let log = registry.log();
     let mut lines = log.lines();
     let line = lines.find(|line| line.contains("redis cannot be used"));
@@ -63,7 +63,7 @@ fn an_unreachable_redis_is_logged_as_a_warning() {
     assert!(is_warning, "{log}");
     assert_can_be_deleted(&registry.repository("a/b"), b"a layer");
     redis.restart();
-    says(&registry, "redis is used");
+    wait_for_log_line(&registry, "redis is used");
     assert_can_be_deleted(&registry.repository("a/b"), b"a layer");
 }
 
@@ -81,7 +81,7 @@ fn redis_passwords_are_used_and_not_logged() {
         } else {
             "redis cannot be used"
         };
-        says(&registry, words);
+        wait_for_log_line(&registry, words);
         assert_can_be_deleted(&registry.repository("a/b"), b"a layer");
         assert!(
             !registry.log().contains("of-the-tests"),

@@ -11,16 +11,16 @@ const LAYER: &[u8] = b"a layer";
 
 /// The whole content of Redis: each key with its value, fields sorted.
 fn content(redis: &Redis) -> BTreeMap<String, Vec<String>> {
-    let keys = redis.says(&["KEYS", "*"]);
+    let keys = redis.command(&["KEYS", "*"]);
     let of = |key: &str| {
         let lines = |command: &[&str]| {
             redis
-                .says(command)
+                .command(command)
                 .lines()
                 .map(str::to_owned)
                 .collect::<Vec<_>>()
         };
-        let mut entries = match redis.says(&["TYPE", key]).as_str() {
+        let mut entries = match redis.command(&["TYPE", key]).as_str() {
             "hash" => lines(&["HGETALL", key])
                 .chunks(2)
                 .map(|pair| pair.join("="))
@@ -73,7 +73,7 @@ fn the_reference_reads_and_clears_roadsteads_entries() {
     let options = with_redis(&redis).root(root.path());
     let reference = Registry::start(Kind::Reference, options);
     // The reference returns the value from Redis, here a wrong size.
-    redis.says(&["HSET", &format!("blobs::{layer}"), "size", "12345"]);
+    redis.command(&["HSET", &format!("blobs::{layer}"), "size", "12345"]);
     let path = format!("/v2/team/app/blobs/{layer}");
     let head = reference.client().head(&path).expect_status(200);
     assert_eq!(
@@ -176,6 +176,6 @@ fn redis_settings_of_the_third_release_are_read() {
         .push_blob(LAYER, &digest(LAYER))
         .expect_status(201);
     wait_until("the layer is in database 2", SOON, || {
-        redis.says(&["-n", "2", "DBSIZE"]) == "3"
+        redis.command(&["-n", "2", "DBSIZE"]) == "3"
     });
 }

@@ -28,8 +28,8 @@ fn a_built_image_is_pulled_back(docker: &Docker, registry: &Registry) {
 
     docker.run(&["image", "rm", &image]);
     docker.fails(&["image", "inspect", &image]);
-    let said = docker.run(&["pull", &image]).said();
-    assert!(said.contains(&format!("Digest: {digest}")), "{said}");
+    let output = docker.run(&["pull", &image]).printed();
+    assert!(output.contains(&format!("Digest: {digest}")), "{output}");
     assert_eq!(docker.id(&image), id);
     assert_eq!(
         repo_digests(docker, &image),
@@ -41,16 +41,20 @@ fn a_built_image_is_pulled_back(docker: &Docker, registry: &Registry) {
 
 fn layers_known_to_the_registry_are_not_pushed_again(docker: &Docker, registry: &Registry) {
     let first = registry.image("deep/name/img:v1");
-    let said = docker.run(&["push", &first]).said();
-    assert_eq!(said.matches("Layer already exists").count(), 3, "{said}");
+    let output = docker.run(&["push", &first]).printed();
+    assert_eq!(
+        output.matches("Layer already exists").count(),
+        3,
+        "{output}"
+    );
 
     let second = registry.image("other/name:v1");
     docker.run(&["tag", &first, &second]);
-    let said = docker.run(&["push", &second]).said();
+    let output = docker.run(&["push", &second]).printed();
     assert_eq!(
-        said.matches("Mounted from deep/name/img").count(),
+        output.matches("Mounted from deep/name/img").count(),
         3,
-        "{said}"
+        "{output}"
     );
     docker.run(&["image", "rm", &first, &second]);
     docker.run(&["pull", &second]);
@@ -127,12 +131,12 @@ fn the_engines_own_platform_is_chosen_from_an_index(docker: &Docker, registry: &
 }
 
 fn an_unknown_image_is_refused(docker: &Docker, registry: &Registry) {
-    let said = docker
+    let output = docker
         .fails(&["pull", &registry.image("no/such/image:v1")])
-        .said();
+        .printed();
     assert!(
-        said.contains("not found") || said.contains("manifest unknown"),
-        "{said}"
+        output.contains("not found") || output.contains("manifest unknown"),
+        "{output}"
     );
 }
 
@@ -148,8 +152,10 @@ fn archive(name: &str, content: &[u8]) -> Vec<u8> {
 
 /// Pushes, and returns the digest that the engine reports.
 fn push(docker: &Docker, image: &str) -> String {
-    let said = docker.run(&["push", image]).text();
-    let (_, rest) = said.split_once(": digest: ").expect("the digest of a push");
+    let output = docker.run(&["push", image]).text();
+    let (_, rest) = output
+        .split_once(": digest: ")
+        .expect("the digest of a push");
     let (digest, _) = rest.split_once(' ').expect("a digest and a size");
     digest.to_owned()
 }

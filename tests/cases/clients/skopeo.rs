@@ -101,10 +101,10 @@ fn inspect_reads_digest_layers_and_raw_bytes() {
     push(&registry, "inspected:v2", &Image::new(15).build());
 
     let name = docker(&registry, "inspected:v1");
-    let said = skopeo(&["inspect", "--tls-verify=false", &name]).json();
-    assert_eq!(said["Digest"], image.root().digest.to_string());
-    assert_eq!(said["RepoTags"], serde_json::json!(["v1", "v2"]));
-    let layers = said["Layers"].as_array().unwrap();
+    let output = skopeo(&["inspect", "--tls-verify=false", &name]).json();
+    assert_eq!(output["Digest"], image.root().digest.to_string());
+    assert_eq!(output["RepoTags"], serde_json::json!(["v1", "v2"]));
+    let layers = output["Layers"].as_array().unwrap();
     let expected: Vec<String> = image
         .blobs()
         .iter()
@@ -129,8 +129,8 @@ fn tags_are_listed_in_order() {
         repository.push(tag, &image);
     }
     let name = docker(&registry, "tagged/often");
-    let said = skopeo(&["list-tags", "--tls-verify=false", &name]).json();
-    let listed = said["Tags"].as_array().unwrap().clone();
+    let output = skopeo(&["list-tags", "--tls-verify=false", &name]).json();
+    let listed = output["Tags"].as_array().unwrap().clone();
     let mut listed: Vec<&str> = listed.iter().filter_map(Value::as_str).collect();
     if registry.kind() == Kind::Reference {
         listed.sort_unstable(); // Version 2 of the reference lists tags in directory order.

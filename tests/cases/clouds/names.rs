@@ -48,6 +48,6 @@ pub(super) fn a_tag_that_ends_with_a_dot_is_not_another_tag(azurite: &Azurite) {
     let settings = format!("version: 0.1\nhttp: {{addr: '127.0.0.1:0'}}\nstorage:\n{storage}");
     std::fs::write(&config, settings).expect("a file");
     let serve = registry::command().arg("serve").arg(&config);
-    let said = serve.dir(home.path()).deadline(SOON).fails().said();
-    assert!(said.contains("storage.azure.rootdirectory"), "{said}");
+    let output = serve.dir(home.path()).deadline(SOON).fails().printed();
+    assert!(output.contains("storage.azure.rootdirectory"), "{output}");
 }

@@ -10,12 +10,12 @@ fn a_second_node_with_the_same_address_is_refused_and_the_first_keeps_serving() 
     let mut cluster = Cluster::start(0);
     cluster.add_with(HERE, None);
     let lease = cluster.nodes()[0]["lease"].clone();
-    let said = cluster.refused(&cluster.node_with(HERE, None));
+    let output = cluster.refused(&cluster.node_with(HERE, None));
     let holder = cluster.nodes()[0]["id"].as_str().expect("an id").to_owned();
-    assert!(said.contains("node-1.example:5000"), "{said}");
-    assert!(said.contains(&holder), "{said}");
+    assert!(output.contains("node-1.example:5000"), "{output}");
+    assert!(output.contains(&holder), "{output}");
     assert_eq!(cluster.nodes()[0]["lease"], lease);
-    assert!(!cluster.node(0).said("the lease was lost"));
+    assert!(!cluster.node(0).has_logged("the lease was lost"));
     // A new process may take over the address of a killed node at once, without waiting for its lease to expire.
     cluster.kill(0);
     cluster.restart_with(0, HERE);
@@ -41,7 +41,7 @@ fn a_node_without_notification_endpoints_stores_nothing_locally() {
         receiver.endpoint_settings()
     );
     cluster.add_with(&keys, None);
-    let said = cluster.refused(&cluster.node_with(&keys, None));
+    let output = cluster.refused(&cluster.node_with(&keys, None));
     let remedy = "give each node a metadata.dir of its own";
-    assert!(said.contains(remedy), "{said}");
+    assert!(output.contains(remedy), "{output}");
 }

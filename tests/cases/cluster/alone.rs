@@ -25,14 +25,17 @@ fn config_on(cluster: &Cluster, root: &Path) -> PathBuf {
 
 fn refused(config: PathBuf, command: &str) -> String {
     let run = registry::command().arg(command).arg(config);
-    run.deadline(DEADLINE).fails().said()
+    run.deadline(DEADLINE).fails().printed()
 }
 
 #[test]
 fn a_single_node_registry_is_refused_while_a_cluster_serves() {
     let mut cluster = Cluster::start(2);
-    let said = refused(config(&cluster), "serve");
-    assert!(said.contains("is in use by another roadstead"), "{said}");
+    let output = refused(config(&cluster), "serve");
+    assert!(
+        output.contains("is in use by another roadstead"),
+        "{output}"
+    );
     // As on a machine without access to this machine's locks: the claim in the store decides, even after a node has
     // stopped.
     let elsewhere = cluster.root().with_file_name("elsewhere");
@@ -40,10 +43,10 @@ fn a_single_node_registry_is_refused_while_a_cluster_serves() {
     let claim = cluster.root().join("roadstead/server");
     std::os::unix::fs::symlink(claim, elsewhere.join("roadstead/server")).expect("a link");
     cluster.stop(0);
-    let said = refused(config_on(&cluster, &elsewhere), "serve");
+    let output = refused(config_on(&cluster, &elsewhere), "serve");
     assert!(
-        said.contains("in use by another roadstead on cluster"),
-        "{said}"
+        output.contains("in use by another roadstead on cluster"),
+        "{output}"
     );
 }
 
@@ -53,8 +56,8 @@ fn a_cluster_node_is_refused_while_a_single_node_registry_serves() {
     let mut alone = Registry::roadstead(Options::default().root(home.path()));
     let mut cluster = Cluster::start(0);
     let config = cluster.node_with("http:\n  addr: 127.0.0.1:0\n", Some(home.path()));
-    let said = cluster.refused(&config);
-    assert!(said.contains("serves it alone"), "{said}");
+    let output = cluster.refused(&config);
+    assert!(output.contains("serves it alone"), "{output}");
     alone.stop();
     cluster.add_with("http:\n  addr: 127.0.0.1:0\n", Some(home.path()));
 }

@@ -186,5 +186,5 @@ fn seaweed_is_served(cluster: &Cluster, storage: &str) -> String {
     run.dir(cluster.root().parent().expect("a directory"))
         .deadline(DEADLINE)
         .fails()
-        .said()
+        .printed()
 }

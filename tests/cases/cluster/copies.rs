@@ -32,10 +32,10 @@ fn a_node_on_a_replica_is_refused_until_the_others_have_stopped() {
             std::fs::rename(&staged, &replicated).expect("a claim");
         }
     });
-    let said = cluster.refused(&config);
+    let output = cluster.refused(&config);
     drop(running);
     replicating.join().expect("the replication");
-    assert!(said.contains("or a copy of it"), "{said}");
+    assert!(output.contains("or a copy of it"), "{output}");
     assert_eq!(cluster.nodes().len(), 2);
 
     cluster.stop(0);

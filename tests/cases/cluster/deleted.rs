@@ -1,7 +1,7 @@
 //! Deletions at one node while all nodes have the content in their caches.
 
 use roadstead_oci::{Algorithm, Digest};
-use roadstead_tests::{Image, Link, Redis, Repository, Seaweed, seaweed, wait_until};
+use roadstead_tests::{FaultProxy, Image, Redis, Repository, Seaweed, seaweed, wait_until};
 use rustix::process::Signal;
 use tokio::time::Instant;
 
@@ -29,7 +29,7 @@ fn warm(repository: &Repository, digest: &Digest) {
 }
 
 /// Small pseudo-random numbers, the same in each run.
-fn dice() -> impl FnMut(usize) -> usize {
+fn rng() -> impl FnMut(usize) -> usize {
     let mut state = 0x9e37_79b9_7f4a_7c15_u64;
     move |sides| {
         state ^= state << 13;
@@ -49,17 +49,17 @@ fn a_blob_deleted_at_any_node_is_gone_at_every_node() {
     }
     cluster.add_cached(KEYS);
     let at = |n: usize| cluster.node(n).repository("rounds");
-    let mut dice = dice();
+    let mut rng = rng();
     for round in 0..ROUNDS {
         let bytes = format!("content {}", round % 4).into_bytes();
         let digest = Digest::of(Algorithm::Sha256, &bytes);
-        at(dice(4)).push_blob(&bytes, &digest).expect_status(201);
+        at(rng(4)).push_blob(&bytes, &digest).expect_status(201);
         for n in 0..4 {
-            if dice(4) > 0 {
+            if rng(4) > 0 {
                 warm(&at(n), &digest);
             }
         }
-        at(dice(4)).delete_blob(&digest).expect_status(202);
+        at(rng(4)).delete_blob(&digest).expect_status(202);
         for n in 0..4 {
             assert_eq!(head(&at(n), &digest), 404, "round {round}, node {n}");
         }
@@ -120,7 +120,7 @@ fn a_node_paused_during_a_deletion_serves_nothing_stale() {
             let asked = head(&at(&cluster, n), &digest);
             assert_eq!((pulled, asked), (404, 404), "round {round}, node {n}");
         }
-        crate::failures::say(&format!(
+        crate::failures::report(&format!(
             "a deletion beside a node that is paused: {took:?}"
         ));
         wait_until("the paused node is back", DEADLINE, || {
@@ -151,7 +151,7 @@ fn without_a_quorum_caches_expire_with_the_lease() {
     );
     cluster.stop_metadata();
     wait_until("the lease has run out", DEADLINE, || {
-        cluster.node(0).said("refuses pushes")
+        cluster.node(0).has_logged("refuses pushes")
     });
     repository.blob(&digest).expect_status(404);
     std::fs::rename(&aside, &link).expect("no other link was created");
@@ -173,9 +173,9 @@ fn without_a_quorum_caches_expire_with_the_lease() {
 #[test]
 fn a_node_with_a_warm_cache_sends_no_request_to_the_bucket() {
     let seaweed = Seaweed::start();
-    let link = Link::to(seaweed.addr());
+    let proxy = FaultProxy::to(seaweed.addr());
     let mut cluster = Cluster::start(0);
-    cluster.store_in(seaweed::storage(&link.addr().to_string(), "warm"));
+    cluster.store_in(seaweed::storage(&proxy.addr().to_string(), "warm"));
     for _ in 0..2 {
         cluster.add_cached(KEYS);
     }
@@ -191,9 +191,9 @@ fn a_node_with_a_warm_cache_sends_no_request_to_the_bucket() {
         warm(&at(n), &blob);
     }
     let asked = |act: &dyn Fn()| -> Vec<String> {
-        link.seen();
+        proxy.seen();
         act();
-        let mut seen = link.seen();
+        let mut seen = proxy.seen();
         // The periodic renewal of the cluster's claim on the bucket does not count.
         seen.retain(|asked| !asked.contains("/roadstead/"));
         seen

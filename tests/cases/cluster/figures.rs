@@ -113,8 +113,8 @@ fn members_report_their_state(group: &mut Group) {
 }
 
 fn a_status_without_a_quorum(group: &Group, left: u64) {
-    let said = group.cluster(left, &["status"]).fails();
-    let table = said.text();
+    let message = group.cluster(left, &["status"]).fails();
+    let table = message.text();
     assert!(table.contains("NO QUORUM: 1 of 3"), "{table}");
     assert!(
         table.contains("serving"),
@@ -124,9 +124,9 @@ fn a_status_without_a_quorum(group: &Group, left: u64) {
     assert_eq!(reported["quorum"], false, "{reported}");
     let refused = group.cluster(left, &["remove", &left.to_string()]).fails();
     assert!(
-        refused.said().contains("needs a quorum"),
+        refused.printed().contains("needs a quorum"),
         "{}",
-        refused.said()
+        refused.printed()
     );
     let known = reported["group"]["members"].as_array().map(Vec::len);
     assert_eq!(known, Some(3), "{reported}");

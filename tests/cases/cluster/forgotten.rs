@@ -55,9 +55,9 @@ fn nodes_ignore_a_member_that_started_a_new_group() {
     assert_eq!(repository.blob(&digest).expect_status(200).body, bytes);
 
     let config = cluster.node_with("http:\n  addr: 127.0.0.1:0\n", None);
-    let said = cluster.refused(&config);
-    assert!(said.contains("in use by another roadstead"), "{said}");
+    let output = cluster.refused(&config);
+    assert!(output.contains("in use by another roadstead"), "{output}");
     cluster.kill(0);
-    let said = cluster.refused(&config);
-    assert!(said.contains("remove roadstead/cluster"), "{said}");
+    let output = cluster.refused(&config);
+    assert!(output.contains("remove roadstead/cluster"), "{output}");
 }

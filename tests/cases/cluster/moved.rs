@@ -16,7 +16,7 @@ const TAG: &str = "latest";
 const TRIES: u64 = 200;
 
 /// The client's timeout, shorter than a node's lease.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 fn tag(root: &Path) -> PathBuf {
     let tags = format!("docker/registry/v2/repositories/{REPOSITORY}/_manifests/tags");
@@ -125,7 +125,7 @@ fn an_abandoned_push_moves_no_tag_when_its_node_resumes() {
     wait_until("all threads of the node are stopped", DEADLINE, || {
         is_stopped(pid)
     });
-    let paused = Client::with_patience(&cluster.node(0).url(), PATIENCE);
+    let paused = Client::with_timeout(&cluster.node(0).url(), TIMEOUT);
     let path = other.path(&format!("manifests/{TAG}"));
     let put = paused.call("PUT", &path);
     let put = put.header("content-type", &late.root().media_type);
@@ -137,7 +137,7 @@ fn an_abandoned_push_moves_no_tag_when_its_node_resumes() {
     wait_until("the request is refused", DEADLINE, || {
         cluster
             .node(0)
-            .said("refused a request whose client closed its connection")
+            .has_logged("refused a request whose client closed its connection")
     });
     assert_eq!(points_to(&cluster.root()), next.root().digest.to_string());
 }

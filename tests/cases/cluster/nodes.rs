@@ -55,7 +55,7 @@ impl Node {
         self.client().repository(name)
     }
 
-    pub(crate) fn said(&self, words: &str) -> bool {
+    pub(crate) fn has_logged(&self, words: &str) -> bool {
         self.process.log().contains(words)
     }
 
@@ -241,7 +241,7 @@ impl Cluster {
             .dir(&own)
             .deadline(DEADLINE)
             .fails()
-            .said()
+            .printed()
     }
 
     /// Stops the node like an operator does.

@@ -34,6 +34,6 @@ fn nodes_with_different_users_are_named_in_the_log() {
     assert!(!line.contains("bob") && !line.contains("$2y$"), "{line}");
     std::fs::copy(&files[0], &files[1]).expect("the same file");
     wait_until("the difference is gone", DEADLINE, || {
-        cluster.node(1).said("the same users again")
+        cluster.node(1).has_logged("the same users again")
     });
 }

@@ -40,14 +40,17 @@ fn a_damaged_manifest_protects_only_its_own_repository() {
     for digest in kept {
         assert!(data(&registry, &digest).is_file(), "{digest}");
     }
-    let place = format!(
+    let location = format!(
         "repositories/damaged/_manifests/revisions/sha256/{}",
         image.root().digest.hex()
     );
     let log = registry.log();
-    let said: Vec<&str> = log.lines().filter(|line| line.contains(&place)).collect();
-    assert_eq!(said.len(), 1, "{log}");
-    assert!(said[0].contains("Push the image again"), "{}", said[0]);
+    let output: Vec<&str> = log
+        .lines()
+        .filter(|line| line.contains(&location))
+        .collect();
+    assert_eq!(output.len(), 1, "{log}");
+    assert!(output[0].contains("Push the image again"), "{}", output[0]);
     damaged.push("tag", &image);
     wait_until("all other content is gone", DEADLINE, || {
         blobs(registry.root()) == image.documents().count()
@@ -105,7 +108,7 @@ fn collect_both_ways(registry: &mut Registry) -> [String; 2] {
     let config = registry.config();
     let collect = || {
         let collecting = command().args(["garbage-collect", "-m"]).arg(&config);
-        collecting.deadline(DEADLINE).ok().said()
+        collecting.deadline(DEADLINE).ok().printed()
     };
     let serving = collect();
     registry.stop();
@@ -137,10 +140,10 @@ fn one_wrong_digit_or_a_lost_link_costs_no_layer() {
     let tag = repositories.join("tag/_manifests/tags/v1/current/link");
     replace(tag, &tagged.root().digest);
     let before = blobs(registry.root());
-    for said in collect_both_ways(&mut registry) {
+    for output in collect_both_ways(&mut registry) {
         for name in ["manifest", "link", "tag"] {
-            let place = format!("repositories/{name}/_manifests/");
-            assert!(said.contains(&place), "{place}: {said}");
+            let location = format!("repositories/{name}/_manifests/");
+            assert!(output.contains(&location), "{location}: {output}");
         }
     }
     assert_eq!(blobs(registry.root()), before);
@@ -157,8 +160,8 @@ fn the_last_deleted_repository_is_collected_and_an_empty_directory_refused() {
     let repository = root.join("docker/registry/v2/repositories/last");
     std::fs::rename(&repository, root.join("unmounted")).expect("a repository");
     let collecting = command().arg("garbage-collect").arg(config);
-    let said = collecting.deadline(DEADLINE).fails().said();
-    assert!(said.contains("is mounted"), "{said}");
+    let output = collecting.deadline(DEADLINE).fails().printed();
+    assert!(output.contains("is mounted"), "{output}");
     std::fs::rename(root.join("unmounted"), &repository).expect("a repository");
     std::fs::remove_dir_all(repository.join("_manifests")).expect("manifests");
     collect_both_ways(&mut registry);

@@ -13,7 +13,7 @@ use rustix::process::Signal;
 use super::{BlobStore, check_and_empty, clients, coordinator, node, overs, runs, urls};
 use crate::cluster::nodes::Cluster;
 use crate::collecting::writers::{Counts, Shared, Writers};
-use crate::failures::dice::Dice;
+use crate::failures::rng::Rng;
 use crate::failures::soak;
 use crate::metadata::group::Group;
 
@@ -59,19 +59,19 @@ fn sixteen_clients_lose_nothing_while_processes_fail_in_turn() {
     let writers = Writers::start(&urls(&cluster), CLIENTS, WINDOW, SEED);
     let shared = std::sync::Arc::clone(&writers.shared);
     let goal = REQUESTS * usize::try_from(soak()).expect("a number");
-    let (mut dice, mut toll) = (Dice::new(SEED), FailureCounts::default());
+    let (mut rng, mut toll) = (Rng::new(SEED), FailureCounts::default());
     // Each failure at least once, in any order.
     for turn in 0.. {
-        if turn >= 4 && (shared.operations() >= goal || !shared.is_well()) {
+        if turn >= 4 && (shared.operations() >= goal || !shared.has_no_violation()) {
             break;
         }
         progresses(&cluster, &shared);
-        let n = if dice.below(2) == 0 {
+        let n = if rng.below(2) == 0 {
             coordinator(&cluster)
         } else {
-            usize::try_from(dice.below(3)).expect("a node")
+            usize::try_from(rng.below(3)).expect("a node")
         };
-        let failure = if turn < 4 { turn } else { dice.below(4) };
+        let failure = if turn < 4 { turn } else { rng.below(4) };
         match failure {
             0 => kill(&mut cluster, n, &shared, &mut toll),
             1 => pause(&mut cluster, n, &shared, &mut toll),
@@ -82,7 +82,7 @@ fn sixteen_clients_lose_nothing_while_processes_fail_in_turn() {
     progresses(&cluster, &shared);
     let collected = toll.runs + runs(&cluster);
     let kept = writers.stop();
-    tell(shared.counts(), &toll, kept.len(), collected);
+    report(shared.counts(), &toll, kept.len(), collected);
     check_and_empty(&clients(&cluster), &kept, BlobStore::Directory(&root));
 }
 
@@ -90,7 +90,7 @@ fn sixteen_clients_lose_nothing_while_processes_fail_in_turn() {
 fn progresses(cluster: &Cluster, shared: &Shared) {
     let (asked, collected) = (shared.operations() + BETWEEN, runs(cluster));
     wait_until("requests are answered, and runs end", DEADLINE, || {
-        (shared.operations() >= asked && runs(cluster) > collected) || !shared.is_well()
+        (shared.operations() >= asked && runs(cluster) > collected) || !shared.has_no_violation()
     });
 }
 
@@ -99,7 +99,7 @@ fn kill(cluster: &mut Cluster, n: usize, shared: &Shared, toll: &mut FailureCoun
     cluster.kill(n);
     let asked = shared.operations() + BETWEEN;
     wait_until("the other nodes answer", DEADLINE, || {
-        shared.operations() >= asked || !shared.is_well()
+        shared.operations() >= asked || !shared.has_no_violation()
     });
     cluster.restart_with(n, &node(GC));
     shared.serve_at(&urls(cluster));
@@ -116,7 +116,7 @@ fn pause(cluster: &mut Cluster, n: usize, shared: &Shared, toll: &mut FailureCou
     wait_until(
         "the other nodes have collected without the paused one",
         DEADLINE,
-        || runs(cluster) > before || !shared.is_well(),
+        || runs(cluster) > before || !shared.has_no_violation(),
     );
     cluster.signal(n, Signal::CONT);
     toll.paused += 1;
@@ -147,7 +147,7 @@ fn pause_leader(cluster: &mut Cluster, toll: &mut FailureCounts) {
 }
 
 #[expect(clippy::print_stderr, reason = "figures for the test log")]
-fn tell(counts: &Counts, toll: &FailureCounts, kept: usize, runs: usize) {
+fn report(counts: &Counts, toll: &FailureCounts, kept: usize, runs: usize) {
     let of = |count: &AtomicUsize| count.load(Ordering::Relaxed);
     eprintln!(
         "{} requests answered, {} asked again; {} pushed, {} mounted, {} found, {} tagged again, {} deleted, {} refused after \

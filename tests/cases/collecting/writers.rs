@@ -9,8 +9,8 @@ use std::time::Duration;
 use roadstead_tests::{Answer, Client, Content, Document, Family, Image};
 use tokio::time::Instant;
 
-use crate::failures::dice::Dice;
 use crate::failures::rest_after;
+use crate::failures::rng::Rng;
 
 /// Images whose layers and configurations all clients push.
 const IMAGES: u64 = 5;
@@ -19,7 +19,7 @@ const IMAGES: u64 = 5;
 const OWN: u64 = 1000;
 
 /// After this time without a response, a client uses another node.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
 
 /// The deadline of one operation, longer than a lease and a collection run. On a busy disk the metadata service may be
@@ -86,7 +86,7 @@ impl Writers {
             let shared = Arc::clone(&shared);
             let mut writer = Writer {
                 shared,
-                dice: Dice::new(seed + number),
+                rng: Rng::new(seed + number),
                 number,
                 writers,
                 round: 0,
@@ -115,7 +115,7 @@ impl Shared {
     /// The current URLs of the nodes.
     pub(super) fn serve_at(&self, nodes: &[String]) {
         let clients = nodes.iter();
-        let clients = clients.map(|url| Client::with_patience(url, PATIENCE));
+        let clients = clients.map(|url| Client::with_timeout(url, TIMEOUT));
         *lock(&self.clients) = clients.collect();
     }
 
@@ -127,7 +127,7 @@ impl Shared {
         self.counts.operations.load(Ordering::Relaxed)
     }
 
-    pub(super) fn is_well(&self) -> bool {
+    pub(super) fn has_no_violation(&self) -> bool {
         lock(&self.wrongs).is_empty()
     }
 
@@ -160,8 +160,8 @@ impl Shared {
                 }
                 broken => {
                     count(&self.counts.again);
-                    let said = broken.map(|answer| answer.text());
-                    assert!(asked < deadline, "{method} {path}: {said:?} at last");
+                    let output = broken.map(|answer| answer.text());
+                    assert!(asked < deadline, "{method} {path}: {output:?} at last");
                     std::thread::park_timeout(AGAIN_AFTER);
                 }
             }
@@ -171,7 +171,7 @@ impl Shared {
 
 struct Writer {
     shared: Arc<Shared>,
-    dice: Dice,
+    rng: Rng,
     number: u64,
     /// How many there are.
     writers: u64,
@@ -190,11 +190,11 @@ impl Writer {
             }
             count(&self.shared.counts.pushed);
             self.pull(&tag, &content);
-            if self.dice.below(4) == 0 {
+            if self.rng.below(4) == 0 {
                 tag = self.retag(&tag, &content);
                 self.pull(&tag, &content);
             }
-            match self.dice.below(4) {
+            match self.rng.below(4) {
                 0 => {
                     let kept = (self.repository(), tag, content);
                     lock(&self.shared.kept).push(kept);
@@ -217,11 +217,11 @@ impl Writer {
             let image = Image::new(seed).layer_size(4 << 10);
             image.annotation("made", &made).build()
         };
-        let (mut one, other) = (self.dice.below(IMAGES), self.dice.below(IMAGES));
-        if self.dice.below(4) == 0 {
+        let (mut one, other) = (self.rng.below(IMAGES), self.rng.below(IMAGES));
+        if self.rng.below(4) == 0 {
             one = OWN + self.round * self.writers + self.number;
         }
-        if self.dice.below(4) == 0 {
+        if self.rng.below(4) == 0 {
             Content::index(Family::Oci, &[image(one), image(other + IMAGES)])
         } else {
             image(one)
@@ -253,9 +253,9 @@ impl Writer {
                 count(&self.shared.counts.late);
             }
             if !is_late || answer.status != 404 && answer.status != 400 {
-                let said = answer.text();
+                let output = answer.text();
                 self.shared
-                    .wrong(format!("{path}: {} {said}", answer.status));
+                    .wrong(format!("{path}: {} {output}", answer.status));
             }
             return false;
         }
@@ -265,7 +265,7 @@ impl Writer {
     /// Ensures that the repository has the blob: by a check, a mount or an upload. Returns when that request was sent.
     fn bring(&mut self, blob: &Document) -> Instant {
         let (name, digest) = (self.repository(), &blob.digest);
-        if self.dice.below(3) > 0 {
+        if self.rng.below(3) > 0 {
             let path = format!("/v2/{name}/blobs/{digest}");
             let (answer, asked) = self.shared.ask("HEAD", &path, None);
             if answer.status == 200 {
@@ -273,7 +273,7 @@ impl Writer {
                 return asked;
             }
         }
-        let from = self.dice.below(self.writers);
+        let from = self.rng.below(self.writers);
         let path = format!("/v2/{name}/blobs/uploads/?mount={digest}&from=gc/{from}");
         let (answer, asked) = self.shared.ask("POST", &path, None);
         if answer.status == 201 {
@@ -284,9 +284,9 @@ impl Writer {
         let path = format!("/v2/{name}/blobs/uploads/?digest={digest}");
         let (answer, asked) = self.shared.ask("POST", &path, Some(blob));
         if answer.status != 201 {
-            let said = answer.text();
+            let output = answer.text();
             self.shared
-                .wrong(format!("{path}: {} {said}", answer.status));
+                .wrong(format!("{path}: {} {output}", answer.status));
         }
         asked
     }
@@ -319,9 +319,11 @@ impl Writer {
         let path = format!("/v2/{}/manifests/{other}", self.repository());
         let (answer, _) = self.shared.ask("PUT", &path, Some(content.root()));
         if answer.status != 201 {
-            let said = answer.text();
-            self.shared
-                .wrong(format!("{path}: tagged, and now {} {said}", answer.status));
+            let output = answer.text();
+            self.shared.wrong(format!(
+                "{path}: tagged, and now {} {output}",
+                answer.status
+            ));
         }
         count(&self.shared.counts.retagged);
         self.delete(tag);

@@ -9,7 +9,7 @@ use roadstead_tests::{Image, Options, Registry, scratch};
 use crate::cluster::nodes::Cluster;
 
 /// Directories of the layout that are separate disks.
-const PLACES: [&[&str]; 4] = [
+const MOUNT_POINTS: [&[&str]; 4] = [
     &["docker/registry/v2"],
     &["docker"],
     &["docker/registry/v2/blobs"],
@@ -47,10 +47,13 @@ fn survives(disks: &[(&str, PowerCut)], root: &Path, digest: &Digest) -> bool {
 
 #[test]
 fn pushes_and_deletions_work_with_any_part_of_the_layout_on_another_disk() {
-    for places in PLACES {
+    for mount_points in MOUNT_POINTS {
         let scratch = scratch();
         let root = scratch.path().join("root");
-        let disks: Vec<_> = places.iter().map(|at| (*at, disk(&root, at))).collect();
+        let disks: Vec<_> = mount_points
+            .iter()
+            .map(|at| (*at, disk(&root, at)))
+            .collect();
         let options = Options::default().env("REGISTRY_HTTP_LAMEDUCK", "0s");
         let mut registry = Registry::roadstead(options.root(&root));
         registry.client().get("/readyz").expect_status(200);
@@ -59,7 +62,7 @@ fn pushes_and_deletions_work_with_any_part_of_the_layout_on_another_disk() {
         repository.push("latest", &content);
         assert!(
             survives(&disks, &root, &content.root().digest),
-            "{places:?}"
+            "{mount_points:?}"
         );
         registry.restart();
         let repository = registry.repository("team/app");

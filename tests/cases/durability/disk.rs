@@ -166,14 +166,16 @@ fn a_read_only_directory_is_refused_at_start_unless_configured() {
         .arg(&file)
         .fails();
     assert!(
-        refused.said().contains("storage.filesystem.rootdirectory"),
+        refused
+            .printed()
+            .contains("storage.filesystem.rootdirectory"),
         "{}",
-        refused.said()
+        refused.printed()
     );
     assert!(
-        refused.said().contains("storage.maintenance.readonly"),
+        refused.printed().contains("storage.maintenance.readonly"),
         "{}",
-        refused.said()
+        refused.printed()
     );
     let read_only = Options::default()
         .root(disk.root())

@@ -48,16 +48,16 @@ pub(crate) fn assert_whole(root: &Path) {
     });
 }
 
-fn visit(directory: &Path, look: &mut impl FnMut(&Path)) {
+fn visit(directory: &Path, check: &mut impl FnMut(&Path)) {
     let Ok(entries) = fs::read_dir(directory) else {
         return;
     };
     for entry in entries {
         let path = entry.expect("an entry").path();
         if path.is_dir() {
-            visit(&path, look);
+            visit(&path, check);
         } else {
-            look(&path);
+            check(&path);
         }
     }
 }

@@ -12,9 +12,9 @@ use roadstead_tests::image::noise;
 use roadstead_tests::{Answer, Client, Content, Image, Repository};
 use tokio::time::Instant;
 
-use super::asking::{Kind, Record};
-use super::dice::Dice;
 use super::history::Outcome;
+use super::record::{Kind, Record};
+use super::rng::Rng;
 use super::upload::{Upload, push};
 
 const WRITERS: u64 = 3;
@@ -45,7 +45,7 @@ struct Worker {
     record: Arc<Record>,
     kept: Arc<Mutex<Kept>>,
     client: Client,
-    dice: Dice,
+    rng: Rng,
     number: u64,
 }
 
@@ -57,7 +57,7 @@ impl Load {
             record: Arc::clone(&record),
             kept: Arc::clone(&kept),
             client: client.clone(),
-            dice: Dice::new(seed + number),
+            rng: Rng::new(seed + number),
             number,
         };
         let mut threads = Vec::new();
@@ -87,7 +87,7 @@ impl Load {
     /// Requests all acknowledged content and each tag from every node, and compares the responses.
     pub(super) fn check_at(&self, nodes: &[Client]) {
         let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
-        super::say(&format!(
+        super::report(&format!(
             "{} blobs and {} manifests are asked of each node",
             kept.blobs.len(),
             kept.manifests.len()
@@ -109,7 +109,7 @@ impl Load {
             let mut found = BTreeSet::new();
             for node in nodes {
                 let began = Instant::now();
-                let value = look(node, &register);
+                let value = check(node, &register);
                 self.record.read(&register, value.clone(), began);
                 found.insert(value);
             }
@@ -129,7 +129,7 @@ impl Load {
 }
 
 /// The response of a node for a tag, or for a blob that is pushed and deleted repeatedly.
-fn look(node: &Client, register: &str) -> Option<String> {
+fn check(node: &Client, register: &str) -> Option<String> {
     let answer = node
         .call("GET", register)
         .header("accept", "application/vnd.oci.image.manifest.v1+json")
@@ -156,7 +156,7 @@ impl Worker {
         while !self.record.is_stopped() {
             round += 1;
             let began = Instant::now();
-            match (self.dice.below(6), images.len()) {
+            match (self.rng.below(6), images.len()) {
                 (0..=1, _) | (_, 0) => {
                     let seed = self.number << 32 | round;
                     let image = Image::new(seed).layers(1).layer_size(20_000).build();
@@ -169,15 +169,15 @@ impl Worker {
                     }
                 }
                 (2, count) => {
-                    let image = &images[self.dice.size(0, count)];
+                    let image = &images[self.rng.size(0, count)];
                     self.mount(&name, image);
                 }
                 (3, _) => self.come_and_go(&name, round),
                 (_, count) => {
-                    let image = images[self.dice.size(0, count)].clone();
+                    let image = images[self.rng.size(0, count)].clone();
                     self.tag(&name, "moved", Some(&image));
                     // The first client keeps its image, so that pulls have content even while pushes fail.
-                    if self.dice.below(8) == 0 && self.number > 0 {
+                    if self.rng.below(8) == 0 && self.number > 0 {
                         self.tag(&name, "moved", None);
                     }
                 }
@@ -190,7 +190,7 @@ impl Worker {
     /// Pushes an image with an additional layer in chunks, and moves its tag to it.
     fn push_image(&mut self, name: &str, image: &Content) -> bool {
         let repository = self.repository(name);
-        let seed = self.dice.next();
+        let seed = self.rng.next();
         let large = noise(seed, LARGE);
         let mut blobs: Vec<(&[u8], Digest, usize)> = vec![(&large, super::digest(&large), 3)];
         for blob in image.blobs() {
@@ -355,7 +355,7 @@ impl Worker {
     /// Pulls the whole image that a tag points to.
     fn pull(&mut self) {
         while !self.record.is_stopped() {
-            let writer = self.dice.below(WRITERS);
+            let writer = self.rng.below(WRITERS);
             let repository = self.repository(&format!("load/{writer}"));
             let register = repository.path("manifests/moved");
             let began = Instant::now();

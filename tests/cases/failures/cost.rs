@@ -30,7 +30,7 @@ fn in_chunks(repository: &Repository, bytes: &[u8], chunks: usize) {
 /// The end of each upload adds up to two entries: the seal, and later the note that the upload is over.
 #[test]
 fn an_upload_costs_one_log_entry_per_append_and_its_end() {
-    let fleet = Fleet::start(Store::Filesystem, EntryPoint::Dumb(30));
+    let fleet = Fleet::start(Store::Filesystem, EntryPoint::Nginx(30));
     let repository = fleet.client().repository("cost");
     let idle = entries_of(&fleet, |_| {
         drop(repository.client().get("/v2/").expect_status(200));
@@ -57,7 +57,7 @@ fn an_upload_costs_one_log_entry_per_append_and_its_end() {
     let chunks = entries_of(&fleet, |n| {
         in_chunks(&repository, &noise(3_000 + n, 4_000), 4);
     });
-    super::say(&format!(
+    super::report(&format!(
         "log entries of {UPLOADS} uploads: whole {whole}, PATCH and PUT {dockers}, four chunks {chunks}"
     ));
     // The note may be written after the count, and then counts for the next upload; simultaneous notes share an entry.

@@ -7,9 +7,9 @@ use tokio::time::Instant;
 
 use roadstead_tests::wait_until;
 
-use super::asking::{Failure, Kind};
 use super::clients::Load;
 use super::fleet::{DEADLINE, EntryPoint, Fleet, NODES, Store};
+use super::record::{Failure, Kind};
 
 /// Complete pulls and pushes that prove that the cluster works.
 const SOME: usize = 5;
@@ -65,12 +65,12 @@ impl Drill {
     #[track_caller]
     pub(super) fn assert_progress(&self, after: &str) {
         for kind in [Kind::Push, Kind::Pull] {
-            self.goes_on_with(kind, after);
+            self.wait_for_more(kind, after);
         }
     }
 
     #[track_caller]
-    pub(super) fn goes_on_with(&self, kind: Kind, after: &str) {
+    pub(super) fn wait_for_more(&self, kind: Kind, after: &str) {
         let goal = self.load.record.count(kind) + SOME;
         let sentence = format!("{kind:?} after {kind:?} is done after {after}");
         wait_until(&sentence, DEADLINE, || self.load.record.count(kind) >= goal);
@@ -94,7 +94,7 @@ impl Drill {
         let before = self.rate(Duration::from_secs(3));
         let began = Instant::now();
         during(self);
-        let mended = Instant::now();
+        let ended = Instant::now();
         self.fleet.serves(name);
         self.windows.push(Window {
             name,
@@ -103,11 +103,11 @@ impl Drill {
             healed: Instant::now(),
         });
         self.assert_progress(name);
-        let back = self.back_at(before, mended);
+        let back = self.back_at(before, ended);
         let slowest = self.load.record.slowest();
-        super::say(&format!(
+        super::report(&format!(
             "{name}: lasted {:.1?}, {back}; the slowest answer took {slowest:.1?}",
-            mended - began
+            ended - began
         ));
     }
 
@@ -119,25 +119,25 @@ impl Drill {
     }
 
     /// Prints when the throughput has recovered.
-    fn back_at(&self, before: f64, mended: Instant) -> String {
+    fn back_at(&self, before: f64, ended: Instant) -> String {
         let window = Duration::from_secs(1);
         let step = Duration::from_millis(100);
-        let mut from = mended;
+        let mut from = ended;
         let mut best = 0;
         while from + window <= Instant::now() {
             let done = self.load.record.ended_within(from, from + window);
             best = best.max(done);
             if f64::from(u32::try_from(done).unwrap_or(u32::MAX)) >= before * 0.8 {
                 return format!(
-                    "{before:.0}/s before, back {:.1?} after it was mended",
-                    from - mended
+                    "{before:.0}/s before, back {:.1?} after it had ended",
+                    from - ended
                 );
             }
             from += step;
         }
         format!(
             "{before:.0}/s before, {best}/s at most in the {:.1?} looked at since",
-            mended.elapsed()
+            ended.elapsed()
         )
     }
 
@@ -167,7 +167,7 @@ impl Drill {
                 ));
             }
         }
-        super::say(&format!(
+        super::report(&format!(
             "{} pushes, {} pulls, {} reads of tags",
             self.load.record.count(Kind::Push),
             self.load.record.count(Kind::Pull),

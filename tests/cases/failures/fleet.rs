@@ -11,7 +11,7 @@ use roadstead_tests::process::Process;
 use roadstead_tests::proxy::Proxy;
 use roadstead_tests::registry::built;
 use roadstead_tests::{
-    Azurite, Cable, Client, Google, Network, NetworkHost, ObjectStore, Redis, Run, Seaweed,
+    Azurite, Client, Google, Network, NetworkHost, ObjectStore, Redis, Run, Seaweed, TcpProxy,
     scratch, wait_for, wait_until,
 };
 use serde_json::Value;
@@ -53,7 +53,7 @@ impl Store {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum EntryPoint {
     /// nginx balances over the nodes. It gives up a node that sends no data for this many seconds.
-    Dumb(u32),
+    Nginx(u32),
     /// haproxy forwards connections to gateways that report themselves as ready.
     Gateways,
 }
@@ -65,8 +65,8 @@ pub(super) struct Fleet {
     pub(super) redis: Redis,
     pub(super) seaweed: Option<Seaweed>,
     _emulator: Option<Box<dyn ObjectStore>>,
-    /// The link of each node to the store.
-    pub(super) store_cables: Vec<Cable>,
+    /// The proxy between each node and the store.
+    pub(super) store_proxies: Vec<TcpProxy>,
     proxy: Proxy,
     _network: Network,
     home: TempDir,
@@ -86,46 +86,46 @@ impl Fleet {
         let path = scratch.path();
         let home = &Home { program, path };
         let network = Network::start();
-        let places: BTreeMap<u64, NetworkHost> = MEMBERS.map(|id| (id, network.join())).into();
-        let at = |place: &NetworkHost| format!("{}:{METADATA_PORT}", place.addr());
-        let peers: BTreeMap<_, _> = places.iter().map(|(id, place)| (*id, at(place))).collect();
+        let hosts: BTreeMap<u64, NetworkHost> = MEMBERS.map(|id| (id, network.join())).into();
+        let at = |host: &NetworkHost| format!("{}:{METADATA_PORT}", host.addr());
+        let peers: BTreeMap<_, _> = hosts.iter().map(|(id, host)| (*id, at(host))).collect();
         let mut members = BTreeMap::new();
-        for (id, place) in places {
+        for (id, host) in hosts {
             let config = home.path.join(format!("member-{id}.yml"));
             std::fs::write(&config, member(id, &peers, home.path)).expect("a configuration");
             let name = format!("member-{id}");
-            let mut machine = Machine::new(place, &name, "metadata", &config, home);
+            let mut machine = Machine::new(host, &name, "metadata", &config, home);
             machine.launch();
             members.insert(id, machine);
         }
         let redis = Redis::start();
         let seaweed = (store == Store::Bucket).then(Seaweed::start);
         let own = IpAddr::from(network.addr());
-        let cable = |to: SocketAddr| (0..NODES).map(|_| Cable::new(own, to)).collect::<Vec<_>>();
-        let redis_cables = cable(redis.addr().parse().expect("an address"));
+        let proxies = |to: SocketAddr| [(); NODES].map(|()| TcpProxy::new(own, to));
+        let redis_proxies = proxies(redis.addr().parse().expect("an address"));
         let emulator = store.emulator();
         let bucket = emulator.as_deref().or_else(|| Some(seaweed.as_ref()?));
-        let store_cables = bucket.map_or_else(Vec::new, |store| cable(store.addr()));
+        let store_proxies = bucket.map_or_else(Vec::new, |store| proxies(store.addr()).into());
         let mut nodes = Vec::new();
-        for (n, redis) in redis_cables.iter().enumerate() {
-            let place = network.join();
+        for (n, redis) in redis_proxies.iter().enumerate() {
+            let host = network.join();
             let (storage, variables) = match bucket {
-                Some(bucket) => through(&store_cables[n], bucket),
+                Some(bucket) => through(&store_proxies[n], bucket),
                 None => (directory(&home.path.join("root")), Vec::new()),
             };
-            let addr = SocketAddr::new(place.addr().into(), NODE_PORT);
+            let addr = SocketAddr::new(host.addr().into(), NODE_PORT);
             let text = node(&storage, &peers, redis.addr(), addr);
             let config = home.path.join(format!("node-{n}.yml"));
             std::fs::write(&config, text).expect("a configuration");
             let name = format!("node-{n}");
-            let mut machine = Machine::new(place, &name, "registry", &config, home);
+            let mut machine = Machine::new(host, &name, "registry", &config, home);
             machine.variables = variables;
             machine.launch();
             nodes.push(machine);
         }
         let upstreams: Vec<SocketAddr> = nodes.iter().map(node_addr).collect();
         let (gateways, proxy) = match front {
-            EntryPoint::Dumb(patience) => (Vec::new(), Proxy::round_robin(&upstreams, patience)),
+            EntryPoint::Nginx(timeout) => (Vec::new(), Proxy::round_robin(&upstreams, timeout)),
             EntryPoint::Gateways => gateways(&network, &peers, home),
         };
         let mut fleet = Self {
@@ -135,7 +135,7 @@ impl Fleet {
             redis,
             seaweed,
             _emulator: emulator,
-            store_cables,
+            store_proxies,
             proxy,
             _network: network,
             home: scratch,
@@ -153,7 +153,7 @@ impl Fleet {
             wait_until("the node has renewed its lease and claim", DEADLINE, || {
                 let log = self.nodes[n].process().log();
                 // The node may log several attempts.
-                let is_over = |trouble: &str, end: &str| log.rfind(end) >= log.rfind(trouble);
+                let is_over = |fault: &str, end: &str| log.rfind(end) >= log.rfind(fault);
                 is_over("the lease is not renewed", "the lease is renewed again")
                     && is_over("the lease was lost: joining again", "joined the cluster")
                     && is_over(
@@ -194,7 +194,7 @@ impl Fleet {
     #[track_caller]
     pub(super) fn front_uses_all(&self) {
         wait_until("all gateways are ready", DEADLINE, || {
-            self.proxy.takes_all_for_ready()
+            self.proxy.all_servers_are_ready()
         });
     }
 
@@ -290,7 +290,7 @@ impl Fleet {
 
     /// Waits until the group counts this many nodes with a lease.
     #[track_caller]
-    pub(super) fn waits_for_leases(&self, count: usize) {
+    pub(super) fn wait_for_leases(&self, count: usize) {
         wait_until(&format!("{count} nodes hold a lease"), DEADLINE, || {
             let status = self.status();
             let nodes = status.and_then(|status| status["nodes"].as_array().map(Vec::len));
@@ -314,7 +314,7 @@ impl Fleet {
             }
             Ok(())
         });
-        super::say(&format!("logs are kept in {} ({copied:?})", kept.display()));
+        super::report(&format!("logs are kept in {} ({copied:?})", kept.display()));
     }
 }
 
@@ -334,8 +334,8 @@ fn gateways(
 ) -> (Vec<Machine>, Proxy) {
     let machines: Vec<Machine> = (0..GATEWAYS)
         .map(|n| {
-            let place = network.join();
-            let addr = SocketAddr::new(place.addr().into(), NODE_PORT);
+            let host = network.join();
+            let addr = SocketAddr::new(host.addr().into(), NODE_PORT);
             let config = home.path.join(format!("gateway-{n}.yml"));
             let text = format!(
                 "version: 0.1\nlog:\n  accesslog:\n    disabled: true\ncluster:\n  secret: {SECRET}\n  metadata: [{}]\n\
@@ -344,7 +344,7 @@ fn gateways(
             );
             std::fs::write(&config, text).expect("a configuration");
             let name = format!("gateway-{n}");
-            let mut machine = Machine::new(place, &name, "gateway", &config, home);
+            let mut machine = Machine::new(host, &name, "gateway", &config, home);
             machine.start();
             machine
         })
@@ -354,7 +354,7 @@ fn gateways(
 }
 
 fn node_addr(node: &Machine) -> SocketAddr {
-    SocketAddr::new(node.place.addr().into(), NODE_PORT)
+    SocketAddr::new(node.host.addr().into(), NODE_PORT)
 }
 
 fn listed(peers: &BTreeMap<u64, String>) -> String {
@@ -398,10 +398,10 @@ fn node(
     )
 }
 
-/// The settings and variables of a node that reaches the store through this cable.
-fn through(cable: &Cable, store: &dyn ObjectStore) -> (String, Vec<(String, String)>) {
+/// The settings and variables of a node that reaches the store through this proxy.
+fn through(tcp_proxy: &TcpProxy, store: &dyn ObjectStore) -> (String, Vec<(String, String)>) {
     let rerouted =
-        |text: String| text.replace(&store.addr().to_string(), &cable.addr().to_string());
+        |text: String| text.replace(&store.addr().to_string(), &tcp_proxy.addr().to_string());
     let variables = store
         .variables()
         .into_iter()

@@ -42,7 +42,7 @@ fn clients_see_no_failure_during_a_rolling_restart() {
         drill.fault("nodes restarted", Cost::Latency, |drill| {
             for n in 0..NODES {
                 drill.fleet.nodes[n].restart();
-                drill.fleet.waits_for_leases(NODES);
+                drill.fleet.wait_for_leases(NODES);
             }
         });
         drill.fault("gateways restarted", Cost::Latency, |drill| {

@@ -8,9 +8,9 @@ use rustix::process::Signal;
 
 use super::fleet::DEADLINE;
 
-/// A process that can be stopped and restarted, and the place where it runs.
+/// A process that can be stopped and restarted, and the host where it runs.
 pub(super) struct Machine {
-    pub(super) place: NetworkHost,
+    pub(super) host: NetworkHost,
     program: PathBuf,
     arguments: [String; 2],
     pub(super) variables: Vec<(String, String)>,
@@ -22,7 +22,7 @@ pub(super) struct Machine {
 
 impl Machine {
     pub(super) fn new(
-        place: NetworkHost,
+        host: NetworkHost,
         name: &str,
         command: &str,
         config: &Path,
@@ -35,7 +35,7 @@ impl Machine {
         let dir = home.join(name);
         std::fs::create_dir_all(&dir).expect("a directory");
         Self {
-            place,
+            host,
             program: program.to_path_buf(),
             arguments: [command.to_owned(), config.display().to_string()],
             variables: Vec::new(),
@@ -63,7 +63,7 @@ impl Machine {
 
     #[track_caller]
     pub(super) fn launch(&mut self) {
-        let mut command = self.place.command(&self.program);
+        let mut command = self.host.command(&self.program);
         command.args(&self.arguments).current_dir(&self.dir);
         command.envs(self.variables.clone());
         self.lives += 1;
@@ -104,7 +104,7 @@ impl Machine {
         self.process().signal(Signal::CONT);
     }
 
-    pub(super) fn said(&mut self, words: &str) -> bool {
+    pub(super) fn has_logged(&mut self, words: &str) -> bool {
         self.process().log().contains(words)
     }
 }

@@ -5,15 +5,15 @@ use std::time::Duration;
 use roadstead_tests::wait_until;
 use tokio::time::Instant;
 
-use super::asking::Kind;
 use super::drill::{Cost, Drill};
 use super::fleet::{DEADLINE, EntryPoint, MEMBERS, NODES, Store};
+use super::record::Kind;
 
 /// Longer than the leader waits for a silent node.
 const AWAY: Duration = Duration::from_secs(15);
 
 /// Clients wait as long as nodes do: a deletion waits for a proposal, then half a minute for silent nodes.
-const FRONT: EntryPoint = EntryPoint::Dumb(60);
+const FRONT: EntryPoint = EntryPoint::Nginx(60);
 
 #[test]
 fn a_lost_member_costs_latency() {
@@ -41,12 +41,12 @@ fn a_lost_member_costs_latency() {
                 let other = |id: &&u64| **id != lost;
                 for id in MEMBERS.iter().filter(other) {
                     let members = &drill.fleet.members;
-                    members[&lost].place.cut(&members[id].place);
+                    members[&lost].host.cut(&members[id].host);
                 }
                 drill.assert_progress("the leader was cut off from the others");
                 for id in MEMBERS.iter().filter(other) {
                     let members = &drill.fleet.members;
-                    members[&lost].place.mend(&members[id].place);
+                    members[&lost].host.heal(&members[id].host);
                 }
             },
         );
@@ -67,15 +67,15 @@ fn a_lost_quorum_costs_pushes_and_a_lost_redis_costs_latency() {
         drill.fault("a node cut off from the members", Cost::Pushes, |drill| {
             for id in MEMBERS {
                 let fleet = &drill.fleet;
-                fleet.nodes[2].place.cut(&fleet.members[&id].place);
+                fleet.nodes[2].host.cut(&fleet.members[&id].host);
             }
             wait_until("the node's lease has expired", DEADLINE, || {
-                drill.fleet.nodes[2].said("refuses pushes")
+                drill.fleet.nodes[2].has_logged("refuses pushes")
             });
             drill.assert_progress("a node was cut off");
             for id in MEMBERS {
                 let fleet = &drill.fleet;
-                fleet.nodes[2].place.mend(&fleet.members[&id].place);
+                fleet.nodes[2].host.heal(&fleet.members[&id].host);
             }
         });
         quorum_killed(&mut drill);
@@ -85,7 +85,7 @@ fn a_lost_quorum_costs_pushes_and_a_lost_redis_costs_latency() {
                 drill.fleet.member(id).pause();
             }
             drill.refuses_pushes(since);
-            drill.goes_on_with(Kind::Pull, "all members were paused");
+            drill.wait_for_more(Kind::Pull, "all members were paused");
             for id in MEMBERS {
                 drill.fleet.member(id).resume();
             }
@@ -116,7 +116,7 @@ pub(super) fn redis_killed(drill: &mut Drill) {
 pub(super) fn quorum_killed(drill: &mut Drill) {
     let leader = drill.fleet.leader(None);
     let others: Vec<u64> = MEMBERS.into_iter().filter(|id| *id != leader).collect();
-    drill.fleet.waits_for_leases(NODES);
+    drill.fleet.wait_for_leases(NODES);
     let gone = |drill: &mut Drill| {
         let log = drill.fleet.member(leader).process().log();
         log.matches("ending the lease").count()
@@ -128,12 +128,12 @@ pub(super) fn quorum_killed(drill: &mut Drill) {
             drill.fleet.member(*id).kill();
         }
         drill.refuses_pushes(since);
-        drill.goes_on_with(Kind::Pull, "the quorum was killed");
+        drill.wait_for_more(Kind::Pull, "the quorum was killed");
         wait_until("leases would be over", DEADLINE, || since.elapsed() > AWAY);
         for id in &others {
             drill.fleet.member(*id).start();
         }
-        drill.fleet.waits_for_leases(NODES);
+        drill.fleet.wait_for_leases(NODES);
         assert_eq!(
             gone(drill),
             before,

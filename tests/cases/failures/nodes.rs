@@ -4,7 +4,7 @@ use super::drill::{Cost, Drill};
 use super::fleet::{EntryPoint, Machine, NODES, Store};
 
 /// Shorter than a lease: clients continue at other nodes while one is down.
-const FRONT: EntryPoint = EntryPoint::Dumb(3);
+const FRONT: EntryPoint = EntryPoint::Nginx(3);
 
 #[test]
 fn a_lost_node_costs_its_connections() {
@@ -30,9 +30,9 @@ pub(super) fn node_killed(drill: &mut Drill, cost: Cost) {
 
 pub(super) fn node_paused(drill: &mut Drill, cost: Cost) {
     drill.fault("a node paused for longer than its lease", cost, |drill| {
-        drill.fleet.waits_for_leases(NODES);
+        drill.fleet.wait_for_leases(NODES);
         drill.fleet.nodes[1].pause();
-        drill.fleet.waits_for_leases(NODES - 1);
+        drill.fleet.wait_for_leases(NODES - 1);
         drill.assert_progress("a node was paused");
         drill.fleet.nodes[1].resume();
     });

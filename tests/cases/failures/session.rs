@@ -14,9 +14,9 @@ use roadstead_tests::image::noise;
 use roadstead_tests::{Answer, Client, Repository};
 use tokio::time::Instant;
 
-use super::asking::{Failure, judge};
-use super::dice::Dice;
 use super::fleet::{DEADLINE, NODES};
+use super::record::{Failure, judge};
+use super::rng::Rng;
 use super::upload::{path_of, reached};
 
 /// The pause before a retry at a node that did not answer.
@@ -26,7 +26,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 pub(super) struct Session<'a> {
     nodes: &'a [Client],
     addrs: &'a [SocketAddr],
-    dice: Dice,
+    rng: Rng,
     /// The URL to continue at.
     location: String,
     /// Bytes that are acknowledged, or known to be stored.
@@ -49,7 +49,7 @@ impl<'a> Session<'a> {
         Self {
             nodes,
             addrs,
-            dice: Dice::new(seed.wrapping_mul(0x9e37_79b9)),
+            rng: Rng::new(seed.wrapping_mul(0x9e37_79b9)),
             location: String::new(),
             taken: Vec::new(),
             unanswered: Vec::new(),
@@ -58,7 +58,7 @@ impl<'a> Session<'a> {
 
     /// Any node, like a plain load balancer.
     fn node(&mut self) -> &'a Client {
-        &self.nodes[self.dice.size(0, NODES)]
+        &self.nodes[self.rng.size(0, NODES)]
     }
 
     fn repository(&mut self) -> Repository {
@@ -140,9 +140,9 @@ impl<'a> Session<'a> {
 
     /// A chunk with a length that no other chunk of this session has.
     fn chunk(&mut self) -> Vec<u8> {
-        let seed = self.dice.next();
+        let seed = self.rng.next();
         let least = 1_000 + 40_000 * self.unanswered.len();
-        noise(seed, self.dice.size(least, least + 39_000))
+        noise(seed, self.rng.size(least, least + 39_000))
     }
 
     /// Sends one chunk to any node.
@@ -228,8 +228,8 @@ impl<'a> Session<'a> {
             return self.append(sums);
         }
         let chunk = self.chunk();
-        let half = self.dice.size(1, chunk.len());
-        let addr = self.addrs[self.dice.size(0, NODES)];
+        let half = self.rng.size(1, chunk.len());
+        let addr = self.addrs[self.rng.size(0, NODES)];
         let head = format!(
             "PATCH {} HTTP/1.1\r\nHost: {addr}\r\nContent-Type: application/octet-stream\r\nContent-Length: {}\r\n\r\n",
             self.location,
@@ -275,7 +275,7 @@ impl<'a> Session<'a> {
 
     /// Ends the upload: closes it with a last chunk at any node, until that is acknowledged, or cancels it.
     fn close(&mut self, sums: &SessionCounts) -> Result<Option<Digest>, String> {
-        if self.dice.below(10) == 0 {
+        if self.rng.below(10) == 0 {
             let location = self.location.clone();
             let ended = self.until_answered("DELETE", sums, |at| {
                 at.client().call("DELETE", &location).try_send()
@@ -290,7 +290,7 @@ impl<'a> Session<'a> {
         }
         let began = Instant::now();
         while began.elapsed() < DEADLINE {
-            let tail = if self.dice.below(2) == 0 {
+            let tail = if self.rng.below(2) == 0 {
                 self.chunk()
             } else {
                 Vec::new()
@@ -321,8 +321,8 @@ impl<'a> Session<'a> {
     /// Runs the whole upload.
     pub(super) fn run(mut self, sums: &SessionCounts) -> Result<Option<(Digest, Vec<u8>)>, String> {
         self.open(sums)?;
-        for _step in 0..self.dice.size(1, 5) {
-            match self.dice.below(6) {
+        for _step in 0..self.rng.size(1, 5) {
+            match self.rng.below(6) {
                 0 | 1 => self.race(sums)?,
                 2 => self.break_off(sums)?,
                 _most => self.append(sums)?,

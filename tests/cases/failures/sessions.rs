@@ -10,15 +10,15 @@ use std::time::{Duration, SystemTime};
 
 use roadstead_tests::{Client, wait_until};
 
-use super::dice::Dice;
 use super::fleet::{DEADLINE, EntryPoint, Fleet, NODES, Store};
+use super::rng::Rng;
 use super::session::{Session, SessionCounts, pause};
 
 /// Concurrent sessions.
 const AT_ONCE: usize = 8;
 
 /// Much shorter than a node's pause: when the node resumes, its client uses another one.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Seeds in a normal test run.
 const ON_A_DIRECTORY: u64 = 200;
@@ -30,7 +30,7 @@ type Closed = BTreeMap<String, Vec<u8>>;
 /// Runs sessions for these seeds, several at a time, while nodes fail and return.
 fn run(fleet: &mut Fleet, first: u64, count: u64) -> Closed {
     let addrs: Vec<SocketAddr> = (0..NODES).map(|n| fleet.addr(n)).collect();
-    let client = |addr| Client::with_patience(&format!("http://{addr}"), PATIENCE);
+    let client = |addr| Client::with_timeout(&format!("http://{addr}"), TIMEOUT);
     let nodes: Vec<Client> = addrs.iter().map(client).collect();
     let (next, sums) = (AtomicU64::new(first), SessionCounts::default());
     let (closed, wrong) = (Mutex::new(Closed::new()), Mutex::new(Vec::new()));
@@ -54,13 +54,13 @@ fn run(fleet: &mut Fleet, first: u64, count: u64) -> Closed {
                 running.fetch_sub(1, Ordering::Relaxed);
             });
         }
-        let mut dice = Dice::new(first);
+        let mut rng = Rng::new(first);
         while running.load(Ordering::Relaxed) > 0 {
-            trouble(fleet, &mut dice);
+            cause_fault(fleet, &mut rng);
         }
     });
     let wrong = lock(&wrong).clone();
-    super::say(&format!("{count} sessions from {first}: {sums:?}"));
+    super::report(&format!("{count} sessions from {first}: {sums:?}"));
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
     closed.into_inner().unwrap_or_else(PoisonError::into_inner)
 }
@@ -70,10 +70,10 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// Causes one fault of a node or the leader; the others work meanwhile.
-fn trouble(fleet: &mut Fleet, dice: &mut Dice) {
-    pause(Duration::from_millis(300 + dice.below(500)));
-    let n = dice.size(0, NODES);
-    match dice.below(10) {
+fn cause_fault(fleet: &mut Fleet, rng: &mut Rng) {
+    pause(Duration::from_millis(300 + rng.below(500)));
+    let n = rng.size(0, NODES);
+    match rng.below(10) {
         0..=3 => {
             fleet.nodes[n].kill();
             fleet.nodes[n].start();
@@ -86,11 +86,11 @@ fn trouble(fleet: &mut Fleet, dice: &mut Dice) {
         }
         5..=7 => {
             fleet.nodes[n].pause();
-            pause(Duration::from_millis(200 + dice.below(1_500)));
+            pause(Duration::from_millis(200 + rng.below(1_500)));
             fleet.nodes[n].resume();
         }
         _else => {
-            let id = 1 + dice.below(3);
+            let id = 1 + rng.below(3);
             fleet.member(id).kill();
             fleet.member(id).start();
         }
@@ -119,7 +119,7 @@ fn seeds(count: u64) -> (u64, u64) {
 
 #[test]
 fn uploads_survive_node_failures_on_a_directory() {
-    let mut fleet = Fleet::start(Store::Filesystem, EntryPoint::Dumb(30));
+    let mut fleet = Fleet::start(Store::Filesystem, EntryPoint::Nginx(30));
     let (first, count) = seeds(ON_A_DIRECTORY);
     let closed = run(&mut fleet, first, count);
     check(&mut fleet, &closed);
@@ -130,7 +130,7 @@ fn uploads_survive_node_failures_on_a_directory() {
 
 #[test]
 fn uploads_survive_node_failures_in_a_bucket() {
-    let mut fleet = Fleet::start(Store::Bucket, EntryPoint::Dumb(30));
+    let mut fleet = Fleet::start(Store::Bucket, EntryPoint::Nginx(30));
     let (first, count) = seeds(IN_A_BUCKET);
     let closed = run(&mut fleet, first, count);
     check(&mut fleet, &closed);
@@ -166,7 +166,7 @@ fn orphaned_data_is_removed(fleet: &mut Fleet) {
             .collect()
     };
     let all = || [left("uploads"), left("tmp")].concat();
-    super::say(&format!("{} files of killed nodes are left", all().len()));
+    super::report(&format!("{} files of killed nodes are left", all().len()));
     let long_ago = SystemTime::UNIX_EPOCH;
     for path in all() {
         // Some files are removed without a purge.

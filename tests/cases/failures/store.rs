@@ -11,7 +11,7 @@ use super::nodes::{everything_killed, node_killed, node_paused};
 use super::session::pause;
 
 /// Longer than a node waits for the store, so that the node itself reports the loss.
-const FRONT: EntryPoint = EntryPoint::Dumb(60);
+const FRONT: EntryPoint = EntryPoint::Nginx(60);
 
 /// Shorter than the timeout of a request to the store.
 const A_MOMENT: Duration = Duration::from_secs(3);
@@ -45,9 +45,9 @@ fn a_lost_store_is_reported_to_clients() {
 fn node_cut_off(drill: &mut Drill) {
     drill.fault("a node cut off from the store", Cost::Refusals, |drill| {
         let since = Instant::now();
-        drill.fleet.store_cables[1].cut();
+        drill.fleet.store_proxies[1].cut();
         drill.refuses_pushes(since);
-        drill.fleet.store_cables[1].mend();
+        drill.fleet.store_proxies[1].heal();
     });
 }
 
@@ -65,7 +65,7 @@ fn a_cluster_on_google_survives_its_failures() {
 
 /// The emulator itself stays up, since it has its objects in memory.
 fn survives_in_cloud(store: Store) {
-    let mut drill = Drill::start(store, EntryPoint::Dumb(10), 4);
+    let mut drill = Drill::start(store, EntryPoint::Nginx(10), 4);
     for _ in 0..super::soak() {
         node_killed(&mut drill, Cost::Connections);
         node_paused(&mut drill, Cost::All);

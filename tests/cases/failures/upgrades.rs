@@ -41,19 +41,19 @@ fn upgrade(store: Store) {
     });
     drill.fault("some nodes upgraded", Cost::Latency, |drill| {
         drill.fleet.nodes[0].restart_as(&new);
-        drill.fleet.waits_for_leases(NODES);
+        drill.fleet.wait_for_leases(NODES);
     });
     if store == Store::Filesystem {
         collect(&drill, "nodes of two versions");
     }
     drill.fault("nodes taken back", Cost::Latency, |drill| {
         drill.fleet.nodes[0].restart_as(&old);
-        drill.fleet.waits_for_leases(NODES);
+        drill.fleet.wait_for_leases(NODES);
     });
     drill.fault("all nodes upgraded", Cost::Latency, |drill| {
         for n in 0..NODES {
             drill.fleet.nodes[n].restart_as(&new);
-            drill.fleet.waits_for_leases(NODES);
+            drill.fleet.wait_for_leases(NODES);
         }
     });
     drill.fault("gateways upgraded", Cost::Latency, |drill| {

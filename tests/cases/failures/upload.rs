@@ -4,7 +4,7 @@
 use roadstead_oci::Digest;
 use roadstead_tests::{Answer, Repository};
 
-use super::asking::{Kind, Record};
+use super::record::{Kind, Record};
 
 pub(super) struct Upload<'a> {
     pub(super) record: &'a Record,

@@ -108,7 +108,7 @@ fn an_upload_continues_at_another_node() {
         gateway.addr(),
         bytes.len()
     );
-    let mut raw = crate::raw::Raw::at(gateway.addr()).say(head.as_bytes());
+    let mut raw = crate::raw::Raw::at(gateway.addr()).send(head.as_bytes());
     let (first, rest) = bytes.split_at(bytes.len() / 2);
     std::io::Write::write_all(raw.stream(), first).expect("taken");
     let figure =
@@ -117,7 +117,7 @@ fn an_upload_continues_at_another_node() {
         .iter()
         .position(|addr| gateway.metric(&figure(addr)) > 0.5);
     cluster.kill(at.expect("a node has the request"));
-    let answer = raw.say(rest).answer();
+    let answer = raw.send(rest).answer();
     assert_eq!(answer.status, 202, "{}", answer.head);
     let location = answer
         .head

@@ -25,7 +25,7 @@ pub(super) fn begin(gateway: &Gateway, digest: &Digest, headers: &str) -> (Raw, 
     let get = format!(
         "GET /v2/big/blobs/{digest} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n{headers}\r\n"
     );
-    let mut raw = Raw::at(gateway.addr()).say(get.as_bytes());
+    let mut raw = Raw::at(gateway.addr()).send(get.as_bytes());
     let mut received = Vec::new();
     let end = loop {
         let mut byte = [0];
@@ -74,7 +74,7 @@ fn a_download_survives_killed_nodes() {
         gateway.wait_until(addrs[at], "up");
         assert!(killed <= 4);
     }
-    received.extend(raw.hear());
+    received.extend(raw.receive());
     assert_eq!(received.len(), bytes.len());
     assert!(received == bytes, "byte for byte");
     assert!(gateway.metric("roadstead_gateway_resumed_total") >= 1.0);
@@ -102,7 +102,7 @@ fn a_range_download_continues_at_another_node() {
     received.extend_from_slice(&part);
     let at = busy(&gateway, &addrs).expect("a node has the request");
     twins[at].0.kill();
-    received.extend(raw.hear());
+    received.extend(raw.receive());
     assert!(received == bytes[500..=last], "{} bytes", received.len());
 }
 
@@ -127,7 +127,7 @@ fn a_multi_range_download_continues_at_another_node() {
     received.extend_from_slice(&part);
     let at = busy(&gateway, &addrs).expect("a node has the request");
     twins[at].0.kill();
-    received.extend(raw.hear());
+    received.extend(raw.receive());
     let media_type = head
         .lines()
         .find_map(|line| line.strip_prefix("Content-Type: "));
@@ -145,7 +145,7 @@ fn a_download_without_another_node_breaks_visibly() {
     let digest = Digest::of(Algorithm::Sha256, &bytes);
     let [(mut only, addr), (other, _)] = twins(&bytes, &digest);
     drop(other);
-    let gateway = Gateway::open(&[addr], "  timeouts: {patience: 1s}\n");
+    let gateway = Gateway::open(&[addr], "  timeouts: {timeout: 1s}\n");
     gateway.wait_until(addr, "up");
     let (mut raw, head, mut received) = begin(&gateway, &digest, "");
     let mut part = vec![0; 1 << 20];
@@ -154,7 +154,7 @@ fn a_download_without_another_node_breaks_visibly() {
         .expect("the download begins");
     received.extend_from_slice(&part);
     only.kill();
-    received.extend(raw.hear());
+    received.extend(raw.receive());
     assert!(
         head.contains(&format!("Content-Length: {}\r\n", bytes.len())),
         "{head}"
@@ -178,9 +178,9 @@ fn a_download_does_not_continue_with_different_content() {
         hex.get(..2).expect("a digest")
     );
     std::fs::write(second.root().join(data), noise(11, 32 << 20)).expect("damaged");
-    let gateway = Gateway::open(&[first], "  timeouts: {patience: 1s}\n");
+    let gateway = Gateway::open(&[first], "  timeouts: {timeout: 1s}\n");
     gateway.wait_until(first, "up");
-    let both = Gateway::open(&[first, other], "  timeouts: {patience: 1s}\n");
+    let both = Gateway::open(&[first, other], "  timeouts: {timeout: 1s}\n");
     both.wait_until(first, "up");
     both.wait_until(other, "up");
     let (mut raw, received) = loop {
@@ -196,7 +196,7 @@ fn a_download_does_not_continue_with_different_content() {
         .expect("the download begins");
     received.extend_from_slice(&part);
     has_it.kill();
-    received.extend(raw.hear());
+    received.extend(raw.receive());
     assert!(received.len() < bytes.len() && bytes.starts_with(&received));
     wait_until("the gateway logs that the nodes differ", SOON, || {
         both.log().contains("could not resume a download")

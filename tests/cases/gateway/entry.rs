@@ -108,7 +108,7 @@ fn redirects(gateway: &Gateway) {
         .and_then(|rest| rest.split_whitespace().next());
     let plain: SocketAddr = plain.expect("an address").parse().expect("an address");
     let request = "POST /v2/a/blobs/uploads/?x=y HTTP/1.1\r\nHost: registry.example:80\r\nConnection: close\r\n\r\n";
-    let answer = Raw::at(plain).say(request.as_bytes()).answer();
+    let answer = Raw::at(plain).send(request.as_bytes()).answer();
     assert_eq!(answer.status, 308, "the method stays");
     let port = gateway.addr().port();
     let expected = format!("Location: https://registry.example:{port}/v2/a/blobs/uploads/?x=y");
@@ -122,7 +122,7 @@ fn assert_health_checks_over_plain_http(plain: SocketAddr) {
         let request = format!(
             "GET {path} HTTP/1.1\r\nHost: 10.0.0.7\r\nAccept: {accept}\r\nConnection: close\r\n\r\n"
         );
-        Raw::at(plain).say(request.as_bytes()).answer().status
+        Raw::at(plain).send(request.as_bytes()).answer().status
     };
     for path in ["/", "/livez", "/readyz"] {
         assert_eq!(status(path, "*/*"), 200, "{path}");
@@ -223,24 +223,27 @@ fn the_proxy_protocol_passes_the_client_address() {
     let request = "PROXY TCP4 203.0.113.7 127.0.0.1 4711 80\r\nGET /v2/x/tags/list HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
     assert_eq!(
         Raw::at(gateway.addr())
-            .say(request.as_bytes())
+            .send(request.as_bytes())
             .answer()
             .status,
         200
     );
-    let heard = recorder.heard();
+    let received = recorder.received();
     assert!(
-        heard.starts_with("PROXY TCP4 203.0.113.7 127.0.0.1 4711 "),
-        "{heard}"
+        received.starts_with("PROXY TCP4 203.0.113.7 127.0.0.1 4711 "),
+        "{received}"
     );
     assert!(
-        heard
+        received
             .to_ascii_lowercase()
             .contains("x-forwarded-for: 203.0.113.7\r\n"),
-        "{heard}"
+        "{received}"
     );
     let without = "GET /v2/ HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
-    assert_eq!(Raw::at(gateway.addr()).say(without.as_bytes()).hear(), b"");
+    assert_eq!(
+        Raw::at(gateway.addr()).send(without.as_bytes()).receive(),
+        b""
+    );
     wait_until("the request is logged", SOON, || {
         gateway.log().contains("without a valid PROXY header")
     });

@@ -113,7 +113,7 @@ fn requests_above_the_limit_are_refused() {
         "PATCH {} HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nx",
         super::path_of(&session)
     );
-    let busy = crate::raw::Raw::at(gateway.addr()).say(head.as_bytes());
+    let busy = crate::raw::Raw::at(gateway.addr()).send(head.as_bytes());
     // A client of the gateway itself might get the single allowed request.
     let figure = format!("roadstead_gateway_node_in_flight_requests{{node=\"{addr}\"}}");
     wait_until("the upload began", SOON, || gateway.metric(&figure) > 0.5);

@@ -54,13 +54,13 @@ fn nodes_can_be_reached_over_http2() {
          Expect: 100-continue\r\nContent-Length: {}\r\n\r\n",
         bytes.len()
     );
-    let mut raw = Raw::at(gateway.addr()).say(head.as_bytes());
+    let mut raw = Raw::at(gateway.addr()).send(head.as_bytes());
     let mut reported = [0; 25];
     raw.stream()
         .read_exact(&mut reported)
         .expect("an interim response");
     assert_eq!(&reported, b"HTTP/1.1 100 Continue\r\n\r\n");
-    assert_eq!(raw.say(&bytes).answer().status, 201);
+    assert_eq!(raw.send(&bytes).answer().status, 201);
     // After its restart, the node gets a new connection.
     registry.kill();
     registry.restart();
@@ -164,7 +164,7 @@ fn a_drain_finishes_open_requests_and_accepts_no_new_ones() {
         .expect_status(201);
     let get =
         format!("GET /v2/drain/blobs/{digest} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
-    let mut download = Raw::at(gateway.addr()).say(get.as_bytes());
+    let mut download = Raw::at(gateway.addr()).send(get.as_bytes());
     let mut first = vec![0; 1000];
     download
         .stream()
@@ -175,7 +175,7 @@ fn a_drain_finishes_open_requests_and_accepts_no_new_ones() {
     wait_until("new connections are refused", SOON, || {
         std::net::TcpStream::connect(own).is_err()
     });
-    let rest = download.hear();
+    let rest = download.receive();
     assert!(rest.ends_with(&bytes[bytes.len() - 1000..]));
     assert!(first.len() + rest.len() > bytes.len());
     assert_eq!(gateway.stop().code(), Some(0));

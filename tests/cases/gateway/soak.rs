@@ -85,7 +85,7 @@ fn go_on(mut cluster: Cluster, store: &Store) {
         }
     });
     let (done, figure) = (done.into_inner(), |name: &str| gateway.metric(name));
-    crate::failures::say(&format!(
+    crate::failures::report(&format!(
         "{done} pushes and pulls of {} MiB layers, nodes killed {killed} times, {} transfers gone on with elsewhere",
         layer_size() >> 20,
         figure("roadstead_gateway_resumed_total")
@@ -146,12 +146,12 @@ fn clear(gateway: &Gateway, name: &str, store: &Store) {
         let digest = layer["digest"].as_str().expect("a digest");
         let (_, hex) = digest.split_once(':').expect("an algorithm");
         let two: String = hex.chars().take(2).collect();
-        let place = format!("docker/registry/v2/blobs/sha256/{two}/{hex}");
+        let location = format!("docker/registry/v2/blobs/sha256/{two}/{hex}");
         match store {
             Store::Directory(root) => {
-                std::fs::remove_dir_all(root.join(place)).expect("the layer exists");
+                std::fs::remove_dir_all(root.join(location)).expect("the layer exists");
             }
-            Store::Bucket(seaweed) => seaweed.remove(&format!("{IN_BUCKET}/{place}/data")),
+            Store::Bucket(seaweed) => seaweed.remove(&format!("{IN_BUCKET}/{location}/data")),
         }
     }
 }

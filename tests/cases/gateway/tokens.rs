@@ -111,7 +111,7 @@ fn a_download_continues_at_another_node_with_an_expired_token() {
     let at = busy(&gateway, &addrs).expect("a node has the request");
     runs_out(addrs[1 - at], &bearer);
     twins[at].0.kill();
-    received.extend(raw.hear());
+    received.extend(raw.receive());
     assert!(received == bytes, "{} bytes", received.len());
     // New requests with the expired token are refused, whatever headers they carry.
     let forged = format!("{}.{}.{}", now() - 100, now(), "0".repeat(64));
@@ -150,10 +150,10 @@ fn an_upload_continues_with_an_expired_token() {
     );
     // More than a chunk, so that a node has checked the token.
     let (first, rest) = bytes.split_at(3 << 20);
-    let mut raw = Raw::at(gateway.addr()).say(head.as_bytes());
+    let mut raw = Raw::at(gateway.addr()).send(head.as_bytes());
     raw.stream().write_all(first).expect("taken");
     runs_out(addr, &bearer);
-    let answer = raw.say(rest).answer();
+    let answer = raw.send(rest).answer();
     assert_eq!(answer.status, 202, "{}", answer.head);
     let location = answer
         .head

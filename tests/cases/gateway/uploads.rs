@@ -11,7 +11,7 @@ use super::{SOON, node, path_of};
 use crate::raw::Raw;
 
 /// Small chunks, so that a transfer has many.
-const CHUNKS: &str = "  limits: {chunk: 1048576, memory: 16777216}\n  timeouts: {patience: 1m}\n";
+const CHUNKS: &str = "  limits: {chunk: 1048576, memory: 16777216}\n  timeouts: {timeout: 1m}\n";
 
 struct Set {
     registry: Registry,
@@ -39,7 +39,7 @@ fn set(bytes: usize) -> Set {
 impl Set {
     /// Sends a body in parts, and kills the node between them.
     fn send_to_a_killed_node(&mut self, head: &str, framed: impl Fn(&[u8]) -> Vec<u8>) -> Raw {
-        let mut raw = Raw::at(self.gateway.addr()).say(head.as_bytes());
+        let mut raw = Raw::at(self.gateway.addr()).send(head.as_bytes());
         let parts: Vec<Vec<u8>> = self
             .bytes
             .chunks(self.bytes.len() / 4 + 1)
@@ -201,7 +201,7 @@ fn an_aborted_upload_does_not_count_against_the_node() {
             };
             let head =
                 format!("{target} {path} HTTP/1.1\r\nHost: x\r\n{framing}\r\n\r\n5\r\nhello\r\n");
-            drop(Raw::at(set.gateway.addr()).say(head.as_bytes()));
+            drop(Raw::at(set.gateway.addr()).send(head.as_bytes()));
         }
     }
     let broken_off = || set.gateway.log().matches("\" 499 ").count();

@@ -15,7 +15,7 @@ use crate::raw::Raw;
 /// A node that answers every request in the same way, and records what it receives.
 pub(super) struct Recorder {
     pub(super) addr: SocketAddr,
-    heard: Arc<Mutex<Vec<String>>>,
+    received: Arc<Mutex<Vec<String>>>,
 }
 
 pub(super) const PLAIN: &str = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}";
@@ -25,33 +25,33 @@ impl Recorder {
     pub(super) fn answering(answer: &'static str) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let addr = listener.local_addr().expect("the port number");
-        let heard = Arc::<Mutex<Vec<String>>>::default();
-        let keep = Arc::clone(&heard);
+        let received = Arc::<Mutex<Vec<String>>>::default();
+        let keep = Arc::clone(&received);
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 let keep = Arc::clone(&keep);
                 std::thread::spawn(move || serve(stream, answer, &keep));
             }
         });
-        Self { addr, heard }
+        Self { addr, received }
     }
 
-    pub(super) fn heard(&self) -> String {
-        self.heard.lock().expect("kept").join("\n---\n")
+    pub(super) fn received(&self) -> String {
+        self.received.lock().expect("kept").join("\n---\n")
     }
 }
 
 /// Answers after each request head: requests here have no bodies, unless they are smuggled.
 fn serve(mut stream: TcpStream, answer: &str, keep: &Mutex<Vec<String>>) {
-    let mut said = Vec::new();
+    let mut output = Vec::new();
     let mut buffer = [0; 4096];
     while let Ok(read @ 1..) = stream.read(&mut buffer) {
-        said.extend_from_slice(&buffer[..read]);
-        if !said.windows(4).any(|four| four == b"\r\n\r\n") {
+        output.extend_from_slice(&buffer[..read]);
+        if !output.windows(4).any(|four| four == b"\r\n\r\n") {
             continue;
         }
-        let text = String::from_utf8_lossy(&said).into_owned();
-        said.clear();
+        let text = String::from_utf8_lossy(&output).into_owned();
+        output.clear();
         let is_check = text.contains("user-agent: roadstead-gateway");
         let answer = if is_check { PLAIN } else { answer };
         if !is_check {
@@ -91,14 +91,14 @@ fn ambiguous_requests_are_refused_or_normalized() {
     ] {
         let request = format!("POST /v2/ HTTP/1.1\r\nHost: x\r\n{refused}\r\n{smuggled}");
         let answers = Raw::at(gateway.addr())
-            .say(request.as_bytes())
+            .send(request.as_bytes())
             .close_half()
             .answers();
         let statuses: Vec<u16> = answers.iter().map(|answer| answer.status).collect();
         assert_eq!(statuses, [400], "{refused:?}");
     }
     assert_eq!(
-        recorder.heard(),
+        recorder.received(),
         "",
         "no byte of the request reached the node"
     );
@@ -111,25 +111,25 @@ fn ambiguous_requests_are_refused_or_normalized() {
         let request =
             format!("POST /v2/ HTTP/1.1\r\nHost: x\r\nConnection: close\r\n{both}\r\n{body}");
         let answers = Raw::at(gateway.addr())
-            .say(request.as_bytes())
+            .send(request.as_bytes())
             .close_half()
             .answers();
         assert!(answers.len() <= 1, "one request: {answers:?}");
     }
-    for heard in recorder
-        .heard()
+    for received in recorder
+        .received()
         .split("\n---\n")
-        .filter(|heard| !heard.is_empty())
+        .filter(|received| !received.is_empty())
     {
-        let head = heard
+        let head = received
             .split("\r\n\r\n")
             .next()
             .unwrap_or_default()
             .to_ascii_lowercase();
         let lengths =
             head.matches("content-length:").count() + head.matches("transfer-encoding:").count();
-        assert!(lengths <= 1, "{heard}");
-        assert!(!head.starts_with("get /v2/evil"), "{heard}");
+        assert!(lengths <= 1, "{received}");
+        assert!(!head.starts_with("get /v2/evil"), "{received}");
     }
 }
 
@@ -139,10 +139,10 @@ fn a_request_without_exactly_one_host_is_refused() {
     let gateway = in_front_of(&recorder);
     for hosts in ["", "Host: a\r\nHost: a\r\n"] {
         let request = format!("GET /v2/ HTTP/1.1\r\n{hosts}\r\n");
-        let answer = Raw::at(gateway.addr()).say(request.as_bytes()).answer();
+        let answer = Raw::at(gateway.addr()).send(request.as_bytes()).answer();
         assert_eq!(answer.status, 400, "{hosts:?}");
     }
-    assert_eq!(recorder.heard(), "");
+    assert_eq!(recorder.received(), "");
 }
 
 #[test]
@@ -154,15 +154,15 @@ fn a_node_sees_the_client_address_but_no_connection_headers() {
                    X-Forwarded-For: 203.0.113.9\r\nX-Forwarded-Proto: https\r\nAuthorization: Basic y\r\n\r\n";
     assert_eq!(
         Raw::at(gateway.addr())
-            .say(request.as_bytes())
+            .send(request.as_bytes())
             .answer()
             .status,
         200
     );
-    let heard = recorder.heard().to_ascii_lowercase();
+    let received = recorder.received().to_ascii_lowercase();
     assert!(
-        heard.starts_with("get /v2/x/tags/list?n=5 http/1.1\r\n"),
-        "{heard}"
+        received.starts_with("get /v2/x/tags/list?n=5 http/1.1\r\n"),
+        "{received}"
     );
     for line in [
         "host: registry.example:8443",
@@ -173,10 +173,13 @@ fn a_node_sees_the_client_address_but_no_connection_headers() {
         "x-forwarded-host: registry.example:8443",
         "forwarded: for=203.0.113.9;proto=https;host=\"registry.example:8443\"",
     ] {
-        assert!(heard.contains(&format!("{line}\r\n")), "{line}\n{heard}");
+        assert!(
+            received.contains(&format!("{line}\r\n")),
+            "{line}\n{received}"
+        );
     }
     for gone in ["x-hidden", "\nte:", "proxy-authorization", "upgrade"] {
-        assert!(!heard.contains(gone), "{gone}\n{heard}");
+        assert!(!received.contains(gone), "{gone}\n{received}");
     }
 }
 
@@ -193,7 +196,7 @@ fn interim_responses_and_trailers_do_no_harm() {
         assert_eq!(answer.header("x-hop"), None);
     }
     let http10 = "GET /v2/x/tags/list HTTP/1.0\r\n\r\n";
-    let answer = Raw::at(gateway.addr()).say(http10.as_bytes()).hear();
+    let answer = Raw::at(gateway.addr()).send(http10.as_bytes()).receive();
     let answer = String::from_utf8(answer).expect("text");
     assert!(
         !answer.to_ascii_lowercase().contains("transfer-encoding"),
@@ -209,15 +212,15 @@ fn a_truncated_response_is_not_ended_cleanly() {
     );
     let gateway = in_front_of(&recorder);
     let get = "GET /v2/x/tags/list HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
-    let heard = Raw::at(gateway.addr()).say(get.as_bytes()).hear();
+    let received = Raw::at(gateway.addr()).send(get.as_bytes()).receive();
     assert!(
-        !heard.ends_with(b"0\r\n\r\n"),
+        !received.ends_with(b"0\r\n\r\n"),
         "{}",
-        String::from_utf8_lossy(&heard)
+        String::from_utf8_lossy(&received)
     );
     // Where the end of the connection ends the response, a truncated response would look complete.
     let get = "GET /v2/x/tags/list HTTP/1.0\r\n\r\n";
-    let answer = Raw::at(gateway.addr()).say(get.as_bytes()).answer();
+    let answer = Raw::at(gateway.addr()).send(get.as_bytes()).answer();
     assert_eq!(answer.status, 503, "{}", answer.head);
 }
 
@@ -233,7 +236,7 @@ fn the_node_decides_whether_a_client_gets_100_continue() {
             "PATCH {target} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nExpect: 100-continue\r\nContent-Length: {}\r\n\r\n",
             bytes.len()
         );
-        Raw::at(gateway.addr()).say(head.as_bytes())
+        Raw::at(gateway.addr()).send(head.as_bytes())
     };
     let unknown =
         ask("/v2/expect/blobs/uploads/0192a8d0-1234-8abc-8def-0123456789ab?_state=x").answer();
@@ -244,7 +247,7 @@ fn the_node_decides_whether_a_client_gets_100_continue() {
         .read_exact(&mut reported)
         .expect("an interim response");
     assert_eq!(&reported, b"HTTP/1.1 100 Continue\r\n\r\n");
-    assert_eq!(raw.say(&bytes).answer().status, 202);
+    assert_eq!(raw.send(&bytes).answer().status, 202);
 }
 
 #[test]
@@ -256,7 +259,7 @@ fn a_refusal_reaches_a_client_that_is_still_sending() {
     for length in ["Content-Length: 1000", "Transfer-Encoding: chunked"] {
         let head =
             format!("PATCH {unknown} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n{length}\r\n\r\n");
-        let mut raw = Raw::at(gateway.addr()).say(head.as_bytes());
+        let mut raw = Raw::at(gateway.addr()).send(head.as_bytes());
         let mut status = [0; 12];
         raw.stream().read_exact(&mut status).expect("an answer");
         assert_eq!(&status, b"HTTP/1.1 404", "{length}");

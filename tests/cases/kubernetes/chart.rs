@@ -244,8 +244,8 @@ fn misspelt_and_impossible_values_are_refused_with_a_message() {
             "--set-file secrets.htpasswd=FILE",
         ),
     ] {
-        let said = refused(&settings);
-        assert!(said.contains(expected), "{settings:?}: {said}");
+        let output = refused(&settings);
+        assert!(output.contains(expected), "{settings:?}: {output}");
     }
     let all = refused(&[
         "cluster.enabled=true",

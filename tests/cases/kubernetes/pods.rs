@@ -178,9 +178,9 @@ fn a_registry_keeps_its_images_when_its_pod_is_replaced() {
         "docker stop --time 75 {registry}-0; docker logs {registry}-0; docker rm {registry}-0"
     ));
     assert!(
-        stopped.said().contains("nothing was cut off"),
+        stopped.printed().contains("nothing was cut off"),
         "{}",
-        stopped.said()
+        stopped.printed()
     );
     kubelet.pods.clear();
     kubelet.run(registry, 1, "--publish 5000:5000");

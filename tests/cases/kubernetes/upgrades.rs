@@ -67,14 +67,17 @@ fn another_storage_or_cluster_secret_is_refused_with_the_steps() {
         (&bucket, &format!("{BUCKET},s3.bucket=other")),
         (&bucket, &format!("{BUCKET},s3.rootdirectory=/copy")),
     ] {
-        let said = upgrade(kubernetes, settings).fails().stderr;
-        let is_explained = said.contains("the storage changes") && said.contains(nodes);
-        assert!(is_explained, "{settings}: {said}");
+        let output = upgrade(kubernetes, settings).fails().stderr;
+        let is_explained = output.contains("the storage changes") && output.contains(nodes);
+        assert!(is_explained, "{settings}: {output}");
     }
     let other_secret = "secrets.clusterSecretRef=other";
-    let said = upgrade(&volume, other_secret).fails().stderr;
+    let output = upgrade(&volume, other_secret).fails().stderr;
     let members = "statefulset/registry-roadstead-metadata";
-    assert!(said.contains(nodes) && said.contains(members), "{said}");
+    assert!(
+        output.contains(nodes) && output.contains(members),
+        "{output}"
+    );
     // The steps have deleted the nodes.
     assert!(!stops_all_nodes(&KubernetesApi::start(&[]), BUCKET));
 }

@@ -16,7 +16,7 @@ fn asked_slowly<T>(
     registry: &Registry,
     path: &str,
     connections: usize,
-    look: impl Fn(&[http::StatusCode]) -> T,
+    check: impl Fn(&[http::StatusCode]) -> T,
 ) -> T {
     const STREAMS: usize = 100;
     let uri = format!("http://{}{path}", registry.addr());
@@ -43,7 +43,7 @@ fn asked_slowly<T>(
             held.push(answer.await.expect("an answer"));
         }
         let statuses: Vec<_> = held.iter().map(http::Response::status).collect();
-        look(&statuses)
+        check(&statuses)
     })
 }
 

@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use roadstead_tests::{Content, Document};
 
 use super::model::ImageName;
-use crate::failures::dice::Dice;
+use crate::failures::rng::Rng;
 
 /// Replaces the storage by a copy that was written in a random order, as by `rsync -r` or between buckets.
-pub(super) fn copy_without_times(root: &Path, with_records: bool, dice: &mut Dice) {
+pub(super) fn copy_without_times(root: &Path, with_records: bool, rng: &mut Rng) {
     let old = root.with_extension("old");
     fs::rename(root, &old).expect("the storage is moved");
     if !with_records {
@@ -30,7 +30,7 @@ pub(super) fn copy_without_times(root: &Path, with_records: bool, dice: &mut Dic
         }
     }
     while !files.is_empty() {
-        let file = files.swap_remove(dice.size(0, files.len()));
+        let file = files.swap_remove(rng.size(0, files.len()));
         fs::copy(old.join(&file), root.join(&file)).expect("a copy");
     }
     fs::remove_dir_all(old).expect("the original is removed");
@@ -46,14 +46,14 @@ pub(super) struct FlippedByte {
 
 impl FlippedByte {
     /// In one of the files that a pull of this image reads.
-    pub(super) fn of(root: &Path, name: &ImageName, image: &Content, dice: &mut Dice) -> Self {
+    pub(super) fn of(root: &Path, name: &ImageName, image: &Content, rng: &mut Rng) -> Self {
         let layout = root.join("docker/registry/v2");
         let repository = layout.join("repositories").join(name.0);
-        let mut any = |all: &[Document]| all[dice.size(0, all.len())].digest.hex().to_owned();
+        let mut any = |all: &[Document]| all[rng.size(0, all.len())].digest.hex().to_owned();
         let (manifest, blob) = (any(image.manifests()), any(image.blobs()));
         let data =
             |hex: &str| layout.join(format!("blobs/sha256/{}/{hex}/data", hex.split_at(2).0));
-        let file = match dice.below(7) {
+        let file = match rng.below(7) {
             0 | 1 => data(&manifest),
             2 | 3 => data(&blob),
             4 => repository.join(format!("_manifests/tags/{}/current/link", name.1)),
@@ -65,8 +65,8 @@ impl FlippedByte {
         let digests = bytes.windows(7).enumerate();
         let digests: Vec<_> = digests.filter(|(_, text)| text == b"sha256:").collect();
         let at = match digests.len() {
-            0 => dice.size(0, bytes.len()),
-            count => digests[dice.size(0, count)].0 + dice.size(7, 7 + 64),
+            0 => rng.size(0, bytes.len()),
+            count => digests[rng.size(0, count)].0 + rng.size(7, 7 + 64),
         };
         let (at, was) = (at as u64, bytes[at]);
         overwrite(&file, at, if was == b'0' { b'1' } else { b'0' });

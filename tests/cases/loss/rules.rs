@@ -1,6 +1,6 @@
 //! The retention rules that an operator writes, with the mistakes that operators make.
 
-use crate::failures::dice::Dice;
+use crate::failures::rng::Rng;
 
 /// Lines of the section that make it doubtful.
 const MISTAKES: [&str; 5] = [
@@ -30,17 +30,17 @@ pub(super) enum Mistake {
 }
 
 impl Rules {
-    pub(super) fn random(dice: &mut Dice) -> Self {
-        let mistake = match dice.below(16) {
-            0 | 1 => Some(Mistake::Line(MISTAKES[dice.size(0, MISTAKES.len())])),
+    pub(super) fn random(rng: &mut Rng) -> Self {
+        let mistake = match rng.below(16) {
+            0 | 1 => Some(Mistake::Line(MISTAKES[rng.size(0, MISTAKES.len())])),
             2 => Some(Mistake::Expression),
             3 => Some(Mistake::NoUnit),
             _ => None,
         };
         Self {
-            newest: dice.size(1, 4),
-            keeps_latest: dice.below(3) > 0,
-            is_scheduled: dice.below(3) == 0,
+            newest: rng.size(1, 4),
+            keeps_latest: rng.below(3) > 0,
+            is_scheduled: rng.below(3) == 0,
             mistake,
         }
     }

@@ -11,7 +11,7 @@ use roadstead_tests::{
 use super::files::{FlippedByte, copy_without_times};
 use super::model::{ImageName, Model, Signature};
 use super::rules::Rules;
-use crate::failures::dice::Dice;
+use crate::failures::rng::Rng;
 
 /// Rules name those below `team`, and `partner` may become a mirror's prefix.
 const REPOSITORIES: [&str; 6] = [
@@ -29,7 +29,7 @@ const LAYERS: u64 = 12;
 pub(super) const DEADLINE: Duration = Duration::from_mins(2);
 
 pub(super) struct World {
-    dice: Dice,
+    rng: Rng,
     model: Model,
     registry: Registry,
     upstream: MockUpstream,
@@ -47,7 +47,7 @@ impl World {
         let options = Options::default().yaml("gc: {grace: 0s, window: 1s}");
         let registry = Registry::roadstead(options);
         let mut world = Self {
-            dice: Dice::new(seed),
+            rng: Rng::new(seed),
             model: Model::default(),
             base: std::fs::read_to_string(registry.config()).expect("the configuration"),
             registry,
@@ -74,7 +74,7 @@ impl World {
 
     pub(super) fn step(&mut self) {
         let with_tags = self.repositories_with_tags();
-        let choice = self.dice.below(40);
+        let choice = self.rng.below(40);
         match choice {
             0..5 => self.run_retention(),
             5..17 => self.push(),
@@ -142,9 +142,9 @@ impl World {
     /// A new image or index.
     fn image(&mut self, mark: &str) -> Content {
         let mark = format!("{mark} {}", self.history.len());
-        let is_index = self.dice.below(4) == 0;
+        let is_index = self.rng.below(4) == 0;
         let mut platform = |architecture| {
-            let image = Image::new(self.dice.below(LAYERS)).layer_size(512);
+            let image = Image::new(self.rng.below(LAYERS)).layer_size(512);
             let image = image.architecture(architecture);
             image.annotation("step", &mark).build()
         };
@@ -161,16 +161,16 @@ impl World {
         let tags: Vec<_> = tags
             .filter(|(name, it)| !is_mirrored(name) && !it.may_go)
             .collect();
-        let (name, tagged) = *tags.get(self.dice.size(0, tags.len()))?;
+        let (name, tagged) = *tags.get(self.rng.size(0, tags.len()))?;
         Some((name.clone(), tagged.content.clone()))
     }
 
     fn push(&mut self) {
-        let repository = match REPOSITORIES[self.dice.size(0, REPOSITORIES.len())] {
+        let repository = match REPOSITORIES[self.rng.size(0, REPOSITORIES.len())] {
             "partner/app" if self.is_mirror => "team/web",
             repository => repository,
         };
-        let tags = match (self.dice.below(5), self.history.len()) {
+        let tags = match (self.rng.below(5), self.history.len()) {
             (0, _) => vec!["latest".to_owned()],
             (1, number) => vec![format!("pr-{number}")],
             (2, number) => vec![format!("v{number}"), "latest".to_owned()],
@@ -192,8 +192,8 @@ impl World {
         let Some(((repository, tag), signed)) = self.any_tag() else {
             return;
         };
-        let signature = Image::new(LAYERS + self.dice.next() % 1000).layer_size(64);
-        let (reference, content) = if self.dice.below(2) == 0 {
+        let signature = Image::new(LAYERS + self.rng.next() % 1000).layer_size(64);
+        let (reference, content) = if self.rng.below(2) == 0 {
             let tag = format!("sha256-{}.sig", signed.root().digest.hex());
             (tag, signature.build())
         } else {
@@ -223,13 +223,13 @@ impl World {
 
     /// Operators do not always restart the registry afterwards.
     fn edit_rules(&mut self) {
-        let rules = Rules::random(&mut self.dice);
+        let rules = Rules::random(&mut self.rng);
         self.note(format!("write {rules:?}"));
         self.written = Some(rules);
         self.write_settings();
         let is_valid = self.command(&["check"]).status.success();
         assert_eq!(is_valid, rules.mistake.is_none(), "check of {rules:?}");
-        if self.dice.below(3) > 0 {
+        if self.rng.below(3) > 0 {
             self.restart();
         }
     }
@@ -238,13 +238,13 @@ impl World {
     fn run_retention(&mut self) {
         self.command(&["retention", "preview", "--config"]);
         let ran = self.command(&["retention", "run", "--config"]);
-        self.note(format!("retention run: {}", ran.said().trim()));
+        self.note(format!("retention run: {}", ran.printed().trim()));
         self.model.expose_to(self.written.expect("rules"));
     }
 
     fn restore(&mut self) {
         let removed: Vec<_> = self.model.removed.keys().cloned().collect();
-        let Some(name) = removed.get(self.dice.size(0, removed.len())) else {
+        let Some(name) = removed.get(self.rng.size(0, removed.len())) else {
             return;
         };
         // The command needs the file with which the registry has started.
@@ -252,18 +252,18 @@ impl World {
         let image = format!("{}:{}", name.0, name.1);
         self.note(format!("restore {image}"));
         let restored = self.command(&["retention", "restore", &image, "--config"]);
-        let said = restored.said();
-        assert!(said.contains(&format!("{image} restored")), "{said}");
+        let output = restored.printed();
+        assert!(output.contains(&format!("{image} restored")), "{output}");
         self.model.restore(name);
     }
 
     /// While the registry serves, a collection takes seconds.
     fn collect(&mut self) {
-        let is_stopped = self.dice.below(6) > 0;
+        let is_stopped = self.rng.below(6) > 0;
         if is_stopped {
             self.registry.stop();
         }
-        let untagged: &[&str] = [&[][..], &["--delete-untagged"]][self.dice.size(0, 2)];
+        let untagged: &[&str] = [&[][..], &["--delete-untagged"]][self.rng.size(0, 2)];
         self.collect_with(untagged);
         if is_stopped {
             self.restart();
@@ -289,7 +289,7 @@ impl World {
         if !self.is_mirror {
             return self.switch_mirror();
         }
-        let (repository, tag) = CACHED[self.dice.size(0, CACHED.len())];
+        let (repository, tag) = CACHED[self.rng.size(0, CACHED.len())];
         let (repository, image) = (
             format!("partner/{repository}"),
             format!("partner/{repository}:{tag}"),
@@ -318,10 +318,10 @@ impl World {
     fn copy(&mut self) {
         // Without the records, a tag that goes at this moment could not be restored.
         let is_quiet = self.running.is_none_or(|rules| !rules.is_scheduled);
-        let with_records = self.dice.below(3) > 0 || !is_quiet;
+        let with_records = self.rng.below(3) > 0 || !is_quiet;
         self.note(format!("copy without times, with records: {with_records}"));
         self.registry.stop();
-        copy_without_times(self.registry.root(), with_records, &mut self.dice);
+        copy_without_times(self.registry.root(), with_records, &mut self.rng);
         if !with_records {
             self.model.forget_removed();
         }
@@ -334,10 +334,10 @@ impl World {
             return;
         };
         self.registry.stop();
-        let flipped = FlippedByte::of(self.registry.root(), &name, &image, &mut self.dice);
+        let flipped = FlippedByte::of(self.registry.root(), &name, &image, &mut self.rng);
         self.note(format!("flip a byte of {name:?}: {flipped:?}"));
         self.collect_with(&["--delete-untagged"]);
-        if self.written.is_some_and(|rules| rules.is_scheduled) || self.dice.below(2) == 0 {
+        if self.written.is_some_and(|rules| rules.is_scheduled) || self.rng.below(2) == 0 {
             self.note("take the file from a backup".to_owned());
             flipped.undo();
             return self.restart();
@@ -345,11 +345,11 @@ impl World {
         self.registry.restart();
         self.running = self.written;
         let found = self.command(&["verify", "--content", "--config"]);
-        let is_named = found.said().contains(&format!("{}:{}", name.0, name.1));
+        let is_named = found.printed().contains(&format!("{}:{}", name.0, name.1));
         assert!(
             found.status.code() == Some(1) && is_named,
             "verify: {}",
-            found.said()
+            found.printed()
         );
         self.push_image(name, image);
     }

@@ -79,9 +79,9 @@ async fn members_can_join_and_leave_during_proposals() {
     );
     let refused = group.cluster(1, &["remove", "9"]).fails();
     assert!(
-        refused.said().contains("9 is no member"),
+        refused.printed().contains("9 is no member"),
         "{}",
-        refused.said()
+        refused.printed()
     );
     let leader = group.leader(1, None);
     group.cluster(4, &["remove", &leader.to_string()]).ok();

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use roadstead_tests::link::{Link, Weather};
+use roadstead_tests::fault_proxy::{FaultProxy, ProxyFault};
 use roadstead_tests::tools::curl;
 use roadstead_tests::{Options, Registry, Seaweed, UpstreamRequest, seaweed, wait_until};
 
@@ -81,19 +81,19 @@ fn operators_manage_a_cache_in_a_bucket() {
 #[test]
 fn a_node_that_loses_the_answer_to_its_claim_downloads() {
     let seaweed = Seaweed::start();
-    let link = Link::to(seaweed.addr());
+    let proxy = FaultProxy::to(seaweed.addr());
     let (image, layer) = large(252);
     let hub = hub(&image);
     let mut cluster = Cluster::start(0);
-    cluster.store_in(seaweed::storage(&link.addr().to_string(), "claims"));
+    cluster.store_in(seaweed::storage(&proxy.addr().to_string(), "claims"));
     let settings = mirrors(&[("docker.io", &hub.url(), "freshness: 1h")]);
     cluster.add_with(&format!("http:\n  addr: 127.0.0.1:0\n{settings}"), None);
     let repository = cluster.node(0).repository("docker.io/library/alpine");
     repository.manifest("3").expect_status(200);
-    let lost = Weather::Unanswered("PUT", "/mirror/claims/");
-    link.set(lost);
+    let lost = ProxyFault::Unanswered("PUT", "/mirror/claims/");
+    proxy.set(lost);
     let served = repository.blob(&layer.digest).expect_status(200);
     assert!(served.body == layer.bytes);
-    assert_ne!(link.weather(), lost, "the answer was lost");
+    assert_ne!(proxy.fault(), lost, "the answer was lost");
     assert_eq!(hub.count(UpstreamRequest::BlobGet), 1);
 }

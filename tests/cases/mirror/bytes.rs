@@ -46,7 +46,7 @@ fn with_faults(image: &Content, kind: UpstreamRequest, path: &str, document: &Do
         assert_refused(&registry, &path, document);
     }
     for (prefix, _, hub) in &upstreams {
-        hub.mend();
+        hub.heal();
         let repository = registry.repository(&format!("{prefix}/library/alpine"));
         wait_until(
             "the mirror asks its upstream again",

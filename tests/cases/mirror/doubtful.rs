@@ -38,10 +38,10 @@ fn a_mirror_with_a_doubtful_setting_keeps_its_images_while_others_expire() {
     std::fs::write(&corrected, text.replace("pined", "pinned")).expect("a file");
     for file in [registry.config(), corrected] {
         let evict = command().args(["mirror", "evict", "doubtful/library/alpine", "--config"]);
-        let said = evict.arg(file).fails().said();
+        let output = evict.arg(file).fails().printed();
         assert!(
-            said.contains("the mirror doubtful removes nothing"),
-            "{said}"
+            output.contains("the mirror doubtful removes nothing"),
+            "{output}"
         );
     }
     assert!(is_cached("doubtful"));

@@ -74,7 +74,7 @@ fn the_directory_of_a_cncf_cache_is_taken_over_and_given_back() {
     fail(&hub);
     let mut registry = cache(Kind::Roadstead);
     assert_one_platform_is_served(&registry.repository("library/alpine"), &index);
-    hub.mend();
+    hub.heal();
     let busybox = registry.repository("library/busybox");
     wait_until(
         "the mirror asks its upstream again",

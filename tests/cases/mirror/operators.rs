@@ -23,8 +23,11 @@ pub(super) fn mirror(config: &Path, arguments: &[&str]) -> Run {
 /// Fetches one of two platforms, pins it, evicts it, and fetches it again.
 pub(super) fn is_managed(client: &Client, config: &Path, hub: &MockUpstream, image: &Content) {
     let prefetch = ["prefetch", "--platform", "linux/arm64", IMAGE];
-    let said = mirror(config, &prefetch).ok().text();
-    assert!(said.starts_with(&format!("{IMAGE}: cached (")), "{said}");
+    let output = mirror(config, &prefetch).ok().text();
+    assert!(
+        output.starts_with(&format!("{IMAGE}: cached (")),
+        "{output}"
+    );
     let blobs = hub.count(UpstreamRequest::BlobGet);
     assert!(0 < blobs && blobs < image.blobs().len(), "{blobs}");
     hub.forget_requests();
@@ -47,7 +50,11 @@ pub(super) fn is_managed(client: &Client, config: &Path, hub: &MockUpstream, ima
     let row = list.lines().nth(1).expect("a row");
     assert!(row.starts_with(IMAGE) && row.ends_with("yes"), "{list}");
     let refused = mirror(config, &["evict", IMAGE]).fails();
-    assert!(refused.stderr.contains("is pinned"), "{}", refused.said());
+    assert!(
+        refused.stderr.contains("is pinned"),
+        "{}",
+        refused.printed()
+    );
     mirror(config, &["unpin", IMAGE]).ok();
     mirror(config, &["evict", "docker.io/library/alpine"]).ok();
     let listed = mirror(config, &["list", "--json"]).ok().json();
@@ -182,10 +189,13 @@ fn mistakes_of_operators_are_explained() {
         (&["pin", "localhost:5000/a:3"], "without the address"),
         (&["prefetch", "--platform", "arm64", "a"], "linux/amd64"),
     ] {
-        let said = mirror(&config, arguments).fails().stderr;
-        assert!(said.contains(explained), "{arguments:?}: {said}");
+        let output = mirror(&config, arguments).fails().stderr;
+        assert!(output.contains(explained), "{arguments:?}: {output}");
     }
     registry.stop();
-    let said = mirror(&config, &["status"]).fails().stderr;
-    assert!(said.contains("no registry serves the storage"), "{said}");
+    let output = mirror(&config, &["status"]).fails().stderr;
+    assert!(
+        output.contains("no registry serves the storage"),
+        "{output}"
+    );
 }

@@ -111,7 +111,7 @@ fn pushed_images_outlive_the_cached_ones_beside_them() {
         assert!(
             refused.stderr.contains("mirror adopt"),
             "{}",
-            refused.said()
+            refused.printed()
         );
     }
     mirror(&config, &["adopt", "partner/app:other"]).ok();

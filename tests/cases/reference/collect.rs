@@ -56,7 +56,7 @@ fn the_references_collector_keeps_tagged_content() {
 }
 
 /// The output lines of a collector, sorted, and without the additional spaces of the reference.
-fn said(collector: Run) -> Vec<String> {
+fn output_of(collector: Run) -> Vec<String> {
     let text = collector.ok().text();
     let lines = text.lines().map(|line| line.trim_end().to_owned());
     let mut lines: Vec<String> = lines.filter(|line| !line.is_empty()).collect();
@@ -135,9 +135,9 @@ fn roadsteads_collector_equals_the_references() {
                 .args(flags);
             collector.args(flag).arg(&reference)
         };
-        let mut we = said(ours_with(&["--dry-run"]));
+        let mut we = output_of(ours_with(&["--dry-run"]));
         we.retain(|line| !is_of_later_versions(line));
-        assert!(we == said(theirs_with(&["--dry-run"])), "{we:#?}");
+        assert!(we == output_of(theirs_with(&["--dry-run"])), "{we:#?}");
         assert_eq!(
             files(ours.path()),
             files(theirs.path()),
@@ -167,19 +167,19 @@ fn a_directory_without_a_store_is_not_collected() {
     let elsewhere = scratch();
     let misspelt = elsewhere.path().join("misspelt");
     let collected = |collector: Run| {
-        let said = collector
+        let output = collector
             .arg("garbage-collect")
             .arg(registry.config())
             .env("REGISTRY_STORAGE_FILESYSTEM_ROOTDIRECTORY", &misspelt)
             .fails()
-            .said();
-        assert!(matches!(misspelt.try_exists(), Ok(false)), "{said}");
-        said
+            .printed();
+        assert!(matches!(misspelt.try_exists(), Ok(false)), "{output}");
+        output
     };
-    let said = collected(command());
+    let output = collected(command());
     assert!(
-        said.contains("rootdirectory") && said.contains("misspelt"),
-        "{said}"
+        output.contains("rootdirectory") && output.contains("misspelt"),
+        "{output}"
     );
     collected(Run::new("docker-registry"));
 }

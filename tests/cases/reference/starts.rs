@@ -120,11 +120,11 @@ fn reference_starts(file: &Path, variable: Option<(&str, &str)>) {
 fn files_that_the_reference_starts_with_are_accepted_with_a_warning() {
     let home = scratch();
     let file = home.path().join("config.yml");
-    for (lines, said) in FILES {
+    for (lines, output) in FILES {
         write(&file, lines);
         reference_starts(&file, None);
         let checked = registry::command().arg("check").arg(&file).ok().text();
-        assert!(checked.contains(said), "{lines}: {checked}");
+        assert!(checked.contains(output), "{lines}: {checked}");
     }
 }
 
@@ -133,10 +133,10 @@ fn variables_that_the_reference_starts_with_are_accepted_with_a_warning() {
     let home = scratch();
     let file = home.path().join("config.yml");
     write(&file, "");
-    for (name, value, said) in VARIABLES {
+    for (name, value, output) in VARIABLES {
         reference_starts(&file, Some((name, value)));
         let checked = registry::command().arg("check").arg(&file).env(name, value);
         let checked = checked.ok().text();
-        assert!(checked.contains(said), "{name}={value}: {checked}");
+        assert!(checked.contains(output), "{name}={value}: {checked}");
     }
 }

@@ -52,8 +52,11 @@ fn docker_shows_that_a_tag_is_immutable() {
     docker.run(&["push", &image]);
     docker.run(&["push", &image]);
     docker.build(&image, &[("file", b"second".to_vec())]);
-    let said = docker.fails(&["push", &image]).said();
-    assert!(said.contains("tag v1 of team/app is immutable"), "{said}");
+    let output = docker.fails(&["push", &image]).printed();
+    assert!(
+        output.contains("tag v1 of team/app is immutable"),
+        "{output}"
+    );
 }
 
 /// Pushes different images under the same tags at two nodes at the same time.

@@ -135,12 +135,15 @@ fn images_that_run_survive_retention_and_collection() {
         "team/app:marked",
         "--config",
     ]);
-    let said = mark.arg(registry.config()).fails().said();
+    let output = mark.arg(registry.config()).fails().printed();
     assert!(
-        said.contains("team/typo:latest is not in the registry"),
-        "{said}"
+        output.contains("team/typo:latest is not in the registry"),
+        "{output}"
     );
-    assert!(said.contains("1 images marked as in use for 30d"), "{said}");
+    assert!(
+        output.contains("1 images marked as in use for 30d"),
+        "{output}"
+    );
 
     retention(&registry.config(), &["run"]);
     assert_eq!(repository.tags(), ["marked"]);

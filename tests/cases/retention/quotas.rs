@@ -127,14 +127,14 @@ fn docker_shows_the_quota_and_what_to_delete() {
     registry.repository("team/app").push("v1", &old);
     let name = registry.image("team/app:v2");
     docker.build(&name, &[("file", b"more".to_vec())]);
-    let said = docker.fails(&["push", &name]).said();
+    let output = docker.fails(&["push", &name]).printed();
     for words in [
         "quota of team/ exceeded",
         "kB used of",
         "kB allowed",
         "Oldest tags of team/app: v1",
     ] {
-        assert!(said.contains(words), "{said}");
+        assert!(output.contains(words), "{output}");
     }
     registry
         .client()

@@ -40,8 +40,11 @@ fn a_run_refuses_a_file_with_any_other_setting() {
         ((ONLY_V3, ""), "retention.rules"),
     ] {
         let ran = with_edit(&registry.config(), edit, &["run"]);
-        let said = ran.said();
-        assert!(!ran.status.success() && said.contains(key), "{key}: {said}");
+        let output = ran.printed();
+        assert!(
+            !ran.status.success() && output.contains(key),
+            "{key}: {output}"
+        );
     }
     assert_eq!(registry.repository("team/app").tags(), ["prod", "v3"]);
     let same = with_edit(
@@ -49,7 +52,11 @@ fn a_run_refuses_a_file_with_any_other_setting() {
         ("rules:", "undo: 72h, rules:"),
         &["run"],
     );
-    assert!(same.text().ends_with("restored for 3d"), "{}", same.said());
+    assert!(
+        same.text().ends_with("restored for 3d"),
+        "{}",
+        same.printed()
+    );
 }
 
 #[test]
@@ -63,12 +70,12 @@ fn restorations_and_marks_are_carried_out_and_name_the_difference() {
     assert!(
         restored.status.success() && is_warned,
         "{}",
-        restored.said()
+        restored.printed()
     );
     assert_eq!(registry.repository("team/app").tags(), ["prod", "v3"]);
     let marked = with_edit(&registry.config(), period, &["mark", "team/app:prod"]);
     let is_named = marked.stderr.contains("(retention.inuse)");
-    assert!(!marked.status.success() && is_named, "{}", marked.said());
+    assert!(!marked.status.success() && is_named, "{}", marked.printed());
 }
 
 /// Earlier releases carry out `run` whatever follows it, and end the connection after any other word.
@@ -85,10 +92,10 @@ fn an_earlier_release_is_not_asked_to_run() {
         line.expect("a line").expect("a text")
     });
     let run = command().args(["retention", "run", "--config"]);
-    let said = run.arg(registry.config()).fails().said();
+    let output = run.arg(registry.config()).fails().printed();
     let asked = server.join().expect("a request");
     assert_ne!(asked.split(' ').nth(1), Some("run"), "{asked}");
-    assert!(said.contains("of an earlier release"), "{said}");
+    assert!(output.contains("of an earlier release"), "{output}");
 }
 
 #[test]
@@ -102,15 +109,15 @@ fn nodes_with_different_rules_remove_nothing_and_are_named() {
     let config = cluster.node_with(&new, None);
     let differ = "have different settings for retention (retention.rules)";
     wait_until("the leading node waits", DEADLINE, || {
-        cluster.node(0).said(differ)
+        cluster.node(0).has_logged(differ)
     });
     push(&cluster.node(1).client(), &["v3", "prod"]);
     let status = command().args(["cluster", "status", "--config"]);
     let status = status.arg(&config).ok().text();
     assert!(status.contains(differ), "{status}");
     let run = command().args(["retention", "run", "--config"]);
-    let said = run.arg(&config).deadline(DEADLINE).fails().said();
-    assert!(said.contains("nothing was removed"), "{said}");
+    let output = run.arg(&config).deadline(DEADLINE).fails().printed();
+    assert!(output.contains("nothing was removed"), "{output}");
     assert_eq!(
         cluster.node(1).repository("team/app").tags(),
         ["prod", "v3"]

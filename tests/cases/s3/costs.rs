@@ -1,13 +1,15 @@
-//! The number of requests to the store, counted on the link to it.
+//! The number of requests to the store, counted by a proxy to it.
 
 use roadstead_oci::{Algorithm, Digest};
-use roadstead_tests::{Image, Link, Options, Registry, Repository, Seaweed, seaweed, wait_until};
+use roadstead_tests::{
+    FaultProxy, Image, Options, Registry, Repository, Seaweed, seaweed, wait_until,
+};
 
 use super::{SOON, pattern};
 
 /// A registry whose requests to the store are recorded.
 struct Bench {
-    link: Link,
+    proxy: FaultProxy,
     registry: Registry,
     _seaweed: Seaweed,
 }
@@ -15,8 +17,8 @@ struct Bench {
 impl Bench {
     fn new() -> Self {
         let seaweed = Seaweed::start();
-        let link = Link::to(seaweed.addr());
-        let storage = seaweed::storage(&link.addr().to_string(), "costs");
+        let proxy = FaultProxy::to(seaweed.addr());
+        let storage = seaweed::storage(&proxy.addr().to_string(), "costs");
         // The smallest part size of S3, so that little data makes many parts.
         let parts = "    chunksize: 5242880\n    multipartcopychunksize: 5242880\n    multipartcopythresholdsize: 5242880\n";
         let storage = storage.replace("  delete:", &format!("{parts}  delete:"));
@@ -24,7 +26,7 @@ impl Bench {
         // The registry answers after it has cleaned up earlier runs.
         registry.client().get("/v2/").expect_status(200);
         Self {
-            link,
+            proxy,
             registry,
             _seaweed: seaweed,
         }
@@ -32,13 +34,13 @@ impl Bench {
 
     /// The requests to the store during `act`.
     fn asked(&self, act: impl FnOnce(&Repository)) -> Vec<String> {
-        self.link.seen();
+        self.proxy.seen();
         act(&self.registry.repository("costs"));
         self.seen()
     }
 
     fn seen(&self) -> Vec<String> {
-        let mut seen = self.link.seen();
+        let mut seen = self.proxy.seen();
         // The periodic checks of the bucket's owner and of collection requests do not count.
         let goes_on = [
             "/costs/roadstead/server",

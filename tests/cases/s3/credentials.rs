@@ -51,16 +51,22 @@ fn credentials_come_from_the_standard_sources_of_aws() {
         for (name, value) in variables {
             run = run.env(name, value);
         }
-        run.fails().said()
+        run.fails().printed()
     };
     let file = config.display().to_string();
-    let said = refused(&[("AWS_CONFIG_FILE", &file), ("AWS_PROFILE", "browser")]);
-    assert!(said.contains("signs in through a browser (sso)"), "{said}");
-    let said = refused(&[("HOME", &home.path().display().to_string())]);
-    assert!(said.contains("there are no credentials"), "{said}");
-    assert!(said.contains("hop limit"), "{said}");
-    let said = refused(&[("AWS_CA_BUNDLE", "/no/such/file.pem")]);
-    assert!(said.contains("AWS_CA_BUNDLE: /no/such/file.pem"), "{said}");
+    let output = refused(&[("AWS_CONFIG_FILE", &file), ("AWS_PROFILE", "browser")]);
+    assert!(
+        output.contains("signs in through a browser (sso)"),
+        "{output}"
+    );
+    let output = refused(&[("HOME", &home.path().display().to_string())]);
+    assert!(output.contains("there are no credentials"), "{output}");
+    assert!(output.contains("hop limit"), "{output}");
+    let output = refused(&[("AWS_CA_BUNDLE", "/no/such/file.pem")]);
+    assert!(
+        output.contains("AWS_CA_BUNDLE: /no/such/file.pem"),
+        "{output}"
+    );
 }
 
 fn serve(directory: &Path, storage: &str) -> Run {

@@ -1,14 +1,16 @@
 //! A slow or temporarily unreachable store.
 
-use roadstead_tests::{Image, Link, Options, Registry, Seaweed, Weather, seaweed, wait_until};
+use roadstead_tests::{
+    FaultProxy, Image, Options, ProxyFault, Registry, Seaweed, seaweed, wait_until,
+};
 
 use super::SOON;
 
 #[test]
 fn store_failures_cost_only_time() {
     let seaweed = Seaweed::start();
-    let link = Link::to(seaweed.addr());
-    let storage = seaweed::storage(&link.addr().to_string(), "faults");
+    let proxy = FaultProxy::to(seaweed.addr());
+    let storage = seaweed::storage(&proxy.addr().to_string(), "faults");
     let health = "health: {storagedriver: {enabled: true, interval: 1s, threshold: 1}}";
     let registry = Registry::roadstead(Options::default().storage(storage).yaml(health));
     let (image, other) = (Image::new(1).layers(2).build(), Image::new(2).build());
@@ -16,19 +18,19 @@ fn store_failures_cost_only_time() {
     repository.push("v1", &image);
 
     for (status, code) in [(503, "SlowDown"), (500, "InternalError")] {
-        link.set(Weather::Refused(3, status, code));
+        proxy.set(ProxyFault::Refused(3, status, code));
         repository.assert_serves("v1", &image);
         assert_eq!(
-            link.weather(),
-            Weather::Fair,
+            proxy.fault(),
+            ProxyFault::None,
             "all refused requests were repeated"
         );
-        link.set(Weather::Refused(3, status, code));
+        proxy.set(ProxyFault::Refused(3, status, code));
         repository.push(code, &image);
-        assert_eq!(link.weather(), Weather::Fair);
+        assert_eq!(proxy.fault(), ProxyFault::None);
     }
 
-    link.set(Weather::Down);
+    proxy.set(ProxyFault::Down);
     let layer = &image.blobs()[1];
     let pull = repository.blob(&layer.digest).expect_status(503);
     assert_eq!(pull.codes(), ["UNAVAILABLE"]);
@@ -42,7 +44,7 @@ fn store_failures_cost_only_time() {
     });
     registry.client().get("/livez").expect_status(200);
 
-    link.set(Weather::Fair);
+    proxy.set(ProxyFault::None);
     wait_until("pushes are taken again", SOON, || {
         let blob = &other.blobs()[0];
         repository.push_blob(&blob.bytes, &blob.digest).status == 201

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use roadstead_oci::{Algorithm, Digest};
-use roadstead_tests::{Client, Link, Options, Registry, Seaweed, Weather, seaweed};
+use roadstead_tests::{Client, FaultProxy, Options, ProxyFault, Registry, Seaweed, seaweed};
 
 use tokio::time::Instant;
 
@@ -18,13 +18,13 @@ const BALANCER: Duration = Duration::from_secs(10);
 #[test]
 fn a_push_succeeds_when_the_store_is_slower_than_the_balancers_timeout() {
     let seaweed = Seaweed::start();
-    let link = Link::to(seaweed.addr());
-    let storage = seaweed::storage(&link.addr().to_string(), "slow");
+    let proxy = FaultProxy::to(seaweed.addr());
+    let storage = seaweed::storage(&proxy.addr().to_string(), "slow");
     let registry = Registry::roadstead(Options::default().storage(storage));
     registry.client().get("/v2/").expect_status(200);
-    link.set(Weather::SlowToComplete(STORE));
-    link.seen();
-    let client = Client::with_patience(&registry.url(), BALANCER);
+    proxy.set(ProxyFault::SlowToComplete(STORE));
+    proxy.seen();
+    let client = Client::with_timeout(&registry.url(), BALANCER);
     let repository = client.repository("slow");
     // Larger than the limit of a single copy request.
     let layer = pattern(33 << 20);
@@ -45,11 +45,11 @@ fn a_push_succeeds_when_the_store_is_slower_than_the_balancers_timeout() {
         began.elapsed() > BALANCER,
         "the first request did not time out"
     );
-    let completions = link.seen().into_iter();
+    let completions = proxy.seen().into_iter();
     let completions =
         completions.filter(|asked| asked.starts_with("POST") && asked.contains("uploadId="));
     assert_eq!(completions.count(), 2, "one completion for each object");
-    link.set(Weather::Fair);
+    proxy.set(ProxyFault::None);
     let pulled = registry.repository("slow").blob(&digest);
     assert!(pulled.expect_status(200).body == layer);
 }

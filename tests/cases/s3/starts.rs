@@ -46,8 +46,8 @@ fn run(directory: &Path, command: &str, storage: &str) -> Run {
 pub(super) fn refused(storage: &str) -> Output {
     let directory = scratch();
     let refused = run(directory.path(), "serve", storage).fails();
-    let said = refused.said();
-    assert!(!said.contains("-secret-of-the-tests"), "{said}");
+    let output = refused.printed();
+    assert!(!output.contains("-secret-of-the-tests"), "{output}");
     refused
 }
 
@@ -73,14 +73,14 @@ fn errors_name_the_setting(seaweed: &Seaweed) {
             "storage.s3.regionendpoint: the store speaks plain HTTP: write http:// before its address",
         ),
     ] {
-        let said = refused(&right.replace(what, instead)).said();
-        assert!(said.contains(setting), "{instead}: {said}");
+        let output = refused(&right.replace(what, instead)).printed();
+        assert!(output.contains(setting), "{instead}: {output}");
     }
     let reader = right
         .replace("admins-key", "readers-key")
         .replace("a-secret-of", "another-secret-of");
-    let said = refused(&reader).said();
-    assert!(said.contains("may not be written to"), "{said}");
+    let output = refused(&reader).printed();
+    assert!(output.contains("may not be written to"), "{output}");
     let read_only = format!("{reader}  maintenance: {{readonly: {{enabled: true}}}}\n");
     let mut reads = Registry::roadstead(Options::default().storage(read_only));
     reads
@@ -109,11 +109,15 @@ fn where_sessions_are_kept(seaweed: &Seaweed) {
     let first = Registry::roadstead(options().yaml(&yaml));
     assert!(home(&first).is_dir() && named.join("sessions.redb").is_file());
     let other = scratch();
-    let said = run(other.path(), "serve", &seaweed.storage("sessions/other"))
+    let output = run(other.path(), "serve", &seaweed.storage("sessions/other"))
         .env("REGISTRY_METADATA_DIR", named.as_os_str())
         .fails();
-    assert!(said.said().contains("metadata.dir: "), "{}", said.said());
-    assert!(said.said().contains("is in use by another roadstead"));
+    assert!(
+        output.printed().contains("metadata.dir: "),
+        "{}",
+        output.printed()
+    );
+    assert!(output.printed().contains("is in use by another roadstead"));
     // A file in place of the directory.
     std::fs::write(directory.path().join("data"), "").expect("a file");
     let mut forgetful = start(directory.path(), &seaweed.storage("sessions/memory"));
@@ -125,10 +129,10 @@ fn where_sessions_are_kept(seaweed: &Seaweed) {
 fn a_second_server_is_refused(seaweed: &Seaweed) {
     let mut first = serve(seaweed, "one/at/a/time");
     let storage = seaweed.storage("one/at/a/time");
-    let said = refused(&storage).said();
+    let output = refused(&storage).printed();
     assert!(
-        said.contains("storage.s3.rootdirectory: \"one/at/a/time\" of the bucket images is in use by another roadstead on"),
-        "{said}"
+        output.contains("storage.s3.rootdirectory: \"one/at/a/time\" of the bucket images is in use by another roadstead on"),
+        "{output}"
     );
     assert!(seaweed.has("one/at/a/time/roadstead/server"));
     first.stop();

@@ -11,11 +11,14 @@ fn the_aws_variable_for_a_private_authority_is_used() {
     let location = "proxy_pass http://UPSTREAM; proxy_set_header Host $http_host;";
     let proxy = Proxy::nginx(seaweed.addr(), location);
     let plain = seaweed::storage(&proxy.addr().to_string(), "trust");
-    let said = refused(&plain).said();
-    assert!(said.contains("write https:// before the address"), "{said}");
+    let output = refused(&plain).printed();
+    assert!(
+        output.contains("write https:// before the address"),
+        "{output}"
+    );
     let storage = plain.replace("http://", "https://");
-    let said = refused(&storage).said();
-    assert!(said.contains("AWS_CA_BUNDLE"), "{said}");
+    let output = refused(&storage).printed();
+    assert!(output.contains("AWS_CA_BUNDLE"), "{output}");
     let options = Options::default().storage(storage);
     let bundle = proxy.certificate().display().to_string();
     let registry = Registry::roadstead(options.env("AWS_CA_BUNDLE", &bundle));

@@ -1,6 +1,6 @@
 //! A bucket with versioning.
 
-use roadstead_tests::{Image, Link, Options, Registry, Seaweed, seaweed, wait_until};
+use roadstead_tests::{FaultProxy, Image, Options, Registry, Seaweed, seaweed, wait_until};
 
 use super::SOON;
 
@@ -9,8 +9,8 @@ use super::SOON;
 fn no_object_is_rewritten_periodically_in_a_versioned_bucket() {
     let seaweed = Seaweed::start();
     seaweed.keep_versions();
-    let link = Link::to(seaweed.addr());
-    let storage = seaweed::storage(&link.addr().to_string(), "versions");
+    let proxy = FaultProxy::to(seaweed.addr());
+    let storage = seaweed::storage(&proxy.addr().to_string(), "versions");
     let mut registry = Registry::roadstead(Options::default().storage(storage));
     let repository = registry.repository("app");
     for seed in 0..3 {
@@ -21,14 +21,14 @@ fn no_object_is_rewritten_periodically_in_a_versioned_bucket() {
     repository.delete_manifest("latest").expect_status(202);
     repository.manifest("latest").expect_status(404);
     let claim = "versions/roadstead/server";
-    let mut looks = 0;
+    let mut checks = 0;
     wait_until("the server has read the owner's name", SOON, || {
-        let seen = link.seen().into_iter();
-        looks += seen
+        let seen = proxy.seen().into_iter();
+        checks += seen
             .filter(|asked| asked.starts_with("GET") && asked.contains(claim))
             .count();
         // Two versions after the start.
-        looks >= 4
+        checks >= 4
     });
     assert_eq!(seaweed.versions(claim), 1);
     registry.stop();

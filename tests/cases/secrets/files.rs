@@ -77,28 +77,28 @@ fn reader(setting: &str, file: &Path, good: &Path) -> (&'static str, Value) {
             "serve"
         }
     };
-    let (place, _) = setting.rsplit_once('.').expect("a place");
+    let (location, _) = setting.rsplit_once('.').expect("a place");
     let pair = json!({"certificate": certificate, "key": key});
-    match place {
-        "auth.htpasswd" => put(&mut config, place, json!({"realm": "a"})),
+    match location {
+        "auth.htpasswd" => put(&mut config, location, json!({"realm": "a"})),
         "access.identities[]" => {
             config["auth"] = json!({"htpasswd": {"realm": "a", "path": good.join("htpasswd")}});
-            put(&mut config, place, identity_rule());
+            put(&mut config, location, identity_rule());
         }
         "auth.token" => put(
             &mut config,
-            place,
+            location,
             json!({"realm": "http://a", "service": "a", "issuer": "a"}),
         ),
-        "http.tls" | "gateway.tls" => put(&mut config, place, pair),
+        "http.tls" | "gateway.tls" => put(&mut config, location, pair),
         "gateway.tls.more[]" => {
             put(&mut config, "gateway.tls", pair.clone());
-            put(&mut config, place, pair);
+            put(&mut config, location, pair);
         }
-        "http.tls.letsencrypt" | "gateway.tls.letsencrypt" => put(&mut config, place, order),
+        "http.tls.letsencrypt" | "gateway.tls.letsencrypt" => put(&mut config, location, order),
         "gateway.upstreamtls" => {
             let all = json!({"ca": certificate, "certificate": certificate, "key": key});
-            put(&mut config, place, all);
+            put(&mut config, location, all);
         }
         "redis.tls" => {
             put(&mut config, "storage.cache.blobdescriptor", json!("redis"));
@@ -108,7 +108,7 @@ fn reader(setting: &str, file: &Path, good: &Path) -> (&'static str, Value) {
         "storage.gcs" => config["storage"] = json!({"gcs": {"bucket": "a"}}),
         "proxy" | "mirrors.*" => put(
             &mut config,
-            place,
+            location,
             json!({"remoteurl": "https://127.0.0.1:1"}),
         ),
         _ => unreachable!("{setting}: say here which program reads it"),
@@ -118,7 +118,7 @@ fn reader(setting: &str, file: &Path, good: &Path) -> (&'static str, Value) {
 }
 
 /// Starts the program, and returns its output until it exits or serves.
-fn said(subcommand: &str, config: &Value, home: &Path) -> String {
+fn output_of(subcommand: &str, config: &Value, home: &Path) -> String {
     let file = home.join("config.yml");
     std::fs::write(&file, config.to_string()).expect("a configuration");
     let mut command = Command::new(registry::program());
@@ -167,12 +167,12 @@ fn hidden_for(first: &[&str]) {
             let case = format!("{} with {form}", setting.key);
             if setting.is_used {
                 let (subcommand, config) = reader(&setting.key, &file, good.path());
-                let said = said(subcommand, &config, home.path());
+                let output = output_of(subcommand, &config, home.path());
                 assert!(
-                    !said.contains("the configuration /"),
-                    "{case}: the file was not read:\n{said}"
+                    !output.contains("the configuration /"),
+                    "{case}: the file was not read:\n{output}"
                 );
-                assert_hidden(&case, &said);
+                assert_hidden(&case, &output);
                 tried += 1;
             }
         }

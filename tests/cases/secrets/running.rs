@@ -122,7 +122,7 @@ fn member() -> Value {
 }
 
 /// Runs the program until its output contains all of these texts, or it exits.
-fn said(subcommand: &str, config: &Value, words: &[&str]) -> String {
+fn output_of(subcommand: &str, config: &Value, words: &[&str]) -> String {
     let home = scratch();
     let file = home.path().join("config.yml");
     std::fs::write(&file, config.to_string()).expect("a configuration");
@@ -188,7 +188,7 @@ fn other_servers_do_not_log_their_secrets() {
         ("gateway", gateway(), &["node is unhealthy"]),
         ("metadata", member(), &["the group has a leader"]),
     ] {
-        assert_hidden(subcommand, &said(subcommand, &config, words));
+        assert_hidden(subcommand, &output_of(subcommand, &config, words));
     }
 }
 
@@ -278,30 +278,30 @@ fn a_registry_without_its_bucket_does_not_log_its_keys() {
             .env("STORAGE_EMULATOR_HOST", NOWHERE)
             .env("AZURE_AUTHORITY_HOST", format!("http://{NOWHERE}"))
             .fails();
-        assert!(refused.said().contains(named), "{}", refused.said());
-        assert_hidden("a bucket", &refused.said());
+        assert!(refused.printed().contains(named), "{}", refused.printed());
+        assert_hidden("a bucket", &refused.printed());
     }
 }
 
 /// Whether a key of the format's table has a value.
-fn has(place: &Value, key: &str) -> bool {
+fn has(parent: &Value, key: &str) -> bool {
     let (segment, rest) = match key.split_once('.') {
         Some((segment, rest)) => (segment, Some(rest)),
         None => (key, None),
     };
     let name = segment.trim_end_matches("[]");
-    let below: Vec<&Value> = match (name, place.as_object()) {
-        ("**", _) => return place.to_string().contains(MARKER),
+    let below: Vec<&Value> = match (name, parent.as_object()) {
+        ("**", _) => return parent.to_string().contains(MARKER),
         ("*", Some(map)) => map.values().collect(),
-        _ => vec![&place[name]],
+        _ => vec![&parent[name]],
     };
-    below.into_iter().any(|mut place| {
+    below.into_iter().any(|mut parent| {
         for _list in 0..(segment.len() - name.len()) / "[]".len() {
-            place = &place[0];
+            parent = &parent[0];
         }
         match rest {
-            Some(rest) => has(place, rest),
-            None => place.as_str().is_some_and(|text| text.contains(MARKER)),
+            Some(rest) => has(parent, rest),
+            None => parent.as_str().is_some_and(|text| text.contains(MARKER)),
         }
     })
 }

@@ -14,8 +14,12 @@ fn checked(text: &str) -> String {
     let serve = registry::command().arg("serve").arg(&file).dir(dir.path());
     format!(
         "{}{}",
-        registry::command().arg("check").arg(&file).output().said(),
-        serve.fails().said()
+        registry::command()
+            .arg("check")
+            .arg(&file)
+            .output()
+            .printed(),
+        serve.fails().printed()
     )
 }
 
@@ -62,9 +66,9 @@ fn a_password_in_a_url_is_not_repeated() {
             }
         }
         all["version"] = json!("0.1");
-        let said = checked(&all.to_string());
-        assert!(said.contains("http.addr"), "{said}");
-        assert_hidden(&address, &said);
+        let message = checked(&all.to_string());
+        assert!(message.contains("http.addr"), "{message}");
+        assert_hidden(&address, &message);
     }
 }
 
@@ -92,7 +96,11 @@ fn a_password_in_the_only_url_is_not_repeated() {
             let dir = scratch();
             let file = dir.path().join("config.yml");
             std::fs::write(&file, config.to_string()).expect("a configuration");
-            let checked = registry::command().arg("check").arg(&file).output().said();
+            let checked = registry::command()
+                .arg("check")
+                .arg(&file)
+                .output()
+                .printed();
             assert_hidden(&format!("{} with {sign:?}", setting.key), &checked);
         }
     }
@@ -148,7 +156,7 @@ fn a_secret_in_a_variable_is_not_repeated() {
             format!("*{MARKER}"),
         ] {
             let checked = registry::command().arg("check").env(&name, &value);
-            assert_hidden(&format!("{name}={value}"), &checked.output().said());
+            assert_hidden(&format!("{name}={value}"), &checked.output().printed());
         }
     }
 }

@@ -217,8 +217,8 @@ fn read_only_storage_is_checked_and_not_written() {
         let output = run
             .env("REGISTRY_STORAGE_MAINTENANCE_READONLY_ENABLED", "true")
             .output();
-        assert_eq!(output.status.code(), Some(code), "{}", output.said());
-        assert!(output.said().contains(words), "{}", output.said());
+        assert_eq!(output.status.code(), Some(code), "{}", output.printed());
+        assert!(output.printed().contains(words), "{}", output.printed());
     }
     assert!(!own.is_dir(), "the storage was written");
 }

@@ -87,7 +87,8 @@ fn a_layer_of_the_wrong_size_is_healed_by_ordinary_pushes() {
             assert_damaged(repository.blob(layer));
         } else if harm == Harm::Truncated {
             // Only the manifest tells the right size, after the client has skipped the layer.
-            let refused = skopeo_push(tools::skopeo_fails, &registry.image("sized"), &image).said();
+            let refused =
+                skopeo_push(tools::skopeo_fails, &registry.image("sized"), &image).printed();
             assert!(refused.contains("push the image again"), "{refused}");
         }
         push_again(&registry.image("sized"), &image);

@@ -141,7 +141,7 @@ fn pushes_deletions_and_collections_are_no_damage() {
                 .args(["verify", "--content"])
                 .arg(registry.config())
                 .output();
-            failed = (!output.status.success()).then(|| output.said());
+            failed = (!output.status.success()).then(|| output.printed());
             (failed.is_some()
                 || !registry
                     .root()

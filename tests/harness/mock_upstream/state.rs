@@ -19,8 +19,8 @@ pub(super) struct State {
     pub(super) repositories: BTreeMap<String, HostedRepository>,
     pub(super) logins: Logins,
     pub(super) faults: Vec<FaultRule>,
-    /// The number of calls of [`mend`](super::MockUpstream::mend), which ends requests that hang.
-    pub(super) mended: usize,
+    /// The number of calls of [`heal`](super::MockUpstream::heal), which ends requests that hang.
+    pub(super) healed: usize,
     /// Blobs are sent up to this byte.
     pub(super) held_at: Option<usize>,
     pub(super) redirect: Option<String>,

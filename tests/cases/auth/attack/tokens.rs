@@ -141,16 +141,16 @@ fn a_key_embedded_in_a_token_is_not_trusted() {
     let header = with(foreign.header(), "x5c", json!(both));
     trusting.refuses("a chain of both", &foreign.sign(&header, &claims));
 
-    let (ec, stranger) = (Signer::es256("key"), Signer::es256("key"));
+    let (ec, other_key) = (Signer::es256("key"), Signer::es256("key"));
     let trusting = by_jwks_file(ec.clone());
-    trusting.refuses("another key of the same name", &stranger.token(&claims));
-    let jwk = stranger.jwks()["keys"][0].clone();
+    trusting.refuses("another key of the same name", &other_key.token(&claims));
+    let jwk = other_key.jwks()["keys"][0].clone();
     let brought = json!({"alg": "ES256", "typ": "JWT", "jwk": jwk});
-    trusting.refuses("jwk", &stranger.sign(&brought, &claims));
+    trusting.refuses("jwk", &other_key.sign(&brought, &claims));
     let url = trusting.server.jwks_url();
     for field in ["jku", "x5u"] {
-        let header = with(stranger.header(), field, json!(url));
-        trusting.refuses(field, &stranger.sign(&header, &claims));
+        let header = with(other_key.header(), field, json!(url));
+        trusting.refuses(field, &other_key.sign(&header, &claims));
     }
     for id in ["", "../key", "key\0", "other"] {
         let header = with(ec.header(), "kid", json!(id));

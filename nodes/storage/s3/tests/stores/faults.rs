@@ -4,20 +4,20 @@ use futures::TryStreamExt as _;
 use roadstead_config::{S3Credentials, S3Settings};
 use roadstead_objects::ObjectDriver;
 use roadstead_storage_driver::{FileStore as _, PublishAttempt, Put, StoreError, UploadStore as _};
-use roadstead_tests::{Link, Weather};
+use roadstead_tests::{FaultProxy, ProxyFault};
 
 use crate::cases::{connect, path, pattern, put, read, stage};
 use crate::server::{ADMIN, READER, Seaweed, credentials};
 
 const LENGTH: usize = 3 << 20;
 
-fn proxy_to(seaweed: &Seaweed) -> Link {
+fn proxy_to(seaweed: &Seaweed) -> FaultProxy {
     let addr = seaweed.endpoint().trim_start_matches("http://");
-    Link::to(addr.parse().expect("an address"))
+    FaultProxy::to(addr.parse().expect("an address"))
 }
 
 /// A driver behind a proxy, otherwise with the same options.
-async fn behind(seaweed: &Seaweed, proxy: &Link, root: &str) -> ObjectDriver {
+async fn behind(seaweed: &Seaweed, proxy: &FaultProxy, root: &str) -> ObjectDriver {
     let options = S3Settings {
         endpoint: Some(format!("http://{}", proxy.addr())),
         ..seaweed.options(root)
@@ -35,7 +35,7 @@ pub(crate) async fn downloads_go_on(seaweed: &Seaweed) {
         .await
         .expect("published");
     let proxy = proxy_to(seaweed);
-    proxy.set(Weather::CutAfter(700_000));
+    proxy.set(ProxyFault::CutAfter(700_000));
     let driver = behind(seaweed, &proxy, "broken").await;
     let opened = driver.open(&target).await.expect("opened");
     let all = read(opened).await.expect("read");
@@ -44,7 +44,7 @@ pub(crate) async fn downloads_go_on(seaweed: &Seaweed) {
     assert!(broken >= 4, "{broken} connections were broken");
     let whole = driver.get(&target, LENGTH).await;
     assert!(whole.is_err(), "less than the whole is an error");
-    proxy.set(Weather::CutAfter(100));
+    proxy.set(ProxyFault::CutAfter(100));
     let driver = behind(seaweed, &proxy, "broken").await;
     assert!(
         driver.open(&target).await.is_err(),
@@ -59,7 +59,7 @@ pub(crate) async fn replaced_while_read(seaweed: &Seaweed) {
     let direct = seaweed.driver("replaced").await;
     put(&direct, at, pattern(0, LENGTH)).await;
     let proxy = proxy_to(seaweed);
-    proxy.set(Weather::CutAfter(700_000));
+    proxy.set(ProxyFault::CutAfter(700_000));
     let driver = behind(seaweed, &proxy, "replaced").await;
     let opened = driver.open(&target).await.expect("opened");
     put(&direct, at, pattern(1, LENGTH)).await;
@@ -96,11 +96,11 @@ pub(crate) async fn slow_down(seaweed: &Seaweed) {
     put(&direct, "/x", "content".into()).await;
     let proxy = proxy_to(seaweed);
     let driver = behind(seaweed, &proxy, "slow").await;
-    proxy.set(Weather::Refused(2, 503, "SlowDown"));
+    proxy.set(ProxyFault::Refused(2, 503, "SlowDown"));
     let got = driver.get(&path("/x"), 100).await;
     assert_eq!(got.expect("in the end"), "content");
     assert_eq!(driver.requests(), 3, "two were refused");
-    proxy.set(Weather::Refused(1000, 503, "SlowDown"));
+    proxy.set(ProxyFault::Refused(1000, 503, "SlowDown"));
     let driver = behind(seaweed, &proxy, "slow").await;
     let error = driver.get(&path("/x"), 100).await.expect_err("never");
     let text = error.to_string();

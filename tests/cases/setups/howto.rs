@@ -51,14 +51,14 @@ fn the_start_is_logged(machine: &Machine) {
            > log 2>&1 &",
     );
     answers(machine, "http://localhost:5001/v2/");
-    let said = machine.run("cat log").text();
+    let output = machine.run("cat log").text();
     for sentence in [
         "level=warning msg=\"No HTTP secret provided - generated random secret. This may cause problems with uploads",
         "level=info msg=\"Starting upload purge in ",
         "level=info msg=\"redis not configured\"",
         "level=info msg=\"listening on [::]:5000\"",
     ] {
-        assert!(said.contains(sentence), "{sentence}: {said}");
+        assert!(output.contains(sentence), "{sentence}: {output}");
     }
     machine.run("docker tag alpine:latest localhost:5001/alpine:latest");
     pushed_and_pulled_back(machine, "localhost:5001/alpine:latest");

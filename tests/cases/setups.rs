@@ -34,16 +34,16 @@ fn status(machine: &Machine, arguments: &str) -> String {
 /// Pushes an image, removes it locally, and pulls it: the engine has the same image again.
 #[track_caller]
 fn pushed_and_pulled_back(machine: &Machine, image: &str) {
-    let said = machine.run(&format!("docker push {image}")).text();
-    assert!(said.contains("latest: digest: sha256:"), "{said}");
-    assert!(said.contains(" size: "), "{said}");
+    let output = machine.run(&format!("docker push {image}")).text();
+    assert!(output.contains("latest: digest: sha256:"), "{output}");
+    assert!(output.contains(" size: "), "{output}");
     let id = |machine: &Machine| {
         let inspect = format!("docker image inspect --format '{{{{.Id}}}}' {image}");
         machine.run(&inspect).text()
     };
     let before = id(machine);
     machine.run(&format!("docker image rm {image}"));
-    let said = machine.run(&format!("docker pull {image}")).text();
-    assert!(said.contains("Digest: sha256:"), "{said}");
+    let output = machine.run(&format!("docker pull {image}")).text();
+    assert!(output.contains("Digest: sha256:"), "{output}");
     assert_eq!(id(machine), before);
 }

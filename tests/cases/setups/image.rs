@@ -31,26 +31,26 @@ fn the_image_and_its_shipped_files_work() {
 }
 
 fn the_entry_point_accepts_all_argument_forms(machine: &Machine) {
-    let said = |arguments: &str| {
+    let output_of = |arguments: &str| {
         machine
             .run(&format!("docker run --rm registry:2 {arguments}"))
-            .said()
+            .printed()
     };
-    let version = said("--version");
+    let version = output_of("--version");
     assert!(version.starts_with("registry roadstead v"), "{version}");
-    assert!(said("-v").starts_with("registry roadstead v"));
-    assert!(said("help").contains("garbage-collect"));
-    assert!(said("serve --help").contains("registry serve"));
-    assert!(said("garbage-collect --help").contains("--delete-untagged"));
-    assert!(said("sh -c 'echo anything else'").contains("anything else"));
-    assert!(said("roadstead --version").starts_with("roadstead "));
+    assert!(output_of("-v").starts_with("registry roadstead v"));
+    assert!(output_of("help").contains("garbage-collect"));
+    assert!(output_of("serve --help").contains("registry serve"));
+    assert!(output_of("garbage-collect --help").contains("--delete-untagged"));
+    assert!(output_of("sh -c 'echo anything else'").contains("anything else"));
+    assert!(output_of("roadstead --version").starts_with("roadstead "));
     for arguments in ["/no/such.yml", "serve /no/such.yaml"] {
         let ended = machine.run(&format!(
             "docker run --rm registry:2 {arguments} || echo $?"
         ));
         assert_eq!(ended.text(), "1");
-        for said in ["configuration error", "/no/such.y", "Usage: registry serve"] {
-            assert!(ended.stderr.contains(said), "{said}: {}", ended.stderr);
+        for output in ["configuration error", "/no/such.y", "Usage: registry serve"] {
+            assert!(ended.stderr.contains(output), "{output}: {}", ended.stderr);
         }
     }
 }
@@ -153,14 +153,16 @@ fn either_configuration_starts(machine: &Machine) {
 fn passwords_are_managed(machine: &Machine) {
     let ours = "docker run --rm -i -v /srv/users:/users --entrypoint htpasswd registry:2";
     machine.run("mkdir /srv/users");
-    let said = |arguments: &str| machine.run(&format!("{ours} {arguments}")).stderr;
-    assert!(said("-cBb /users/f alice one").contains("Adding password for user alice"));
-    assert!(said("-bB /users/f bob two").contains("Adding password for user bob"));
-    assert!(said("-bB -C 6 /users/f alice three").contains("Updating password for user alice"));
+    let output_of = |arguments: &str| machine.run(&format!("{ours} {arguments}")).stderr;
+    assert!(output_of("-cBb /users/f alice one").contains("Adding password for user alice"));
+    assert!(output_of("-bB /users/f bob two").contains("Adding password for user bob"));
+    assert!(
+        output_of("-bB -C 6 /users/f alice three").contains("Updating password for user alice")
+    );
     machine.run("htpasswd -vb /srv/users/f alice three; htpasswd -vb /srv/users/f bob two");
     machine.run("htpasswd -bB /srv/users/f carol four");
-    assert!(said("-vb /users/f carol four").contains("Password for user carol correct."));
-    assert!(said("-D /users/f bob").contains("Deleting password for user bob"));
+    assert!(output_of("-vb /users/f carol four").contains("Password for user carol correct."));
+    assert!(output_of("-D /users/f bob").contains("Deleting password for user bob"));
     let users = machine.run("cut -d: -f1 /srv/users/f").text();
     assert_eq!(users, "alice\ncarol");
     let asked = machine.run(&format!(
@@ -286,10 +288,14 @@ fn the_shipped_systemd_units_are_valid() {
         let text = text.replace("/usr/local/bin/roadstead", "/bin/true");
         std::fs::write(dir.path().join(unit), text).expect("a unit");
     }
-    let said = Run::new("systemd-analyze")
+    let output = Run::new("systemd-analyze")
         .dir(dir.path())
         .arg("verify")
         .args(units.map(|unit| format!("./{unit}")))
         .ok();
-    assert!(!said.said().contains("roadstead"), "{}", said.said());
+    assert!(
+        !output.printed().contains("roadstead"),
+        "{}",
+        output.printed()
+    );
 }

@@ -66,29 +66,29 @@ fn the_compose_file_works(machine: &Machine) {
 }
 
 fn docker_trusts_the_certificate(machine: &Machine) {
-    let refused = machine.fails(LOGIN).said();
+    let refused = machine.fails(LOGIN).printed();
     assert!(refused.contains("certificate"), "{refused}");
     machine.run(
         "cd /etc/docker-registry/certs
          sudo mkdir -p /etc/docker/certs.d/registry-server:5000
          sudo cp -rf private-registry.crt /etc/docker/certs.d/registry-server:5000/ca.crt",
     );
-    let said = machine.run(LOGIN).text();
-    assert!(said.contains("Login Succeeded"), "{said}");
+    let output = machine.run(LOGIN).text();
+    assert!(output.contains("Login Succeeded"), "{output}");
     machine.fails("docker login -u user_1 -p password_2 registry-server:5000");
 }
 
 fn images_are_pushed_by_a_user(machine: &Machine) {
-    let said = machine
+    let output = machine
         .run("echo password_1 | docker login -u user_1 --password-stdin registry-server:5000")
         .text();
-    assert!(said.contains("Login Succeeded"), "{said}");
+    assert!(output.contains("Login Succeeded"), "{output}");
     machine.run("sudo docker image tag hello-world registry-server:5000/hello-world2:latest");
     pushed_and_pulled_back(machine, "registry-server:5000/hello-world2:latest");
     machine.run("docker logout registry-server:5000");
     let refused = machine
         .fails("docker pull registry-server:5000/hello-world2:latest")
-        .said();
+        .printed();
     assert!(refused.contains("no basic auth credentials"), "{refused}");
     machine.run(LOGIN);
 }

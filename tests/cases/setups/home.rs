@@ -78,9 +78,9 @@ fn the_container_runs_without_arguments(machine: &Machine) {
 }
 
 fn the_version_is_reported(machine: &Machine) {
-    let said = machine.run("docker logs registry 2>&1").text();
-    let listening = said.lines().find(|line| line.contains("listening on"));
-    let listening = listening.unwrap_or_else(|| panic!("{said}"));
+    let output = machine.run("docker logs registry 2>&1").text();
+    let listening = output.lines().find(|line| line.contains("listening on"));
+    let listening = listening.unwrap_or_else(|| panic!("{output}"));
     for field in [" instance.id=", " service=registry", " version="] {
         assert!(listening.contains(field), "{field}: {listening}");
     }
@@ -112,9 +112,11 @@ fn a_removed_container_loses_its_images(machine: &Machine) {
         "0",
         "the registry drained, and was not killed"
     );
-    let said = machine.run("docker container stop registry && docker container rm -v registry");
-    assert_eq!(said.text(), "registry\nregistry");
-    let refused = machine.fails("docker pull localhost:5000/my-image").said();
+    let output = machine.run("docker container stop registry && docker container rm -v registry");
+    assert_eq!(output.text(), "registry\nregistry");
+    let refused = machine
+        .fails("docker pull localhost:5000/my-image")
+        .printed();
     assert!(refused.contains("connection refused"), "{refused}");
     assert_eq!(
         machine.run(volumes).text(),
@@ -163,8 +165,8 @@ fn images_outlive_the_container(machine: &Machine) {
 
 fn htpasswd_creates_a_user(machine: &Machine) {
     let line = "docker run --rm --entrypoint htpasswd registry:latest -Bbn testuser testpassword";
-    let said = machine.run(line).text();
-    assert!(said.starts_with("testuser:$2y$05$"), "{said}");
+    let output = machine.run(line).text();
+    assert!(output.starts_with("testuser:$2y$05$"), "{output}");
     machine.run(&format!("{HERE}; {line} >htpass.txt"));
     let apaches = format!("{HERE}; htpasswd -vb htpass.txt testuser testpassword");
     machine.run(&apaches);
@@ -216,25 +218,25 @@ fn every_bcrypt_variant_is_accepted(machine: &Machine) {
 }
 
 fn a_misspelt_variable_is_explained(machine: &Machine) {
-    let said = machine
+    let output = machine
         .fails(
             "docker run --rm -e REGISTRY_AUTH_HTPASSWORD_REALM=basic-realm \
              -e REGISTRY_AUTH_HTPASSWORD_PATH=/var/lib/htpass.txt registry:latest",
         )
-        .said();
-    assert!(said.contains("configuration error"), "{said}");
+        .printed();
+    assert!(output.contains("configuration error"), "{output}");
     assert!(
-        said.contains("did you mean REGISTRY_AUTH_HTPASSWD_REALM?"),
-        "{said}"
+        output.contains("did you mean REGISTRY_AUTH_HTPASSWD_REALM?"),
+        "{output}"
     );
 }
 
 fn without_tls_the_client_refuses_to_log_in(machine: &Machine) {
     let login = "docker --context default login --username testuser --password testpassword http://nuc.local:5000";
-    let said = machine.fails(login).said();
+    let output = machine.fails(login).printed();
     assert!(
-        said.contains("server gave HTTP response to HTTPS client"),
-        "{said}"
+        output.contains("server gave HTTP response to HTTPS client"),
+        "{output}"
     );
 }
 

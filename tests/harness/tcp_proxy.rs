@@ -1,4 +1,4 @@
-//! A TCP proxy to a server whose connections can be cut silently: it holds the bytes back until it is mended.
+//! A TCP proxy to a server whose connections can be cut silently: it holds the bytes back until it is healed.
 
 use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -6,7 +6,7 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError};
 
 /// A port that forwards to another one.
 #[derive(Debug)]
-pub struct Cable {
+pub struct TcpProxy {
     addr: SocketAddr,
     cut: Arc<Cut>,
 }
@@ -14,23 +14,23 @@ pub struct Cable {
 #[derive(Debug, Default)]
 struct Cut {
     is_cut: Mutex<bool>,
-    mended: Condvar,
+    healed: Condvar,
 }
 
 impl Cut {
     fn wait(&self) {
         let is_cut = self.is_cut.lock().unwrap_or_else(PoisonError::into_inner);
-        let whole = self.mended.wait_while(is_cut, |is_cut| *is_cut);
+        let whole = self.healed.wait_while(is_cut, |is_cut| *is_cut);
         drop(whole.unwrap_or_else(PoisonError::into_inner));
     }
 
     fn set(&self, is_cut: bool) {
         *self.is_cut.lock().unwrap_or_else(PoisonError::into_inner) = is_cut;
-        self.mended.notify_all();
+        self.healed.notify_all();
     }
 }
 
-impl Cable {
+impl TcpProxy {
     /// Listens on a port of this address.
     ///
     /// # Panics
@@ -59,7 +59,7 @@ impl Cable {
         self.cut.set(true);
     }
 
-    pub fn mend(&self) {
+    pub fn heal(&self) {
         self.cut.set(false);
     }
 }
@@ -104,16 +104,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cut_cable_holds_bytes_back() {
+    fn a_cut_proxy_holds_bytes_back() {
         let server = TcpListener::bind("127.0.0.1:0").expect("a port");
         let to = server.local_addr().expect("the socket's address");
-        let cable = Cable::new(to.ip(), to);
-        let mut client = TcpStream::connect(cable.addr()).expect("a connection");
+        let proxy = TcpProxy::new(to.ip(), to);
+        let mut client = TcpStream::connect(proxy.addr()).expect("a connection");
         let (mut served, _) = server.accept().expect("a connection");
         let mut byte = [0];
         client.write_all(b"a").expect("sent");
         served.read_exact(&mut byte).expect("the bytes arrive");
-        cable.cut();
+        proxy.cut();
         client.write_all(b"b").expect("sent");
         served
             .set_read_timeout(Some(Duration::from_millis(100)))
@@ -121,7 +121,7 @@ mod tests {
         served
             .read_exact(&mut byte)
             .expect_err("the bytes are held back");
-        cable.mend();
+        proxy.heal();
         served.set_read_timeout(None).expect("no time-out");
         served.read_exact(&mut byte).expect("the bytes arrive");
         assert_eq!(&byte, b"b");

@@ -10,10 +10,10 @@ use roadstead_mock_http::{Request, Response};
 
 /// The treatment of requests.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Weather {
+pub enum ProxyFault {
     /// Requests are forwarded.
     #[default]
-    Fair,
+    None,
     /// This many requests get this status and error code; later ones are forwarded.
     Refused(usize, u16, &'static str),
     /// Connections break.
@@ -28,7 +28,7 @@ pub enum Weather {
 
 /// A port that forwards to another one.
 #[derive(Debug)]
-pub struct Link {
+pub struct FaultProxy {
     addr: SocketAddr,
     shared: Arc<Shared>,
 }
@@ -36,12 +36,12 @@ pub struct Link {
 #[derive(Debug)]
 struct Shared {
     to: SocketAddr,
-    weather: Mutex<Weather>,
+    fault: Mutex<ProxyFault>,
     seen: Mutex<Vec<String>>,
     cut_responses: AtomicUsize,
 }
 
-impl Link {
+impl FaultProxy {
     /// # Panics
     /// When no port is available.
     pub fn to(to: SocketAddr) -> Self {
@@ -49,7 +49,7 @@ impl Link {
         let addr = listener.local_addr().expect("the socket's address");
         let shared = Arc::new(Shared {
             to,
-            weather: Mutex::default(),
+            fault: Mutex::default(),
             seen: Mutex::default(),
             cut_responses: AtomicUsize::new(0),
         });
@@ -58,7 +58,7 @@ impl Link {
         std::thread::spawn(move || {
             for client in listener.incoming().flatten() {
                 let shared = Arc::clone(&all);
-                // Errors are expected here, because the link causes broken connections.
+                // Errors are expected here, because the proxy causes broken connections.
                 std::thread::spawn(move || drop(carry(client, &shared)));
             }
         });
@@ -69,15 +69,15 @@ impl Link {
         self.addr
     }
 
-    pub fn set(&self, weather: Weather) {
-        *lock(&self.shared.weather) = weather;
+    pub fn set(&self, fault: ProxyFault) {
+        *lock(&self.shared.fault) = fault;
     }
 
-    pub fn weather(&self) -> Weather {
-        *lock(&self.shared.weather)
+    pub fn fault(&self) -> ProxyFault {
+        *lock(&self.shared.fault)
     }
 
-    /// The number of responses that [`Weather::CutAfter`] has cut short.
+    /// The number of responses that [`ProxyFault::CutAfter`] has cut short.
     pub fn cut_responses(&self) -> usize {
         self.shared.cut_responses.load(Ordering::SeqCst)
     }
@@ -94,10 +94,10 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 
 /// Whether the response to this request is lost. Later ones are not.
 fn is_unanswered(shared: &Shared, method: &str, target: &str) -> bool {
-    let mut weather = lock(&shared.weather);
-    let is_lost = matches!(*weather, Weather::Unanswered(only, text) if only == method && target.contains(text));
+    let mut fault = lock(&shared.fault);
+    let is_lost = matches!(*fault, ProxyFault::Unanswered(only, text) if only == method && target.contains(text));
     if is_lost {
-        *weather = Weather::Fair;
+        *fault = ProxyFault::None;
     }
     is_lost
 }
@@ -107,31 +107,31 @@ fn carry(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> {
     let (head, rest) = head(&mut client)?;
     let first = head.lines().next().unwrap_or_default();
     let mut words = first.split(' ');
-    let (method, target) = (words.next().unwrap_or_default(), words.next());
+    let [method, target] = [(); 2].map(|()| words.next().unwrap_or_default());
     let is_copy = head.to_ascii_lowercase().contains("\r\nx-amz-copy-source:");
     let shown = if is_copy { "COPY" } else { method };
-    lock(&shared.seen).push(format!("{shown} {}", target.unwrap_or_default()));
+    lock(&shared.seen).push(format!("{shown} {target}"));
     let refused = {
-        let mut weather = lock(&shared.weather);
-        match *weather {
-            Weather::Fair
-            | Weather::SlowToComplete(_)
-            | Weather::Unanswered(..)
-            | Weather::CutAfter(_) => None,
-            Weather::Down => return client.shutdown(Shutdown::Both),
-            Weather::Refused(left, status, code) => {
-                *weather = match left {
-                    0 | 1 => Weather::Fair,
-                    left => Weather::Refused(left - 1, status, code),
+        let mut fault = lock(&shared.fault);
+        match *fault {
+            ProxyFault::None
+            | ProxyFault::SlowToComplete(_)
+            | ProxyFault::Unanswered(..)
+            | ProxyFault::CutAfter(_) => None,
+            ProxyFault::Down => return client.shutdown(Shutdown::Both),
+            ProxyFault::Refused(left, status, code) => {
+                *fault = match left {
+                    0 | 1 => ProxyFault::None,
+                    left => ProxyFault::Refused(left - 1, status, code),
                 };
                 Some((status, code))
             }
         }
     };
-    let weather = *lock(&shared.weather);
-    if let Weather::SlowToComplete(time) = weather
+    let fault = *lock(&shared.fault);
+    if let ProxyFault::SlowToComplete(time) = fault
         && method == "POST"
-        && target.is_some_and(|target| target.contains("uploadId="))
+        && target.contains("uploadId=")
     {
         #[expect(
             clippy::disallowed_methods,
@@ -145,7 +145,7 @@ fn carry(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> {
     if let Some((status, code)) = refused {
         return refuse(client, status, code);
     }
-    let is_unanswered = is_unanswered(shared, method, target.unwrap_or_default());
+    let is_unanswered = is_unanswered(shared, method, target);
     let mut server = TcpStream::connect(shared.to)?;
     let head = head.replacen("\r\n", "\r\nConnection: close\r\n", 1);
     server.write_all(head.as_bytes())?;
@@ -154,12 +154,8 @@ fn carry(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> {
     std::thread::spawn(move || drop(std::io::copy(&mut from, &mut on)));
     let answered = if is_unanswered {
         std::io::copy(&mut server, &mut std::io::sink())
-    } else if let Weather::CutAfter(limit) = weather {
-        let passed = std::io::copy(&mut (&server).take(limit), &mut client);
-        if server.read(&mut [0]).is_ok_and(|more| more > 0) {
-            shared.cut_responses.fetch_add(1, Ordering::SeqCst);
-        }
-        passed
+    } else if let ProxyFault::CutAfter(limit) = fault {
+        forward_part(&server, &client, limit, shared)
     } else {
         std::io::copy(&mut server, &mut client)
     };
@@ -167,8 +163,22 @@ fn carry(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> {
     answered.map(drop)
 }
 
+/// Forwards up to `limit` bytes of a response, and counts it if it has more.
+fn forward_part(
+    mut server: &TcpStream,
+    mut client: &TcpStream,
+    limit: u64,
+    shared: &Shared,
+) -> std::io::Result<u64> {
+    let forwarded = std::io::copy(&mut server.take(limit), &mut client)?;
+    if server.read(&mut [0])? > 0 {
+        shared.cut_responses.fetch_add(1, Ordering::SeqCst);
+    }
+    Ok(forwarded)
+}
+
 fn refuse(mut client: TcpStream, status: u16, code: &str) -> std::io::Result<()> {
-    let body = format!("<Error><Code>{code}</Code><Message>bad weather</Message></Error>");
+    let body = format!("<Error><Code>{code}</Code><Message>by the proxy</Message></Error>");
     let response = Response::new(status).header("Content-Type", "application/xml");
     response.body(body).send(&Request::default(), &mut client)?;
     client.shutdown(Shutdown::Write)?;

@@ -20,11 +20,11 @@ async fn clients_without_the_cluster_secret_are_refused() {
         .args(["cluster", "status", "--config"])
         .arg(other)
         .fails();
-    let (said, addr) = (status.said(), &group.peers[&1]);
+    let (output, addr) = (status.printed(), &group.peers[&1]);
     let reason = format!("{addr}: it has another cluster.secret");
     assert!(
-        said.contains("NO MEMBER ANSWERS") && said.contains(&reason),
-        "{said}"
+        output.contains("NO MEMBER ANSWERS") && output.contains(&reason),
+        "{output}"
     );
     let mut plain = TcpStream::connect(&group.peers[&1]).expect("a connection");
     plain.set_read_timeout(Some(DEADLINE)).expect("a timeout");
@@ -55,7 +55,7 @@ fn errors_name_the_missing_setting() {
             .args(command)
             .arg(&config)
             .fails()
-            .said()
+            .printed()
     };
     let plain = "version: 0.1\nstorage: inmemory\n";
     assert!(run(plain, &["metadata"]).contains("cluster.secret is missing"));
@@ -95,13 +95,13 @@ fn members_cannot_share_a_directory() {
     group.start_all();
     let config = group.configure(1, SECRET);
     let second = Run::new(built("roadstead")).arg("metadata").arg(&config);
-    let said = second.fails().said();
-    assert!(said.contains("a metadata.dir of its own"), "{said}");
+    let output = second.fails().printed();
+    assert!(output.contains("a metadata.dir of its own"), "{output}");
     group.kill(1);
     let text = std::fs::read_to_string(&config).expect("a configuration");
     let text = text.replace("id: 1\n", "id: 2\n").replace("{1: ", "{2: ");
     std::fs::write(&config, text).expect("a configuration");
     let other = Run::new(built("roadstead")).arg("metadata").arg(&config);
-    let said = other.fails().said();
-    assert!(said.contains("it is the disk of member 1"), "{said}");
+    let output = other.fails().printed();
+    assert!(output.contains("it is the disk of member 1"), "{output}");
 }

@@ -193,10 +193,10 @@ fn the_proxy_speaks_tls(machine: &Machine) {
 }
 
 fn images_go_through_the_proxy(machine: &Machine) {
-    let said = machine
+    let output = machine
         .run("echo PASSWORD | docker login -u USERNAME --password-stdin datacapture:5043")
         .text();
-    assert!(said.contains("Login Succeeded"), "{said}");
+    assert!(output.contains("Login Succeeded"), "{output}");
     machine.run("docker tag elasticsearch datacapture:5043/elasticsearch");
     pushed_and_pulled_back(machine, "datacapture:5043/elasticsearch");
     let opened = machine

@@ -144,7 +144,7 @@ fn images_are_served_on_a_domain_with_tls(machine: &Machine) {
     machine.run("docker tag ubuntu myregistrydomain.com:5000/ubuntu");
     let refused = machine
         .fails("docker push myregistrydomain.com:5000/ubuntu")
-        .said();
+        .printed();
     assert!(
         refused.contains("x509: certificate signed by unknown authority"),
         "{refused}"
@@ -197,10 +197,10 @@ fn users_can_log_in(machine: &Machine) {
     machine.run("docker tag ubuntu myregistrydomain.com:5000/ubuntu");
     let refused = machine
         .fails("docker push myregistrydomain.com:5000/ubuntu")
-        .said();
+        .printed();
     assert!(refused.contains("no basic auth credentials"), "{refused}");
     let wrong = "echo wrong | docker login -u testuser --password-stdin myregistrydomain.com:5000";
-    let refused = machine.fails(wrong).said();
+    let refused = machine.fails(wrong).printed();
     assert!(refused.contains("401 Unauthorized"), "{refused}");
     let login =
         "echo testpassword | docker login -u testuser --password-stdin myregistrydomain.com:5000";

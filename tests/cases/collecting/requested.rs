@@ -25,7 +25,7 @@ fn collect(config: &Path, more: &[&str]) -> Run {
 }
 
 /// Another directory than the registry's, which stores files below its working directory.
-fn said(config: &Path, more: &[&str]) -> String {
+fn output_of(config: &Path, more: &[&str]) -> String {
     let home = scratch();
     collect(config, more).dir(home.path()).ok().text()
 }
@@ -40,23 +40,23 @@ fn lose(client: &Client, seed: u64) -> Content {
 }
 
 /// A dry run lists the content with reasons, then a run removes it, and it can be pushed again.
-fn is_collected(client: &Client, config: &Path, place: BlobStore<'_>) {
+fn is_collected(client: &Client, config: &Path, store: BlobStore<'_>) {
     let lost = lose(client, 74);
-    let before = place.files();
-    let reported = said(config, &["--dry-run", "-m"]);
+    let before = store.files();
+    let reported = output_of(config, &["--dry-run", "-m"]);
     let manifest = lost.root().digest.to_string();
     let untagged = format!("asked: manifest eligible for deletion: {manifest} (no tag");
     assert!(reported.contains(&untagged), "{reported}");
-    assert_eq!(place.files(), before, "{reported}");
-    let reported = said(config, &[]);
+    assert_eq!(store.files(), before, "{reported}");
+    let reported = output_of(config, &[]);
     assert!(
         reported.contains("0 blobs and 0 manifests eligible"),
         "{reported}"
     );
-    let reported = said(config, &["-m"]);
+    let reported = output_of(config, &["-m"]);
     assert!(reported.contains("bytes freed"), "{reported}");
-    assert!(place.files().is_empty(), "{reported}");
-    assert_eq!(said(config, &["-q", "-m"]), "");
+    assert!(store.files().is_empty(), "{reported}");
+    assert_eq!(output_of(config, &["-q", "-m"]), "");
     let repository = client.repository("asked");
     repository.push("lost", &lost);
     repository.assert_serves("lost", &lost);
@@ -65,8 +65,8 @@ fn is_collected(client: &Client, config: &Path, place: BlobStore<'_>) {
 #[test]
 fn a_running_registry_collects_on_request() {
     let registry = Registry::roadstead(Options::default().yaml(GC));
-    let place = BlobStore::Directory(registry.root());
-    is_collected(&registry.client(), &registry.config(), place);
+    let store = BlobStore::Directory(registry.root());
+    is_collected(&registry.client(), &registry.config(), store);
 }
 
 #[test]
@@ -74,7 +74,7 @@ fn content_within_the_grace_period_is_explained_by_the_setting() {
     const EXPLAINED: &str = "younger than gc.grace (86400 s) is kept";
     let registry = Registry::roadstead(Options::default());
     lose(&registry.client(), 75);
-    let reported = said(&registry.config(), &["--dry-run", "-m"]);
+    let reported = output_of(&registry.config(), &["--dry-run", "-m"]);
     assert!(
         reported.contains("0 blobs and 0 manifests eligible"),
         "{reported}"
@@ -82,7 +82,7 @@ fn content_within_the_grace_period_is_explained_by_the_setting() {
     assert!(reported.contains(EXPLAINED), "{reported}");
     let without = Registry::roadstead(Options::default().yaml(GC));
     lose(&without.client(), 76);
-    let reported = said(&without.config(), &["--dry-run"]);
+    let reported = output_of(&without.config(), &["--dry-run"]);
     assert!(!reported.contains("gc.grace"), "{reported}");
 }
 
@@ -91,8 +91,8 @@ fn a_running_registry_on_a_bucket_collects_on_request() {
     let seaweed = Seaweed::start();
     let storage = seaweed.storage("asked");
     let registry = Registry::roadstead(Options::default().storage(storage).yaml(GC));
-    let place = BlobStore::Bucket(&seaweed, "asked");
-    is_collected(&registry.client(), &registry.config(), place);
+    let store = BlobStore::Bucket(&seaweed, "asked");
+    is_collected(&registry.client(), &registry.config(), store);
 }
 
 #[test]
@@ -116,46 +116,46 @@ fn a_requested_collection_can_be_cancelled_and_survives_its_coordinator() {
     }
     let config = cluster.node_with(&node(SLOW), None);
     let root = cluster.root();
-    let place = BlobStore::Directory(&root);
+    let store = BlobStore::Directory(&root);
     lose(&cluster.node(0).client(), 75);
-    let before = place.files();
+    let before = store.files();
     let asking = {
         let config = config.clone();
-        thread::spawn(move || collect(&config, &["-m"]).fails().said())
+        thread::spawn(move || collect(&config, &["-m"]).fails().printed())
     };
     wait_until("the collection waits", DEADLINE, || {
         condemned(&cluster) == 1
     });
-    let refused = collect(&config, &[]).fails().said();
+    let refused = collect(&config, &[]).fails().printed();
     assert!(
         refused.contains("another collection has been requested"),
         "{refused}"
     );
-    assert_eq!(said(&config, &["--cancel"]), "");
+    assert_eq!(output_of(&config, &["--cancel"]), "");
     let reported = asking.join().expect("the command ends");
     assert!(
         reported.contains("the collection was cancelled"),
         "{reported}"
     );
-    assert_eq!(place.files(), before);
+    assert_eq!(store.files(), before);
 
-    let asking = thread::spawn(move || said(&config, &["-m"]));
+    let asking = thread::spawn(move || output_of(&config, &["-m"]));
     wait_until("the second collection waits", DEADLINE, || {
         condemned(&cluster) == 2
     });
     cluster.kill(coordinator(&cluster));
     let reported = asking.join().expect("another node finishes the collection");
     assert!(reported.contains("bytes freed"), "{reported}");
-    assert!(place.files().is_empty(), "{reported}");
+    assert!(store.files().is_empty(), "{reported}");
 }
 
 /// The debug address starts a run; the command reports the rest of it.
 #[test]
 fn a_collection_can_be_started_watched_and_cancelled_at_the_debug_address() {
     let (registry, debug) = observed("gc: {grace: 0s, window: 1h}\n");
-    let place = BlobStore::Directory(registry.root());
+    let store = BlobStore::Directory(registry.root());
     lose(&registry.client(), 77);
-    let before = place.files();
+    let before = store.files();
     let phase = || debug.get("/debug/collect").expect_status(200).json()["phase"].clone();
     assert_eq!(phase(), "none");
     let start = "/debug/collect/start?untagged=true";
@@ -170,7 +170,7 @@ fn a_collection_can_be_started_watched_and_cancelled_at_the_debug_address() {
     wait_until("the collection is cancelled", DEADLINE, || {
         phase() == "none"
     });
-    assert_eq!(place.files(), before);
+    assert_eq!(store.files(), before);
     wait_until("the cancellation is counted", DEADLINE, || {
         let figures = debug.get("/metrics").expect_status(200).text();
         figures.contains("roadstead_collection_cancelled_total 1\n")
@@ -183,10 +183,10 @@ fn cancelling_without_a_serving_process_does_nothing() {
     let mut registry = Registry::roadstead(Options::default());
     lose(&registry.client(), 76);
     registry.stop();
-    let refused = collect(&registry.config(), &["--cancel"]).fails().said();
+    let refused = collect(&registry.config(), &["--cancel"]).fails().printed();
     assert!(
         refused.contains("no registry serves the storage"),
         "{refused}"
     );
-    assert!(said(&registry.config(), &["-m"]).contains("blob eligible"));
+    assert!(output_of(&registry.config(), &["-m"]).contains("blob eligible"));
 }
