@@ -116,7 +116,7 @@ impl<'c> Attempts<'c> {
                 target: target.map_or("/", http::uri::PathAndQuery::as_str),
                 headers: request.headers(),
             };
-            let now = roadstead_telemetry::system_clock()();
+            let now = roadstead_util::system_clock()();
             if let Some(receipt) = receipts.write(received, self.call.received_at, now) {
                 request.headers_mut().insert(RECEIPT, receipt);
             }

@@ -119,7 +119,7 @@ impl GatewayCall {
             headers: parts.headers,
             origin,
             connection,
-            received_at: roadstead_telemetry::system_clock()(),
+            received_at: roadstead_util::system_clock()(),
             stats: Arc::default(),
             length,
             expects_continue,

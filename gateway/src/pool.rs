@@ -141,7 +141,7 @@ impl NodePool {
             nodes: nodes.len(),
             interval: self.options.settings.health.interval,
         };
-        report.write(key, roadstead_telemetry::system_clock()())
+        report.write(key, roadstead_util::system_clock()())
     }
 
     pub(crate) fn any_healthy(&self) -> bool {

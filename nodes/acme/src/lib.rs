@@ -31,13 +31,11 @@ use instant_acme::ExternalAccountKey;
 use roadstead_http_client::NoSystemCertificates;
 use roadstead_metadata_client::Metadata;
 use roadstead_pem::FileError;
+use roadstead_util::Clock;
 
 pub use challenge_responses::ChallengeResponses;
 pub use service::Acme;
 pub use store::{DecryptionError, DocumentStoreError};
-
-/// The time of day.
-pub type AcmeClock = Arc<dyn Fn() -> SystemTime + Send + Sync>;
 
 /// Called with each event, for metrics.
 pub type OnCertificateEvent = Arc<dyn Fn(CertificateEvent) + Send + Sync>;
@@ -57,7 +55,7 @@ pub struct AcmeOptions {
     pub external_account: Option<ExternalAccountBinding>,
     pub challenge: ChallengeMethod,
     pub storage: AcmeStorage,
-    pub clock: AcmeClock,
+    pub clock: Clock,
     pub on_event: OnCertificateEvent,
 }
 

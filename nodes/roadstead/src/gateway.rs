@@ -199,10 +199,7 @@ fn nodes(
 }
 
 fn telling(config: &Config) -> Result<GatewayTelemetry> {
-    let metrics = GatewayMetrics::new(
-        env!("CARGO_PKG_VERSION"),
-        roadstead_telemetry::system_clock()(),
-    );
+    let metrics = GatewayMetrics::new(env!("CARGO_PKG_VERSION"), roadstead_util::system_clock()());
     let access_log = if config.log.access_log_disabled {
         None
     } else {

@@ -8,10 +8,11 @@ use anyhow::{Context as _, Result};
 use roadstead_config::{
     ClusterCredentials, ClusterSettings, Config, HostPort, LoadedConfig, MetadataMember, Warning,
 };
+use roadstead_metadata_client::read_state;
 use roadstead_metadata_client::transport::{ClusterIdentity, IdentityFiles};
-use roadstead_metadata_client::{read_state, system_clock};
 use roadstead_metadata_server::{MemberOptions, Server};
 use roadstead_telemetry::log::LogHandle;
+use roadstead_util::system_clock;
 use tokio::net::TcpListener;
 
 use crate::log::Logging;

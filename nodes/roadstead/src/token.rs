@@ -17,7 +17,7 @@ use clap::{Args, Subcommand};
 use roadstead_auth::AccountSource;
 use roadstead_config::{AuthSettings, Config, parse_period};
 use roadstead_logins::{EndedSessions, NewAccessToken, TokenFiles};
-use roadstead_telemetry::system_clock;
+use roadstead_util::system_clock;
 
 use crate::{configuration, wiring};
 use log::TokenLog;

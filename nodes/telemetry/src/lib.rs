@@ -5,7 +5,6 @@
 
 pub mod access;
 mod byte_set;
-mod clock;
 mod line_writer;
 pub mod log;
 pub mod mail;
@@ -14,6 +13,5 @@ pub mod redact;
 pub mod request;
 pub mod startup;
 mod thread_queue;
+mod time_format;
 pub mod traces;
-
-pub use clock::{Clock, system_clock};

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_config::{LogLevel, LogSettings};
+use roadstead_util::{Clock, system_clock};
 use tracing::Subscriber;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::filter::Targets;
@@ -25,7 +26,6 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::{SubscriberInitExt as _, TryInitError};
 
-use crate::clock::{Clock, system_clock};
 use crate::line_writer::{LIMITS, LineWriter, WriteProblem};
 use crate::mail::LogMailer;
 use crate::traces::Traces;

@@ -8,8 +8,8 @@ use std::time::Duration;
 use tracing::Span;
 use tracing::field::Empty;
 
-use crate::clock::GoDuration;
 use crate::redact;
+use crate::time_format::GoDuration;
 
 /// The fields of a request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

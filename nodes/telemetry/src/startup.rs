@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::time::Duration;
 
-use crate::clock::GoDuration;
+use crate::time_format::GoDuration;
 
 /// `http.secret` is not set: this process generated a random one.
 pub fn secret_made_up() {

@@ -1,10 +1,9 @@
 //! Members that lose their disk, join and leave; and the state of a single-node registry that becomes the state of a
 //! cluster.
 
-use roadstead_metadata_client::{
-    Command, LocalMetadata, LogLocation, Metadata as _, Outcome, system_clock,
-};
+use roadstead_metadata_client::{Command, LocalMetadata, LogLocation, Metadata as _, Outcome};
 use roadstead_tests::wait_for;
+use roadstead_util::system_clock;
 
 use super::group::{DEADLINE, Group, SESSION, Stream, append, present, remote_of};
 

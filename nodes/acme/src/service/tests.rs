@@ -7,10 +7,11 @@ use std::time::UNIX_EPOCH;
 use async_trait::async_trait;
 use roadstead_config::{CertificateSource, LetsEncryptSettings, TlsSettings};
 use roadstead_listen::TlsOptions;
+use roadstead_util::Clock;
 
 use super::*;
+use crate::ChallengeMethod;
 use crate::store::StoredDocument;
-use crate::{AcmeClock, ChallengeMethod};
 
 const DAY: Duration = Duration::from_hours(24);
 
@@ -51,7 +52,7 @@ impl DocumentStore for Counted {
 }
 
 /// Follows the runtime's time, which is paused.
-fn clock() -> AcmeClock {
+fn clock() -> Clock {
     let (began, at) = (Instant::now(), UNIX_EPOCH + 10_000 * DAY);
     Arc::new(move || at + began.elapsed())
 }
@@ -72,7 +73,7 @@ fn certificate(now: SystemTime, good_for: Duration) -> IssuedCertificate {
 }
 
 /// A process, and its number of refreshes and writes.
-fn process(clock: &AcmeClock) -> (Arc<AcmeService>, Arc<AtomicUsize>) {
+fn process(clock: &Clock) -> (Arc<AcmeService>, Arc<AtomicUsize>) {
     let stored = Counted::default();
     let requests = Arc::clone(&stored.requests);
     let source = CertificateSource::LetsEncrypt(Box::new(LetsEncryptSettings::new(hosts())));

@@ -208,7 +208,8 @@ fn cut(text: &str, bytes: usize) -> String {
 
 #[cfg(test)]
 mod tests {
-    use roadstead_metadata_client::{LocalMetadata, LogLocation, system_clock};
+    use roadstead_metadata_client::{LocalMetadata, LogLocation};
+    use roadstead_util::system_clock;
 
     use super::*;
 

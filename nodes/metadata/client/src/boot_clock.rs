@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use roadstead_util::TimeSource;
 use rustix::time::{ClockId, clock_gettime};
 
 /// Time since an arbitrary start. It is never adjusted.
-pub type BootClock = Arc<dyn Fn() -> Duration + Send + Sync>;
+pub type BootClock = Arc<dyn TimeSource<Duration>>;
 
 /// `CLOCK_BOOTTIME`.
 pub fn boot_clock() -> BootClock {

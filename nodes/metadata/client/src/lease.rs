@@ -1,6 +1,5 @@
 //! A node's lease: how long it may write without asking the metadata service again.
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +8,7 @@ use parking_lot::Mutex;
 use crate::boot_clock::{BootClock, boot_clock};
 
 /// Whether this process may write, and whether it drains. Cheap to clone.
-#[derive(Clone)]
+#[derive(Debug, Clone)]
 pub struct Lease {
     elapsed: BootClock,
     state: Arc<Mutex<HeldLeaseState>>,
@@ -109,12 +108,6 @@ impl Lease {
 
     pub(crate) fn end(&self) {
         self.state.lock().until = Some(Duration::ZERO);
-    }
-}
-
-impl fmt::Debug for Lease {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Lease").field(&*self.state.lock()).finish()
     }
 }
 

@@ -99,6 +99,7 @@ pub enum JoinError {
 }
 
 /// Holds the lease of a joined node.
+#[derive(Debug)]
 pub struct LeaseKeeper {
     node: NodeId,
     description: NodeDescription,
@@ -266,15 +267,6 @@ impl LeaseKeeper {
             .into()),
             other => Err(Unavailable::because(format!("unexpected reply: {other:?}")).into()),
         }
-    }
-}
-
-impl fmt::Debug for LeaseKeeper {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("LeaseKeeper")
-            .field("node", &self.node)
-            .field("lease", &self.lease)
-            .finish_non_exhaustive()
     }
 }
 

@@ -39,7 +39,7 @@ pub use lease_keeper::{
     EpochHook, JoinError, LEASE, LEASE_MARGIN, LeaseHooks, LeaseKeeper, NodeDescription, Renewal,
     SecretsHook,
 };
-pub use local::{LocalMetadata, LogClock, LogLocation, LogOpenError, read_state, system_clock};
+pub use local::{LocalMetadata, LogLocation, LogOpenError, read_state};
 pub use metered::{MeteredMetadata, ProposalMeter, ProposalSample};
 pub use remote::{AdminError, BUDGET, CLUSTER, LEADER, RemoteMetadata, RemoteOptions, RemoteStats};
 pub use roadstead_machine::{

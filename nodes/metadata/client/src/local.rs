@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use parking_lot::{Mutex, RwLock};
@@ -14,6 +14,7 @@ use roadstead_machine::{
     AccessTokens, CollectionStamp, CollectionState, Command, InvalidationUpdate, Machine, NodeId,
     Outcome, Segment, Session, SessionId, SessionStatus, Timestamp,
 };
+use roadstead_util::Clock;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -27,15 +28,6 @@ use crate::{ClusterView, MemberAnswer, Metadata, Renewal, SigningSecrets, Unavai
 
 /// Queued proposals at most; further proposers wait.
 const QUEUE: usize = 1024;
-
-/// The clock that timestamps log entries.
-pub type LogClock = Arc<dyn Fn() -> Timestamp + Send + Sync>;
-
-/// The operating system's clock.
-pub fn system_clock() -> LogClock {
-    #[expect(clippy::disallowed_methods, reason = "the only clock of the log")]
-    Arc::new(|| SystemTime::now().into())
-}
 
 /// Why the log cannot be opened.
 #[derive(Debug, thiserror::Error)]
@@ -71,14 +63,14 @@ pub struct LocalMetadata {
     machine: Arc<RwLock<Machine>>,
     proposals: mpsc::Sender<Vec<QueuedProposal>>,
     deferred: DeferredProposals,
-    clock: LogClock,
+    clock: Clock,
     published: watch::Receiver<StateVersions>,
     writer: Mutex<Option<std::thread::JoinHandle<()>>>,
 }
 
 impl LocalMetadata {
     /// Opens the log and starts the thread that appends to it. Blocks.
-    pub fn open(home: LogLocation, clock: LogClock) -> Result<Self, LogOpenError> {
+    pub fn open(home: LogLocation, clock: Clock) -> Result<Self, LogOpenError> {
         let named = match &home {
             LogLocation::File(path) | LogLocation::CopyOf(path) => path.display().to_string(),
             LogLocation::Memory => "in memory".to_owned(),
@@ -189,7 +181,7 @@ impl Metadata for LocalMetadata {
     }
 
     async fn is_fresh(&self, opened: Timestamp) -> Result<bool, Unavailable> {
-        let now = (self.clock)();
+        let now = Timestamp::from((self.clock)());
         Ok(self.read(|machine| machine.is_fresh(opened, now)))
     }
 
@@ -236,7 +228,7 @@ impl Metadata for LocalMetadata {
     }
 
     async fn secrets(&self) -> Result<SigningSecrets, Unavailable> {
-        let clock = (self.clock)();
+        let clock = Timestamp::from((self.clock)());
         Ok(self.read(|machine| SigningSecrets::of(machine, clock)))
     }
 
@@ -284,7 +276,7 @@ impl Metadata for LocalMetadata {
     }
 
     async fn now(&self) -> Result<Timestamp, Unavailable> {
-        let clock = (self.clock)();
+        let clock = Timestamp::from((self.clock)());
         Ok(self.read(|machine| machine.present(clock)))
     }
 }

@@ -161,8 +161,9 @@ mod tests {
     use std::sync::Mutex;
 
     use super::*;
-    use crate::{LocalMetadata, LogLocation, SessionOrigin, system_clock};
+    use crate::{LocalMetadata, LogLocation, SessionOrigin};
     use roadstead_oci::{Algorithm, Hasher};
+    use roadstead_util::system_clock;
 
     #[tokio::test]
     async fn each_proposal_is_measured_with_its_outcome() {

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use openraft::TryAsRef;
 use openraft::error::{ForwardToLeader, RaftError};
 use roadstead_machine::{Command, LogEntry, Outcome, Timestamp};
-use roadstead_metadata_client::LogClock;
 use roadstead_telemetry::metrics::MemberMetrics;
+use roadstead_util::Clock;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
 #[cfg(test)]
@@ -69,7 +69,7 @@ impl Drop for ImportGuard {
 
 impl Proposer {
     /// Starts the batching task.
-    pub(crate) fn start(raft: Raft, clock: LogClock, metrics: MemberMetrics) -> Self {
+    pub(crate) fn start(raft: Raft, clock: Clock, metrics: MemberMetrics) -> Self {
         let (queue, proposals) = mpsc::channel(QUEUE);
         let seen = raft.metrics();
         let log = RaftLog { raft, metrics };
@@ -143,7 +143,7 @@ struct RaftLog {
     metrics: MemberMetrics,
 }
 
-async fn batches(log: RaftLog, clock: LogClock, mut proposals: mpsc::Receiver<Proposal>) {
+async fn batches(log: RaftLog, clock: Clock, mut proposals: mpsc::Receiver<Proposal>) {
     let slots = Arc::new(Semaphore::new(IN_FLIGHT));
     while let Some(first) = proposals.recv().await {
         // Batches after a slot is free: the longer that takes, the larger the batch.
@@ -159,7 +159,7 @@ async fn batches(log: RaftLog, clock: LogClock, mut proposals: mpsc::Receiver<Pr
             batch.push(next);
         }
         batch.retain(|proposal| !proposal.answer.is_closed());
-        tokio::spawn(commit(log.clone(), clock(), batch, slot));
+        tokio::spawn(commit(log.clone(), clock().into(), batch, slot));
     }
 }
 

@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use roadstead_machine::Machine;
 use roadstead_metadata_client::transport::Connect;
-use roadstead_metadata_client::{BootClock, CLUSTER, LogClock};
+use roadstead_metadata_client::{BootClock, CLUSTER};
 use roadstead_proto::metadata::v1::cluster_server::ClusterServer;
 use roadstead_proto::metadata::v1::metadata_server::MetadataServer;
 use roadstead_proto::metadata::v1::peer_server::PeerServer;
 use roadstead_proto::{MESSAGE_BYTES, PEER_MESSAGE_BYTES};
 use roadstead_telemetry::metrics::MemberMetrics;
+use roadstead_util::Clock;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
@@ -37,7 +37,7 @@ use crate::types::Raft;
 pub(crate) struct MemberSettings {
     pub(crate) id: u64,
     pub(crate) peers: BTreeMap<u64, String>,
-    pub(crate) clock: LogClock,
+    pub(crate) clock: Clock,
     pub(crate) elapsed: BootClock,
     pub(crate) import: Option<Vec<u8>>,
 }
@@ -58,7 +58,7 @@ impl RaftMember {
         store: MemberStore,
         connector: Arc<dyn Connect>,
     ) -> Result<Self, MemberStartError> {
-        let begun = SystemTime::from((settings.clock)());
+        let begun = (settings.clock)();
         let metrics = MemberMetrics::new(env!("CARGO_PKG_VERSION"), begun);
         store.measure(metrics.clone());
         let network = PeerNetwork::new(connector, store.clone(), metrics.clone());

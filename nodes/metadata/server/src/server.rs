@@ -6,8 +6,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use roadstead_metadata_client::boot_clock;
 use roadstead_metadata_client::transport::{ClusterIdentity, incoming};
-use roadstead_metadata_client::{LogClock, boot_clock};
+use roadstead_util::Clock;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
@@ -30,7 +31,7 @@ pub struct MemberOptions {
     /// The members that form the first group: `host:port` by id, including this one.
     pub peers: BTreeMap<u64, String>,
     pub identity: ClusterIdentity,
-    pub clock: LogClock,
+    pub clock: Clock,
     /// Initial state, if the group has none yet (see `roadstead_metadata_client::read_state`).
     pub import: Option<Vec<u8>>,
 }

@@ -8,12 +8,13 @@ use std::time::Duration;
 use roadstead_metadata_client::transport::{ClusterIdentity, Connect as _};
 use roadstead_metadata_client::{
     BUDGET, Command, Metadata as _, Outcome, RemoteMetadata, RemoteOptions, Segment, SessionId,
-    SessionOrigin, Timestamp, boot_clock, system_clock,
+    SessionOrigin, Timestamp, boot_clock,
 };
 use roadstead_metadata_server::{MemberFailure, MemberOptions, Server};
 use roadstead_oci::{Algorithm, Hasher};
 use roadstead_proto::metadata::v1::cluster_client::ClusterClient;
 use roadstead_proto::metadata::v1::{RejoinRequest, StatusResponse};
+use roadstead_util::system_clock;
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;

@@ -6,10 +6,11 @@ use roadstead_config::Config;
 use roadstead_content::Content;
 use roadstead_jobs::Retention;
 use roadstead_logins::Logins;
-use roadstead_metadata_client::{Metadata, system_clock};
+use roadstead_metadata_client::Metadata;
 use roadstead_mirror::{Mirrors, Upstreams};
 use roadstead_telemetry::metrics::RetentionMetrics;
 use roadstead_ui::Browser;
+use roadstead_util::system_clock;
 
 /// One of each feature, over the same content.
 #[derive(Debug)]

@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use roadstead_telemetry::access::AccessLog;
 use roadstead_telemetry::metrics::Metrics;
-use roadstead_telemetry::{Clock, system_clock};
+use roadstead_util::{Clock, system_clock};
 
 #[derive(Clone)]
 pub struct RequestTelemetry {

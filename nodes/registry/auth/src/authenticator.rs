@@ -5,10 +5,10 @@ use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
 use roadstead_config::AuthSettings;
+use roadstead_util::{Clock, system_clock};
 
 use crate::access::RequiredAccess;
 use crate::challenge;
-use crate::clock::{WallClock, system_clock};
 use crate::granted::{Granted, Permissions};
 use crate::login::HtpasswdLogin;
 use crate::options::AuthOptions;
@@ -157,7 +157,7 @@ impl Authenticator {
     }
 
     /// The same, with another clock for the validity of tokens and certificates.
-    pub async fn build_at(options: AuthOptions, clock: WallClock) -> Result<Self, AuthBuildError> {
+    pub async fn build_at(options: AuthOptions, clock: Clock) -> Result<Self, AuthBuildError> {
         let built = tokio::task::spawn_blocking(|| AuthScheme::build(options, clock));
         match built.await {
             Ok(kind) => kind.map(Self),
@@ -220,7 +220,7 @@ impl Authenticator {
 }
 
 impl AuthScheme {
-    fn build(mut options: AuthOptions, clock: WallClock) -> Result<Self, AuthBuildError> {
+    fn build(mut options: AuthOptions, clock: Clock) -> Result<Self, AuthBuildError> {
         let printable = |text: &str| {
             let printable = challenge::is_printable(text);
             printable.then_some(()).ok_or(AuthBuildError::NotPrintable)

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use roadstead_config::OIDC_PREFIX;
+use roadstead_util::Clock;
 
 use crate::access_token::{
     AccessToken, AccessTokenSecret, AccessTokenStore, TokenState, access_token_id,
 };
 use crate::basic::BasicCredentials;
-use crate::clock::WallClock;
 use crate::htpasswd::{AccountSource, HtpasswdUsers, LoginRefusal, StoredHash, User, shown_user};
 use crate::token::{ExternalIdentity, IdentityRules, TokenRefusal};
 
@@ -32,16 +32,7 @@ pub(crate) struct CredentialVerifier {
     users: HtpasswdUsers,
     tokens: Option<Arc<dyn AccessTokenStore>>,
     has_oidc: bool,
-    clock: ClockHandle,
-}
-
-/// The clock, which has no `Debug` of its own.
-struct ClockHandle(WallClock);
-
-impl std::fmt::Debug for ClockHandle {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("WallClock")
-    }
+    clock: Clock,
 }
 
 impl CredentialVerifier {
@@ -49,9 +40,8 @@ impl CredentialVerifier {
         users: HtpasswdUsers,
         tokens: Option<Arc<dyn AccessTokenStore>>,
         has_oidc: bool,
-        clock: WallClock,
+        clock: Clock,
     ) -> Self {
-        let clock = ClockHandle(clock);
         Self {
             users,
             tokens,
@@ -150,7 +140,7 @@ impl CredentialVerifier {
 
     /// Whether the token is valid, and its owner still a user. The log has the reason if not.
     pub(crate) async fn is_usable(&self, token: &AccessToken) -> bool {
-        let refused = match token.state((self.clock.0)()) {
+        let refused = match token.state((self.clock)()) {
             TokenState::Expired => "the access token has expired",
             TokenState::Revoked => "the access token was revoked",
             TokenState::Valid => match &token.owner {

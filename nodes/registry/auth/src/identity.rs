@@ -16,13 +16,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hmac::{Hmac, KeyInit as _, Mac as _};
-use roadstead_util::{from_unix_seconds, unix_seconds};
+use roadstead_util::{Clock, from_unix_seconds, unix_seconds};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sha2::Sha256;
 
 use crate::access_token::AccessToken;
-use crate::clock::WallClock;
 use crate::htpasswd::StoredHash;
 use crate::options::{TokenKey, TokenKeys};
 use crate::session;
@@ -67,7 +66,7 @@ pub(crate) struct TokenIssuer {
     lifetime: Duration,
     /// Whether tokens for the same subject differ also within one second.
     is_unique: bool,
-    clock: WallClock,
+    clock: Clock,
 }
 
 /// A parsed token before its verification.
@@ -99,7 +98,7 @@ impl UnverifiedToken {
 
 impl TokenIssuer {
     /// `realm` separates registries with the same key.
-    pub(crate) fn new(keys: TokenKeys, realm: &str, clock: WallClock) -> Self {
+    pub(crate) fn new(keys: TokenKeys, realm: &str, clock: Clock) -> Self {
         Self {
             keys,
             realm: realm.to_owned(),

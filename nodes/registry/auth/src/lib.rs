@@ -8,7 +8,6 @@ mod access_token;
 mod authenticator;
 mod basic;
 mod challenge;
-mod clock;
 mod credentials;
 mod granted;
 mod htpasswd;
@@ -31,7 +30,6 @@ pub use access_token::{
 pub use authenticator::{
     AuthBuildError, AuthRequest, AuthUnavailable, Authenticator, ChallengeReason, Denied,
 };
-pub use clock::{WallClock, system_clock};
 pub use granted::{Granted, VisibleRepositories};
 pub use htpasswd::{
     AccountSource, EditError, FileMistakes, HtpasswdFile, LineMistake, PASSWORD_BYTES,

@@ -9,12 +9,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use roadstead_util::Clock;
+
 use crate::access::RequiredAccess;
 use crate::access_token::{AccessToken, TokenScopes, access_token_id};
 use crate::authenticator::{AuthBuildError, AuthRequest, AuthUnavailable, ChallengeReason, Denied};
 use crate::basic::{self, BasicCredentials, BasicHeader, after_scheme};
 use crate::challenge;
-use crate::clock::WallClock;
 use crate::credentials::{CredentialVerifier, Principal};
 use crate::granted::{Granted, Permissions};
 use crate::htpasswd::{HtpasswdUsers, LoginRefusal, User};
@@ -55,7 +56,7 @@ impl HtpasswdLogin {
         realm: String,
         path: PathBuf,
         options: AuthOptions,
-        clock: WallClock,
+        clock: Clock,
     ) -> Result<Self, AuthBuildError> {
         let rules = AccessRules::build(options.access.as_ref());
         let rules = rules.map_err(AuthBuildError::Rules)?;

@@ -14,12 +14,11 @@ use aws_lc_rs::constant_time::verify_slices_are_equal;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use roadstead_config::OidcSettings;
-use roadstead_util::random_bytes;
+use roadstead_util::{Clock, random_bytes};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use crate::authenticator::{AuthBuildError, Authenticator};
-use crate::clock::WallClock;
 use crate::granted::{Granted, Permissions};
 use crate::identity::{IssuedToken, TokenIssuer};
 use crate::login::HtpasswdLogin;
@@ -88,7 +87,7 @@ impl OidcClient {
         settings: OidcSettings,
         keys: &TokenKeys,
         realm: &str,
-        clock: &WallClock,
+        clock: &Clock,
     ) -> Result<Self, AuthBuildError> {
         let provider = Provider::new(settings)?;
         let (issuer, client_id) = (

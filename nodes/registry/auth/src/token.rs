@@ -22,7 +22,6 @@ pub(crate) use remote_key_set::{client as provider_client, discovery_url};
 use crate::authenticator::{AuthBuildError, AuthRequest, AuthUnavailable, ChallengeReason, Denied};
 use crate::basic::after_scheme;
 use crate::challenge;
-use crate::clock::WallClock;
 use crate::granted::{Granted, Permissions};
 use crate::watched::WatchedFile;
 use algorithm::{ALGORITHMS, SignatureAlgorithm};
@@ -32,6 +31,7 @@ use header::{Compact, Header, KeySource, Malformed};
 use key::{KeySet, VerificationKey};
 use remote_key_set::RemoteKeySet;
 use roadstead_config::{Jwks, TokenSettings};
+use roadstead_util::Clock;
 
 /// Settings that cannot verify any token.
 #[derive(Debug, thiserror::Error)]
@@ -63,21 +63,13 @@ pub(crate) struct TokenVerifier {
     algorithms: Vec<SignatureAlgorithm>,
     bundle: Option<WatchedFile<Bundle>>,
     jwks: Option<KeySetSource>,
-    clock: ClockOf,
+    clock: Clock,
 }
 
 #[derive(Debug)]
 enum KeySetSource {
     File(WatchedFile<KeySet>),
     Url(RemoteKeySet),
-}
-
-struct ClockOf(WallClock);
-
-impl std::fmt::Debug for ClockOf {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("WallClock")
-    }
 }
 
 /// Why a token is refused. Only the log has it.
@@ -100,7 +92,7 @@ pub(crate) enum TokenRefusal {
 }
 
 impl TokenVerifier {
-    pub(crate) fn build(settings: TokenSettings, clock: WallClock) -> Result<Self, AuthBuildError> {
+    pub(crate) fn build(settings: TokenSettings, clock: Clock) -> Result<Self, AuthBuildError> {
         check(&settings)?;
         let bundle = match settings.root_cert_bundle {
             Some(path) => Some(WatchedFile::open(path, |content| {
@@ -124,7 +116,7 @@ impl TokenVerifier {
             issuer: settings.issuer,
             bundle,
             jwks,
-            clock: ClockOf(clock),
+            clock,
         })
     }
 
@@ -132,7 +124,7 @@ impl TokenVerifier {
         let Some(token) = after_scheme(asked.authorization, "bearer") else {
             return Err(self.challenge(asked, ChallengeReason::Missing, None));
         };
-        let as_of = asked.as_of((self.clock.0)());
+        let as_of = asked.as_of((self.clock)());
         let claims = match self.verify(token, as_of).await {
             Ok(claims) => claims,
             Err(TokenRefusal::NoKeys) => return Err(Denied::Unavailable(AuthUnavailable::NoKeys)),

@@ -9,11 +9,9 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use roadstead_pem::{Contents, FileFault};
-use roadstead_util::from_unix_seconds;
+use roadstead_util::{Clock, from_unix_seconds, system_clock};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::Mutex;
-
-use crate::clock::{WallClock, system_clock};
 
 /// File times have a resolution of up to two seconds (FAT; NFS caches for longer). A file that changed more recently may change
 /// again with the same times, and is read again.
@@ -44,7 +42,7 @@ type Parse<T> = fn(&[u8]) -> Result<T, Box<dyn std::error::Error + Send + Sync>>
 pub(crate) struct WatchedFile<T> {
     path: PathBuf,
     parse: Parse<T>,
-    clock: WallClock,
+    clock: Clock,
     /// Locked while the file is checked: that takes one thread, however many requests wait.
     state: Arc<Mutex<WatchedContent<T>>>,
 }

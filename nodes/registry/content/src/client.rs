@@ -55,9 +55,10 @@ mod tests {
     use std::sync::Arc;
 
     use roadstead_config::Config;
-    use roadstead_metadata_client::{LocalMetadata, LogLocation, system_clock};
+    use roadstead_metadata_client::{LocalMetadata, LogLocation};
     use roadstead_oci::{Algorithm, Digest, Reference};
     use roadstead_storage_driver::MemoryDriver;
+    use roadstead_util::system_clock;
     use tokio::net::{TcpListener, TcpStream};
 
     use super::*;

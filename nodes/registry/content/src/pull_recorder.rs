@@ -12,7 +12,7 @@ use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Reference};
 use roadstead_storage_driver::Driver;
 use roadstead_tag_rules::RetentionRules;
-use roadstead_telemetry::system_clock;
+use roadstead_util::system_clock;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 

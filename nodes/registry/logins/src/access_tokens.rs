@@ -31,7 +31,7 @@ use roadstead_metadata_client::{
     AccessTokenId, AccessTokenRecord, AccessTokens, Metadata, Unavailable,
 };
 use roadstead_storage_driver::{Driver, StoreError};
-use roadstead_telemetry::Clock;
+use roadstead_util::Clock;
 use tokio::sync::{Mutex, Notify, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;

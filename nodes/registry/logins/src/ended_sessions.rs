@@ -14,7 +14,7 @@ use std::time::Duration;
 use roadstead_auth::{Granted, SESSION_LIFETIME, SessionStamp};
 use roadstead_metadata_client::Timestamp;
 use roadstead_storage_driver::{Driver, Expected, FileStore as _, MemoryDriver, Put, StoreError};
-use roadstead_telemetry::Clock;
+use roadstead_util::Clock;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 

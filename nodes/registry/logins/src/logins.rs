@@ -5,7 +5,7 @@ use std::sync::Arc;
 use roadstead_auth::AccountSource;
 use roadstead_metadata_client::Metadata;
 use roadstead_storage_driver::Driver;
-use roadstead_telemetry::system_clock;
+use roadstead_util::system_clock;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 

@@ -30,8 +30,9 @@ use roadstead_content::{BlobObserver, mirror_scope};
 use roadstead_garbage::{
     CachedContent, CachedLink, CachedRepository, DigestId, Marker, MirrorScope,
 };
-use roadstead_metadata_client::{LogClock, Timestamp};
+use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name};
+use roadstead_util::Clock;
 
 use crate::last_pulls::{EarlierCaches, MirrorUsage, UseKey, use_key};
 use crate::traffic::TrafficAccount;
@@ -92,7 +93,7 @@ pub struct EvictedRepository {
 }
 
 impl Eviction {
-    pub(crate) fn new(config: &Config, clock: LogClock) -> Self {
+    pub(crate) fn new(config: &Config, clock: Clock) -> Self {
         let mirrors = config.proxy.iter().chain(&config.mirrors);
         Self {
             usage: MirrorUsage::new(clock),

@@ -13,9 +13,10 @@ use std::fmt;
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use roadstead_metadata_client::{LogClock, Timestamp};
+use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name};
 use roadstead_storage_driver::{Driver, StoreError, StorePath};
+use roadstead_util::Clock;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -33,7 +34,7 @@ const SAVE_INTERVAL: Duration = Duration::from_mins(5);
 
 /// The last uses that this process knows. Every node that serves a mirror has one.
 pub struct MirrorUsage {
-    clock: LogClock,
+    clock: Clock,
     uses: Mutex<LastUses>,
     files: tokio::sync::Mutex<SavedUses>,
 }
@@ -48,7 +49,7 @@ struct SavedUses {
 }
 
 impl MirrorUsage {
-    pub(crate) fn new(clock: LogClock) -> Self {
+    pub(crate) fn new(clock: Clock) -> Self {
         Self {
             clock,
             uses: Mutex::default(),
@@ -72,7 +73,7 @@ impl MirrorUsage {
     }
 
     pub fn now(&self) -> Timestamp {
-        (self.clock)()
+        (self.clock)().into()
     }
 
     /// Saves the uses now and then, and once more when cancelled.

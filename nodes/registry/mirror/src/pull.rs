@@ -28,11 +28,10 @@ use std::sync::Arc;
 use roadstead_auth::NamePatterns;
 use roadstead_config::{Config, MirrorSettings};
 use roadstead_content::{Content, MemoryBudget, Missing, RegistryError};
-use roadstead_metadata_client::LogClock;
 use roadstead_oci::{Digest, Name};
-use roadstead_telemetry::Clock;
 use roadstead_telemetry::metrics::{Metrics, UpstreamMetrics, UpstreamResult};
 use roadstead_upstream::{InvalidUpstream, PullError, UpstreamRegistry};
+use roadstead_util::Clock;
 use tokio::sync::Semaphore;
 
 use crate::eviction::{Eviction, Evictor};
@@ -95,7 +94,7 @@ pub struct Mirrors {
 
 impl Mirrors {
     /// Call it once for the content.
-    pub async fn open(local: &Arc<Content>, upstreams: &Upstreams, clock: LogClock) -> Self {
+    pub async fn open(local: &Arc<Content>, upstreams: &Upstreams, clock: Clock) -> Self {
         let (store, config) = (&*local.backend.store, &local.backend.config);
         let mut eviction = Eviction::new(config, clock);
         eviction.short_names = routing::find_short_names(store, config).await;

@@ -10,8 +10,8 @@ use roadstead_config::{AuthSettings, Config, OIDC_PREFIX};
 use roadstead_logins::{AccessTokenAdmin, AccessTokenLog, TokenFiles};
 use roadstead_metadata_client::{
     BUDGET, LocalMetadata, LogLocation, Metadata, RemoteMetadata, RemoteOptions, boot_clock,
-    system_clock,
 };
+use roadstead_util::system_clock;
 
 use super::socket::{self, SocketLog};
 use crate::metadata;

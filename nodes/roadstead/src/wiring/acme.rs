@@ -17,7 +17,7 @@ use roadstead_http_server::{self as http_server, Router};
 use roadstead_listen::ServerTls;
 use roadstead_metadata_client::Metadata;
 use roadstead_telemetry::metrics::{GatewayMetrics, Metrics};
-use roadstead_telemetry::system_clock;
+use roadstead_util::system_clock;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 

@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result, bail};
 use roadstead_config::{Config, DriverKind, ProgramName};
-use roadstead_metadata_client::{LocalMetadata, LogLocation, Metadata, system_clock};
+use roadstead_metadata_client::{LocalMetadata, LogLocation, Metadata};
 use roadstead_storage_driver::claim::{Claim, ClaimError, Claimant, ClaimedDriver, Liveness};
 use roadstead_storage_driver::{Driver, FilesystemDriver, MemoryDriver};
+use roadstead_util::system_clock;
 
 use super::cluster::JoiningNode;
 use super::notifications;

@@ -6,8 +6,8 @@ use std::time::SystemTime;
 use http::Version;
 
 use crate::byte_set::UNESCAPED;
-use crate::clock::write_common_log;
 use crate::redact;
+use crate::time_format::write_common_log;
 
 /// The maximum length of a request target or header in a line. `...` marks a truncated one.
 const LONGEST: usize = 8 * 1024;

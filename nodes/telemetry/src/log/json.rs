@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use super::line::{LogLine, Value};
 use super::quote::{is_printable, write_unescaped};
-use crate::clock::write_rfc3339;
+use crate::time_format::write_rfc3339;
 
 /// The field names that differ between the formats.
 pub(crate) struct FieldNames {

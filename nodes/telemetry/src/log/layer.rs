@@ -6,6 +6,7 @@ use std::cell::RefCell;
 use std::sync::Arc;
 
 use roadstead_config::LogFormat;
+use roadstead_util::Clock;
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Subscriber};
 use tracing_subscriber::Layer;
@@ -15,7 +16,6 @@ use tracing_subscriber::registry::{LookupSpan, SpanRef};
 use super::fields::RecordedFields;
 use super::line::{Caller, LogLine, Severity, Value, normalize_fields};
 use super::{LogOptions, Output, json, terminal, text};
-use crate::clock::Clock;
 use crate::mail::LogMailer;
 
 /// A larger buffer is released after its line.

@@ -3,7 +3,7 @@
 use super::line::{LogLine, Severity, Value};
 use super::quote::write_words;
 use super::text::pair;
-use crate::clock::write_time_of_day;
+use crate::time_format::write_time_of_day;
 
 const RESET: &str = "\x1b[0m";
 const DIM: &str = "\x1b[2m";

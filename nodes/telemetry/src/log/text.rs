@@ -2,7 +2,7 @@
 
 use super::line::{LogLine, Value};
 use super::quote::{write_name, write_value};
-use crate::clock::write_rfc3339;
+use crate::time_format::write_rfc3339;
 
 /// Names that the format uses itself.
 pub(crate) fn is_reserved(name: &str, report_caller: bool) -> bool {

@@ -9,9 +9,10 @@ use roadstead_machine::{
     AccessTokens, CollectionStamp, CollectionState, InvalidationUpdate, Segment, SessionId,
     SessionStatus, Timestamp,
 };
+use roadstead_util::system_clock;
 
 use super::*;
-use crate::{ClusterView, LocalMetadata, LogLocation, MemberAnswer, system_clock};
+use crate::{ClusterView, LocalMetadata, LogLocation, MemberAnswer};
 use tokio::time::Instant;
 
 /// A metadata service that can be unavailable.

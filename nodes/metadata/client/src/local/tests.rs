@@ -7,9 +7,9 @@ use roadstead_oci::{Algorithm, Hasher};
 
 use super::*;
 
-fn clock() -> LogClock {
+fn clock() -> Clock {
     let time = AtomicU64::new(1000);
-    Arc::new(move || Timestamp(time.fetch_add(1, Ordering::Relaxed)))
+    Arc::new(move || Timestamp(time.fetch_add(1, Ordering::Relaxed)).into())
 }
 
 fn origin(n: u32) -> SessionOrigin {
@@ -118,7 +118,7 @@ fn only_the_owner_can_read_the_log() {
 async fn with_a_sealed_session() -> (LocalMetadata, Arc<AtomicU64>) {
     let commits = Arc::new(AtomicU64::new(0));
     let counted = Arc::clone(&commits);
-    let clock = Arc::new(move || Timestamp(counted.fetch_add(1, Ordering::Relaxed)));
+    let clock = Arc::new(move || Timestamp(counted.fetch_add(1, Ordering::Relaxed)).into());
     let metadata = LocalMetadata::open(LogLocation::Memory, clock).expect("a log");
     let seal = Command::Seal {
         origin: origin(1),

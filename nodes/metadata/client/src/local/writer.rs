@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use parking_lot::RwLock;
-use roadstead_machine::{CollectionStamp, LogEntry, Machine, Outcome};
+use roadstead_machine::{CollectionStamp, LogEntry, Machine, Outcome, Timestamp};
+use roadstead_util::Clock;
 use tokio::sync::{mpsc, watch};
 
-use super::{LogClock, LogLocation};
+use super::LogLocation;
 use crate::Unavailable;
 use crate::deferred::QueuedProposal;
 use crate::journal::{Journal, JournalError};
@@ -39,7 +40,7 @@ pub(super) struct JournalWriter {
     /// Absent after an error, until the next batch reopens it.
     pub(super) journal: Option<Journal>,
     pub(super) machine: Arc<RwLock<Machine>>,
-    pub(super) clock: LogClock,
+    pub(super) clock: Clock,
     pub(super) versions: watch::Sender<StateVersions>,
     pub(super) queue: mpsc::Receiver<Vec<QueuedProposal>>,
 }
@@ -58,7 +59,7 @@ impl JournalWriter {
 
     /// Writes the batch durably, then applies it, then answers.
     fn commit(&mut self, batch: Vec<QueuedProposal>) {
-        let at = (self.clock)();
+        let at = Timestamp::from((self.clock)());
         let (commands, answers): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
         let entries: Vec<LogEntry> = commands
             .into_iter()

@@ -1,6 +1,5 @@
 //! The leader's time, extrapolated with the local monotonic clock.
 
-use std::fmt;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -34,12 +33,6 @@ impl LeaderClock {
         let at = (self.elapsed)();
         let mut last = self.last.lock();
         *last = Some((Timestamp(present), at));
-    }
-}
-
-impl fmt::Debug for LeaderClock {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("LeaderClock").field(&self.now()).finish()
     }
 }
 

@@ -1,8 +1,8 @@
 //! Status of a member, and changes of the group.
 
-use roadstead_metadata_client::LogClock;
 use roadstead_proto::metadata::v1 as wire;
 use roadstead_proto::metadata::v1::cluster_server::Cluster;
+use roadstead_util::Clock;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
@@ -17,7 +17,7 @@ pub(crate) struct ClusterService {
     pub(crate) store: MemberStore,
     pub(crate) group: MembershipAdmin,
     pub(crate) started: Instant,
-    pub(crate) clock: LogClock,
+    pub(crate) clock: Clock,
 }
 
 #[async_trait::async_trait]
@@ -30,7 +30,7 @@ impl Cluster for ClusterService {
             &self.raft,
             &self.store,
             self.started,
-            (self.clock)(),
+            (self.clock)().into(),
         )))
     }
 

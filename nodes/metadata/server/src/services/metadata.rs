@@ -11,10 +11,10 @@ use roadstead_machine::{
     encode_access_tokens, encode_collection, encode_invalidated, encode_nodes, encode_outcome,
     encode_session_status,
 };
-use roadstead_metadata_client::{LogClock, MAX_DEFERRED, SigningSecrets};
+use roadstead_metadata_client::{MAX_DEFERRED, SigningSecrets};
 use roadstead_proto::metadata::v1 as wire;
 use roadstead_proto::metadata::v1::metadata_server::Metadata;
-use roadstead_util::millis;
+use roadstead_util::{Clock, millis};
 use tokio::time::{Instant, sleep};
 use tonic::{Request, Response, Status, Streaming};
 
@@ -45,7 +45,7 @@ pub(crate) struct MetadataService {
     pub(crate) store: MemberStore,
     pub(crate) proposer: Proposer,
     pub(crate) reads: ReadBarrier,
-    pub(crate) clock: LogClock,
+    pub(crate) clock: Clock,
     pub(crate) leases: Leases,
 }
 
@@ -53,7 +53,7 @@ type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 impl MetadataService {
     fn present(&self) -> u64 {
-        let clock = (self.clock)();
+        let clock = Timestamp::from((self.clock)());
         self.store.read(|machine| machine.present(clock)).0
     }
 
@@ -208,7 +208,7 @@ impl Metadata for MetadataService {
         request: Request<wire::IsFreshRequest>,
     ) -> Result<Response<wire::IsFreshResponse>, Status> {
         let opened = Timestamp(request.into_inner().opened);
-        let now = (self.clock)();
+        let now = Timestamp::from((self.clock)());
         let fresh = self.read(|machine| machine.is_fresh(opened, now)).await?;
         Ok(Response::new(wire::IsFreshResponse {
             fresh,
@@ -240,7 +240,7 @@ impl Metadata for MetadataService {
         &self,
         _request: Request<wire::SecretsRequest>,
     ) -> Result<Response<wire::SecretsResponse>, Status> {
-        let clock = (self.clock)();
+        let clock = Timestamp::from((self.clock)());
         let known = self
             .read(|machine| SigningSecrets::of(machine, clock))
             .await?;

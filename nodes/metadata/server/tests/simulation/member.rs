@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use roadstead_machine::Timestamp;
-use roadstead_metadata_client::{BootClock, LogClock};
+use roadstead_metadata_client::BootClock;
+use roadstead_util::Clock;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -59,11 +60,11 @@ impl Member {
         }
     }
 
-    fn clock(&self) -> LogClock {
+    fn clock(&self) -> Clock {
         let (begun, skew) = (super::begun(), Arc::clone(&self.skew));
         Arc::new(move || {
             let right = BEGINNING.plus(begun.elapsed());
-            Timestamp(right.0.saturating_add_signed(skew.load(Ordering::Relaxed)))
+            Timestamp(right.0.saturating_add_signed(skew.load(Ordering::Relaxed))).into()
         })
     }
 

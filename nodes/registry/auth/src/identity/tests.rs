@@ -13,7 +13,7 @@ const NOW: u64 = 1_893_456_000;
 fn identities(key: u8, realm: &str) -> (TokenIssuer, Arc<AtomicU64>) {
     let now = Arc::new(AtomicU64::new(NOW));
     let clock = Arc::clone(&now);
-    let clock: WallClock =
+    let clock: Clock =
         Arc::new(move || UNIX_EPOCH + Duration::from_secs(clock.load(Ordering::Relaxed)));
     let key = TokenKey::from([key; 32]);
     (TokenIssuer::new(key.into(), realm, clock), now)

@@ -22,7 +22,7 @@ pub(super) fn settings(secret: &str) -> OidcSettings {
 }
 
 fn client(secret: &str, hour: u64) -> OidcClient {
-    let clock: WallClock = Arc::new(move || UNIX_EPOCH + Duration::from_hours(hour));
+    let clock: Clock = Arc::new(move || UNIX_EPOCH + Duration::from_hours(hour));
     let keys = TokenKey::from([1; 32]).into();
     OidcClient::build(settings(secret), &keys, "r", &clock).unwrap()
 }

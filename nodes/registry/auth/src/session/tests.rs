@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::SystemTime;
 
 use roadstead_config::{AccessAction, AccessRule, AccessSettings};
+use roadstead_util::Clock;
 
 use super::*;
-use crate::clock::WallClock;
 use crate::{AuthOptions, HtpasswdFile, RequiredAccess, TokenCredentials, TokenKey};
 
 const CLIENT: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
@@ -18,7 +18,7 @@ fn set_password(file: &Path, password: &str) {
 }
 
 /// A node with the shared key; anonymous requests may pull.
-async fn node(file: &Path, clock: WallClock) -> Authenticator {
+async fn node(file: &Path, clock: Clock) -> Authenticator {
     let mut options = AuthOptions::htpasswd("Registry Realm", file);
     options.guesses.delay = Duration::ZERO;
     options.token_keys = Some(TokenKey::from([7; 32]).into());
@@ -44,7 +44,7 @@ async fn every_node_accepts_a_session_until_it_expires_or_the_password_changes()
     let file = directory.path().join("htpasswd");
     set_password(&file, "secret");
     let seconds = Arc::new(AtomicU64::new(1_790_000_000));
-    let clock: WallClock = {
+    let clock: Clock = {
         let seconds = Arc::clone(&seconds);
         Arc::new(move || {
             SystemTime::UNIX_EPOCH + Duration::from_secs(seconds.load(Ordering::Relaxed))
@@ -83,7 +83,7 @@ async fn tokens_of_clients_are_no_sessions() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("htpasswd");
     set_password(&file, "secret");
-    let node = node(&file, crate::system_clock()).await;
+    let node = node(&file, roadstead_util::system_clock()).await;
     let login = TokenCredentials::Form {
         user: "ann",
         password: "secret",

@@ -6,8 +6,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use proptest::prelude::*;
 use roadstead_config::Config;
-use roadstead_metadata_client::{LocalMetadata, LogLocation, system_clock};
+use roadstead_metadata_client::{LocalMetadata, LogLocation};
 use roadstead_storage_driver::{FileStore as _, MemoryDriver, MeteredDriver, Put};
+use roadstead_util::system_clock;
 
 use super::*;
 use crate::content::Content;

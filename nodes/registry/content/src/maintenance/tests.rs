@@ -6,11 +6,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use roadstead_config::Config;
 use roadstead_http_server::body::Body;
 use roadstead_metadata_client::{
-    ConfigFingerprint, LeaseHooks, LeaseKeeper, LocalMetadata, LogClock, LogLocation,
-    NodeDescription, NodeId, boot_clock, system_clock,
+    ConfigFingerprint, LeaseHooks, LeaseKeeper, LocalMetadata, LogLocation, NodeDescription,
+    NodeId, boot_clock,
 };
 use roadstead_oci::Algorithm;
 use roadstead_storage_driver::{FileStore as _, MemoryDriver, Put, UploadStore as _};
+use roadstead_util::{Clock, system_clock};
 
 use super::*;
 use crate::content::Content;
@@ -27,7 +28,7 @@ impl Bench {
     async fn new() -> Self {
         let time = Arc::new(AtomicU64::new(1_790_000_000_000));
         let told = Arc::clone(&time);
-        let clock: LogClock = Arc::new(move || Timestamp(told.load(Ordering::Relaxed)));
+        let clock: Clock = Arc::new(move || Timestamp(told.load(Ordering::Relaxed)).into());
         let store = MemoryDriver::new();
         let metadata = Arc::new(LocalMetadata::open(LogLocation::Memory, clock).unwrap());
         let registry = Content::open(Arc::new(store.clone()), metadata, Config::default());

@@ -6,9 +6,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 use roadstead_cache::{Cache, CacheObserver, CacheOptions, Descriptors};
 use roadstead_config::Config;
-use roadstead_metadata_client::{LocalMetadata, LogLocation, system_clock};
+use roadstead_metadata_client::{LocalMetadata, LogLocation};
 use roadstead_oci::{Algorithm, Digest, Name, Reference};
 use roadstead_storage_driver::{Driver, MemoryDriver, MeteredDriver, OpenFile, Put, layout};
+use roadstead_util::system_clock;
 
 use crate::backend::Backend;
 use crate::backend::links::link_to;

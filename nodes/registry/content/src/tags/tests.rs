@@ -7,9 +7,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use roadstead_config::Config;
-use roadstead_metadata_client::{LocalMetadata, LogLocation, system_clock};
+use roadstead_metadata_client::{LocalMetadata, LogLocation};
 use roadstead_oci::{Algorithm, Digest, Reference};
 use roadstead_storage_driver::{FilesystemDriver, MeteredDriver};
+use roadstead_util::system_clock;
 use tempfile::TempDir;
 use tokio::time::Instant;
 

@@ -106,10 +106,11 @@ mod tests {
     use roadstead_metadata_client::{
         AccessTokens, ClusterView, CollectionStamp, CollectionState, InvalidationUpdate,
         LocalMetadata, LogLocation, MemberAnswer, Metadata, NodeId, Renewal, SessionId,
-        SessionStatus, SigningSecrets, Timestamp, Unavailable, system_clock,
+        SessionStatus, SigningSecrets, Timestamp, Unavailable,
     };
     use roadstead_oci::{Algorithm, Name};
     use roadstead_storage_driver::{MemoryDriver, UploadStore as _};
+    use roadstead_util::system_clock;
 
     use super::*;
     use crate::content::Content;

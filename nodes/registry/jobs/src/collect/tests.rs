@@ -6,9 +6,9 @@ mod requests;
 use std::sync::Arc;
 
 use roadstead_content::Content;
-use roadstead_metadata_client::system_clock;
 use roadstead_mirror::{Mirrors, Upstreams};
 use roadstead_telemetry::metrics::RetentionMetrics;
+use roadstead_util::system_clock;
 
 use super::Collector;
 use crate::retention::Retention;

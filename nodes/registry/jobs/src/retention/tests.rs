@@ -11,12 +11,13 @@ use bytes::Bytes;
 use roadstead_config::{Config, KeepSettings, RetentionRule, RetentionSettings};
 use roadstead_content::{ManifestPush, RegistryError};
 use roadstead_garbage::{MarkPolicy, Marker, MirrorScope, removed_tags, store_time};
-use roadstead_metadata_client::{LocalMetadata, LogLocation, system_clock};
+use roadstead_metadata_client::{LocalMetadata, LogLocation};
 use roadstead_oci::{Digest, Name, Reference, Tag};
 use roadstead_storage_driver::{
     Driver, DriverCall, FileStore as _, Intercepted, Interceptor, MemoryDriver, StoreError, layout,
 };
 use roadstead_telemetry::metrics::RetentionMetrics;
+use roadstead_util::system_clock;
 
 use super::*;
 

@@ -180,7 +180,7 @@ impl<L: AccessTokenLog> AccessTokenAdmin<L> {
             creator: new.creator,
         };
         // The log may not have all tokens of the storage yet.
-        let (known, now) = (self.list().await?, roadstead_telemetry::system_clock()());
+        let (known, now) = (self.list().await?, roadstead_util::system_clock()());
         let is_same =
             |other: &StoredAccessToken| other.name == token.name && other.owner == token.owner;
         if known

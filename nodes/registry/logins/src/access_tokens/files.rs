@@ -19,7 +19,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::RwLock;
 use roadstead_metadata_client::{AccessTokenId, AccessTokenRecord, Revocation, Timestamp};
 use roadstead_storage_driver::{Driver, Put, StoreError};
-use roadstead_telemetry::Clock;
+use roadstead_util::Clock;
 use tokio::sync::Mutex;
 
 use super::list::TokenList;

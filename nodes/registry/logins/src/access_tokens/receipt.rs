@@ -9,7 +9,7 @@ use roadstead_metadata_client::{
     AccessTokenCommand, AccessTokenId, AccessTokenOutcome, AccessTokenRecord, AccessTokens,
     StoredAccessToken, Timestamp,
 };
-use roadstead_telemetry::system_clock;
+use roadstead_util::system_clock;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 

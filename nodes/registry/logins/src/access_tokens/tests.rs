@@ -8,7 +8,7 @@ use roadstead_storage_driver::MemoryDriver;
 use super::*;
 
 fn metadata() -> Arc<dyn Metadata> {
-    let clock = roadstead_metadata_client::system_clock();
+    let clock = roadstead_util::system_clock();
     Arc::new(LocalMetadata::open(LogLocation::Memory, clock).unwrap())
 }
 
@@ -18,7 +18,7 @@ fn cache(metadata: &Arc<dyn Metadata>) -> AccessTokenCache {
         Arc::clone(metadata),
         store,
         true,
-        roadstead_telemetry::system_clock(),
+        roadstead_util::system_clock(),
     )
 }
 
@@ -191,7 +191,7 @@ async fn a_revocation_outlasts_the_record_of_its_token() {
     let (metadata, store) = (metadata(), Arc::new(MemoryDriver::new()));
     let node = |log: &Arc<dyn Metadata>, days: u64| {
         let ahead = Duration::from_hours(24 * days);
-        let clock: Clock = Arc::new(move || roadstead_telemetry::system_clock()() + ahead);
+        let clock: Clock = Arc::new(move || roadstead_util::system_clock()() + ahead);
         AccessTokenCache::new(
             Arc::clone(log),
             Arc::<MemoryDriver>::clone(&store),
@@ -199,10 +199,7 @@ async fn a_revocation_outlasts_the_record_of_its_token() {
             clock,
         )
     };
-    let (admin, now) = (
-        node(&metadata, 0).admin(),
-        roadstead_telemetry::system_clock()(),
-    );
+    let (admin, now) = (node(&metadata, 0).admin(), roadstead_util::system_clock()());
     let new = |name: &str, expires| NewAccessToken {
         actions: vec!["pull".to_owned()],
         expires,

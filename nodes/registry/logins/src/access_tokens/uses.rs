@@ -5,7 +5,7 @@ use std::time::UNIX_EPOCH;
 
 use parking_lot::Mutex;
 use roadstead_metadata_client::{AccessTokenCommand, AccessTokenId, Command, Metadata};
-use roadstead_telemetry::Clock;
+use roadstead_util::Clock;
 
 /// Tokens in one report at most.
 const AT_ONCE: usize = 1000;

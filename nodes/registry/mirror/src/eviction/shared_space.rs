@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use roadstead_config::Config;
-use roadstead_metadata_client::system_clock;
 use roadstead_oci::Name;
 use roadstead_storage_driver::{Driver, StoreError, StorePath};
+use roadstead_util::system_clock;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -138,7 +138,7 @@ mod tests {
     #[tokio::test]
     async fn reports_have_a_frozen_format_and_reach_the_other_nodes() {
         let (store, config) = (MemoryDriver::new(), config(None, Some(100)));
-        let node = || Eviction::new(&config, Arc::new(|| Timestamp(7)));
+        let node = || Eviction::new(&config, Arc::new(|| Timestamp(7).into()));
         let (one, two) = (node(), node());
         let [mut files, mut other_files] = [(); 2].map(|()| NodeFiles::new(FILES));
         one.begin_measurement();
@@ -182,7 +182,7 @@ mod tests {
             ..newer
         };
         for traffic in [newer, older, MirrorTraffic::default()] {
-            let node = Eviction::new(&config, Arc::new(|| Timestamp(7)));
+            let node = Eviction::new(&config, Arc::new(|| Timestamp(7).into()));
             *node.mirrors[0].traffic.own() = traffic;
             let (mut files, mut last) = (NodeFiles::new(FILES), Reports::new());
             let exchanged = node.exchange_reports(&store, &mut files, &mut last);

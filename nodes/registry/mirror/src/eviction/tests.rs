@@ -1,5 +1,5 @@
 use roadstead_config::{AnonymousPulls, MirrorCredentials, MirrorSettings};
-use roadstead_metadata_client::system_clock;
+use roadstead_util::system_clock;
 
 use super::*;
 

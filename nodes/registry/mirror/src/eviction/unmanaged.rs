@@ -6,9 +6,9 @@ use roadstead_config::Config;
 use roadstead_garbage::{
     CachedContent, CollectError, FetchRecord, Marker, MirrorHoldings, MirrorScope,
 };
-use roadstead_metadata_client::system_clock;
 use roadstead_oci::Name;
 use roadstead_storage_driver::{Driver, StoreError};
+use roadstead_util::system_clock;
 use serde::{Deserialize, Serialize};
 
 use super::Eviction;

@@ -36,7 +36,9 @@ impl TestNodes {
 
     fn node(&self) -> MirrorUsage {
         let time = Arc::clone(&self.time);
-        MirrorUsage::new(Arc::new(move || Timestamp(time.load(Ordering::Relaxed))))
+        MirrorUsage::new(Arc::new(move || {
+            Timestamp(time.load(Ordering::Relaxed)).into()
+        }))
     }
 
     fn pass(&self, time: Duration) {

@@ -14,10 +14,11 @@ use std::time::{Duration, SystemTime};
 use futures::TryStreamExt as _;
 use roadstead_config::{Config, MirrorSettings};
 use roadstead_content::FoundBlob;
-use roadstead_metadata_client::{LocalMetadata, LogLocation, Metadata, system_clock};
+use roadstead_metadata_client::{LocalMetadata, LogLocation, Metadata};
 use roadstead_oci::{Digest, Reference};
 use roadstead_storage_driver::{ByteStream, Driver, MemoryDriver, StoreError};
 use roadstead_telemetry::metrics::Metrics;
+use roadstead_util::system_clock;
 
 use super::*;
 use fake_upstream::FakeUpstream;
@@ -73,7 +74,7 @@ impl Bench {
         let metrics = Metrics::new("test", SystemTime::UNIX_EPOCH);
         let upstreams = Upstreams {
             registries: registries.collect(),
-            measured: Some((metrics, roadstead_telemetry::system_clock())),
+            measured: Some((metrics, system_clock())),
         };
         Self {
             upstream,

@@ -10,11 +10,12 @@ use roadstead_config::Config;
 use roadstead_http_server::body::Body;
 use roadstead_metadata_client::{
     ClusterCommand, Command, ConfigFingerprint, GcObject, LeaseHooks, LeaseKeeper, LocalMetadata,
-    LogLocation, Metadata as _, NodeDescription, NodeId, system_clock,
+    LogLocation, Metadata as _, NodeDescription, NodeId,
 };
 use roadstead_oci::{Algorithm, Digest, Name, Reference, Tag};
 use roadstead_storage_driver::{Driver, MemoryDriver, MeteredDriver};
 use roadstead_telemetry::metrics::Metrics;
+use roadstead_util::system_clock;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -112,7 +113,7 @@ impl TestCluster {
     }
 
     fn follow(&self, node: &Node) {
-        let metrics = Metrics::new("1", roadstead_telemetry::system_clock()()).collection();
+        let metrics = Metrics::new("1", system_clock()()).collection();
         let (registry, cancelled) = (Arc::clone(&node.registry), self.cancelled.clone());
         tokio::spawn(async move {
             registry

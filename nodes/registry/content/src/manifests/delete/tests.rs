@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use roadstead_config::Config;
-use roadstead_metadata_client::{LocalMetadata, LogLocation, system_clock};
+use roadstead_metadata_client::{LocalMetadata, LogLocation};
 use roadstead_oci::{Algorithm, Reference};
 use roadstead_storage_driver::{
     CallStats, Driver, DriverCall, Intercepted, Interceptor, MemoryDriver, Operation,
 };
+use roadstead_util::system_clock;
 use tokio::sync::Notify;
 
 use super::*;

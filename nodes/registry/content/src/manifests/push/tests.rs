@@ -7,9 +7,10 @@ use std::time::Duration;
 use roadstead_config::Config;
 use roadstead_metadata_client::{
     BootClock, ConfigFingerprint, LEASE, LeaseHooks, LeaseKeeper, LocalMetadata, LogLocation,
-    Metadata, NodeDescription, NodeId, system_clock,
+    Metadata, NodeDescription, NodeId,
 };
 use roadstead_storage_driver::{Driver, MemoryDriver, MeteredDriver};
+use roadstead_util::system_clock;
 
 use super::*;
 use crate::content::Content;

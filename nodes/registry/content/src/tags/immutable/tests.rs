@@ -6,9 +6,10 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::join_all;
 use roadstead_config::{Config, ImmutableRule};
-use roadstead_metadata_client::{LocalMetadata, LogLocation, system_clock};
+use roadstead_metadata_client::{LocalMetadata, LogLocation};
 use roadstead_oci::Reference;
 use roadstead_storage_driver::{Driver, FileStore as _, MemoryDriver, Put};
+use roadstead_util::system_clock;
 
 use super::*;
 use crate::content::Content;

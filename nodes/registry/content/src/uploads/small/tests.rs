@@ -1,11 +1,12 @@
 use std::sync::Arc;
 
 use roadstead_config::Config;
-use roadstead_metadata_client::{EMPTY_SESSION_LIFETIME, LocalMetadata, LogLocation, system_clock};
+use roadstead_metadata_client::{EMPTY_SESSION_LIFETIME, LocalMetadata, LogLocation};
 use roadstead_oci::Algorithm;
 use roadstead_storage_driver::{
     Driver, DriverCall, Intercepted, Interceptor, MemoryDriver, Operation, StoreError,
 };
+use roadstead_util::system_clock;
 use tokio::sync::Mutex;
 
 use super::*;

@@ -8,13 +8,12 @@ use bytes::Bytes;
 use roadstead_config::{AnonymousPulls, Config, GcSettings, MirrorCredentials, MirrorSettings};
 use roadstead_content::{Content, ManifestPush};
 use roadstead_http_server::body::Body;
-use roadstead_metadata_client::{
-    GcObject, LocalMetadata, LogClock, LogLocation, Timestamp, system_clock,
-};
+use roadstead_metadata_client::{GcObject, LocalMetadata, LogLocation, Timestamp};
 use roadstead_mirror::{Eviction, Mirrors, Upstreams, evicted_data};
 use roadstead_oci::{Algorithm, Digest, Name, Reference};
 use roadstead_storage_driver::{Driver, FilesystemDriver, MemoryDriver, layout};
 use roadstead_telemetry::metrics::{Metrics, RetentionMetrics};
+use roadstead_util::{Clock, system_clock};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -111,9 +110,9 @@ impl TestMirror {
         let config = config(rules.ttl, rules.max_size);
         let (frozen, thaw) = std::sync::mpsc::channel();
         tokio::task::spawn_blocking(move || thaw.recv());
-        let time = Arc::new(AtomicU64::new(system_clock()().0));
+        let time = Arc::new(AtomicU64::new(Timestamp::from(system_clock()()).0));
         let read = Arc::clone(&time);
-        let clock: LogClock = Arc::new(move || Timestamp(read.load(Ordering::Relaxed)));
+        let clock: Clock = Arc::new(move || Timestamp(read.load(Ordering::Relaxed)).into());
         let metadata = LocalMetadata::open(LogLocation::Memory, Arc::clone(&clock)).unwrap();
         let registry = Content::open(Arc::clone(store), Arc::new(metadata), config);
         let registry = registry.await.unwrap();
@@ -121,7 +120,7 @@ impl TestMirror {
         let retention = Retention::new(&registry, RetentionMetrics::default());
         registry.backend.collection.begin_alone().await.unwrap();
         let cancelled = CancellationToken::new();
-        let metrics = Metrics::new("1", roadstead_telemetry::system_clock()()).collection();
+        let metrics = Metrics::new("1", system_clock()()).collection();
         let (collector, ended) = (
             Collector::new(&registry, &mirrors, retention),
             cancelled.clone(),

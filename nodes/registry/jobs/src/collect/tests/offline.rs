@@ -8,9 +8,10 @@ use roadstead_config::Config;
 use roadstead_content::{Content, ManifestPush};
 use roadstead_garbage::{CollectOptions, CollectSummary, MirrorScope, collect};
 use roadstead_http_server::body::Body;
-use roadstead_metadata_client::{LocalMetadata, LogLocation, system_clock};
+use roadstead_metadata_client::{LocalMetadata, LogLocation};
 use roadstead_oci::{Algorithm, Digest, Name, Reference};
 use roadstead_storage_driver::{FileStore as _, MemoryDriver, Put, layout};
+use roadstead_util::system_clock;
 
 struct TestStore {
     store: MemoryDriver,

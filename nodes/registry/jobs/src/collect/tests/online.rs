@@ -10,11 +10,12 @@ use roadstead_content::{Backend, Content, ManifestPush, RegistryError, blob_obje
 use roadstead_http_server::body::Body;
 use roadstead_metadata_client::{
     CollectCommand, CollectOutcome, CollectionState, Command, GcObject, LocalMetadata, LogLocation,
-    Metadata as _, Outcome, SINGLE_NODE_EPOCH, system_clock,
+    Metadata as _, Outcome, SINGLE_NODE_EPOCH,
 };
 use roadstead_oci::{Algorithm, Digest, Name, Reference};
 use roadstead_storage_driver::{MemoryDriver, Put, layout};
 use roadstead_telemetry::metrics::Metrics;
+use roadstead_util::system_clock;
 use tokio_util::sync::CancellationToken;
 
 use crate::collect::CollectObservers;
@@ -61,7 +62,7 @@ impl TestRegistry {
     }
 
     fn follow(&self) {
-        let metrics = Metrics::new("1", roadstead_telemetry::system_clock()()).collection();
+        let metrics = Metrics::new("1", system_clock()()).collection();
         let (registry, ended) = (Arc::clone(&self.registry), self.ended.clone());
         tokio::spawn(async move {
             super::collector(&registry)
@@ -350,7 +351,7 @@ async fn a_run_removes_unreferenced_content_and_repairs_torn_links() {
         ..GcSettings::default()
     };
     let observers = CollectObservers {
-        metrics: Metrics::new("1", roadstead_telemetry::system_clock()()).collection(),
+        metrics: Metrics::new("1", system_clock()()).collection(),
         notifier: None,
     };
     let (registry, ended) = (Arc::clone(&test.registry), test.ended.clone());

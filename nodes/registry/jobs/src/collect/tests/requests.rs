@@ -8,11 +8,12 @@ use roadstead_config::{Config, GcSettings};
 use roadstead_content::Content;
 use roadstead_http_server::body::Body;
 use roadstead_metadata_client::{
-    EpochHook as _, LocalMetadata, LogLocation, Metadata as _, SINGLE_NODE_EPOCH, system_clock,
+    EpochHook as _, LocalMetadata, LogLocation, Metadata as _, SINGLE_NODE_EPOCH,
 };
 use roadstead_oci::{Algorithm, Digest, Name};
 use roadstead_storage_driver::{Driver, FilesystemDriver, MemoryDriver, Put, layout};
 use roadstead_telemetry::metrics::{CollectionMetrics, Metrics};
+use roadstead_util::system_clock;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -35,7 +36,7 @@ struct TestRegistry {
 }
 
 fn metrics() -> CollectionMetrics {
-    Metrics::new("1", roadstead_telemetry::system_clock()()).collection()
+    Metrics::new("1", system_clock()()).collection()
 }
 
 fn name() -> Name {

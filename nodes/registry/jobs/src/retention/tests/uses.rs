@@ -10,9 +10,10 @@ use roadstead_config::Config;
 use roadstead_content::{Content, ManifestPush};
 use roadstead_garbage::{CollectOptions, MirrorScope, collect};
 use roadstead_http_server::body::Body;
-use roadstead_metadata_client::{LocalMetadata, LogLocation, system_clock};
+use roadstead_metadata_client::{LocalMetadata, LogLocation};
 use roadstead_oci::{Algorithm, Digest, Reference};
 use roadstead_storage_driver::{MemoryDriver, layout};
+use roadstead_util::system_clock;
 use serde_json::{Value, json};
 
 use super::{carried_out, name, settings, tagged};

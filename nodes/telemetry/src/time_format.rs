@@ -1,23 +1,10 @@
-//! The clock, and times and durations in the CNCF registry's formats.
+//! Times and durations in the CNCF registry's formats.
 
 use std::cell::Cell;
 use std::fmt::{self, Write as _};
-use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use time::OffsetDateTime;
-
-/// Returns the current time: the system's, or a test's.
-pub type Clock = Arc<dyn Fn() -> SystemTime + Send + Sync>;
-
-/// The operating system's clock.
-pub fn system_clock() -> Clock {
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "the only source of time for logs, which no decision depends on"
-    )]
-    Arc::new(SystemTime::now)
-}
 
 /// The texts of one second, which thousands of lines share.
 struct FormattedSecond {
