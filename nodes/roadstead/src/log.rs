@@ -10,6 +10,7 @@ use roadstead_http_client::{Proxies, Variables};
 use roadstead_telemetry::log::{LogHandle, LogOptions, ProcessIdentity, start as start_log};
 use roadstead_telemetry::mail::LogMailer;
 use roadstead_telemetry::traces::Traces;
+use roadstead_util::error_chain;
 
 /// Time limit for the last lines, mails and traces when the process ends.
 pub(crate) const LAST_LINES_WITHIN: Duration = Duration::from_secs(5);
@@ -103,17 +104,7 @@ pub(crate) fn fatal(error: &Error) {
 
 /// An error with its causes, the nearest first. Causes that an error repeats are printed once.
 pub(crate) fn causes(error: &Error) -> String {
-    let mut line = String::new();
-    for cause in error.chain().map(ToString::to_string) {
-        if line.contains(&cause) {
-            continue;
-        }
-        if !line.is_empty() {
-            line.push_str(": ");
-        }
-        line.push_str(&cause);
-    }
-    line
+    error_chain(error.as_ref())
 }
 
 #[cfg(test)]

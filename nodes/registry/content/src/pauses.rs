@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use roadstead_util::millis;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -40,7 +41,7 @@ impl Default for PauseDetector {
 
 impl PauseDetector {
     fn now(&self) -> u64 {
-        u64::try_from(self.0.begun.elapsed().as_millis()).unwrap_or(u64::MAX)
+        millis(self.0.begun.elapsed())
     }
 
     pub(crate) async fn watch(&self, ended: &CancellationToken) {

@@ -11,6 +11,7 @@ use base64::engine::general_purpose::URL_SAFE;
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use roadstead_metadata_client::{SessionId, SessionOrigin, Timestamp};
 use roadstead_oci::{Algorithm, Name};
+use roadstead_util::random_bytes;
 use serde::{Deserialize, Serialize};
 use sha2::Sha256;
 use time::OffsetDateTime;
@@ -172,9 +173,7 @@ pub(crate) fn parse_id(text: &str) -> Option<[u8; 16]> {
 
 /// Random bytes from the operating system.
 pub(crate) fn random<const N: usize>() -> [u8; N] {
-    let mut bytes = [0; N];
-    getrandom::fill(&mut bytes).expect("the operating system provides random numbers");
-    bytes
+    random_bytes().expect("the operating system provides random numbers")
 }
 
 fn keyed(key: &[u8]) -> Hmac<Sha256> {

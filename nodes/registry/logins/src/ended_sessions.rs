@@ -12,9 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_auth::{Granted, SESSION_LIFETIME, SessionStamp};
-use roadstead_metadata_client::Timestamp;
 use roadstead_storage_driver::{Driver, Expected, FileStore as _, MemoryDriver, Put, StoreError};
-use roadstead_util::Clock;
+use roadstead_util::{Clock, unix_seconds};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
@@ -181,7 +180,7 @@ impl EndedSessions {
     }
 
     fn now(&self) -> u64 {
-        Timestamp::from((self.clock)()).0 / 1000
+        unix_seconds((self.clock)())
     }
 
     fn latest_expiry(&self) -> u64 {

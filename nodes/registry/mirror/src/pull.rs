@@ -12,7 +12,6 @@ mod lists;
 mod manifests;
 mod public_repositories;
 mod routing;
-mod shared_calls;
 mod store_gate;
 mod tags;
 mod tasks;

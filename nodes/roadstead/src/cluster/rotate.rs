@@ -7,10 +7,10 @@ use anyhow::{Context as _, Result, bail};
 use roadstead_metadata_client::{
     ClusterCommand, ClusterOutcome, Command, Metadata as _, Outcome, RemoteMetadata,
 };
+use roadstead_util::random_bytes;
 
 pub(super) async fn secret(remote: &RemoteMetadata) -> Result<ExitCode> {
-    let mut secret = vec![0; 32];
-    getrandom::fill(&mut secret).context("no random numbers")?;
+    let secret = random_bytes::<32>().context("no random numbers")?.to_vec();
     // `since` keeps a delayed proposal from restoring this secret after another rotation.
     let since = remote.secrets().await?.since;
     let rotate = Command::Cluster(ClusterCommand::ReplaceSecret { since, secret });

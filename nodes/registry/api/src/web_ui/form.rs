@@ -1,7 +1,7 @@
 //! Forms that change something. They are accepted only from this page: a form on another site would be sent with the
 //! visitor's session, or from a network that other sites cannot reach.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -9,6 +9,7 @@ use hmac::{Hmac, KeyInit as _, Mac as _};
 use http::{HeaderName, StatusCode, header};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use roadstead_http_server::body::Body as Incoming;
+use roadstead_util::unix_seconds;
 use sha2::Sha256;
 
 use super::PageError;
@@ -113,8 +114,7 @@ fn signature(key: &[u8], user: Option<&str>, expires: u64) -> Hmac<Sha256> {
 }
 
 fn now(api: &Api) -> u64 {
-    let now = api.options.telemetry.now();
-    now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
+    unix_seconds(api.options.telemetry.now())
 }
 
 /// A value in a query.

@@ -12,6 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use roadstead_oci::{Algorithm, Digest, Name};
 use roadstead_storage_driver::{Put, StoreError, StorePath};
+use roadstead_util::{Backoff, jitter};
 use tokio::time::{Instant, sleep};
 
 use crate::backend::Backend;
@@ -22,8 +23,8 @@ const DIRECTORY: &str = "/roadstead/immutable";
 /// Then the client is told to try again.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Milliseconds between two attempts at most. They are random, so that one node comes first.
-const LONGEST_PAUSE: u64 = 1000;
+/// The pause between two attempts at most. It is random, so that one node comes first.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 
 /// The pause after a failure to remove a file.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
@@ -43,7 +44,7 @@ impl CreationLock {
         let hash = Digest::of(Algorithm::Sha256, name.as_str().as_bytes());
         let directory = path(&format!("{DIRECTORY}/{}", hash.hex()))?;
         let epoch = backend.collection.store_epoch(epoch);
-        let (deadline, mut pause) = (Instant::now() + PATIENCE, 25);
+        let (deadline, mut backoff) = (Instant::now() + PATIENCE, BACKOFF);
         while Instant::now() < deadline {
             let own = format!("{epoch}-{}", uuid::Uuid::new_v4().simple());
             let path = path(&format!("{directory}/{own}"))?;
@@ -60,8 +61,7 @@ impl CreationLock {
             }
             lock.release().await;
             remove_abandoned(backend, &directory, files).await?;
-            pause = LONGEST_PAUSE.min(pause * 2);
-            sleep(Duration::from_millis(fastrand::u64(..pause))).await;
+            sleep(jitter(backoff.next_delay(), 0.0..1.0)).await;
         }
         Err(RegistryError::Busy(
             "another node is creating a tag in this repository",

@@ -1,11 +1,10 @@
 //! The days on which access tokens are used. Each node reports a token once a day.
 
 use std::collections::HashSet;
-use std::time::UNIX_EPOCH;
 
 use parking_lot::Mutex;
 use roadstead_metadata_client::{AccessTokenCommand, AccessTokenId, Command, Metadata};
-use roadstead_util::Clock;
+use roadstead_util::{Clock, unix_seconds};
 
 /// Tokens in one report at most.
 const AT_ONCE: usize = 1000;
@@ -33,8 +32,7 @@ impl TokenUses {
     }
 
     pub(super) fn record(&self, id: [u8; 16]) {
-        let since = (self.clock)().duration_since(UNIX_EPOCH);
-        let day = since.map_or(0, |since| since.as_secs() / DAY);
+        let day = unix_seconds((self.clock)()) / DAY;
         let mut today = self.today.lock();
         if today.day != day {
             today.day = day;

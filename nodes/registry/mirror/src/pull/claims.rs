@@ -10,6 +10,7 @@ use bytes::Bytes;
 use roadstead_content::{Backend, RegistryError};
 use roadstead_oci::{Algorithm, Digest, Name};
 use roadstead_storage_driver::{Expected, Put, StoreError, StorePath};
+use roadstead_util::Backoff;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
@@ -22,8 +23,7 @@ const LIMIT: usize = 1024;
 const ATTEMPTS: usize = 8;
 
 /// Interval of the question whether another node has done the work.
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
-const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(500));
 
 /// Time after which a node does the work itself. A request to the mirrored registry takes less, and clients wait for 30 s.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -89,7 +89,7 @@ impl FetchClaims {
         F: Future<Output = Option<T>>,
         W: Future<Output = T>,
     {
-        let (deadline, mut pause) = (Instant::now() + PATIENCE, FIRST_PAUSE);
+        let (deadline, mut backoff) = (Instant::now() + PATIENCE, BACKOFF);
         loop {
             if let Some(found) = find().await {
                 return found;
@@ -98,7 +98,7 @@ impl FetchClaims {
                 return work().await;
             }
             match self.take_as(key, None).await {
-                Ok(ClaimOutcome::Held(_)) => sleep(pause).await,
+                Ok(ClaimOutcome::Held(_)) => sleep(backoff.next_delay()).await,
                 Ok(ClaimOutcome::Taken(claim)) => {
                     // The other node may have ended since.
                     let done = match find().await {
@@ -113,7 +113,6 @@ impl FetchClaims {
                     return work().await;
                 }
             }
-            pause = (pause * 2).min(LONGEST_PAUSE);
         }
     }
 

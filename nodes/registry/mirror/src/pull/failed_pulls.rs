@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use roadstead_oci::{Digest, Name};
 use roadstead_upstream::PullError;
+use roadstead_util::Backoff;
 use tokio::time::Instant;
 
 use super::expiring_map::ExpiringMap;
 
 /// The pause after the second failure in a row; the first one is repeated at once. It doubles with each further one.
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
-const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
 /// Failures count as being in a row within this time.
 const REMEMBERED: Duration = Duration::from_mins(5);
@@ -47,11 +47,11 @@ impl FailedPulls {
                 let count = self.0.get(&key).map_or(0, |failed| failed.count);
                 let pause = match count {
                     0 => Duration::ZERO,
-                    count => FIRST_PAUSE.saturating_mul(1 << (count - 1).min(8)),
+                    count => BACKOFF.delay(count - 1),
                 };
                 let failed = FailedPull {
                     count: count.saturating_add(1),
-                    retry_at: Instant::now() + pause.min(LONGEST_PAUSE),
+                    retry_at: Instant::now() + pause,
                     error: error.clone(),
                 };
                 self.0.insert(key, failed, REMEMBERED);

@@ -5,12 +5,12 @@ use roadstead_content::{ManifestPush, RegistryError, SMALL, StoredManifest, TagM
 use roadstead_oci::{Digest, Manifest, Name, Reference, Tag};
 use roadstead_telemetry::metrics::ProxiedContent;
 use roadstead_upstream::{FetchedManifest, PullError, PullIdentity};
+use roadstead_util::SingleFlight;
 
-use super::shared_calls::SharedCalls;
 use super::{MirroredRepository, stopping};
 
 /// Calls that fetch a manifest, by repository and digest.
-pub(super) type ManifestPulls = SharedCalls<(Name, Digest), Result<PulledManifest, PullError>>;
+pub(super) type ManifestPulls = SingleFlight<(Name, Digest), Result<PulledManifest, PullError>>;
 
 /// A manifest that the upstream registry has confirmed or sent.
 #[derive(Debug, Clone)]
@@ -88,10 +88,13 @@ impl MirroredRepository {
         let (this, wanted) = (self.clone(), digest.clone());
         let key = (self.name.clone(), digest.clone());
         let calls = &self.mirror.manifest_pulls;
-        let pulled = calls.join(key, &self.mirror.shared.tasks, || async move {
-            this.fetch_manifest(&wanted).await
-        });
-        pulled.await.unwrap_or_else(|| Err(stopping()))
+        let spawn = |task| self.mirror.shared.tasks.spawn(task);
+        let pulled = calls.join(
+            key,
+            spawn,
+            || async move { this.fetch_manifest(&wanted).await },
+        );
+        pulled.wait().await.unwrap_or_else(|| Err(stopping()))
     }
 
     async fn fetch_manifest(&self, digest: &Digest) -> Result<PulledManifest, PullError> {

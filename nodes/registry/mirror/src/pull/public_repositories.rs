@@ -3,7 +3,7 @@
 //! The mirrored registry decides: it is asked without credentials. Its answer counts for a whole repository. A file in
 //! the store keeps it for other nodes, and for the time when the registry cannot be asked.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use bytes::Bytes;
 use roadstead_config::{AnonymousPulls, MirrorCredentials};
@@ -11,6 +11,7 @@ use roadstead_content::RegistryError;
 use roadstead_oci::{Digest, Name, Reference};
 use roadstead_storage_driver::{Put, StoreError, StorePath};
 use roadstead_upstream::{PullError, PullIdentity};
+use roadstead_util::{from_unix_seconds, unix_seconds};
 use tokio::time::timeout;
 
 use super::MirroredRepository;
@@ -124,7 +125,7 @@ impl MirroredRepository {
         let store = &self.mirror.local().backend.store;
         let content = store.get(&self.record_path()?, 32).await.ok()?;
         let seconds = std::str::from_utf8(&content).ok()?.parse().ok()?;
-        let recorded: SystemTime = UNIX_EPOCH.checked_add(Duration::from_secs(seconds))?;
+        let recorded = from_unix_seconds(seconds)?;
         // A clock that is ahead.
         Some(
             (self.mirror.clock)()
@@ -134,8 +135,7 @@ impl MirroredRepository {
     }
 
     async fn record(&self) {
-        let now = (self.mirror.clock)().duration_since(UNIX_EPOCH);
-        let content = Bytes::from(now.unwrap_or_default().as_secs().to_string());
+        let content = Bytes::from(unix_seconds((self.mirror.clock)()).to_string());
         if let Some(path) = self
             .record_path()
             .filter(|_| self.mirror.shared.gate.is_open())

@@ -10,11 +10,11 @@ use roadstead_garbage::{CollectError, FetchRecord, Marker, MirrorScope};
 use roadstead_oci::{Digest, Manifest, Name, Reference, Tag};
 use roadstead_storage_driver::layout;
 use roadstead_upstream::{PullError, PullIdentity};
+use roadstead_util::SingleFlight;
 use tokio::time::timeout;
 
 use super::expiring_map::ExpiringMap;
 use super::manifests::PulledManifest;
-use super::shared_calls::SharedCalls;
 use super::upstream_health::UpstreamState;
 use super::{MirroredRepository, stopping};
 
@@ -29,7 +29,7 @@ const CLOCK_SKEW: Duration = Duration::from_mins(1);
 const PUSHED_FOR: Duration = Duration::from_mins(5);
 
 /// Calls that compare a tag, by repository and tag.
-pub(super) type TagChecks = SharedCalls<(Name, Tag), Result<PulledManifest, PullError>>;
+pub(super) type TagChecks = SingleFlight<(Name, Tag), Result<PulledManifest, PullError>>;
 
 /// The manifests of tags that this node knows to be fresh.
 pub(super) type CheckedTags = ExpiringMap<(Name, Tag), Digest>;
@@ -96,10 +96,13 @@ impl MirroredRepository {
         let (this, wanted) = (self.clone(), tag.clone());
         let key = (self.name.clone(), tag.clone());
         let calls = &self.mirror.tag_checks;
-        let checked = calls.join(key, &self.mirror.shared.tasks, || async move {
-            this.compare_tag(&wanted).await
-        });
-        checked.await.unwrap_or_else(|| Err(stopping()))
+        let spawn = |task| self.mirror.shared.tasks.spawn(task);
+        let checked = calls.join(
+            key,
+            spawn,
+            || async move { this.compare_tag(&wanted).await },
+        );
+        checked.wait().await.unwrap_or_else(|| Err(stopping()))
     }
 
     async fn compare_tag(&self, tag: &Tag) -> Result<PulledManifest, PullError> {

@@ -10,6 +10,7 @@ use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use roadstead_oci::Digest;
 use roadstead_upstream::PullError;
+use roadstead_util::Backoff;
 use tokio::time::sleep;
 
 use super::MirroredRepository;
@@ -19,7 +20,7 @@ const ATTEMPTS: u32 = 6;
 const PROGRESS: u64 = 1 << 20;
 
 /// The pause before the first of these attempts. It doubles each time: the last one begins after 13 s.
-const PAUSE: Duration = Duration::from_millis(200);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::MAX);
 
 /// The bytes of a blob from an offset on. They are not verified.
 pub(super) struct UpstreamBlob {
@@ -141,8 +142,7 @@ impl UpstreamBlob {
     }
 
     async fn continue_download(&mut self) -> Result<(), PullError> {
-        let doublings = self.failures.saturating_sub(1);
-        sleep(PAUSE.saturating_mul(1 << doublings.min(ATTEMPTS))).await;
+        sleep(BACKOFF.delay(self.failures.saturating_sub(1))).await;
         let repository = &self.repository;
         let upstream = &repository.mirror.upstream;
         let opened = upstream.blob(&repository.upstream, &self.digest, self.received);

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use roadstead_upstream::PullError;
+use roadstead_util::Backoff;
 use tokio::time::Instant;
 
 /// The pause after the first failure. It doubles with each further one.
@@ -90,8 +91,7 @@ impl UpstreamHealth {
 }
 
 fn pause_after(failures: u32) -> Duration {
-    let doubled = 1 << failures.saturating_sub(1).min(8);
-    FIRST_PAUSE.saturating_mul(doubled).min(LONGEST_PAUSE)
+    Backoff::new(FIRST_PAUSE, LONGEST_PAUSE).delay(failures.saturating_sub(1))
 }
 
 /// The pause that the registry asks for.

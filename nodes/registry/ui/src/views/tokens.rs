@@ -3,6 +3,7 @@
 use std::time::SystemTime;
 
 use askama::Template;
+use roadstead_util::since_epoch;
 use time::OffsetDateTime;
 
 use crate::frame::Frame;
@@ -110,10 +111,7 @@ impl TokenForm {
 
 /// `2026-01-31`. The command line accepts expiries beyond the year 9999, where the calendar ends.
 fn day(time: SystemTime) -> String {
-    let since = time
-        .duration_since(SystemTime::UNIX_EPOCH)
-        .unwrap_or_default();
-    let since = since.try_into().unwrap_or(time::Duration::MAX);
+    let since = since_epoch(time).try_into().unwrap_or(time::Duration::MAX);
     OffsetDateTime::UNIX_EPOCH
         .saturating_add(since)
         .date()

@@ -15,6 +15,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use anyhow::Result;
 use roadstead_metadata_client::NodeId;
+use roadstead_util::random_bytes;
 use rustix::io::Errno;
 use rustix::process::{Pid, getpid, test_kill_process};
 
@@ -23,8 +24,7 @@ const PROCESS: usize = 10;
 
 /// A new id.
 pub(super) fn new() -> Result<NodeId> {
-    let mut id = [0; 16];
-    getrandom::fill(&mut id)?;
+    let mut id = random_bytes::<16>()?;
     if let Some(here) = machine_and_container() {
         id[..HERE].copy_from_slice(&here);
     }
