@@ -139,7 +139,7 @@ fn refuse(api: &Api, request: &ApiRequest, endpoint: &ApiEndpoint) -> Option<Res
         return Some(responses::options(allowed));
     }
     if !allowed.contains(&request.method) {
-        return Some(responses::method_not_allowed(allowed));
+        return Some(error::method_not_allowed(allowed));
     }
     if endpoint.admits_itself() {
         return None;

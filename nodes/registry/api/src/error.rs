@@ -1,7 +1,7 @@
 //! Errors as HTTP responses: the only place that chooses their status and code.
 
 use axum::body::Body;
-use http::{HeaderName, Response, StatusCode, header};
+use http::{HeaderName, Method, Response, StatusCode, header};
 use roadstead_content::{Missing, RegistryError};
 use roadstead_http_server::body::BodyError;
 use roadstead_oci::{Digest, ErrorCode, ErrorDocument, ErrorEntry, Name};
@@ -9,7 +9,7 @@ use roadstead_storage_driver::StoreError;
 use roadstead_upstream::PullError;
 use serde_json::{Value, json};
 
-use crate::responses::{json as json_answer, set};
+use crate::responses::{json as json_answer, method_list, set};
 use crate::route::RawName;
 
 /// The status that nginx logs for a client that closed the connection.
@@ -277,4 +277,10 @@ pub(crate) fn valid_name(name: &RawName) -> Result<&Name, ErrorResponse> {
 pub(crate) fn valid_digest(text: &str) -> Result<Digest, ErrorResponse> {
     text.parse::<Digest>()
         .map_err(|malformed| ErrorResponse::new(ErrorCode::DigestInvalid, malformed.to_string()))
+}
+
+pub(crate) fn method_not_allowed(allowed: &[Method]) -> Response<Body> {
+    let mut response = unsupported("this path does not support the method");
+    set(&mut response, header::ALLOW, method_list(allowed));
+    response
 }

@@ -43,7 +43,7 @@ pub(crate) async fn answer(api: &Api, request: ApiRequest, body: Incoming) -> Re
         return responses::options(METHODS);
     }
     if !METHODS.contains(&request.method) {
-        return responses::method_not_allowed(METHODS);
+        return crate::error::method_not_allowed(METHODS);
     }
     let issued = if request.method == Method::POST {
         by_form(service, &request, body).await

@@ -151,13 +151,7 @@ pub(crate) fn options(allowed: &[Method]) -> Response<Body> {
     response
 }
 
-pub(crate) fn method_not_allowed(allowed: &[Method]) -> Response<Body> {
-    let mut response = super::error::unsupported("this path does not support the method");
-    set(&mut response, header::ALLOW, method_list(allowed));
-    response
-}
-
-fn method_list(methods: &[Method]) -> String {
+pub(crate) fn method_list(methods: &[Method]) -> String {
     methods
         .iter()
         .map(Method::as_str)

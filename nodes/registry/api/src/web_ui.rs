@@ -115,7 +115,10 @@ async fn visit(
                 Box::pin(retention::answer(api, &request, frame, body)).await
             }
             PagePath::Delete => deletion::answer(api, request, frame, body).await,
-            _ => Ok(responses::method_not_allowed(&[Method::GET, Method::HEAD])),
+            _ => Ok(crate::error::method_not_allowed(&[
+                Method::GET,
+                Method::HEAD,
+            ])),
         };
     }
     let permit = api.registry.browser.begin_view().await?;

@@ -4,6 +4,7 @@
 //! disk; [`NotificationService::run`] delivers the events to each endpoint, in order and at least once, until the drain.
 //! Undelivered events wait in the endpoint's queue, also over restarts, up to a limit.
 
+mod build_error;
 mod delivery;
 mod endpoint;
 mod envelope_type;
@@ -15,12 +16,11 @@ mod outbox;
 mod service;
 mod stats;
 
+pub use build_error::NotificationBuildError;
 pub use envelope_type::EnvelopeType;
 pub use event::{Event, EventActor, EventKind, EventRequest, EventSource, EventTarget};
 pub use notifier::Notifier;
-pub use options::{
-    EventQueueLimits, NotificationBuildError, NotificationOptions, QueueLocation, SettingError,
-};
+pub use options::{EventQueueLimits, NotificationOptions, QueueLocation, SettingError};
 pub use outbox::QueueOpenError;
 pub use service::{Events, NotificationService, RecordError};
 pub use stats::{DeliveryCounts, EndpointStats, Ignore};

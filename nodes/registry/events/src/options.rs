@@ -5,12 +5,11 @@ use std::path::PathBuf;
 
 use http::HeaderMap;
 use roadstead_config::{Endpoint, NotificationSettings};
-use roadstead_http_client::{NoSystemCertificates, ServerUrl};
+use roadstead_http_client::ServerUrl;
 
 use crate::envelope_type::EnvelopeType;
 use crate::event::EventKind;
 use crate::header;
-use crate::outbox::QueueOpenError;
 
 /// The endpoints and their queues.
 #[derive(Clone)]
@@ -115,27 +114,6 @@ pub struct SettingError {
     pub key: String,
     /// The cause and the remedy.
     pub reason: &'static str,
-}
-
-/// The reason why notifications cannot start.
-#[derive(Debug, thiserror::Error)]
-pub enum NotificationBuildError {
-    /// Mistakes in settings, each with its key.
-    #[error("{}", .0.iter().map(SettingError::to_string).collect::<Vec<_>>().join("; "))]
-    Mistakes(Vec<SettingError>),
-    /// The file cannot be opened.
-    #[error(transparent)]
-    Open(#[from] QueueOpenError),
-    /// The certificate of an `https` endpoint cannot be verified.
-    #[error("notifications: cannot verify https endpoints: {0}")]
-    Trust(#[from] NoSystemCertificates),
-}
-
-impl NotificationBuildError {
-    /// Whether another process has the file open.
-    pub fn is_in_use(&self) -> bool {
-        matches!(self, Self::Open(error) if error.is_in_use())
-    }
 }
 
 #[cfg(test)]

@@ -13,13 +13,12 @@ use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
+use crate::build_error::NotificationBuildError;
 use crate::delivery::{Deliverer, RetrySchedule};
 use crate::endpoint::{self, HttpEndpoint};
 use crate::envelope_type::ContentType;
 use crate::event::{Event, EventKind};
-use crate::options::{
-    NotificationBuildError, NotificationOptions, QueueLocation, destination, wants,
-};
+use crate::options::{NotificationOptions, QueueLocation, destination, wants};
 use crate::outbox::{MAX_ENVELOPE, Outbox, QueueKey, Thread};
 use crate::stats::{EndpointCounters, EndpointStats};
 

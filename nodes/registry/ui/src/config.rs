@@ -8,8 +8,7 @@ use serde_json::Value;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use crate::format::cut;
-use crate::manifest::platform_name;
+use crate::format::{cut, platform_name};
 
 /// Bytes of a name or value that a page shows. Signatures and build records are longer, and not meant to be read there.
 const SHOWN: usize = 4096;

@@ -86,6 +86,13 @@ pub(crate) fn cut(mut text: String, bytes: usize) -> String {
     text
 }
 
+/// `linux/arm/v7`
+pub(crate) fn platform_name(os: &str, architecture: &str, variant: &str) -> String {
+    let parts = [os, architecture, variant];
+    let parts: Vec<&str> = parts.into_iter().filter(|part| !part.is_empty()).collect();
+    parts.join("/")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -6,6 +6,7 @@ use roadstead_oci::Digest;
 use serde::Deserialize;
 
 use crate::config::ImageProperty;
+use crate::format::platform_name;
 
 /// Platforms with names of their own in an index: `unknown/unknown` stands for attestations.
 const NO_PLATFORM: &str = "unknown";
@@ -137,13 +138,6 @@ impl From<IndexEntry> for ImageLink {
                 .map(|named| platform_name(&named.os, &named.architecture, &named.variant)),
         }
     }
-}
-
-/// `linux/arm/v7`
-pub(crate) fn platform_name(os: &str, architecture: &str, variant: &str) -> String {
-    let parts = [os, architecture, variant];
-    let parts: Vec<&str> = parts.into_iter().filter(|part| !part.is_empty()).collect();
-    parts.join("/")
 }
 
 #[cfg(test)]
