@@ -63,16 +63,14 @@ struct ParsedPush<'a> {
     tags: &'a [Tag],
     manifest: &'a Manifest,
     bytes: &'a Bytes,
-    /// Whether the references must exist.
-    is_complete: bool,
-    /// Whether the manifest must still be in the repository, where it keeps its references.
-    is_restored: bool,
+    /// A push needs its references, a mirror fetches them later, and a restored manifest has kept them.
+    kind: TagMove,
 }
 
 impl ParsedPush<'_> {
     /// The objects that must exist when the push ends.
     fn objects(&self) -> Vec<GcObject> {
-        if self.is_complete {
+        if self.kind == TagMove::Push {
             push_objects(self.name, self.digest, self.manifest)
         } else {
             manifest_objects(self.name, self.digest)
@@ -166,14 +164,12 @@ impl Manifests {
         let manifest = Manifest::parse(&bytes, content_type)?;
         // Before the first admission, so that the ticket covers all attempts.
         let ticket = self.backend.cache.ticket();
-        let is_restored = matches!(source, ManifestSource::Stored);
-        let (is_complete, moves) = match source {
-            ManifestSource::Client(client) => (true, self.tags.begin_moves(name, &tags, client)),
-            ManifestSource::Upstream(moves) => (false, moves.of_kind(TagMove::Mirror)),
-            ManifestSource::Stored => {
-                let moves = self.tags.begin_moves(name, &tags, None);
-                (false, moves.of_kind(TagMove::Restore))
+        let (kind, moves) = match source {
+            ManifestSource::Client(client) => {
+                (TagMove::Push, self.tags.begin_moves(name, &tags, client))
             }
+            ManifestSource::Upstream(moves) => (TagMove::Mirror, moves),
+            ManifestSource::Stored => (TagMove::Restore, self.tags.begin_moves(name, &tags, None)),
         };
         let pushed = ParsedPush {
             name,
@@ -181,10 +177,9 @@ impl Manifests {
             tags: &tags,
             manifest: &manifest,
             bytes: &bytes,
-            is_complete,
-            is_restored,
+            kind,
         };
-        self.store_admitted(pushed, moves).await?;
+        self.store_admitted(pushed, moves.of_kind(kind)).await?;
         self.referrers.stored(name, &digest, &manifest);
         self.backend.cache.insert_manifest(&digest, &bytes);
         let known = CachedDescriptor {
@@ -222,7 +217,7 @@ impl Manifests {
                 continue;
             }
             let is_written = attempt > 0;
-            let more = if pushed.is_complete {
+            let more = if pushed.kind == TagMove::Push {
                 self.check_children(name, manifest, is_written).await?
             } else {
                 Vec::new()
@@ -230,22 +225,19 @@ impl Manifests {
             if admission.add_objects(more) {
                 continue;
             }
-            if pushed.is_restored && self.backend.linked_manifest(name, digest).await?.is_none() {
+            if pushed.kind == TagMove::Restore
+                && self.backend.linked_manifest(name, digest).await?.is_none()
+            {
                 return Err(RegistryError::manifest_unknown(
                     name,
                     digest,
                     Missing::NotInRepository,
                 ));
             }
-            let _space = if pushed.is_complete {
+            let _space = if pushed.kind == TagMove::Push {
+                let (store, length) = (&*self.backend.store, pushed.bytes.len());
                 self.quotas
-                    .reserve(
-                        &*self.backend.store,
-                        name,
-                        digest,
-                        manifest,
-                        pushed.bytes.len(),
-                    )
+                    .reserve(store, name, digest, manifest, length)
                     .await?
             } else {
                 None
@@ -331,7 +323,7 @@ impl Manifests {
         let link = link_to(layout::revision_link(name, digest), digest);
         let data = async { Ok::<_, RegistryError>(data.await?) };
         let link = async {
-            if pushed.is_complete || pushed.is_restored {
+            if pushed.kind != TagMove::Mirror {
                 return self.backend.write_links(admission, vec![link.into()]).await;
             }
             Box::pin(fetched::link_manifest(
