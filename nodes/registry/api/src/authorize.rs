@@ -60,8 +60,8 @@ pub(crate) fn login_needed(api: &Api, request: &ApiRequest, name: &Name) -> Opti
     );
     let authorization = credentials(request);
     let authorization = authorization.as_deref();
-    let asked = auth_request(request, &wanted, authorization, token_service.as_deref());
-    let denied = api.options.authenticator.challenge(asked)?;
+    let checked = auth_request(request, &wanted, authorization, token_service.as_deref());
+    let denied = api.options.authenticator.challenge(checked)?;
     Some(denial_response(request, denied))
 }
 
@@ -90,8 +90,8 @@ pub(crate) async fn authorize(
         location::of_token_service(api, request),
     );
     let authorization = authorization.as_deref();
-    let asked = auth_request(request, wanted, authorization, token_service.as_deref());
-    api.options.authenticator.authorize(asked).await
+    let checked = auth_request(request, wanted, authorization, token_service.as_deref());
+    api.options.authenticator.authorize(checked).await
 }
 
 fn auth_request<'a>(

@@ -74,7 +74,7 @@ async fn respond(
     {
         return responses::options(endpoint.methods());
     }
-    if login::is_asked(api, &request) {
+    if login::is_token_request(api, &request) {
         return Box::pin(login::answer(api, request, body)).await;
     }
     if let Err(denied) = authorize::admit(api, &mut request, &path).await {

@@ -80,8 +80,8 @@ pub(crate) async fn catalog(api: &Api, request: &ApiRequest) -> HandlerResult {
 pub(crate) async fn tags(api: &Api, request: &ApiRequest, name: &RawName) -> HandlerResult {
     let name = valid_name(name)?;
     let maximum = api.registry.config().tags_max;
-    let asked = number(request)?;
-    let limit = asked.map_or(ALL_TAGS, |asked| asked.min(maximum));
+    let requested = number(request)?;
+    let limit = requested.map_or(ALL_TAGS, |requested| requested.min(maximum));
     let last = request.query.get("last");
     let page = match &request.mirrored {
         Some(mirrored) => mirrored.repository.tags(last, limit).await?,
@@ -98,7 +98,7 @@ pub(crate) async fn tags(api: &Api, request: &ApiRequest, name: &RawName) -> Han
     };
     let mut response = api.lists.json(&tags, JSON)?;
     if let Some(last) = last {
-        let n = asked.map(|_| limit.to_string());
+        let n = requested.map(|_| limit.to_string());
         let pairs: Vec<(&str, &str)> = std::iter::once(("last", last.as_str()))
             .chain(n.as_deref().map(|n| ("n", n)))
             .collect();

@@ -31,7 +31,7 @@ const METHODS: &[Method] = &[Method::GET, Method::POST];
 const FORM_BYTES: usize = 16 << 10;
 
 /// Whether the request is for the token service. Without one, the path has no special meaning.
-pub(crate) fn is_asked(api: &Api, request: &ApiRequest) -> bool {
+pub(crate) fn is_token_request(api: &Api, request: &ApiRequest) -> bool {
     request.path == TOKEN_PATH && api.options.authenticator.token_service().is_some()
 }
 

@@ -92,10 +92,10 @@ async fn delete(
 
 /// Serves the stored type, also to a client that accepts no type or only `*/*`. `Accept` matters only for docker's
 /// lists.
-async fn get(api: &Api, request: &ApiRequest, name: &Name, asked: &Reference) -> HandlerResult {
-    let (reference, stored) = resolve(api, request, name, asked).await?;
+async fn get(api: &Api, request: &ApiRequest, name: &Name, requested: &Reference) -> HandlerResult {
+    let (reference, stored) = resolve(api, request, name, requested).await?;
     let pulls = &api.registry.content.pulls;
-    pulls.record(request.granted.as_ref(), name, asked, &stored.digest);
+    pulls.record(request.granted.as_ref(), name, requested, &stored.digest);
     let mut response = if etag_matches(request, stored.digest.as_str()) {
         empty(StatusCode::NOT_MODIFIED)
     } else {

@@ -253,7 +253,7 @@ mod tests {
 
     #[tokio::test]
     async fn parts_come_in_the_order_of_the_request() {
-        let asked = [
+        let requested = [
             0..100,
             150..160,
             400_000..599_999,
@@ -261,10 +261,10 @@ mod tests {
             599_999..600_000,
             5..300_000,
         ];
-        let (media_type, body) = answered(&asked).await;
+        let (media_type, body) = answered(&requested).await;
         let parts = read(&media_type, &body);
-        assert_eq!(parts.len(), asked.len());
-        for (range, (named, content)) in asked.iter().zip(parts) {
+        assert_eq!(parts.len(), requested.len());
+        for (range, (named, content)) in requested.iter().zip(parts) {
             assert_eq!(named, format!("{}-{}/600000", range.start, range.end - 1));
             let expected = range.clone().map(|n| (n % 251) as u8);
             assert!(content.into_iter().eq(expected), "{named}");

@@ -53,7 +53,7 @@ impl Api {
         let target = manifest(notifier, request, event);
         notifier
             .events
-            .note(&new_event(notifier, request, EventKind::Pull, target));
+            .record_later(&new_event(notifier, request, EventKind::Pull, target));
     }
 
     pub(crate) async fn notify_blob_pushed(
@@ -115,7 +115,7 @@ impl Api {
         let target = blob(request, name, digest, size);
         notifier
             .events
-            .note(&new_event(notifier, request, EventKind::Pull, target));
+            .record_later(&new_event(notifier, request, EventKind::Pull, target));
     }
 
     pub(crate) async fn notify_digest_deleted(

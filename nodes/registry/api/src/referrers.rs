@@ -34,8 +34,8 @@ pub(crate) async fn list(
         .query
         .get("artifactType")
         .filter(|wanted| !wanted.is_empty());
-    let asked = number(request)?;
-    let limit = asked.unwrap_or(PAGE).min(PAGE);
+    let requested = number(request)?;
+    let limit = requested.unwrap_or(PAGE).min(PAGE);
     let last = request.query.get("last");
     let query = ReferrersQuery {
         subject: &subject,
@@ -68,7 +68,7 @@ pub(crate) async fn list(
     if let Some(end) = end {
         let n = limit.to_string();
         let mut pairs = vec![("last", end.as_str())];
-        pairs.extend(asked.map(|_| ("n", n.as_str())));
+        pairs.extend(requested.map(|_| ("n", n.as_str())));
         pairs.extend(artifact_type.map(|wanted| ("artifactType", wanted)));
         link(&mut response, request, &pairs);
     }

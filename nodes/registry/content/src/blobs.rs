@@ -76,7 +76,7 @@ impl Blobs {
 
     /// Finds a blob for a download.
     pub async fn find(&self, name: &Name, digest: &Digest) -> Result<FoundBlob, RegistryError> {
-        let mut admission = self.backend.lookup(blob_objects(name, digest));
+        let mut admission = self.backend.register_lookup(blob_objects(name, digest));
         let mut found = self.find_admitted(&mut admission, name, digest).await?;
         found.in_flight = Some(admission.in_flight());
         Ok(found)
@@ -85,7 +85,7 @@ impl Blobs {
     /// Finds a blob for a client that asks whether it exists. The client relies on the answer and does not upload the
     /// blob: so this needs a lease.
     pub async fn confirm(&self, name: &Name, digest: &Digest) -> Result<FoundBlob, RegistryError> {
-        let mut admission = self.backend.promise(blob_objects(name, digest));
+        let mut admission = self.backend.register_write(blob_objects(name, digest));
         self.find_admitted(&mut admission, name, digest).await
     }
 
@@ -178,7 +178,7 @@ impl Blobs {
         }
     }
 
-    /// The place of a blob's bytes, for readers that open them repeatedly.
+    /// The path of a blob's bytes, for readers that open them repeatedly.
     pub fn stored_at(&self, digest: &Digest) -> (Arc<dyn Driver>, StorePath) {
         (Arc::clone(&self.backend.store), layout::blob_data(digest))
     }

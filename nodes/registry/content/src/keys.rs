@@ -151,12 +151,12 @@ mod tests {
     const NOW: Timestamp = Timestamp(1_790_000_000_000);
 
     /// The keys of one node, with a clock that the test moves.
-    struct Bench {
+    struct Fixture {
         seconds: Arc<AtomicU64>,
         keys: SigningKeys,
     }
 
-    impl Bench {
+    impl Fixture {
         fn new(secret: &[u8]) -> Self {
             let seconds = Arc::new(AtomicU64::new(1000));
             let clock = Arc::clone(&seconds);
@@ -194,7 +194,7 @@ mod tests {
 
     #[test]
     fn a_new_secret_verifies_at_once_signs_later_and_replaces_the_old_one() {
-        let (first, second) = (Bench::new(b"one"), Bench::new(b"one"));
+        let (first, second) = (Fixture::new(b"one"), Fixture::new(b"one"));
         first.keys.update(&rotated(0));
         let before = first.mint();
         assert!(
@@ -219,22 +219,22 @@ mod tests {
 
     #[test]
     fn keys_for_other_purposes_follow_the_secrets() {
-        let bench = Bench::new(b"one");
-        let of_one = bench.keys.keys_for("label");
+        let fixture = Fixture::new(b"one");
+        let of_one = fixture.keys.keys_for("label");
         assert_eq!(of_one.len(), 1);
-        bench.keys.update(&rotated(0));
-        let both = bench.keys.keys_for("label");
+        fixture.keys.update(&rotated(0));
+        let both = fixture.keys.keys_for("label");
         assert_eq!((both.len(), both[0]), (2, of_one[0]));
-        bench.pass(10);
-        let turned = bench.keys.keys_for("label");
+        fixture.pass(10);
+        let turned = fixture.keys.keys_for("label");
         assert_eq!(turned, [both[1], both[0]]);
     }
 
     #[test]
     fn an_empty_list_of_secrets_changes_nothing() {
-        let bench = Bench::new(b"one");
-        let origin = bench.mint();
-        bench.keys.update(&SigningSecrets::default());
-        assert!(bench.keys.is_minted(&origin));
+        let fixture = Fixture::new(b"one");
+        let origin = fixture.mint();
+        fixture.keys.update(&SigningSecrets::default());
+        assert!(fixture.keys.is_minted(&origin));
     }
 }

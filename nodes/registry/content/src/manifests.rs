@@ -34,7 +34,7 @@ pub struct Manifests {
     backend: Backend,
     pub reader: ManifestReader,
     tags: Tags,
-    /// Learns the subject of each manifest that is pushed.
+    /// Records the subject of each manifest that is pushed.
     referrers: Arc<SubjectIndex>,
     quotas: Arc<Quotas>,
     deletions: Deletions,
@@ -96,27 +96,30 @@ impl Manifests {
     ) -> Result<StoredManifest, RegistryError> {
         let unknown = |why| RegistryError::manifest_unknown(name, reference, why);
         // The cache never has the manifest of a tag.
-        let asked = match reference {
+        let requested = match reference {
             Reference::Tag(tag) => {
                 let link = layout::tag_current(name, tag);
                 self.backend.read_link(&link).await?
             }
             Reference::Digest(digest) => Some(digest.clone()),
         };
-        let asked = asked.ok_or_else(|| unknown(Missing::TagUnknown))?;
-        let mut admission = self.backend.lookup(manifest_objects(name, &asked));
+        let requested = requested.ok_or_else(|| unknown(Missing::TagUnknown))?;
+        let mut admission = self
+            .backend
+            .register_lookup(manifest_objects(name, &requested));
         for _ in 0..ADMISSION_ATTEMPTS {
             if !self.backend.admit(&mut admission).await?.is_empty() {
                 return Err(unknown(Missing::BeingCollected));
             }
-            let stored = self.stored_manifest(name, &asked, admission.ticket());
+            let stored = self.stored_manifest(name, &requested, admission.ticket());
             let stored = stored.await?.map_err(|why| match (why, reference) {
                 (Missing::NotInRepository, Reference::Tag(_)) => {
                     unknown(Missing::TagWithoutManifest)
                 }
                 (why, _) => unknown(why),
             })?;
-            let is_wider = stored.digest != asked && admission.add_objects([data(&stored.digest)]);
+            let is_wider =
+                stored.digest != requested && admission.add_objects([data(&stored.digest)]);
             if !is_wider && self.backend.is_valid(&admission)? {
                 return Ok(stored);
             }
@@ -127,23 +130,23 @@ impl Manifests {
     async fn stored_manifest(
         &self,
         name: &Name,
-        asked: &Digest,
+        requested: &Digest,
         ticket: Ticket,
     ) -> Result<Result<StoredManifest, Missing>, RegistryError> {
-        let key = CacheKey::manifest(name, asked);
-        let link = layout::revision_link(name, asked);
+        let key = CacheKey::manifest(name, requested);
+        let link = layout::revision_link(name, requested);
         if self
             .backend
             .known_to_exist(ticket, &key, link)
             .await?
             .is_some()
         {
-            if let Ok(content) = self.sound_content(asked).await? {
-                return Ok(Ok(StoredManifest::of(asked.clone(), content)));
+            if let Ok(content) = self.sound_content(requested).await? {
+                return Ok(Ok(StoredManifest::of(requested.clone(), content)));
             }
             self.backend.forget(&key).await;
         }
-        let Some(digest) = self.backend.linked_manifest(name, asked).await? else {
+        let Some(digest) = self.backend.linked_manifest(name, requested).await? else {
             return Ok(Err(Missing::NotInRepository));
         };
         let content = match self.sound_content(&digest).await? {
@@ -151,7 +154,7 @@ impl Manifests {
             Err(why) => return Ok(Err(why)),
         };
         let stored = StoredManifest::of(digest, content);
-        if stored.digest == *asked {
+        if stored.digest == *requested {
             let descriptor = CachedDescriptor {
                 size: stored.content.len() as u64,
                 media_type: stored.media_type.clone(),

@@ -248,7 +248,7 @@ impl Uploads {
     ) -> Result<(), RegistryError> {
         let mut admission = self
             .backend
-            .promise(blob_objects(&origin.repository, digest));
+            .register_write(blob_objects(&origin.repository, digest));
         for _ in 0..ADMISSION_ATTEMPTS {
             self.backend.admit_upload(&mut admission).await?;
             let found = self.backend.settle_blob(&origin.repository, digest);

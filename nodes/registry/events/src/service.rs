@@ -74,7 +74,7 @@ impl Events {
 
     /// Stores an event without waiting: it is on the disk within about a second, and a crash before loses it. If the disk is too
     /// slow to accept it, the event is lost, which is counted and logged.
-    pub fn note(&self, event: &Event) {
+    pub fn record_later(&self, event: &Event) {
         let (Some(outbox), Ok(Some((queues, envelope)))) = (&self.0.outbox, self.prepare(event))
         else {
             return;

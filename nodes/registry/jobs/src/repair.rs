@@ -84,7 +84,10 @@ impl Repairer {
     }
 
     async fn link_manifest(&self, name: &Name, digest: &Digest) -> Result<bool, RegistryError> {
-        let mut admission = self.content.backend.promise(manifest_objects(name, digest));
+        let mut admission = self
+            .content
+            .backend
+            .register_write(manifest_objects(name, digest));
         if !self.content.backend.admit(&mut admission).await?.is_empty()
             || !self.is_sound(digest).await?
         {

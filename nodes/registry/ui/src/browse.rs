@@ -65,7 +65,7 @@ impl Browser {
     pub async fn begin_view(&self) -> Result<SemaphorePermit<'_>, RegistryError> {
         match timeout(WITHIN, self.views.acquire()).await {
             Ok(Ok(permit)) => Ok(permit),
-            Ok(Err(_)) | Err(_) => Err(RegistryError::Busy("too many pages are being made")),
+            Ok(Err(_)) | Err(_) => Err(RegistryError::Busy("the web UI is busy")),
         }
     }
 

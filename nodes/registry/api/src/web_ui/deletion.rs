@@ -45,17 +45,18 @@ pub(super) async fn answer(
     }
     let is_sure = form.field("sure") == "yes";
     if form.field("what") == "repository" {
-        let mut asked = repository_question(api, frame, name.clone()).await?;
+        let mut confirmation = repository_question(api, frame, name.clone()).await?;
         // The page of a node of an earlier release has no such field.
         let named = form.field("named");
-        asked.has_changed = is_sure && !named.is_empty() && named != asked.fingerprint().as_str();
-        return if is_sure && !asked.has_changed {
+        confirmation.has_changed =
+            is_sure && !named.is_empty() && named != confirmation.fingerprint().as_str();
+        return if is_sure && !confirmation.has_changed {
             delete_repository(api, request, frame, name).await
         } else {
-            Ok(question(&asked))
+            Ok(question(&confirmation))
         };
     }
-    let tags: Option<Vec<SelectedTag>> = form.all("tag").map(doomed).collect();
+    let tags: Option<Vec<SelectedTag>> = form.all("tag").map(selected_tag).collect();
     let tags = tags.filter(|tags| !tags.is_empty());
     let tags = tags.ok_or_else(|| refused("No tag is selected", "Go back and select some."))?;
     let rules = &api.registry.content.tags;
@@ -101,7 +102,7 @@ fn question(question: &DeletionQuestion<'_>) -> Response<axum::body::Body> {
 }
 
 /// `tag@digest`
-fn doomed(text: &str) -> Option<SelectedTag> {
+fn selected_tag(text: &str) -> Option<SelectedTag> {
     let (tag, digest) = text.split_once('@')?;
     Some(SelectedTag {
         tag: tag.parse::<Tag>().ok()?,

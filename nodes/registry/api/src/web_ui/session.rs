@@ -80,18 +80,18 @@ async fn has_ended(
     granted: &Granted,
     session: SessionStamp,
 ) -> Result<bool, RegistryError> {
-    let asked = Box::pin(
+    let check = Box::pin(
         api.registry
             .logins
             .ended_sessions
             .has_ended(granted, session),
     );
-    let answer = tokio::time::timeout(CHECK_WITHIN, asked).await;
+    let answer = tokio::time::timeout(CHECK_WITHIN, check).await;
     Ok(answer.map_err(|_elapsed| RegistryError::Busy("the storage does not answer"))??)
 }
 
 /// Whether the session by which the request was admitted, if any, has not ended since.
-pub(super) async fn stands(api: &Api, request: &ApiRequest) -> bool {
+pub(super) async fn is_still_valid(api: &Api, request: &ApiRequest) -> bool {
     if request.headers.contains_key(header::AUTHORIZATION) {
         return true;
     }

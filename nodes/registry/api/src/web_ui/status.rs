@@ -41,8 +41,8 @@ pub(super) async fn status(api: &Api, frame: &Frame) -> String {
     })
 }
 
-async fn answer<T>(asked: impl Future<Output = Result<T, Unavailable>>) -> Option<T> {
-    timeout(WITHIN, asked).await.ok()?.ok()
+async fn answer<T>(call: impl Future<Output = Result<T, Unavailable>>) -> Option<T> {
+    timeout(WITHIN, call).await.ok()?.ok()
 }
 
 fn collection_status(

@@ -23,7 +23,7 @@ use crate::state::Api;
 /// As in the other lists.
 const ROWS: usize = 100;
 
-/// Valid tokens of one user, who must not use up the places of all others.
+/// Valid tokens of one user, who must not use up the limit of all users.
 const PER_OWNER: usize = 100;
 
 /// The form suggests a quarter of a year, and accepts ten years.
@@ -131,7 +131,7 @@ impl<'a> TokenPage<'a> {
         };
         match admin.create(new).await {
             // A login that ends this session revokes the tokens that it finds, and may have missed this one.
-            Ok(created) if !session::stands(self.api, request).await => {
+            Ok(created) if !session::is_still_valid(self.api, request).await => {
                 let by = "the registry: the session has ended";
                 admin.revoke_ids(&[created.id], by, self.frame.now).await?;
                 Err(PageError::LoginNeeded)

@@ -7,12 +7,12 @@ use roadstead_ui::{Frame, ROWS, UsageRow, UsageView, render};
 use crate::state::Api;
 
 /// The visitor came for these numbers, so the page waits longer for them than a list does.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) async fn usage(api: &Api, frame: &Frame) -> String {
     let (report, quotas) = tokio::join!(
-        api.registry.browser.usage.recent(PATIENCE),
-        api.registry.content.quotas.status(PATIENCE),
+        api.registry.browser.usage.recent(TIMEOUT),
+        api.registry.content.quotas.status(TIMEOUT),
     );
     let largest = report.iter().flat_map(|report| report.largest_first());
     let largest = largest.take(ROWS).map(|(name, usage)| UsageRow {

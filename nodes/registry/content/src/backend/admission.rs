@@ -36,7 +36,7 @@ enum AdmissionKind {
     /// Sends existing content. It goes on without a lease, so that pulls outlive the metadata service.
     Lookup,
     /// Writes, or confirms that content exists to a client that does not upload it then.
-    Promise,
+    Write,
 }
 
 /// A request in flight, with its objects.
@@ -85,14 +85,14 @@ impl Admission {
 }
 
 impl Backend {
-    /// (1) of a request that sends existing content.
-    pub fn lookup(&self, objects: Vec<GcObject>) -> Admission {
+    /// Step 1 for a request that sends existing content: registers it as in flight.
+    pub fn register_lookup(&self, objects: Vec<GcObject>) -> Admission {
         self.register(AdmissionKind::Lookup, objects)
     }
 
-    /// (1) of a request that writes, or whose client relies on the response.
-    pub fn promise(&self, objects: Vec<GcObject>) -> Admission {
-        self.register(AdmissionKind::Promise, objects)
+    /// Step 1 for a request that writes, or whose client relies on the response: registers it as in flight.
+    pub fn register_write(&self, objects: Vec<GcObject>) -> Admission {
+        self.register(AdmissionKind::Write, objects)
     }
 
     fn register(&self, kind: AdmissionKind, mut objects: Vec<GcObject>) -> Admission {
@@ -100,7 +100,7 @@ impl Backend {
         objects.dedup();
         let objects: Arc<[GcObject]> = objects.into();
         let in_flight = self.collection.in_flight();
-        let in_flight = in_flight.register(Arc::clone(&objects), kind == AdmissionKind::Promise);
+        let in_flight = in_flight.register(Arc::clone(&objects), kind == AdmissionKind::Write);
         Admission {
             kind,
             objects,
@@ -111,7 +111,7 @@ impl Backend {
         }
     }
 
-    /// (2). Returns the request's objects that are being removed and count as missing: a lookup does not find them, and
+    /// Step 2: rescues condemned objects. Returns the request's objects that are being removed and count as missing: a lookup does not find them, and
     /// a write has to wait.
     pub async fn admit(&self, request: &mut Admission) -> Result<Vec<GcObject>, RegistryError> {
         for _ in 0..ADMISSION_ATTEMPTS {
@@ -121,7 +121,7 @@ impl Backend {
                 request.ticket = Ticket::default();
                 return match request.kind {
                     AdmissionKind::Lookup => Ok(Vec::new()),
-                    AdmissionKind::Promise => Err(no_lease()),
+                    AdmissionKind::Write => Err(no_lease()),
                 };
             }
             let (version, has_condemned) = self.collection.version();
@@ -144,7 +144,7 @@ impl Backend {
         Err(attempts_exhausted())
     }
 
-    /// (2) of an upload. Waits until content that is being removed is gone, and can be stored again.
+    /// Step 2 for an upload. Waits until content that is being removed is gone, and can be stored again.
     pub(crate) async fn admit_upload(&self, request: &mut Admission) -> Result<(), RegistryError> {
         let deadline = Instant::now() + REMOVAL_TIMEOUT;
         while !self.admit(request).await?.is_empty() {
@@ -161,7 +161,7 @@ impl Backend {
         Ok(())
     }
 
-    /// (4). Whether the request may be answered. If not, it has to be admitted again.
+    /// Step 4: whether the request may be answered. If not, it has to be admitted again.
     pub fn is_valid(&self, request: &Admission) -> Result<bool, RegistryError> {
         let epoch = self.lease.epoch();
         match request.kind {
@@ -169,11 +169,11 @@ impl Backend {
             AdmissionKind::Lookup if request.epoch.is_none() || epoch.is_none() => return Ok(true),
             AdmissionKind::Lookup if request.epoch != epoch => return Ok(false),
             // Another node may have acknowledged a newer push in between.
-            AdmissionKind::Promise if epoch.is_none() || request.epoch != epoch => {
+            AdmissionKind::Write if epoch.is_none() || request.epoch != epoch => {
                 let lost = Unavailable::because("this node lost its lease during the request");
                 return Err(lost.into());
             }
-            AdmissionKind::Lookup | AdmissionKind::Promise => {}
+            AdmissionKind::Lookup | AdmissionKind::Write => {}
         }
         let (version, has_condemned) = self.collection.version();
         Ok(version == request.version || !has_condemned || !self.has_condemned(request))
@@ -193,7 +193,7 @@ fn no_lease() -> RegistryError {
 }
 
 pub(crate) fn attempts_exhausted() -> RegistryError {
-    Unavailable::because("the garbage collection condemned the content again and again").into()
+    Unavailable::because("garbage collection is removing this content").into()
 }
 
 /// The objects of a request for a blob of a repository.

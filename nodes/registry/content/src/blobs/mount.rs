@@ -16,7 +16,7 @@ impl Blobs {
         digest: &Digest,
         from: Option<&Name>,
     ) -> Result<bool, RegistryError> {
-        let mut admission = self.backend.promise(blob_objects(name, digest));
+        let mut admission = self.backend.register_write(blob_objects(name, digest));
         for _ in 0..ADMISSION_ATTEMPTS {
             // A blob that the garbage collection is removing counts as missing.
             if !self.backend.admit(&mut admission).await?.is_empty()

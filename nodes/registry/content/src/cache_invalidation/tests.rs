@@ -106,11 +106,13 @@ async fn a_deletion_waits_for_earlier_writes() {
     let cluster = TestCluster::new();
     let (one, other) = (cluster.start(1).await, cluster.join(2).await);
     one.push("blob").await;
-    let admission = other.promise(blob_objects(&name(), &digest("blob"))).await;
+    let admission = other
+        .register_write(blob_objects(&name(), &digest("blob")))
+        .await;
     let _pull = other
         .registry
         .backend
-        .lookup(blob_objects(&name(), &digest("blob")));
+        .register_lookup(blob_objects(&name(), &digest("blob")));
     let registry = Arc::clone(&one.registry);
     let removing =
         tokio::spawn(async move { registry.blobs.delete(&name(), &digest("blob")).await });
@@ -147,7 +149,9 @@ async fn a_late_write_under_an_expired_lease_restores_no_deleted_blob() {
     let cluster = TestCluster::new();
     let (one, paused) = (cluster.start(1).await, cluster.join(2).await);
     one.push("blob").await;
-    let admission = paused.promise(blob_objects(&name(), &digest("blob"))).await;
+    let admission = paused
+        .register_write(blob_objects(&name(), &digest("blob")))
+        .await;
     cluster.expire(&paused).await;
     one.remove("blob").await.unwrap();
     let (registry, linked) = (&paused.registry, digest("blob"));
@@ -168,7 +172,9 @@ async fn a_late_write_under_an_expired_lease_restores_no_deleted_tag() {
     let (one, paused) = (cluster.start(1).await, cluster.join(2).await);
     let tag: Tag = "v1".parse().unwrap();
     let manifest = one.tag(&tag).await;
-    let admission = paused.promise(manifest_objects(&name(), &manifest)).await;
+    let admission = paused
+        .register_write(manifest_objects(&name(), &manifest))
+        .await;
     cluster.expire(&paused).await;
     one.registry.tags.delete(&name(), &tag).await.unwrap();
     let link = link_to(layout::tag_current(&name(), &tag), &manifest);
@@ -254,7 +260,9 @@ async fn without_a_lease_a_node_serves_pulls_but_confirms_and_caches_nothing() {
     let (registry, name, digest) = (&other.registry, name(), digest("blob"));
     let asked = registry.blobs.confirm(&name, &digest).await;
     assert!(matches!(asked, Err(RegistryError::Metadata(_))));
-    let mut admission = registry.backend.lookup(blob_objects(&name, &digest));
+    let mut admission = registry
+        .backend
+        .register_lookup(blob_objects(&name, &digest));
     assert_eq!(registry.backend.admit(&mut admission).await.unwrap(), []);
     // The node regains its lease before the store responds.
     other.clock.fetch_sub(8, Ordering::Relaxed);

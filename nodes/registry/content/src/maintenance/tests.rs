@@ -18,13 +18,13 @@ use crate::content::Content;
 use crate::uploads::Chunk;
 use crate::uploads::session::UploadSession;
 
-struct Bench {
+struct Fixture {
     registry: Arc<Content>,
     store: MemoryDriver,
     time: Arc<AtomicU64>,
 }
 
-impl Bench {
+impl Fixture {
     async fn new() -> Self {
         let time = Arc::new(AtomicU64::new(1_790_000_000_000));
         let told = Arc::clone(&time);
@@ -61,7 +61,7 @@ impl Bench {
 
 #[tokio::test]
 async fn repositories_with_unserved_names_are_found_by_their_first_directory() {
-    let bench = Bench::new().await;
+    let fixture = Fixture::new().await;
     for (repository, found) in [
         ("served", None),
         ("also/served", None),
@@ -74,9 +74,9 @@ async fn repositories_with_unserved_names_are_found_by_their_first_directory() {
             path: link.parse().unwrap(),
             content: "x".into(),
         };
-        bench.store.put(vec![link]).await.unwrap();
+        fixture.store.put(vec![link]).await.unwrap();
         assert_eq!(
-            bench
+            fixture
                 .registry
                 .maintenance
                 .unserved_directory()
@@ -89,22 +89,22 @@ async fn repositories_with_unserved_names_are_found_by_their_first_directory() {
 
 #[tokio::test]
 async fn a_dry_run_purges_no_upload() {
-    let bench = Bench::new().await;
-    let uploads = &bench.registry.uploads;
+    let fixture = Fixture::new().await;
+    let uploads = &fixture.registry.uploads;
     let upload = uploads.open(&name(), Algorithm::Sha256).await.unwrap();
-    bench.append(upload).await.unwrap();
-    bench.pass(Duration::from_hours(1));
+    fixture.append(upload).await.unwrap();
+    fixture.pass(Duration::from_hours(1));
     let mut purging = UploadPurging {
         age: Duration::from_mins(1),
         dry_run: true,
         ..UploadPurging::default()
     };
-    let maintenance = &bench.registry.maintenance;
+    let maintenance = &fixture.registry.maintenance;
     maintenance.purge(purging).await.unwrap();
-    assert_eq!(bench.staged().await, 1);
+    assert_eq!(fixture.staged().await, 1);
     purging.dry_run = false;
     maintenance.purge(purging).await.unwrap();
-    assert_eq!(bench.staged().await, 0);
+    assert_eq!(fixture.staged().await, 0);
 }
 
 #[tokio::test]
@@ -149,7 +149,7 @@ async fn only_the_oldest_node_purges() {
     );
     assert!(second.maintenance.is_oldest_node().await);
     assert!(
-        Bench::new()
+        Fixture::new()
             .await
             .registry
             .maintenance
@@ -165,26 +165,26 @@ fn name() -> Name {
 
 #[tokio::test]
 async fn abandoned_uploads_are_purged_with_their_bytes() {
-    let bench = Bench::new().await;
-    let old = bench
+    let fixture = Fixture::new().await;
+    let old = fixture
         .registry
         .uploads
         .open(&name(), Algorithm::Sha256)
         .await
         .unwrap();
-    let old = bench.append(old).await.unwrap();
-    bench.pass(Duration::from_hours(100));
-    let young = bench
+    let old = fixture.append(old).await.unwrap();
+    fixture.pass(Duration::from_hours(100));
+    let young = fixture
         .registry
         .uploads
         .open(&name(), Algorithm::Sha256)
         .await
         .unwrap();
-    let young = bench.append(young).await.unwrap();
-    assert_eq!(bench.staged().await, 2);
-    bench.pass(Duration::from_hours(100));
+    let young = fixture.append(young).await.unwrap();
+    assert_eq!(fixture.staged().await, 2);
+    fixture.pass(Duration::from_hours(100));
     assert_eq!(
-        bench
+        fixture
             .registry
             .maintenance
             .purge_uploads(Duration::from_hours(168))
@@ -192,57 +192,57 @@ async fn abandoned_uploads_are_purged_with_their_bytes() {
             .unwrap(),
         1
     );
-    assert_eq!(bench.staged().await, 1);
+    assert_eq!(fixture.staged().await, 1);
     assert!(matches!(
-        bench.append(old).await,
+        fixture.append(old).await,
         Err(RegistryError::UploadUnknown(_))
     ));
-    assert_eq!(bench.append(young).await.unwrap().state.offset, 10);
+    assert_eq!(fixture.append(young).await.unwrap().state.offset, 10);
 }
 
 #[tokio::test]
 async fn an_upload_without_bytes_expires_after_an_hour() {
-    let bench = Bench::new().await;
+    let fixture = Fixture::new().await;
     let (one, other) = (
-        bench
+        fixture
             .registry
             .uploads
             .open(&name(), Algorithm::Sha256)
             .await
             .unwrap(),
-        bench
+        fixture
             .registry
             .uploads
             .open(&name(), Algorithm::Sha256)
             .await
             .unwrap(),
     );
-    bench.pass(Duration::from_mins(58));
-    let one = bench.append(one).await.unwrap();
-    bench.pass(Duration::from_mins(3));
+    fixture.pass(Duration::from_mins(58));
+    let one = fixture.append(one).await.unwrap();
+    fixture.pass(Duration::from_mins(3));
     assert!(matches!(
-        bench.append(other).await,
+        fixture.append(other).await,
         Err(RegistryError::UploadUnknown(_))
     ));
     assert_eq!(
-        bench.append(one).await.unwrap().state.offset,
+        fixture.append(one).await.unwrap().state.offset,
         10,
         "an upload with progress continues"
     );
-    assert_eq!(bench.staged().await, 2, "a refused chunk leaves no bytes");
+    assert_eq!(fixture.staged().await, 2, "a refused chunk leaves no bytes");
 }
 
 /// A PATCH may take longer than a session without a record lives.
 #[tokio::test(start_paused = true)]
 async fn a_first_chunk_that_takes_hours_is_taken() {
-    let bench = Bench::new().await;
-    let upload = bench
+    let fixture = Fixture::new().await;
+    let upload = fixture
         .registry
         .uploads
         .open(&name(), Algorithm::Sha256)
         .await
         .unwrap();
-    let time = Arc::clone(&bench.time);
+    let time = Arc::clone(&fixture.time);
     let pieces = futures::stream::unfold(0, move |n| {
         let time = Arc::clone(&time);
         async move {
@@ -252,35 +252,35 @@ async fn a_first_chunk_that_takes_hours_is_taken() {
         }
     });
     let body = Body::new(pieces, Duration::from_mins(2), false);
-    let upload = bench
+    let upload = fixture
         .registry
         .uploads
         .append(upload, Chunk { range: None, body })
         .await
         .unwrap();
     assert_eq!(upload.state.offset, 1000);
-    assert_eq!(bench.append(upload).await.unwrap().state.offset, 1005);
+    assert_eq!(fixture.append(upload).await.unwrap().state.offset, 1005);
 }
 
 #[tokio::test]
 async fn a_clock_that_was_ahead_does_not_stop_later_pushes() {
-    let bench = Bench::new().await;
-    bench.pass(Duration::from_hours(24));
-    let ahead = bench
+    let fixture = Fixture::new().await;
+    fixture.pass(Duration::from_hours(24));
+    let ahead = fixture
         .registry
         .uploads
         .open(&name(), Algorithm::Sha256)
         .await
         .unwrap();
-    bench.append(ahead).await.unwrap();
-    bench.time.fetch_sub(24 * 3_600_000, Ordering::Relaxed);
-    let after = bench
+    fixture.append(ahead).await.unwrap();
+    fixture.time.fetch_sub(24 * 3_600_000, Ordering::Relaxed);
+    let after = fixture
         .registry
         .uploads
         .open(&name(), Algorithm::Sha256)
         .await
         .unwrap();
-    assert_eq!(bench.append(after).await.unwrap().state.offset, 5);
+    assert_eq!(fixture.append(after).await.unwrap().state.offset, 5);
 }
 
 #[test]
@@ -296,19 +296,19 @@ fn the_first_purge_comes_within_an_hour_and_within_the_interval() {
 
 #[tokio::test]
 async fn a_start_removes_staged_bytes_without_a_session() {
-    let bench = Bench::new().await;
-    let held = bench
+    let fixture = Fixture::new().await;
+    let held = fixture
         .registry
         .uploads
         .open(&name(), Algorithm::Sha256)
         .await
         .unwrap();
-    bench.append(held).await.unwrap();
-    let mut orphan = bench.store.stage("orphan").await.unwrap();
+    fixture.append(held).await.unwrap();
+    let mut orphan = fixture.store.stage("orphan").await.unwrap();
     orphan.write(vec!["bytes".into()]).await.unwrap();
     orphan.finish().await.unwrap();
-    bench.time.store(u64::MAX / 4, Ordering::Relaxed);
-    let reclaimed = bench.registry.maintenance.reclaim_all().await.unwrap();
+    fixture.time.store(u64::MAX / 4, Ordering::Relaxed);
+    let reclaimed = fixture.registry.maintenance.reclaim_all().await.unwrap();
     assert_eq!(
         reclaimed,
         Reclaimed {
@@ -316,5 +316,5 @@ async fn a_start_removes_staged_bytes_without_a_session() {
             staged_places: 1
         }
     );
-    assert_eq!(bench.staged().await, 1);
+    assert_eq!(fixture.staged().await, 1);
 }

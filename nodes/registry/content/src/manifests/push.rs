@@ -208,7 +208,7 @@ impl Manifests {
             manifest,
             ..
         } = pushed;
-        let mut admission = self.backend.promise(pushed.objects());
+        let mut admission = self.backend.register_write(pushed.objects());
         for attempt in 0..ADMISSION_ATTEMPTS {
             let gone = self.backend.admit(&mut admission).await?;
             self.refuse_missing(manifest, &gone)?;

@@ -18,13 +18,13 @@ use crate::error::RegistryError;
 use crate::manifests::push::ManifestPush;
 use crate::missing::Missing;
 
-struct Bench {
+struct Fixture {
     registry: Arc<Content>,
     calls: Arc<AtomicUsize>,
     name: Name,
 }
 
-impl Bench {
+impl Fixture {
     async fn new(options: CacheOptions) -> Self {
         let calls = Arc::<AtomicUsize>::default();
         let counted = Arc::clone(&calls);
@@ -115,73 +115,73 @@ impl Bench {
 
 #[tokio::test]
 async fn a_cached_blob_needs_no_request_to_the_store() {
-    let bench = Bench::with_descriptors().await;
-    let digest = bench.store_blob(b"a layer").await;
-    let size = || bench.size_of(&bench.name, &digest);
-    let (first, asked) = bench.asks(size()).await;
+    let fixture = Fixture::with_descriptors().await;
+    let digest = fixture.store_blob(b"a layer").await;
+    let size = || fixture.size_of(&fixture.name, &digest);
+    let (first, asked) = fixture.asks(size()).await;
     assert_eq!((first.unwrap(), asked), (7, 2), "its link, and its data");
-    let (again, asked) = bench.asks(size()).await;
+    let (again, asked) = fixture.asks(size()).await;
     assert_eq!((again.unwrap(), asked), (7, 0));
-    let (opened, asked) = bench.asks(bench.read(&digest)).await;
+    let (opened, asked) = fixture.asks(fixture.read(&digest)).await;
     assert_eq!((opened.unwrap().size, asked), (7, 1), "its data");
     let elsewhere: Name = "team/other".parse().unwrap();
-    let unknown = bench.size_of(&elsewhere, &digest).await;
+    let unknown = fixture.size_of(&elsewhere, &digest).await;
     assert!(matches!(unknown, Err(RegistryError::BlobUnknown { .. })));
 }
 
 #[tokio::test]
 async fn a_removed_blob_is_gone_at_once_and_comes_back_when_pushed() {
-    let bench = Bench::with_descriptors().await;
-    let digest = bench.store_blob(b"a layer").await;
-    let size = || bench.size_of(&bench.name, &digest);
+    let fixture = Fixture::with_descriptors().await;
+    let digest = fixture.store_blob(b"a layer").await;
+    let size = || fixture.size_of(&fixture.name, &digest);
     assert_eq!(size().await.unwrap(), 7);
-    bench
+    fixture
         .registry
         .blobs
-        .delete(&bench.name, &digest)
+        .delete(&fixture.name, &digest)
         .await
         .unwrap();
     assert!(matches!(
         size().await,
         Err(RegistryError::BlobUnknown { .. })
     ));
-    bench.store_blob(b"a layer").await;
+    fixture.store_blob(b"a layer").await;
     assert_eq!(size().await.unwrap(), 7);
 }
 
 #[tokio::test]
 async fn a_mounted_blob_is_cached() {
-    let bench = Bench::with_descriptors().await;
-    let digest = bench.store_blob(b"a layer").await;
-    bench.size_of(&bench.name, &digest).await.unwrap();
+    let fixture = Fixture::with_descriptors().await;
+    let digest = fixture.store_blob(b"a layer").await;
+    fixture.size_of(&fixture.name, &digest).await.unwrap();
     let to: Name = "team/other".parse().unwrap();
-    let mounted = bench
+    let mounted = fixture
         .registry
         .blobs
-        .mount(&to, &digest, Some(&bench.name))
+        .mount(&to, &digest, Some(&fixture.name))
         .await;
     assert!(mounted.unwrap());
-    let (size, asked) = bench.asks(bench.size_of(&to, &digest)).await;
+    let (size, asked) = fixture.asks(fixture.size_of(&to, &digest)).await;
     assert_eq!((size.unwrap(), asked), (7, 0));
 }
 
 #[tokio::test]
 async fn a_cached_manifest_needs_one_request_for_its_tag() {
-    let bench = Bench::with_descriptors().await;
-    let (digest, bytes) = bench.push_index().await;
-    let (by_tag, asked) = bench.asks(bench.manifest("v1")).await;
+    let fixture = Fixture::with_descriptors().await;
+    let (digest, bytes) = fixture.push_index().await;
+    let (by_tag, asked) = fixture.asks(fixture.manifest("v1")).await;
     assert_eq!((by_tag.unwrap(), asked), (bytes.clone(), 1));
     let by_digest = digest.to_string();
-    let (by_digest, asked) = bench.asks(bench.manifest(&by_digest)).await;
+    let (by_digest, asked) = fixture.asks(fixture.manifest(&by_digest)).await;
     assert_eq!((by_digest.unwrap(), asked), (bytes, 0));
-    bench
+    fixture
         .registry
         .manifests
-        .delete(&bench.name, &digest, &mut Vec::new())
+        .delete(&fixture.name, &digest, &mut Vec::new())
         .await
         .unwrap();
     for reference in ["v1", &digest.to_string()] {
-        let unknown = bench.manifest(reference).await;
+        let unknown = fixture.manifest(reference).await;
         assert!(matches!(
             unknown,
             Err(RegistryError::ManifestUnknown { .. })
@@ -199,20 +199,20 @@ async fn an_untrusted_cache_asks_the_store_for_existence() {
         ..CacheOptions::default()
     };
     for options in [CacheOptions::default(), untrusted] {
-        let bench = Bench::new(options).await;
-        let (digest, bytes) = bench.push_index().await;
+        let fixture = Fixture::new(options).await;
+        let (digest, bytes) = fixture.push_index().await;
         let text = digest.to_string();
         for (reference, expected) in [("v1", 2), (text.as_str(), 1)] {
-            let (answer, asked) = bench.asks(bench.manifest(reference)).await;
+            let (answer, asked) = fixture.asks(fixture.manifest(reference)).await;
             assert_eq!((answer.unwrap(), asked), (bytes.clone(), expected));
         }
         // Another process removes it.
-        let link = layout::revision_link(&bench.name, &digest);
-        bench.registry.backend.store.remove(&link).await.unwrap();
-        assert!(bench.manifest(&text).await.is_err());
-        let blob = bench.store_blob(b"a layer").await;
+        let link = layout::revision_link(&fixture.name, &digest);
+        fixture.registry.backend.store.remove(&link).await.unwrap();
+        assert!(fixture.manifest(&text).await.is_err());
+        let blob = fixture.store_blob(b"a layer").await;
         for _again in 0..2 {
-            let (size, asked) = bench.asks(bench.size_of(&bench.name, &blob)).await;
+            let (size, asked) = fixture.asks(fixture.size_of(&fixture.name, &blob)).await;
             assert_eq!((size.unwrap(), asked), (7, 2));
         }
     }
@@ -221,13 +221,13 @@ async fn an_untrusted_cache_asks_the_store_for_existence() {
 /// Another program deleted the blob: the first request that reads it notices.
 #[tokio::test]
 async fn a_blob_deleted_from_the_store_leaves_the_cache() {
-    let bench = Bench::with_descriptors().await;
-    let digest = bench.store_blob(b"a layer").await;
-    let size = || bench.size_of(&bench.name, &digest);
+    let fixture = Fixture::with_descriptors().await;
+    let digest = fixture.store_blob(b"a layer").await;
+    let size = || fixture.size_of(&fixture.name, &digest);
     assert_eq!(size().await.unwrap(), 7);
     let data = layout::blob_data(&digest);
-    bench.registry.backend.store.remove(&data).await.unwrap();
-    let read = bench.read(&digest).await;
+    fixture.registry.backend.store.remove(&data).await.unwrap();
+    let read = fixture.read(&digest).await;
     assert!(matches!(read, Err(RegistryError::BlobUnknown { .. })));
     assert!(matches!(
         size().await,
@@ -237,9 +237,9 @@ async fn a_blob_deleted_from_the_store_leaves_the_cache() {
 
 #[tokio::test]
 async fn bytes_with_a_wrong_digest_are_neither_served_nor_cached() {
-    let bench = Bench::with_descriptors().await;
-    let (digest, bytes) = bench.push_index().await;
-    let other = Bench::with_descriptors().await;
+    let fixture = Fixture::with_descriptors().await;
+    let (digest, bytes) = fixture.push_index().await;
+    let other = Fixture::with_descriptors().await;
     let torn = Put {
         path: layout::blob_data(&digest),
         content: bytes.slice(..bytes.len() / 2),

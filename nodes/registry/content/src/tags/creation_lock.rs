@@ -21,7 +21,7 @@ use crate::error::RegistryError;
 const DIRECTORY: &str = "/roadstead/immutable";
 
 /// Then the client is told to try again.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The pause between two attempts at most. It is random, so that one node comes first.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
@@ -44,7 +44,7 @@ impl CreationLock {
         let hash = Digest::of(Algorithm::Sha256, name.as_str().as_bytes());
         let directory = path(&format!("{DIRECTORY}/{}", hash.hex()))?;
         let epoch = backend.collection.store_epoch(epoch);
-        let (deadline, mut backoff) = (Instant::now() + PATIENCE, BACKOFF);
+        let (deadline, mut backoff) = (Instant::now() + TIMEOUT, BACKOFF);
         while Instant::now() < deadline {
             let own = format!("{epoch}-{}", uuid::Uuid::new_v4().simple());
             let path = path(&format!("{directory}/{own}"))?;

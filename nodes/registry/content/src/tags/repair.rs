@@ -33,7 +33,7 @@ impl Tags {
         let Some(intended) = intended.filter(|it| pushed.is_none_or(|pushed| pushed == it)) else {
             return Ok(false);
         };
-        let mut admission = backend.promise(manifest_objects(name, &intended));
+        let mut admission = backend.register_write(manifest_objects(name, &intended));
         backend.admit_upload(&mut admission).await?;
         let write = FencedPut {
             put: link_to(link.clone(), &intended),

@@ -203,7 +203,7 @@ impl Uploads {
         digest: &Digest,
         sealed: &SealedUpload,
     ) -> Result<(), RegistryError> {
-        let mut admission = self.backend.promise(blob_objects(name, digest));
+        let mut admission = self.backend.register_write(blob_objects(name, digest));
         for _ in 0..ADMISSION_ATTEMPTS {
             self.backend.admit_upload(&mut admission).await?;
             self.publish_once(name, digest, sealed, &admission).await?;

@@ -119,7 +119,7 @@ impl Uploads {
         mut seal: Option<Command>,
     ) -> Result<(), RegistryError> {
         let (name, digest) = (&blob.origin.repository, blob.digest);
-        let mut admission = self.backend.promise(blob_objects(name, digest));
+        let mut admission = self.backend.register_write(blob_objects(name, digest));
         for _ in 0..ADMISSION_ATTEMPTS {
             self.backend.admit_upload(&mut admission).await?;
             match seal.take() {

@@ -230,10 +230,10 @@ mod tests {
         metadata.fails.store(false, Ordering::Relaxed);
         registry.uploads.resolve_once().await.unwrap();
         let id = upload.origin.session.to_string();
-        let stands = registry.uploads.status(&name, &id).await.unwrap();
+        let status = registry.uploads.status(&name, &id).await.unwrap();
         (
             store.staged(later, None, 9).await.unwrap().len(),
-            stands.state.offset,
+            status.state.offset,
         )
     }
 

@@ -26,7 +26,7 @@ const VALID_FOR_PUSHES: Duration = Duration::from_secs(10);
 const VALID_FOR_METRICS: Duration = Duration::from_mins(15);
 
 /// A push waits this long for a count. Gateways and containerd wait for 30 s.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Interval of the check whether a garbage collection has ended, and the pause after a failed count.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -85,8 +85,8 @@ impl Quotas {
         self.0.iter().filter(|it| it.scope.has(name)).collect()
     }
 
-    pub async fn status(&self, patience: Duration) -> Vec<QuotaStatus> {
-        let rows = self.0.iter().map(|quota| quota.status(patience));
+    pub async fn status(&self, wait: Duration) -> Vec<QuotaStatus> {
+        let rows = self.0.iter().map(|quota| quota.status(wait));
         futures::future::join_all(rows).await
     }
 
@@ -165,7 +165,7 @@ impl Quotas {
 impl Quota {
     /// If that takes too long, the count before it stays in use.
     async fn count_again(&self) -> Result<(), RegistryError> {
-        let counted = timeout(PATIENCE, self.tracker.count()).await;
+        let counted = timeout(TIMEOUT, self.tracker.count()).await;
         counted.map_or(Ok(()), |counted| counted.map(drop))
     }
 
@@ -212,8 +212,8 @@ impl Quota {
         })
     }
 
-    async fn status(&self, patience: Duration) -> QuotaStatus {
-        self.tracker.recent(patience).await;
+    async fn status(&self, wait: Duration) -> QuotaStatus {
+        self.tracker.recent(wait).await;
         QuotaStatus {
             prefix: self.settings.label(),
             used: self.used(),

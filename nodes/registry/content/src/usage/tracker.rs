@@ -48,9 +48,9 @@ impl UsageTracker {
 
     /// A count that begins after this call.
     pub(super) async fn count(&self) -> Result<Arc<TimedCount>, RegistryError> {
-        let asked = Instant::now();
+        let called = Instant::now();
         let mut counter = Arc::clone(&self.counter).lock_owned().await;
-        if let Some(shared) = self.latest().filter(|it| it.began > asked) {
+        if let Some(shared) = self.latest().filter(|it| it.began > called) {
             return Ok(shared);
         }
         let latest = Arc::clone(&self.latest);
@@ -72,16 +72,16 @@ impl UsageTracker {
     }
 
     /// For the page: begins a count if the latest one is old, and waits for it if it can end within this time.
-    pub async fn recent(&self, patience: Duration) -> Option<Arc<UsageReport>> {
+    pub async fn recent(&self, wait: Duration) -> Option<Arc<UsageReport>> {
         let (latest, is_counting) = (self.latest(), self.counter.try_lock().is_err());
         if !is_counting
             && latest
                 .as_ref()
                 .is_none_or(|it| it.is_older_than(Duration::ZERO))
         {
-            let is_quick = latest.is_none_or(|it| it.took < patience);
-            let patience = if is_quick { patience } else { Duration::ZERO };
-            let _logged_or_unfinished = timeout(patience, self.count()).await;
+            let is_quick = latest.is_none_or(|it| it.took < wait);
+            let wait = if is_quick { wait } else { Duration::ZERO };
+            let _logged_or_unfinished = timeout(wait, self.count()).await;
         }
         self.latest().map(|count| Arc::clone(&count.report))
     }

@@ -38,7 +38,7 @@ async fn events_arrive_one_by_one_in_order() {
     let sent = (1..150).map(|number| (number, event(number)));
     for (number, event) in sent {
         if number % 2 == 0 {
-            running.events.note(&event);
+            running.events.record_later(&event);
         } else {
             running.events.record(&event).await.unwrap();
         }
@@ -250,7 +250,7 @@ async fn invalid_events_are_counted() {
     malformed.timestamp = datetime!(-0001-01-01 00:00 UTC);
     let recorded = running.events.record(&malformed).await;
     assert_eq!(recorded, Err(RecordError::Malformed));
-    running.events.note(&malformed);
+    running.events.record_later(&malformed);
     let mut large = event(1);
     large.target.url = "x".repeat(17 << 20);
     assert_eq!(

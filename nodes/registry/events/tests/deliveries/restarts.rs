@@ -46,7 +46,7 @@ async fn events_before_the_run_are_stored_and_after_it_refused() {
     running.stop().await;
     let after = events.record(&event(1)).await;
     assert_eq!(after, Err(roadstead_events::RecordError::Unavailable));
-    events.note(&event(2));
+    events.record_later(&event(2));
     assert_eq!(events.stats()[0].metrics.lost, 1);
 }
 

@@ -15,7 +15,7 @@ const AT_ONCE: usize = 8;
 /// Names among which a filter searches where tags are listed by name.
 const FILTERED: usize = 100_000;
 
-/// Tags with their place among all tags.
+/// Tags with their rank among all tags.
 #[derive(Debug)]
 pub struct TagPage {
     pub tags: Vec<TagRow>,

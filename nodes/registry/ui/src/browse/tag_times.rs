@@ -31,7 +31,7 @@ const REUSE: u32 = 20;
 const SHOWN_FOR: Duration = Duration::from_mins(1);
 
 /// Time that a visitor waits for a list. Reading goes on afterwards, for the next visit.
-const PATIENCE: Duration = Duration::from_millis(1500);
+const TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// Tags with the times of their links, newest first.
 #[derive(Debug)]
@@ -83,7 +83,7 @@ impl TagTimes {
         if let Some(recent) = self.find(name).filter(is_shown) {
             return Ok(Some(recent));
         }
-        match timeout(PATIENCE, reading).await {
+        match timeout(TIMEOUT, reading).await {
             Ok(Ok(list)) => list,
             Ok(Err(_stopping)) => Err(RegistryError::Busy("the registry is stopping")),
             Err(_elapsed) => Ok(self.find(name)),
@@ -131,7 +131,7 @@ impl TagTimes {
             read: Instant::now(),
             took: began.elapsed(),
         });
-        if list.tags.len() > SMALL || list.took > PATIENCE {
+        if list.tags.len() > SMALL || list.took > TIMEOUT {
             self.remember(name, Arc::clone(&list));
         }
         Ok(Some(list))

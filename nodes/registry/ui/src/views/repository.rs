@@ -28,7 +28,7 @@ pub struct TagRow {
     pub platforms: Vec<String>,
 }
 
-/// The order of the tags on a page, and its place among all.
+/// The order of the tags on a page, and its position among all.
 #[derive(Debug, PartialEq, Eq)]
 pub enum TagOrder {
     /// Newest first.

@@ -175,8 +175,8 @@ impl Node {
     }
 
     /// An admitted request that has not written yet.
-    pub(crate) async fn promise(&self, objects: Vec<GcObject>) -> Admission {
-        let mut admission = self.registry.backend.promise(objects);
+    pub(crate) async fn register_write(&self, objects: Vec<GcObject>) -> Admission {
+        let mut admission = self.registry.backend.register_write(objects);
         assert_eq!(
             self.registry.backend.admit(&mut admission).await.unwrap(),
             []

@@ -53,7 +53,7 @@ impl Interceptor for Stopping {
     }
 }
 
-struct Bench {
+struct Fixture {
     registry: Arc<Content>,
     store: Arc<Intercepted<Stopping>>,
 }
@@ -75,7 +75,7 @@ fn manifest(which: &str) -> (Bytes, Digest) {
     (index.into(), digest)
 }
 
-impl Bench {
+impl Fixture {
     async fn stopping_at(at: Moment) -> Self {
         let stopping = Stopping {
             at,
@@ -138,21 +138,21 @@ impl Bench {
 #[tokio::test]
 async fn a_tag_that_moved_while_its_first_manifest_was_deleted_stays() {
     let moment = Moment::Read(layout::tag_current(&name(), &tag("moves")));
-    let bench = Bench::stopping_at(moment).await;
-    bench.push("moves", "first").await;
-    bench
-        .delete_with("first", bench.push("moves", "second"))
+    let fixture = Fixture::stopping_at(moment).await;
+    fixture.push("moves", "first").await;
+    fixture
+        .delete_with("first", fixture.push("moves", "second"))
         .await;
-    assert_eq!(bench.leads_to("moves").await, Some(manifest("second").1));
+    assert_eq!(fixture.leads_to("moves").await, Some(manifest("second").1));
 }
 
 #[tokio::test]
 async fn a_tag_pushed_during_a_deletion_does_not_outlive_its_manifest() {
-    let bench = Bench::stopping_at(Moment::ListedToTheEnd(layout::tags(&name()))).await;
-    bench.push("b", "same").await;
-    bench.push("c", "other").await;
-    bench.delete_with("same", bench.push("a", "same")).await;
-    assert!(!bench.is_listed("a").await, "the manifest is gone");
-    assert!(!bench.is_listed("b").await);
-    assert_eq!(bench.leads_to("c").await, Some(manifest("other").1));
+    let fixture = Fixture::stopping_at(Moment::ListedToTheEnd(layout::tags(&name()))).await;
+    fixture.push("b", "same").await;
+    fixture.push("c", "other").await;
+    fixture.delete_with("same", fixture.push("a", "same")).await;
+    assert!(!fixture.is_listed("a").await, "the manifest is gone");
+    assert!(!fixture.is_listed("b").await);
+    assert_eq!(fixture.leads_to("c").await, Some(manifest("other").1));
 }

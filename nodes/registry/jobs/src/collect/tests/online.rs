@@ -208,7 +208,7 @@ async fn objects_of_requests_in_flight_are_vetoed() {
     let admission = test
         .registry
         .backend
-        .lookup(blob_objects(&name(), &digest("blob")));
+        .register_lookup(blob_objects(&name(), &digest("blob")));
     test.condemn("blob").await;
     let version = test.condemn("other").await;
     test.follow();
@@ -238,7 +238,7 @@ async fn an_object_condemned_during_a_request_is_noticed_before_the_response() {
     test.push("blob").await.unwrap();
     let mut admission = registry
         .backend
-        .promise(blob_objects(&name(), &digest("blob")));
+        .register_write(blob_objects(&name(), &digest("blob")));
     assert_eq!(registry.backend.admit(&mut admission).await.unwrap(), []);
     test.condemn("other").await;
     registry.backend.collection.refresh().await.unwrap();
@@ -299,7 +299,9 @@ async fn a_dropped_request_leaves_no_removed_blob_in_the_cache() {
     let test = TestRegistry::new().await;
     test.push("blob").await.unwrap();
     let (registry, name, digest) = (&test.registry, name(), digest("blob"));
-    let mut admission = registry.backend.lookup(blob_objects(&name, &digest));
+    let mut admission = registry
+        .backend
+        .register_lookup(blob_objects(&name, &digest));
     assert_eq!(registry.backend.admit(&mut admission).await.unwrap(), []);
     let version = test.condemn("blob").await;
     registry.backend.collection.refresh().await.unwrap();
