@@ -1,7 +1,7 @@
-//! The registry's page for browsers: paths, templates, style and script.
+//! The web UI: paths, data, templates, style and script.
 //!
-//! The crate does no I/O. The registry server parses a request with [`PagePath`], collects the data of a view, and sends
-//! what [`render`] returns. Templates escape all values, so names, tags, labels and annotations stay text.
+//! The API parses a request with [`PagePath`], reads the data of a view with the [`Browser`], and sends what [`render`]
+//! returns. Templates escape all values, so names, tags, labels and annotations stay text.
 
 mod asset;
 mod browse;
