@@ -208,3 +208,38 @@ fn only_the_configuration_reads_the_environment() {
         );
     }
 }
+
+#[test]
+fn packages_are_named_like_their_folders() {
+    let manifest = std::fs::read_to_string(root().join("Cargo.toml")).unwrap();
+    let lines = manifest
+        .lines()
+        .filter_map(|line| line.strip_prefix("roadstead-"));
+    let packages: Vec<_> = lines
+        .filter_map(|line| line.split_once(" = { path = "))
+        .collect();
+    assert!(!packages.is_empty());
+    for (package, path) in packages {
+        let folder = path.trim_matches(['"', ' ', '}']).replace('/', "-");
+        assert!(
+            format!("-{folder}").ends_with(&format!("-{package}")),
+            "roadstead-{package} is in {path}"
+        );
+    }
+}
+
+#[test]
+fn no_crate_has_more_than_ten_thousand_lines_without_its_tests() {
+    let figures = Run::new(root().join("tests/structure")).ok().text();
+    let sizes = figures
+        .lines()
+        .filter_map(|line| line.strip_prefix("lines of nodes/")?.split_once(": "));
+    let sizes: Vec<_> = sizes.collect();
+    assert!(!sizes.is_empty(), "{figures}");
+    for (folder, lines) in sizes {
+        assert!(
+            lines.parse::<u32>().unwrap() <= 10_000,
+            "nodes/{folder} has {lines} lines: split it"
+        );
+    }
+}

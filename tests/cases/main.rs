@@ -23,6 +23,7 @@ mod mail;
 mod metadata;
 mod mirror;
 mod missing;
+mod module_circles;
 mod monitoring;
 mod operations;
 mod optimize;
