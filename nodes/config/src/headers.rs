@@ -20,7 +20,7 @@ pub(crate) fn read(reader: &mut SettingReader<'_>, key: &str) -> Vec<(String, Ve
             origin: &list.origin,
             text: name,
         };
-        let name = reader.parse_or_warn(&found, "it is left out", header_name);
+        let name = reader.parse(&found, header_name);
         let values = header_values(reader, &key, list);
         headers.extend(name.map(|name| (name, values)));
     }
@@ -47,7 +47,7 @@ fn header_values(reader: &mut SettingReader<'_>, key: &str, list: &ConfigNode) -
 fn header_name(text: &str) -> Result<String, InvalidValue> {
     let in_token = |c: char| c.is_ascii_alphanumeric() || "!#$%&'*+-.^_`|~".contains(c);
     if text.is_empty() || !text.chars().all(in_token) {
-        return Err(InvalidValue::new("is not the name of a header"));
+        return Err(InvalidValue::new("is not the name of a header").tolerated("it is left out"));
     }
     Ok(text.to_owned())
 }

@@ -48,8 +48,6 @@ pub struct HttpSettings {
     pub debug: Option<DebugServer>,
     /// `http2.disabled`: HTTP/1.1 only. Default: false.
     pub http2_disabled: bool,
-    /// `h2c.enabled`: HTTP/2 without TLS, by prior knowledge. Default: false.
-    pub h2c_enabled: bool,
 }
 
 /// Settings under `http.debug`.
@@ -79,7 +77,6 @@ impl Default for HttpSettings {
             headers: Vec::new(),
             debug: None,
             http2_disabled: false,
-            h2c_enabled: false,
         }
     }
 }
@@ -109,9 +106,6 @@ impl HttpSettings {
             http2_disabled: http
                 .read("http2.disabled", scalar::boolean)
                 .unwrap_or(default.http2_disabled),
-            h2c_enabled: http
-                .read("h2c.enabled", scalar::boolean)
-                .unwrap_or(default.h2c_enabled),
         }
     }
 }

@@ -86,11 +86,10 @@ pub use notifications::{Endpoint, EventAction, NotificationSettings};
 pub use oidc::{OIDC_PREFIX, OidcSettings};
 pub use quota::QuotaSettings;
 pub use redis::{
-    RedisCredentials, RedisIdentity, RedisPool, RedisReplicas, RedisServers, RedisSettings,
-    RedisTimeouts, RedisTls,
+    RedisCredentials, RedisIdentity, RedisServers, RedisSettings, RedisTimeouts, RedisTls,
 };
 pub use retention::{KeepSettings, RetentionRule, RetentionSettings};
-pub use s3::{S3Credentials, S3Encryption, S3LogLevel, S3Parts, S3Settings, S3Variants};
+pub use s3::{S3Credentials, S3Encryption, S3Parts, S3Settings, S3Variants};
 pub use scalar::parse_period;
 pub use schema::{Sensitivity, Setting, settings};
 pub use secret::Secret;
@@ -102,7 +101,7 @@ pub use trusted_proxies::{ProbeMode, ProbeSettings, TrustedProxies};
 pub use ui::UiSettings;
 pub use url::{HttpUrl, HttpUrlError};
 pub use validation::{
-    ManifestUrls, PlatformName, RepositoryClass, RequiredPlatforms, UrlPattern, ValidationSettings,
+    ManifestUrls, PlatformName, RequiredPlatforms, UrlPattern, ValidationSettings,
 };
 pub use verify::VerifySettings;
 
@@ -140,8 +139,6 @@ pub struct Config {
     pub proxy: Option<MirrorSettings>,
     /// `mirrors`: registries to mirror beside the registry's own content. Default: none.
     pub mirrors: Vec<MirrorSettings>,
-    /// `policy.repository.classes`. No effect in this version. Default: all.
-    pub repository_classes: Vec<RepositoryClass>,
     /// `catalog.maxentries`: repositories on one page of the catalogue. Default: 1000.
     pub catalog_max_entries: usize,
     /// `tags.maxtags`: tags on one page. Default: 1000.
@@ -213,7 +210,7 @@ impl Default for Config {
             redis: None,
             proxy: None,
             mirrors: Vec::new(),
-            repository_classes: Vec::new(),
+
             catalog_max_entries: limits::PAGE,
             tags_max: limits::PAGE,
             validation: ValidationSettings::default(),
@@ -373,7 +370,6 @@ impl Config {
             reader.warning("redis", text);
         }
         middleware::check(reader, &storage.driver);
-        let _schema1: Option<bool> = reader.read("compatibility.schema1.enabled", scalar::boolean);
         Self {
             log,
             storage,
@@ -387,7 +383,7 @@ impl Config {
             redis,
             proxy: MirrorSettings::read_proxy(reader),
             mirrors: MirrorSettings::read_mirrors(reader),
-            repository_classes: validation::repository_classes(reader),
+
             catalog_max_entries: limits::catalog_max_entries(reader),
             tags_max: limits::tags_max(reader),
             validation: ValidationSettings::read(reader),

@@ -7,11 +7,20 @@
 
 use crate::DriverKind;
 use crate::reader::SettingReader;
-use crate::scalar;
-use crate::suggest;
+use crate::scalar::{self, InvalidValue};
+use crate::url;
 
 const OF_STORAGE: &[&str] = &["cloudfront", "redirect", "rewrite"];
-const FILTERS: &[(&str, ())] = &[("none", ()), ("aws", ()), ("awsregion", ())];
+const CLOUDFRONT_NEEDS: &[(&str, &str)] = &[
+    ("options.baseurl", "write the distribution's URL"),
+    (
+        "options.privatekey",
+        "write the path of the key that signs URLs",
+    ),
+    ("options.keypairid", "write the id of that key"),
+];
+const REDIRECT_NEEDS: &[(&str, &str)] =
+    &[("options.baseurl", "write where blobs are downloaded from")];
 
 const NO_OTHER_HOST: &str =
     "clients are not sent to its baseurl for blobs; remove it, or write disabled: true";
@@ -28,112 +37,66 @@ pub(crate) fn check(reader: &mut SettingReader<'_>, driver: &DriverKind) {
         driver,
         DriverKind::S3(_) | DriverKind::Azure(_) | DriverKind::Gcs(_)
     );
-    let _nothing: Vec<()> = reader.each("middleware.storage", |entry| {
-        let state = match is_disabled(entry) {
-            true => MiddlewareTarget::Disabled,
-            false if on_bucket => MiddlewareTarget::OnBucket,
-            false => MiddlewareTarget::OnFiles,
-        };
-        storage(entry, state);
-        None
-    });
+    reader.each("middleware.storage", |entry| storage(entry, on_bucket));
     for list in ["middleware.registry", "middleware.repository"] {
-        let _nothing: Vec<()> = reader.each(list, |entry| {
-            if !is_disabled(entry) {
-                named(entry, BUILT_IN);
+        reader.each::<()>(list, |entry| {
+            if entry.read("disabled", scalar::boolean) == Some(true) {
+                return None;
             }
-            None
+            entry.required("name", "write the name of the middleware", |_| {
+                Err(InvalidValue::new(BUILT_IN))
+            })
         });
     }
 }
 
-fn is_disabled(entry: &mut SettingReader<'_>) -> bool {
-    entry.read("disabled", scalar::boolean) == Some(true)
-}
-
-/// The kind of content that an entry of `middleware.storage` would apply to.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum MiddlewareTarget {
-    Disabled,
-    OnFiles,
-    OnBucket,
-}
-
-/// Refuses the entry, at its name.
-fn named(entry: &mut SettingReader<'_>, reason: &str) {
-    let _name: Option<()> = entry.required("name", "write the name of the middleware", |_| {
-        Err(scalar::InvalidValue::new(reason))
+/// The options that are checked depend on the name, so the table of keys cannot check them. A disabled entry may be
+/// incomplete.
+fn storage(entry: &mut SettingReader<'_>, on_bucket: bool) -> Option<()> {
+    let disabled = entry.read("disabled", scalar::boolean) == Some(true);
+    let require = |entry: &mut SettingReader<'_>, options: &[(&str, &str)]| {
+        for (key, what_to_write) in options {
+            if entry.text(key).is_none() && !disabled {
+                entry.missing(key, what_to_write);
+            }
+        }
+    };
+    let name = entry.required("name", "write cloudfront, redirect or rewrite", |text| {
+        let name = OF_STORAGE.iter().find(|name| **name == text);
+        name.ok_or_else(|| scalar::not_one_of(text, OF_STORAGE))
     });
-}
-
-fn storage(entry: &mut SettingReader<'_>, state: MiddlewareTarget) {
-    let name = entry.text("name");
-    match name.as_deref() {
-        Some("cloudfront") => cloudfront(entry, state),
-        Some("redirect") => redirect(entry, state),
-        Some("rewrite") => has_no_effect(entry, state, NO_REWRITING),
-        Some(other) => {
-            let meant = suggest::nearest(other, OF_STORAGE.iter().copied()).map(str::to_owned);
-            let reason = format!("is not one of {}", OF_STORAGE.join(", "));
-            let invalid = scalar::InvalidValue::new(reason).suggest(meant);
-            let _name: Option<()> = entry.read("name", |_| Err(invalid));
+    let consequence = match *name? {
+        "cloudfront" => {
+            entry.read("options.baseurl", url::parse);
+            require(entry, CLOUDFRONT_NEEDS);
+            for key in ["duration", "updatefrequency", "updatefrenquency"] {
+                entry.read(&format!("options.{key}"), scalar::positive_duration);
+            }
+            entry.read("options.ipfilteredby", |text| {
+                scalar::word(text, &["none", "aws", "awsregion"])
+            });
+            if entry.text("options.ipfilteredby").as_deref() == Some("awsregion") {
+                require(
+                    entry,
+                    &[("options.awsregion", "ipfilteredby: awsregion needs it")],
+                );
+            }
+            entry.read("options.iprangesurl", url::parse);
+            NO_OTHER_HOST
         }
-        None => entry.missing("name", "write cloudfront, redirect or rewrite"),
-    }
-}
-
-fn has_no_effect(entry: &mut SettingReader<'_>, state: MiddlewareTarget, text: &str) {
-    match state {
-        MiddlewareTarget::Disabled => {}
-        MiddlewareTarget::OnFiles => entry.warning("", text),
-        MiddlewareTarget::OnBucket => entry.mistake("name", BUCKET),
-    }
-}
-
-fn redirect(entry: &mut SettingReader<'_>, state: MiddlewareTarget) {
-    if base(entry).is_none() && state != MiddlewareTarget::Disabled {
-        entry.missing("options.baseurl", "write where blobs are downloaded from");
-    }
-    has_no_effect(entry, state, NO_OTHER_HOST);
-}
-
-/// `None` without the key; a wrong URL is reported.
-fn base(entry: &mut SettingReader<'_>) -> Option<String> {
-    let _url: Option<_> = entry.read("options.baseurl", crate::url::parse);
-    entry.text("options.baseurl")
-}
-
-fn cloudfront(entry: &mut SettingReader<'_>, state: MiddlewareTarget) {
-    let needed = [
-        (base(entry), "baseurl", "write the distribution's URL"),
-        (
-            entry.text("options.privatekey"),
-            "privatekey",
-            "write the path of the key that signs URLs",
-        ),
-        (
-            entry.text("options.keypairid"),
-            "keypairid",
-            "write the id of that key",
-        ),
-    ];
-    for (value, key, what_to_write) in needed {
-        if value.is_none() && state != MiddlewareTarget::Disabled {
-            entry.missing(&format!("options.{key}"), what_to_write);
+        "redirect" => {
+            entry.read("options.baseurl", url::parse);
+            require(entry, REDIRECT_NEEDS);
+            NO_OTHER_HOST
         }
+        _ => NO_REWRITING,
+    };
+    match (disabled, on_bucket) {
+        (true, _) => {}
+        (false, true) => entry.mistake("name", BUCKET),
+        (false, false) => entry.warning("", consequence),
     }
-    for key in ["duration", "updatefrequency", "updatefrenquency"] {
-        let _time: Option<_> = entry.read(&format!("options.{key}"), scalar::positive_duration);
-    }
-    let _filter: Option<()> =
-        entry.read("options.ipfilteredby", |text| scalar::one_of(text, FILTERS));
-    let by_region = entry.text("options.ipfilteredby").as_deref() == Some("awsregion");
-    if by_region && entry.text("options.awsregion").is_none() && state != MiddlewareTarget::Disabled
-    {
-        entry.missing("options.awsregion", "ipfilteredby: awsregion needs it");
-    }
-    let _url: Option<_> = entry.read("options.iprangesurl", crate::url::parse);
-    has_no_effect(entry, state, NO_OTHER_HOST);
+    Some(())
 }
 
 #[cfg(test)]

@@ -163,7 +163,7 @@ impl<'a> SettingReader<'a> {
     /// Reports a value that is probably not what its author meant. It switches off a section that removes content, and
     /// is a warning in other sections.
     pub(crate) fn doubt(&mut self, found: &LocatedText<'_>, reason: impl Into<String>) {
-        let mistake = invalid_value_mistake(found, InvalidValue::new(reason));
+        let mistake = found.mistake(InvalidValue::new(reason));
         match DeletingSection::of(&found.key) {
             Some(section) => self.findings.doubts.push(Doubt::new(section, mistake)),
             None => self.findings.warnings.push(Warning::Unusable {
@@ -178,11 +178,10 @@ impl<'a> SettingReader<'a> {
     pub(crate) fn read_or_warn<T>(
         &mut self,
         key: &str,
-        instead: &str,
+        instead: &'static str,
         parse: impl FnOnce(&str) -> Result<T, InvalidValue>,
     ) -> Option<T> {
-        let found = self.located(key)?;
-        self.parse_or_warn(&found, instead, parse)
+        self.read(key, |text| parse(text).map_err(|it| it.tolerated(instead)))
     }
 
     /// The text of a key; `None` if it is absent or empty.
@@ -237,14 +236,10 @@ impl<'a> SettingReader<'a> {
     pub(crate) fn list_or_warn<T>(
         &mut self,
         key: &str,
-        instead: &str,
+        instead: &'static str,
         mut parse: impl FnMut(&str) -> Result<T, InvalidValue>,
     ) -> Vec<T> {
-        let texts = self.texts(key);
-        texts
-            .iter()
-            .filter_map(|found| self.parse_or_warn(found, instead, &mut parse))
-            .collect()
+        self.list(key, |text| parse(text).map_err(|it| it.tolerated(instead)))
     }
 
     /// The items of a list, as texts.
@@ -260,42 +255,8 @@ impl<'a> SettingReader<'a> {
         found: &LocatedText<'_>,
         parse: impl FnOnce(&str) -> Result<T, InvalidValue>,
     ) -> Option<T> {
-        match parse(found.text) {
-            Ok(value) => Some(value),
-            Err(invalid) => {
-                match invalid.instead {
-                    Some(instead) => self.warn(found, invalid, instead),
-                    None => self
-                        .findings
-                        .mistakes
-                        .push(invalid_value_mistake(found, invalid)),
-                }
-                None
-            }
-        }
-    }
-
-    /// As [`parse`](Self::parse), with a warning instead of a mistake.
-    pub(crate) fn parse_or_warn<T>(
-        &mut self,
-        found: &LocatedText<'_>,
-        instead: &str,
-        parse: impl FnOnce(&str) -> Result<T, InvalidValue>,
-    ) -> Option<T> {
-        match parse(found.text) {
-            Ok(value) => Some(value),
-            Err(invalid) => {
-                self.warn(found, invalid, instead);
-                None
-            }
-        }
-    }
-
-    fn warn(&mut self, found: &LocatedText<'_>, invalid: InvalidValue, instead: &str) {
-        self.findings.warnings.push(Warning::Unusable {
-            mistake: invalid_value_mistake(found, invalid),
-            instead: instead.to_owned(),
-        });
+        let parsed = parse(found.text).map_err(|invalid| found.report(invalid, self.findings));
+        parsed.ok()
     }
 
     /// Reports a mistake about a key, present or not; an empty key stands for this node.
@@ -343,21 +304,29 @@ impl<'a> SettingReader<'a> {
     }
 }
 
-fn invalid_value_mistake(found: &LocatedText<'_>, invalid: InvalidValue) -> Mistake {
-    let InvalidValue {
-        mut reason,
-        suggestion,
-        hidden,
-        instead: _,
-    } = invalid;
-    if found.key.ends_with(']') && found.text.contains(',') {
-        reason.push_str("; several values are written as [a, b]");
+impl LocatedText<'_> {
+    /// Reports the text as a mistake, or as a warning if it is tolerated.
+    pub(crate) fn report(&self, invalid: InvalidValue, findings: &mut Findings) {
+        let instead = invalid.instead.map(str::to_owned);
+        let mistake = self.mistake(invalid);
+        match instead {
+            Some(instead) => findings
+                .warnings
+                .push(Warning::Unusable { mistake, instead }),
+            None => findings.mistakes.push(mistake),
+        }
     }
-    let mut mistake = Mistake::new(&found.key, found.origin.clone(), reason);
-    if !hidden && !schema::is_secret(&found.key) {
-        mistake.value = Some(found.text.to_owned());
+
+    fn mistake(&self, invalid: InvalidValue) -> Mistake {
+        let mut mistake = Mistake::new(&self.key, self.origin.clone(), invalid.reason);
+        if self.key.ends_with(']') && self.text.contains(',') {
+            mistake.reason += "; several values are written as [a, b]";
+        }
+        if !invalid.hidden && !schema::is_secret(&self.key) {
+            mistake.value = Some(self.text.to_owned());
+        }
+        mistake.suggest(invalid.suggestion)
     }
-    mistake.suggest(suggestion)
 }
 
 /// The items of a list as texts, each with its index; without empty ones.

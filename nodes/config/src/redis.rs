@@ -20,6 +20,9 @@ use self::address::RedisLogin;
 /// The version of RESP that the CNCF registry speaks.
 const PROTOCOL: u8 = 3;
 
+/// The default of the CNCF registry's library for redirects and retries.
+const ATTEMPTS: u32 = 3;
+
 /// Settings under `redis`. Defaults are those of the CNCF registry's library.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RedisSettings {
@@ -35,16 +38,12 @@ pub struct RedisSettings {
     pub credentials: RedisCredentials,
     /// `tls`. Default: none.
     pub tls: Option<RedisTls>,
-    /// Time limits and retries.
+    /// Time limits and redirects.
     pub timeouts: RedisTimeouts,
-    /// The connection pool.
-    pub pool: RedisPool,
-    /// `readonly`, `routebylatency`, `routerandomly`: reads may go to replicas of a cluster. Default: false.
-    pub replicas: RedisReplicas,
+    /// `readonly`, `routebylatency` or `routerandomly`: reads may go to replicas of a cluster. Default: false.
+    pub reads_from_replicas: bool,
     /// `disableidentity`, else `identitysuffix`: the name of the client library that Redis is told. Default: its own.
     pub identity: RedisIdentity,
-    /// `unstableresp3`: use RESP 3 answers with an unstable format. Default: false.
-    pub unstable_resp3: bool,
 }
 
 /// The servers.
@@ -83,58 +82,17 @@ pub struct RedisTls {
     pub authorities: Vec<PathBuf>,
 }
 
-/// Time limits and retries. `None` means no limit.
+/// Time limits and redirects. `None` means no limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RedisTimeouts {
-    /// `maxretries`: attempts after the first. Default: 3.
-    pub retries: u32,
-    /// `minretrybackoff`: the pause before the second attempt. Default: 8 ms.
-    pub min_backoff: Duration,
-    /// `maxretrybackoff`: the longest pause before later attempts. Default: 512 ms.
-    pub max_backoff: Duration,
     /// `dialtimeout`. Default: 5 s.
     pub dial: Duration,
     /// `readtimeout`. Default: 3 s.
     pub read: Option<Duration>,
     /// `writetimeout`. Default: as `read`.
     pub write: Option<Duration>,
-    /// `contexttimeoutenabled`: the time limit of the request counts, too. Default: false.
-    pub by_context: bool,
     /// `maxredirects`: the number of redirects to other nodes of a cluster that are followed. Default: 3.
     pub redirects: u32,
-}
-
-/// The connection pool.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RedisPool {
-    /// `poolfifo`: take the connection that was idle longest. Default: false.
-    pub fifo: bool,
-    /// `poolsize`, or `pool.maxactive`: the number of connections. Default, `None`: ten per processor.
-    pub size: Option<u32>,
-    /// `pooltimeout`: how long a request waits for a connection. Default: one second more than `readtimeout`.
-    pub timeout: Duration,
-    /// `minidleconns`: idle connections at least. Default: 0.
-    pub min_idle: u32,
-    /// `maxidleconns`, or `pool.maxidle`: idle connections at most. Default, `None`: no limit.
-    pub max_idle: Option<u32>,
-    /// `maxactiveconns`: connections at most, including those beyond the pool. Default, `None`: no limit.
-    pub max_active: Option<u32>,
-    /// `connmaxidletime`, or `pool.idletimeout`: idle connections are closed after this time. Default: 30 min.
-    /// `None`: never.
-    pub idle_time: Option<Duration>,
-    /// `connmaxlifetime`: connections are closed at this age. Default, `None`: never.
-    pub lifetime: Option<Duration>,
-}
-
-/// Reads from replicas of a cluster.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct RedisReplicas {
-    /// `readonly`.
-    pub read_only: bool,
-    /// `routebylatency`: from the nearest.
-    pub by_latency: bool,
-    /// `routerandomly`: from any.
-    pub randomly: bool,
 }
 
 /// The name of the client library that Redis is told.
@@ -152,7 +110,6 @@ pub enum RedisIdentity {
 impl RedisSettings {
     /// These servers, with everything else at its default.
     pub fn new(servers: RedisServers) -> Self {
-        let timeouts = RedisTimeouts::default();
         Self {
             servers,
             client_name: None,
@@ -160,11 +117,9 @@ impl RedisSettings {
             protocol: PROTOCOL,
             credentials: RedisCredentials::default(),
             tls: None,
-            pool: RedisPool::new(&timeouts),
-            timeouts,
-            replicas: RedisReplicas::default(),
+            timeouts: RedisTimeouts::default(),
+            reads_from_replicas: false,
             identity: RedisIdentity::default(),
-            unstable_resp3: false,
         }
     }
 
@@ -187,15 +142,13 @@ impl RedisSettings {
                 password: redis.secret("password").or(login.credentials.password),
             },
             tls: tls.or_else(|| login.tls.then(RedisTls::default)),
-            pool: RedisPool::read(redis, &timeouts),
+
             timeouts,
-            replicas: RedisReplicas {
-                read_only: flag(redis, "readonly"),
-                by_latency: flag(redis, "routebylatency"),
-                randomly: flag(redis, "routerandomly"),
-            },
+            reads_from_replicas: flag(redis, "readonly")
+                | flag(redis, "routebylatency")
+                | flag(redis, "routerandomly"),
             identity: identity(redis),
-            unstable_resp3: flag(redis, "unstableresp3"),
+
             servers: servers?,
         };
         Some(read)
@@ -281,14 +234,10 @@ impl Default for RedisTimeouts {
     fn default() -> Self {
         let read = Some(Duration::from_secs(3));
         Self {
-            retries: 3,
-            min_backoff: Duration::from_millis(8),
-            max_backoff: Duration::from_millis(512),
             dial: Duration::from_secs(5),
             read,
             write: read,
-            by_context: false,
-            redirects: 3,
+            redirects: ATTEMPTS,
         }
     }
 }
@@ -296,50 +245,15 @@ impl Default for RedisTimeouts {
 impl RedisTimeouts {
     fn read(redis: &mut SettingReader<'_>) -> Self {
         let default = Self::default();
-        let read = setting(redis, "readtimeout", timeout, default.read);
+        let read = redis.read("readtimeout", |text| timeout(text, default.read));
+        let read = read.unwrap_or(default.read);
+        let dial = redis.read("dialtimeout", scalar::duration);
+        let write = redis.read("writetimeout", |text| timeout(text, read));
         Self {
-            retries: setting(redis, "maxretries", attempts, default.retries),
-            min_backoff: setting(redis, "minretrybackoff", pause, default.min_backoff),
-            max_backoff: setting(redis, "maxretrybackoff", pause, default.max_backoff),
-            dial: setting(redis, "dialtimeout", nonzero, default.dial),
+            dial: dial.filter(|dial| !dial.is_zero()).unwrap_or(default.dial),
             read,
-            write: setting(redis, "writetimeout", timeout, read),
-            by_context: flag(redis, "contexttimeoutenabled"),
-            redirects: setting(redis, "maxredirects", attempts, default.redirects),
-        }
-    }
-}
-
-impl RedisPool {
-    /// The default pool for these time limits.
-    fn new(timeouts: &RedisTimeouts) -> Self {
-        let second = Duration::from_secs(1);
-        Self {
-            fifo: false,
-            size: None,
-            timeout: timeouts.read.unwrap_or_default().saturating_add(second),
-            min_idle: 0,
-            max_idle: None,
-            max_active: None,
-            idle_time: Some(Duration::from_mins(30)),
-            lifetime: None,
-        }
-    }
-
-    fn read(redis: &mut SettingReader<'_>, timeouts: &RedisTimeouts) -> Self {
-        let default = Self::new(timeouts);
-        let max_active = number(redis, "pool.maxactive");
-        let max_idle = number(redis, "pool.maxidle");
-        let idle_time = setting(redis, "pool.idletimeout", timeout, default.idle_time);
-        Self {
-            fifo: flag(redis, "poolfifo"),
-            size: number(redis, "poolsize").or(max_active),
-            timeout: setting(redis, "pooltimeout", nonzero, default.timeout),
-            min_idle: number(redis, "minidleconns").unwrap_or(default.min_idle),
-            max_idle: number(redis, "maxidleconns").or(max_idle),
-            max_active: number(redis, "maxactiveconns"),
-            idle_time: setting(redis, "connmaxidletime", timeout, idle_time),
-            lifetime: setting(redis, "connmaxlifetime", timeout, default.lifetime),
+            write: write.unwrap_or(read),
+            redirects: redis.read("maxredirects", attempts).unwrap_or(ATTEMPTS),
         }
     }
 }
@@ -358,45 +272,11 @@ fn flag(redis: &mut SettingReader<'_>, key: &str) -> bool {
     redis.read(key, scalar::boolean).unwrap_or_default()
 }
 
-/// Zero and negative numbers count as absent.
-fn number(redis: &mut SettingReader<'_>, key: &str) -> Option<u32> {
-    let number = |text: &str| match scalar::integer(text)? {
-        ..=0 => Ok(None),
-        _ => scalar::count(text).map(Some),
-    };
-    redis.read(key, number).flatten()
-}
-
-/// Parses a setting for which zero means the default.
-fn setting<T: Copy>(
-    redis: &mut SettingReader<'_>,
-    key: &str,
-    parse: fn(&str, T) -> Result<T, InvalidValue>,
-    default: T,
-) -> T {
-    let parsed = redis.read(key, |text| parse(text, default));
-    parsed.unwrap_or(default)
-}
-
-fn nonzero(text: &str, default: Duration) -> Result<Duration, InvalidValue> {
-    let duration = scalar::duration(text)?;
-    Ok(if duration.is_zero() {
-        default
-    } else {
-        duration
-    })
-}
-
-/// -1 means no pause.
-fn pause(text: &str, default: Duration) -> Result<Duration, InvalidValue> {
-    match scalar::nanoseconds(text)? {
-        -1 => Ok(Duration::ZERO),
-        _ => nonzero(text, default),
-    }
-}
-
 /// -1 and -2 mean no limit.
-fn timeout(text: &str, default: Option<Duration>) -> Result<Option<Duration>, InvalidValue> {
+pub(crate) fn timeout(
+    text: &str,
+    default: Option<Duration>,
+) -> Result<Option<Duration>, InvalidValue> {
     match scalar::nanoseconds(text)? {
         -2 | -1 => Ok(None),
         0 => Ok(default),
@@ -405,10 +285,10 @@ fn timeout(text: &str, default: Option<Duration>) -> Result<Option<Duration>, In
 }
 
 /// -1 means no attempts.
-fn attempts(text: &str, default: u32) -> Result<u32, InvalidValue> {
+pub(crate) fn attempts(text: &str) -> Result<u32, InvalidValue> {
     match scalar::integer(text)? {
         -1 => Ok(0),
-        0 => Ok(default),
+        0 => Ok(ATTEMPTS),
         _ => scalar::count(text),
     }
 }

@@ -48,8 +48,6 @@ pub struct S3Settings {
     pub redirect_endpoint: Option<String>,
     /// `useragent`. Default: Roadstead's.
     pub user_agent: Option<String>,
-    /// `loglevel`: logging of requests to the store. No effect in this version. Default: none.
-    pub log_level: S3LogLevel,
 }
 
 /// An access key with its secret.
@@ -99,42 +97,6 @@ pub struct S3Variants {
     pub fips: bool,
 }
 
-/// Logging of requests to the store. Each level includes those above it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum S3LogLevel {
-    /// Nothing.
-    #[default]
-    Off,
-    /// Requests and answers.
-    Debug,
-    /// Signatures.
-    DebugWithSigning,
-    /// Bodies.
-    DebugWithHttpBody,
-    /// Retries.
-    DebugWithRequestRetries,
-    /// Errors.
-    DebugWithRequestErrors,
-    /// Event streams.
-    DebugWithEventStreamBody,
-}
-
-const LOG_LEVELS: &[(&str, S3LogLevel)] = &[
-    ("off", S3LogLevel::Off),
-    ("debug", S3LogLevel::Debug),
-    ("debugwithsigning", S3LogLevel::DebugWithSigning),
-    ("debugwithhttpbody", S3LogLevel::DebugWithHttpBody),
-    (
-        "debugwithrequestretries",
-        S3LogLevel::DebugWithRequestRetries,
-    ),
-    ("debugwithrequesterrors", S3LogLevel::DebugWithRequestErrors),
-    (
-        "debugwitheventstreambody",
-        S3LogLevel::DebugWithEventStreamBody,
-    ),
-];
-
 const STORAGE_CLASSES: &[(&str, Option<&str>)] = &[
     ("STANDARD", Some("STANDARD")),
     ("NONE", None),
@@ -175,7 +137,6 @@ impl S3Settings {
             variants: S3Variants::default(),
             redirect_endpoint: None,
             user_agent: None,
-            log_level: S3LogLevel::default(),
         }
     }
 
@@ -216,11 +177,6 @@ impl S3Settings {
             },
             redirect_endpoint: s3.read("redirectendpoint", redirect_endpoint),
             user_agent: s3.text("useragent"),
-            log_level: s3
-                .read_or_warn("loglevel", "nothing is logged", |text| {
-                    scalar::one_of(text, LOG_LEVELS)
-                })
-                .unwrap_or_default(),
             region,
             endpoint,
             bucket: default.bucket,

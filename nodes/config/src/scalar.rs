@@ -33,6 +33,12 @@ impl InvalidValue {
         self
     }
 
+    /// Makes it a warning that names this consequence.
+    pub(crate) fn tolerated(mut self, instead: &'static str) -> Self {
+        self.instead = Some(instead);
+        self
+    }
+
     /// Hides the value in the message.
     pub(crate) fn hide(mut self) -> Self {
         self.hidden = true;
@@ -106,6 +112,14 @@ pub(crate) fn count<T: TryFrom<i64>>(text: &str) -> Result<T, InvalidValue> {
         return Err(InvalidValue::new("must not be negative"));
     }
     T::try_from(value).map_err(|_too_large| InvalidValue::new("is too large a number"))
+}
+
+/// As [`count`]; zero and negative numbers mean the default.
+pub(crate) fn count_or<T: TryFrom<i64>>(text: &str, default: T) -> Result<T, InvalidValue> {
+    match integer(text)? {
+        ..=0 => Ok(default),
+        _ => count(text),
+    }
 }
 
 /// An integer above zero.
@@ -197,10 +211,8 @@ const SHORTEST_BARE: i64 = 1_000_000;
 fn without_unit(text: &str, number: i64) -> InvalidValue {
     let unit = if number < 100 { "s" } else { "ms" };
     let invalid = InvalidValue::new("has no unit, and would count nanoseconds");
-    InvalidValue {
-        instead: Some("the default is used"),
-        ..invalid.suggest(Some(format!("{text}{unit}")))
-    }
+    let invalid = invalid.suggest(Some(format!("{text}{unit}")));
+    invalid.tolerated("the default is used")
 }
 
 /// The remedy, if a period that may last for days is a number without a unit.
@@ -329,16 +341,26 @@ fn unit_seconds(unit: &str) -> Option<i128> {
 }
 
 /// A word of this list, in any case.
+pub(crate) fn word(text: &str, words: &[&'static str]) -> Result<&'static str, InvalidValue> {
+    let words: Vec<_> = words.iter().map(|word| (*word, *word)).collect();
+    one_of(text, &words)
+}
+
+/// The meaning of a word of this list, in any case.
 pub(crate) fn one_of<T: Copy>(text: &str, words: &[(&'static str, T)]) -> Result<T, InvalidValue> {
     let found = words
         .iter()
         .find(|(word, _)| word.eq_ignore_ascii_case(text));
-    if let Some((_, value)) = found {
-        return Ok(*value);
-    }
-    let names: Vec<&str> = words.iter().map(|(word, _)| *word).collect();
-    let invalid = InvalidValue::new(format!("is not one of {}", names.join(", ")));
-    Err(invalid.suggest(suggest::nearest(text, names).map(str::to_owned)))
+    found.map(|(_, value)| *value).ok_or_else(|| {
+        let names: Vec<&str> = words.iter().map(|(word, _)| *word).collect();
+        not_one_of(text, &names)
+    })
+}
+
+/// Lists the valid words, and suggests the nearest.
+pub(crate) fn not_one_of(text: &str, words: &[&str]) -> InvalidValue {
+    let meant = suggest::nearest(text, words.iter().copied()).map(str::to_owned);
+    InvalidValue::new(format!("is not one of {}", words.join(", "))).suggest(meant)
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@
 
 mod check;
 mod comments;
+mod ignored;
 mod keys;
 mod lists;
 
@@ -15,6 +16,7 @@ pub(crate) use comments::warn_of_comments;
 pub(crate) use keys::{environment_name, key_of_variable};
 pub(crate) use lists::complete_lists;
 
+use crate::scalar::InvalidValue;
 use crate::suggest;
 
 static ROOT: LazyLock<KeyLevel> = LazyLock::new(|| KeyLevel::of(keys::KEYS));
@@ -43,7 +45,11 @@ pub(crate) struct KeyRow {
     status: Status,
     sensitivity: Sensitivity,
     syntax: ValueSyntax,
+    check: Option<ValueCheck>,
 }
+
+/// Checks the value of a setting that no section reads.
+type ValueCheck = fn(&str) -> Result<(), InvalidValue>;
 
 /// Whether the value of a setting may be shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -133,6 +139,7 @@ pub(crate) struct KeyLevel {
     status: Option<Status>,
     syntax: ValueSyntax,
     secret: bool,
+    check: Option<ValueCheck>,
 }
 
 /// A step from the root to a value.
@@ -267,6 +274,7 @@ impl KeyLevel {
                 // `s3aws.**` describes the keys below `s3aws`, which has a row of its own.
                 level.status.get_or_insert(row.status);
                 level.syntax = row.syntax;
+                level.check = row.check;
                 level.secret |= row.sensitivity == Sensitivity::Secret;
             }
         }

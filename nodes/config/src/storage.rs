@@ -36,8 +36,6 @@ pub struct StorageSettings {
     pub redirect_disabled: bool,
     /// `maintenance.uploadpurging`: the end of abandoned uploads.
     pub upload_purging: UploadPurging,
-    /// `tag.concurrencylimit`: tags of one repository that are looked up concurrently. Default, 0: one per processor.
-    pub tag_concurrency: usize,
     /// `cache`: the cache of descriptors. Default: none.
     pub cache: Option<CacheKind>,
 }
@@ -117,7 +115,7 @@ impl StorageSettings {
             read_only: false,
             redirect_disabled: false,
             upload_purging: UploadPurging::default(),
-            tag_concurrency: 0,
+
             cache: None,
         }
     }
@@ -137,9 +135,6 @@ impl StorageSettings {
                 .read("storage.redirect.disable", scalar::driver_boolean)
                 .unwrap_or(default.redirect_disabled),
             upload_purging: UploadPurging::read(reader),
-            tag_concurrency: reader
-                .read("storage.tag.concurrencylimit", scalar::count)
-                .unwrap_or(default.tag_concurrency),
             cache: CacheKind::read(reader),
             driver: default.driver,
         }

@@ -80,26 +80,6 @@ const CHOICES: &[(&str, Choice)] = &[
     ("list", Choice::List),
 ];
 
-/// `policy.repository.classes`: kinds of images. No effect in this version.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RepositoryClass {
-    /// Container images.
-    Image,
-    /// Docker plugins.
-    Plugin,
-}
-
-const CLASSES: &[(&str, RepositoryClass)] = &[
-    ("image", RepositoryClass::Image),
-    ("plugin", RepositoryClass::Plugin),
-];
-
-/// `policy.repository.classes`. Empty means all.
-pub(crate) fn repository_classes(reader: &mut SettingReader<'_>) -> Vec<RepositoryClass> {
-    let class = |text: &str| scalar::one_of(text, CLASSES);
-    reader.list_or_warn("policy.repository.classes", "it is left out", class)
-}
-
 const PLATFORM_LIST: &str = "validation.manifests.indexes.platformlist";
 
 impl ValidationSettings {

@@ -1,6 +1,6 @@
 //! `storage.s3`, key by key.
 
-use super::{S3Encryption, S3LogLevel, S3Parts, S3Settings, S3Variants};
+use super::{S3Encryption, S3Parts, S3Settings, S3Variants};
 use crate::mistake::{Findings, ValueOrigin};
 use crate::{Config, SettingReader, node};
 
@@ -46,7 +46,6 @@ fn defaults_equal_those_of_the_cncf_registry() {
             variants: S3Variants::default(),
             redirect_endpoint: None,
             user_agent: None,
-            log_level: S3LogLevel::Off,
         };
         assert_eq!(s3, Some(expected));
     }

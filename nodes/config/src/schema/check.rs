@@ -4,6 +4,7 @@ use super::{KeyLevel, ROOT, Status};
 use crate::doubt;
 use crate::mistake::{Findings, Mistake, Warning};
 use crate::node::{ConfigNode, NodeValue};
+use crate::reader::LocatedText;
 
 /// Expands a single word to the alternative of that name: `storage: inmemory`.
 pub(crate) fn expand_single_words(root: &mut ConfigNode) {
@@ -89,7 +90,16 @@ impl SchemaCheck<'_> {
                     }
                 }
             }
-            NodeValue::Scalar(_) if wanted == Some("a single value") => {}
+            NodeValue::Scalar(text) if wanted == Some("a single value") => {
+                #[cfg(test)]
+                if level.check.is_some() {
+                    crate::tests::recipe::record(&place.key);
+                }
+                if let Some(Err(invalid)) = level.check.map(|check| check(text)) {
+                    let (key, origin) = (place.key.clone(), &node.origin);
+                    LocatedText { key, origin, text }.report(invalid, self.findings);
+                }
+            }
             _ => self.report_wrong_shape(node, level, place),
         }
     }

@@ -4,7 +4,9 @@
 //!
 //! `DESIGN.md` says how to add a setting.
 
-use super::{KeyRow, Sensitivity, Status, ValueSyntax};
+use super::ignored::{boolean, redis_backoff, redis_idle_time, repository_class, s3_log_level};
+use super::{KeyRow, Sensitivity, Status, ValueCheck, ValueSyntax};
+use crate::{redis, scalar};
 
 const OBJECTS: &str = "this storage driver is not supported by this version yet; write filesystem, s3, azure or gcs, and \
      copy what lies under docker/registry/v2 there";
@@ -26,7 +28,9 @@ pub(super) const KEYS: &[KeyRow] = &[
     used("storage.inmemory.**"),
     used("storage.delete.enabled"),
     used("storage.redirect.disable"),
-    used("storage.tag.concurrencylimit"),
+    ignored("storage.tag.concurrencylimit", |text| {
+        scalar::count::<usize>(text).map(drop)
+    }),
     used("storage.maintenance.readonly.enabled"),
     used("storage.maintenance.uploadpurging.{enabled,age,interval,dryrun}"),
     used("storage.cache.{blobdescriptor,blobdescriptorsize,layerinfo}"),
@@ -42,7 +46,7 @@ pub(super) const KEYS: &[KeyRow] = &[
     ),
     used("storage.s3.{usedualstack,accelerate,usefipsendpoint}"),
     used("storage.s3.{accesskey,secretkey,sessiontoken}").secret(),
-    not_yet("storage.s3.loglevel"),
+    not_yet("storage.s3.loglevel").checked_by(s3_log_level),
     used("storage.gcs.{bucket,chunksize,maxconcurrency}"),
     used("storage.gcs.rootdirectory").path(),
     used("storage.gcs.useragent").text(),
@@ -77,9 +81,10 @@ pub(super) const KEYS: &[KeyRow] = &[
         "middleware.storage[].options.{awsregion,updatefrequency,updatefrenquency,iprangesurl}",
     ),
     not_yet("middleware.storage[].options.{scheme,host,trimpathprefix}"),
-    not_yet("policy.repository.classes[]"),
+    not_yet("policy.repository.classes[]").checked_by(repository_class),
     // The HTTP server.
-    used("http.{addr,net,host,prefix,relativeurls,draintimeout,http2.disabled,h2c.enabled}"),
+    used("http.{addr,net,host,prefix,relativeurls,draintimeout,http2.disabled}"),
+    ignored("http.h2c.enabled", boolean),
     used("http.headers.*[]").header(),
     used("http.secret").secret(),
     used("http.debug.{addr,prometheus.enabled,prometheus.path}"),
@@ -103,14 +108,27 @@ pub(super) const KEYS: &[KeyRow] = &[
     used("redis.{addr,addrs[],clientname,db,protocol,mastername}"),
     used("redis.{username,sentinelusername}").text(),
     used("redis.{password,sentinelpassword}").secret(),
-    used("redis.{maxretries,minretrybackoff,maxretrybackoff,maxredirects}"),
-    used("redis.{dialtimeout,readtimeout,writetimeout,contexttimeoutenabled}"),
-    used("redis.{poolfifo,poolsize,pooltimeout,minidleconns,maxidleconns,maxactiveconns}"),
-    used("redis.{connmaxidletime,connmaxlifetime,readonly,routebylatency,routerandomly}"),
-    used("redis.{disableidentity,disableindentity,identitysuffix,unstableresp3}"),
+    used("redis.{maxredirects,dialtimeout,readtimeout,writetimeout}"),
+    used("redis.{readonly,routebylatency,routerandomly}"),
+    used("redis.{disableidentity,disableindentity,identitysuffix}"),
     used("redis.tls.enabled"),
     used("redis.tls.{certificate,key,rootcas[],clientcas[]}").file(),
-    used("redis.pool.{maxidle,maxactive,idletimeout}"),
+    // All requests to Redis share one connection, and none is retried.
+    ignored(
+        "redis.{contexttimeoutenabled,poolfifo,unstableresp3}",
+        boolean,
+    ),
+    ignored("redis.maxretries", |text| redis::attempts(text).map(drop)),
+    ignored("redis.{minretrybackoff,maxretrybackoff}", redis_backoff),
+    ignored("redis.pooltimeout", |text| scalar::duration(text).map(drop)),
+    ignored(
+        "redis.{connmaxidletime,connmaxlifetime,pool.idletimeout}",
+        redis_idle_time,
+    ),
+    ignored(
+        "redis.{poolsize,minidleconns,maxidleconns,maxactiveconns,pool.maxidle,pool.maxactive}",
+        |text| scalar::count_or(text, 0_u32).map(drop),
+    ),
     used("proxy.{remoteurl,exec.command,exec.lifetime,ttl,cachewritetimeout}"),
     used("proxy.username").text(),
     used("proxy.password").secret(),
@@ -139,7 +157,7 @@ pub(super) const KEYS: &[KeyRow] = &[
     used("validation.manifests.urls.{allow[],deny[]}").text(),
     used("validation.manifests.indexes.{platforms,platformlist[].architecture,platformlist[].os}"),
     not_yet("compatibility.schema1.signingkeyfile").file(),
-    not_yet("compatibility.schema1.enabled"),
+    not_yet("compatibility.schema1.enabled").checked_by(boolean),
     // Roadstead's own.
     used("ui.oidc.{issuer,tokendays}"),
     used("ui.oidc.{name,clientid,scopes[],userclaim,groupsclaim}").text(),
@@ -247,11 +265,17 @@ const fn row(pattern: &'static str, status: Status) -> KeyRow {
         status,
         sensitivity: Sensitivity::Plain,
         syntax: ValueSyntax::Word,
+        check: None,
     }
 }
 
 const fn used(pattern: &'static str) -> KeyRow {
     row(pattern, Status::Used)
+}
+
+/// A setting that has no effect and causes no warning, since nothing is lost without it.
+const fn ignored(pattern: &'static str, check: ValueCheck) -> KeyRow {
+    used(pattern).checked_by(check)
 }
 
 const fn not_yet(pattern: &'static str) -> KeyRow {
@@ -267,6 +291,12 @@ const fn kinds(pattern: &'static str, sort: &'static str) -> KeyRow {
 }
 
 impl KeyRow {
+    /// No section reads the value, so its type is checked here.
+    const fn checked_by(mut self, check: ValueCheck) -> Self {
+        self.check = Some(check);
+        self
+    }
+
     /// The value is a secret text.
     const fn secret(mut self) -> Self {
         self.sensitivity = Sensitivity::Secret;

@@ -282,3 +282,41 @@ fn docs_configuration_md_lists_exactly_the_keys_of_the_table() {
         );
     }
 }
+
+#[test]
+fn the_types_of_settings_without_effect_are_checked() {
+    let load = |yaml: &str| crate::Config::load(&format!("version: 0.1\n{yaml}\n"), []);
+    for (key, valid, invalid) in [
+        ("redis: {maxretries: X}", "-1", "-2"),
+        ("redis: {minretrybackoff: X}", "-1", "-2"),
+        ("redis: {pooltimeout: X}", "0", "-1"),
+        ("redis: {pool: {idletimeout: X}}", "-2", "-3"),
+        ("redis: {pool: {maxidle: X}}", "-5", "4294967296"),
+        ("redis: {poolfifo: X}", "yes", "1"),
+        ("http: {h2c: {enabled: X}}", "on", "maybe"),
+        ("compatibility: {schema1: {enabled: X}}", "no", "never"),
+    ] {
+        let with = |value| load(&format!("storage: inmemory\n{}", key.replace('X', value)));
+        assert!(with(valid).is_ok(), "{key}");
+        assert!(with(invalid).is_err(), "{key}");
+    }
+    assert!(load("storage: {inmemory: ~, tag: {concurrencylimit: -1}}").is_err());
+    for (yaml, consequence) in [
+        (
+            "storage: {s3aws: {bucket: b, region: r, loglevel: all}}",
+            "nothing is logged",
+        ),
+        (
+            "storage: inmemory\npolicy: {repository: {classes: [chart]}}",
+            "it is left out",
+        ),
+    ] {
+        let warnings = load(yaml).unwrap().warnings;
+        assert!(
+            warnings
+                .iter()
+                .any(|it| it.to_string().ends_with(consequence)),
+            "{warnings:?}"
+        );
+    }
+}

@@ -1,10 +1,7 @@
 //! Each step of "How to add a setting" in `DESIGN.md` that the compiler cannot check.
 
 use std::cell::RefCell;
-use std::collections::{BTreeSet, HashSet};
-use std::path::Path;
-
-use regex::Regex;
+use std::collections::BTreeSet;
 
 use crate::mistake::{Findings, ValueOrigin};
 use crate::schema::{Setting, settings};
@@ -15,7 +12,7 @@ thread_local! {
     static READ: RefCell<BTreeSet<String>> = const { RefCell::new(BTreeSet::new()) };
 }
 
-/// Notes that a key is read. Called by `SettingReader`.
+/// Notes that a key is read. Called by `SettingReader`, and for keys whose type the table checks.
 pub(crate) fn record(key: &str) {
     let names = key
         .split('[')
@@ -70,96 +67,5 @@ fn every_key_that_is_marked_as_used_is_read() {
             key == "version" || read.contains(&of_map) || read.contains(&of_entry),
             "{key} is marked as used in the table of keys, but is not read"
         );
-    }
-}
-
-/// Fields without effect. `docs/configuration.md` says so, too.
-const WITHOUT_EFFECT: &[&str] = &[
-    "by_context",
-    "fifo",
-    "h2c_enabled",
-    "idle_time",
-    "lifetime",
-    "log_level",
-    "max_active",
-    "max_backoff",
-    "max_idle",
-    "min_backoff",
-    "min_idle",
-    "repository_classes",
-    "tag_concurrency",
-    "unstable_resp3",
-];
-
-/// The text of all Rust files below a directory, except this crate's.
-fn sources(directory: &Path, text: &mut String) {
-    for entry in std::fs::read_dir(directory).unwrap() {
-        let path = entry.unwrap().path();
-        if path.ends_with("nodes/config") {
-            continue;
-        }
-        if path.is_dir() {
-            sources(&path, text);
-        } else if path.extension().is_some_and(|extension| extension == "rs") {
-            text.push_str(&std::fs::read_to_string(&path).unwrap());
-        }
-    }
-}
-
-/// The words that are used like fields: after a dot, or last in a line or a pattern.
-fn used_as_fields(text: &str) -> HashSet<&str> {
-    let is_in_word = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'_';
-    let (mut used, mut end) = (HashSet::new(), 0);
-    for run in text
-        .as_bytes()
-        .chunk_by(|one, next| is_in_word(one) == is_in_word(next))
-    {
-        let start = end;
-        end += run.len();
-        let (Some(before), Some(word), Some(after)) =
-            (text.get(..start), text.get(start..end), text.get(end..))
-        else {
-            continue;
-        };
-        let after = after
-            .strip_prefix(',')
-            .unwrap_or(after)
-            .trim_start_matches(' ');
-        if before.ends_with('.') || after.starts_with(['\n', '}']) || after.starts_with("..") {
-            used.insert(word);
-        }
-    }
-    used
-}
-
-#[test]
-fn every_field_of_a_section_is_used_by_another_crate() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let mut others = String::new();
-    sources(&root.join("../../nodes"), &mut others);
-    sources(&root.join("../../gateway"), &mut others);
-    let used = used_as_fields(&others);
-    let section =
-        Regex::new(r"(?s)/// (?:Settings under|An item of) .*?\npub struct \w+ \{\n(.*?)\n\}")
-            .unwrap();
-    let field = Regex::new(r"(?m)^    pub (\w+): ").unwrap();
-    for entry in std::fs::read_dir(root.join("src")).unwrap() {
-        let path = entry.unwrap().path();
-        let Ok(text) = std::fs::read_to_string(&path) else {
-            continue;
-        };
-        for section in section.captures_iter(&text) {
-            for name in field
-                .captures_iter(&section[1])
-                .map(|found| found[1].to_owned())
-            {
-                assert_eq!(
-                    used.contains(name.as_str()),
-                    !WITHOUT_EFFECT.contains(&name.as_str()),
-                    "{name} in {}: use the setting, or list it as one without effect",
-                    path.display()
-                );
-            }
-        }
     }
 }

@@ -94,7 +94,6 @@ fn the_v3_development_configuration_is_accepted() {
         },
         storage: StorageSettings {
             delete_enabled: true,
-            tag_concurrency: 5,
             cache: Some(cached()),
             upload_purging: UploadPurging {
                 enabled: false,
@@ -183,7 +182,6 @@ fn every_storage() -> StorageSettings {
             interval: Duration::from_mins(90),
             dry_run: true,
         },
-        tag_concurrency: 8,
         cache: None,
     }
 }
@@ -212,7 +210,6 @@ fn every_http() -> HttpSettings {
             .to_vec(),
         debug: None,
         http2_disabled: true,
-        h2c_enabled: true,
     }
 }
 

@@ -146,7 +146,6 @@ fn every_setting_of_http() {
             metrics_path: Some("/numbers".to_owned()),
         }),
         http2_disabled: true,
-        h2c_enabled: true,
     };
     assert_eq!(config, expected);
 }

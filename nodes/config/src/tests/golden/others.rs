@@ -7,7 +7,7 @@ use super::{in_memory, read};
 use crate::{
     AnonymousPulls, CheckSchedule, Endpoint, EventAction, FileCheck, HealthSettings, HookLevel,
     HttpCheck, HttpUrl, LogFormat, LogLevel, LogSettings, MailHook, MirrorCredentials,
-    MirrorSettings, NotificationSettings, RepositoryClass, Secret, TcpCheck,
+    MirrorSettings, NotificationSettings, Secret, TcpCheck,
 };
 
 fn url(text: &str) -> HttpUrl {
@@ -230,9 +230,7 @@ fn log() {
 
 #[test]
 fn policy_and_what_older_releases_had() {
-    let (config, reported) = read(include_str!("../../../samples/policy.yml"));
+    let (_, reported) = read(include_str!("../../../samples/policy.yml"));
     let expected = "warning: these settings have no effect in this version yet: policy, compatibility, reporting";
     assert_eq!(reported, [expected]);
-    let classes = [RepositoryClass::Image, RepositoryClass::Plugin];
-    assert_eq!(config.repository_classes, classes);
 }

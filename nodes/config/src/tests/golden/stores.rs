@@ -6,9 +6,9 @@ use std::time::Duration;
 use super::{in_memory, plain, read};
 use crate::{
     AzureCredentials, AzureSettings, CacheKind, DriverKind, GcsCredentials, GcsSettings, HostPort,
-    HttpSettings, RedisCredentials, RedisIdentity, RedisPool, RedisReplicas, RedisServers,
-    RedisSettings, RedisTimeouts, RedisTls, S3Credentials, S3Encryption, S3LogLevel, S3Parts,
-    S3Settings, S3Variants, Secret, StorageSettings, UploadPurging,
+    HttpSettings, RedisCredentials, RedisIdentity, RedisServers, RedisSettings, RedisTimeouts,
+    RedisTls, S3Credentials, S3Encryption, S3Parts, S3Settings, S3Variants, Secret,
+    StorageSettings, UploadPurging,
 };
 
 fn secret(text: &str) -> Secret {
@@ -35,7 +35,6 @@ fn filesystem() {
         },
         delete_enabled: true,
         redirect_disabled: true,
-        tag_concurrency: 3,
         upload_purging: UploadPurging {
             age: Duration::from_hours(72),
             interval: Duration::from_hours(12),
@@ -92,7 +91,6 @@ fn s3() {
         },
         redirect_endpoint: Some("https://downloads.example".to_owned()),
         user_agent: Some("images".to_owned()),
-        log_level: S3LogLevel::DebugWithSigning,
     };
     assert_eq!(config.storage.driver, DriverKind::S3(Box::new(s3)));
 }
@@ -137,28 +135,13 @@ fn redis(servers: RedisServers) -> RedisSettings {
         credentials: RedisCredentials::default(),
         tls: None,
         timeouts: RedisTimeouts {
-            retries: 3,
-            min_backoff: milliseconds(8),
-            max_backoff: milliseconds(512),
             dial: milliseconds(5000),
             read: Some(milliseconds(3000)),
             write: Some(milliseconds(3000)),
-            by_context: false,
             redirects: 3,
         },
-        pool: RedisPool {
-            fifo: false,
-            size: None,
-            timeout: milliseconds(4000),
-            min_idle: 0,
-            max_idle: None,
-            max_active: None,
-            idle_time: Some(Duration::from_mins(30)),
-            lifetime: None,
-        },
-        replicas: RedisReplicas::default(),
+        reads_from_replicas: false,
         identity: RedisIdentity::Plain,
-        unstable_resp3: false,
     }
 }
 
@@ -180,32 +163,13 @@ fn redis_of_the_third_release() {
             authorities: vec!["/tls/ca.pem".into()],
         }),
         timeouts: RedisTimeouts {
-            retries: 5,
-            min_backoff: milliseconds(10),
-            max_backoff: milliseconds(1000),
             dial: milliseconds(10),
             read: Some(milliseconds(20)),
             write: Some(milliseconds(30)),
-            by_context: true,
             redirects: 4,
         },
-        pool: RedisPool {
-            fifo: true,
-            size: Some(64),
-            timeout: milliseconds(2000),
-            min_idle: 4,
-            max_idle: Some(16),
-            max_active: Some(128),
-            idle_time: Some(Duration::from_mins(5)),
-            lifetime: Some(Duration::from_hours(1)),
-        },
-        replicas: RedisReplicas {
-            read_only: true,
-            by_latency: true,
-            randomly: true,
-        },
+        reads_from_replicas: true,
         identity: RedisIdentity::Suffix("x".to_owned()),
-        unstable_resp3: true,
         ..redis(RedisServers::Single(address("redis.example:6379")))
     };
     assert_eq!(config.redis, Some(expected));
@@ -228,13 +192,6 @@ fn redis_of_the_second_release() {
             write: Some(milliseconds(10)),
             ..plain.timeouts
         },
-        pool: RedisPool {
-            size: Some(64),
-            timeout: milliseconds(1010),
-            max_idle: Some(16),
-            idle_time: Some(Duration::from_mins(5)),
-            ..plain.pool
-        },
         ..redis(RedisServers::Single(address("localhost:6379")))
     };
     assert_eq!(config.redis, Some(expected));
@@ -248,15 +205,9 @@ fn redis_in_a_cluster() {
     let plain = redis(RedisServers::Cluster(nodes.clone()));
     let expected = RedisSettings {
         timeouts: RedisTimeouts {
-            retries: 0,
             read: None,
             write: None,
             ..plain.timeouts
-        },
-        pool: RedisPool {
-            timeout: milliseconds(1000),
-            idle_time: None,
-            ..plain.pool
         },
         identity: RedisIdentity::Hidden,
         ..redis(RedisServers::Cluster(nodes))

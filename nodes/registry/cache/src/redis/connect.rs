@@ -162,8 +162,7 @@ async fn cluster(options: &RedisOptions, addrs: &[HostPort]) -> RedisResult<Redi
     if let Some(tls) = &options.tls {
         builder = builder.tls(TlsMode::Secure).certs(certificates(tls));
     }
-    let replicas = options.settings.replicas;
-    if replicas.read_only || replicas.by_latency || replicas.randomly {
+    if options.settings.reads_from_replicas {
         builder = builder.read_routing_strategy(RandomReplicaStrategy);
     }
     let connection = builder.build()?.get_async_connection().await?;
