@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::auth::{self, AuthSettings, Jwks};
-use crate::node::{ConfigNode, NodeValue};
+use crate::node::ConfigNode;
 use crate::oidc::OIDC_PREFIX;
 use crate::patterns;
 use crate::reader::SettingReader;
@@ -95,18 +95,18 @@ const ACTIONS: &[(&str, &[AccessAction])] = &[
     ("*", &AccessAction::ALL),
 ];
 
+const WRITE_ACTIONS: &str = "write some of pull, push, delete, catalog, or *";
+const WRITE_GLOBS: &str = "write globs, as in [\"team/**\"]";
+
 impl AccessSettings {
     /// `None` without the key: then `auth` alone decides.
     pub(crate) fn read(reader: &mut SettingReader<'_>, auth: &AuthSettings) -> Option<Self> {
-        let node = reader.node("access")?;
-        if node.is_blank() {
+        if reader.is_blank("access") {
             return None;
         }
         // `auth.htpasswd` may be there with a mistake of its own, which is reported already.
-        let asked_for = reader
-            .node("auth")
-            .is_some_and(|auth| auth.get("htpasswd").is_some());
-        if !asked_for && !matches!(auth, AuthSettings::Htpasswd { .. }) {
+        let names_htpasswd = reader.node("auth.htpasswd").is_some();
+        if !names_htpasswd && !matches!(auth, AuthSettings::Htpasswd { .. }) {
             let reason = match auth {
                 AuthSettings::Token(_) => {
                     "a token carries its own rights; remove access, or use auth.htpasswd"
@@ -119,8 +119,7 @@ impl AccessSettings {
         let groups = groups(access);
         let rules = access.each("rules", |rule| Some(AccessRule::read(rule, &groups)));
         let identities = access.each("identities", IdentityRule::read);
-        let is_empty = |key| access.node(key).is_none_or(|list| list.items().is_empty());
-        if is_empty("rules") && is_empty("identities") {
+        if access.items("rules").is_empty() && access.items("identities").is_empty() {
             access.missing("rules", "without rules every request would be denied");
         }
         Some(Self {
@@ -144,14 +143,14 @@ fn groups(access: &mut SettingReader<'_>) -> BTreeMap<String, Vec<String>> {
 impl AccessRule {
     fn read(rule: &mut SettingReader<'_>, known: &BTreeMap<String, Vec<String>>) -> Self {
         let read = Self {
-            repositories: texts(rule, "repositories", |text| Ok(text.to_owned())),
+            repositories: texts(rule, "repositories", scalar::text),
             users: texts(rule, "users", user),
             groups: texts(rule, "groups", |text| group(text, known)),
-            anonymous: rule.read("anonymous", scalar::boolean) == Some(true),
+            anonymous: rule.flag("anonymous"),
             actions: actions(rule),
         };
         patterns::check_repositories(rule, "repositories");
-        let names = |key: &str| rule.node(key).is_some_and(ConfigNode::is_set);
+        let names = |key| rule.is_set(key);
         let has_users = names("users") || names("groups") || names("anonymous");
         let (has_repositories, has_actions) = (names("repositories"), names("actions"));
         if !has_users {
@@ -166,10 +165,9 @@ impl AccessRule {
             );
         }
         if !has_actions {
-            let what = "write some of pull, push, delete, catalog, or *";
-            rule.missing("actions", what);
+            rule.missing("actions", WRITE_ACTIONS);
         } else if !has_repositories && read.actions != [AccessAction::Catalog] {
-            rule.missing("repositories", "write globs, as in [\"team/**\"]");
+            rule.missing("repositories", WRITE_GLOBS);
         }
         let writes =
             |action: &AccessAction| matches!(action, AccessAction::Push | AccessAction::Delete);
@@ -186,18 +184,18 @@ impl IdentityRule {
         let claim = "write the URL in the claim iss of the tokens";
         let issuer = rule.required("issuer", claim, url::parse);
         let jwks = rule.read("jwks", auth::jwks);
-        let is_plain = |url: &HttpUrl| url.as_str().starts_with("http:");
+
         let from_plain_url = match &jwks {
-            Some(Jwks::Url(url)) => is_plain(url),
+            Some(Jwks::Url(url)) => url.is_plain(),
             Some(Jwks::File(_)) => false,
-            None => issuer.as_ref().is_some_and(is_plain),
+            None => issuer.as_ref().is_some_and(HttpUrl::is_plain),
         };
         if from_plain_url {
             let text = "the keys are fetched over http: an attacker on the network path can forge tokens; use https";
             rule.warning("", text);
         }
         let name = "write the claim aud of the tokens, for example the host name of this registry";
-        let audience = rule.required("audience", name, |text| Ok(text.to_owned()));
+        let audience = rule.required("audience", name, scalar::text);
         let claims = rule.each_entry("claims", |name, claim| {
             Some((name.to_owned(), claim.text("")?))
         });
@@ -206,15 +204,14 @@ impl IdentityRule {
             let what = "without it every client of the issuer would have these rights";
             rule.missing("claims", what);
         }
-        let repositories = texts(rule, "repositories", |text| Ok(text.to_owned()));
+        let repositories = texts(rule, "repositories", scalar::text);
         patterns::check_repositories(rule, "repositories");
         if repositories.is_empty() {
-            rule.missing("repositories", "write globs, as in [\"team/**\"]");
+            rule.missing("repositories", WRITE_GLOBS);
         }
         let actions = actions(rule);
         if actions.is_empty() {
-            let what = "write some of pull, push, delete, catalog, or *";
-            rule.missing("actions", what);
+            rule.missing("actions", WRITE_ACTIONS);
         }
         Some(Self {
             issuer: issuer?,
@@ -265,11 +262,7 @@ pub(crate) fn texts<T>(
     key: &str,
     parse: impl Fn(&str) -> Result<T, InvalidValue>,
 ) -> Vec<T> {
-    let items = reader.node(key).map_or(&[][..], ConfigNode::items);
-    let empty = items.iter().any(|item| {
-        !matches!(item.kind, NodeValue::Map(_) | NodeValue::Seq(_)) && item.text().is_none()
-    });
-    if empty {
+    if reader.items(key).iter().any(ConfigNode::is_blank) {
         reader.mistake(key, "has an empty item");
     }
     reader.list(key, parse)

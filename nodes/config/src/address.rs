@@ -68,16 +68,6 @@ impl Default for HostPort {
 }
 
 impl HostPort {
-    /// `localhost:5000`: without a configuration, only clients on this machine may connect.
-    pub fn loopback() -> Self {
-        Self {
-            host: Some("localhost".to_owned()),
-            port: DEFAULT_PORT,
-        }
-    }
-}
-
-impl HostPort {
     /// The host to connect to: `localhost` if the text has none.
     pub fn connect_host(&self) -> &str {
         self.host.as_deref().unwrap_or("localhost")

@@ -3,11 +3,10 @@
 use std::path::PathBuf;
 
 use crate::address::ListenAddr;
-use crate::mistake::{Mistake, ValueOrigin};
-use crate::node::ConfigNode;
+
 use crate::reader::SettingReader;
 use crate::scalar::{self, InvalidValue};
-use crate::{HttpSettings, schema, url};
+use crate::{HttpSettings, url};
 
 /// The CNCF registry's path for tokens when `autoredirect` is set without `autoredirectpath`.
 const REDIRECT_PATH: &str = "/auth/token";
@@ -75,7 +74,7 @@ pub enum Jwks {
 impl AuthSettings {
     /// The one access controller. Not used if there is a mistake about it.
     pub(crate) fn read(reader: &mut SettingReader<'_>) -> Self {
-        let named = named(reader);
+        let named = reader.alternatives("auth");
         if let [.., (before, _), (last, place)] = &named[..] {
             let names: Vec<&str> = named.iter().map(|(name, _)| *name).collect();
             let reason = format!(
@@ -83,7 +82,7 @@ impl AuthSettings {
                  (REGISTRY_AUTH={last} replaces what the file says)",
                 names.join(", ")
             );
-            reader.add_mistake(Mistake::new("auth", (*place).clone(), reason));
+            reader.mistake_at("auth", (*place).clone(), reason);
         }
         let mut read = None;
         for (name, _) in named {
@@ -99,16 +98,6 @@ impl AuthSettings {
         }
         read.unwrap_or_default()
     }
-}
-
-/// The access controllers in the file, in order. Unknown names are reported already.
-fn named<'a>(reader: &SettingReader<'a>) -> Vec<(&'a str, &'a ValueOrigin)> {
-    let entries = reader.node("auth").map_or(&[][..], ConfigNode::entries);
-    entries
-        .iter()
-        .map(|(name, value)| (name.as_str(), &value.origin))
-        .filter(|(name, _)| schema::is_known(&format!("auth.{name}")))
-        .collect()
 }
 
 const SHOWN_REALM: &str = "write the name that clients show to their users";
@@ -139,17 +128,15 @@ impl TokenSettings {
             header_text,
         );
         let service = token.required("service", "write the audience of the tokens", header_text);
-        let issuer = token.required("issuer", "write the issuer of the tokens", |text| {
-            Ok(text.to_owned())
-        });
+        let issuer = token.required("issuer", "write the issuer of the tokens", scalar::text);
         let root_cert_bundle = token.path("rootcertbundle");
         let jwks = token.read("jwks", jwks);
-        if root_cert_bundle.is_none() && !token.below("jwks").is_set() {
+        if root_cert_bundle.is_none() && !token.is_set("jwks") {
             let reason = "no token could be verified; name the keys in rootcertbundle or jwks";
             token.mistake("", reason);
         }
         if let Some(Jwks::Url(url)) = &jwks
-            && url.as_str().starts_with("http:")
+            && url.is_plain()
         {
             let text = "an attacker on the network path to this URL can forge tokens; use https";
             token.warning("jwks", text);
@@ -177,8 +164,7 @@ pub(crate) fn jwks(text: &str) -> Result<Jwks, InvalidValue> {
 }
 
 fn algorithms(token: &mut SettingReader<'_>) -> Vec<String> {
-    let known = ALGORITHMS.map(|name| (name, name));
-    let listed = token.list("signingalgorithms", |text| scalar::one_of(text, &known));
+    let listed = token.list("signingalgorithms", |text| scalar::word(text, &ALGORITHMS));
     let names = if listed.is_empty() {
         ALGORITHMS.to_vec()
     } else {
@@ -194,7 +180,7 @@ fn auto_redirect(token: &mut SettingReader<'_>) -> Option<String> {
             "is not a path; write for example /auth/token",
         )),
     });
-    let on = token.read("autoredirect", scalar::boolean) == Some(true);
+    let on = token.flag("autoredirect");
     on.then(|| path.unwrap_or_else(|| REDIRECT_PATH.to_owned()))
 }
 
@@ -222,8 +208,8 @@ pub(crate) fn warn_of_plain_passwords(
         ListenAddr::Tcp(addr) => addr.is_loopback(),
     };
     // Nodes of a cluster are behind a load balancer, under as many names as it has.
-    let balanced = reader.below("cluster").is_set();
-    let safe = by_proxy || nearby || balanced || reader.below("http.tls").is_set();
+    let balanced = reader.is_set("cluster");
+    let safe = by_proxy || nearby || balanced || reader.is_set("http.tls");
     if matches!(auth, AuthSettings::Htpasswd { .. }) && !safe {
         let text = "without http.tls passwords cross the network in the clear, and docker login refuses; \
                     behind a proxy that speaks TLS set http.host to its https URL";

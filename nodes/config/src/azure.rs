@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::reader::SettingReader;
 use crate::scalar::{self, InvalidValue};
 use crate::secret::Secret;
+use crate::storage;
 
 /// As in the CNCF registry.
 const REALM: &str = "core.windows.net";
@@ -54,20 +55,8 @@ pub enum AzureCredentials {
     Default,
 }
 
-/// `credentials.type`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum CredentialsType {
-    SharedKey,
-    ClientSecret,
-    Default,
-}
-
-const DEFAULT_LOGIN: &str = "default_credentials";
-const LOGINS: &[(&str, CredentialsType)] = &[
-    ("shared_key", CredentialsType::SharedKey),
-    ("client_secret", CredentialsType::ClientSecret),
-    (DEFAULT_LOGIN, CredentialsType::Default),
-];
+/// The values of `credentials.type`.
+const LOGINS: &[&str] = &["shared_key", "client_secret", "default_credentials"];
 
 impl AzureSettings {
     /// A container with everything else at its default.
@@ -91,13 +80,11 @@ impl AzureSettings {
 
     /// `None` if a mandatory setting is missing.
     pub(crate) fn read(azure: &mut SettingReader<'_>) -> Option<Self> {
-        let text = |text: &str| Ok(text.to_owned());
-        let account = azure.required("accountname", ACCOUNT, text);
-        let container = azure.required("container", CONTAINER, text);
+        let account = azure.required("accountname", ACCOUNT, scalar::text);
+        let container = azure.required("container", CONTAINER, scalar::text);
         let realm = azure.text("realm");
         let url = azure.read("serviceurl", given_url);
-        let trimmed = |text: &str| Ok(text.trim_matches('/').to_owned());
-        let root = azure.read("rootdirectory", trimmed);
+        let root = storage::root_prefix(azure);
         let skip_verify = azure.read("skipverify", scalar::driver_boolean);
         let retries = azure.read("max_retries", |text| match scalar::integer(text)? {
             0 => Ok(RETRIES),
@@ -111,7 +98,7 @@ impl AzureSettings {
             service_url: url.unwrap_or_else(|| {
                 service_url(&default.account, realm.as_deref().unwrap_or(REALM))
             }),
-            root: root.unwrap_or_default(),
+            root,
             skip_verify: skip_verify.unwrap_or_default(),
             retries: retries.unwrap_or(default.retries),
             retry_delay: retry_delay.unwrap_or(default.retry_delay),
@@ -145,27 +132,21 @@ fn given_url(text: &str) -> Result<String, InvalidValue> {
 fn credentials(azure: &mut SettingReader<'_>) -> Option<AzureCredentials> {
     let login = azure.read("credentials.type", |text| match text {
         // As in an example of the CNCF registry's documentation.
-        "default" => scalar::one_of(DEFAULT_LOGIN, LOGINS),
-        text => scalar::one_of(text, LOGINS),
+        "default" => Ok("default_credentials"),
+        text => scalar::word(text, LOGINS),
     });
-    let is_invalid = login.is_none() && azure.below("credentials.type").is_set();
+    let is_invalid = login.is_none() && azure.is_set("credentials.type");
     let key = azure.secret("accountkey");
-    let (client_id, tenant_id) = (
-        azure.text("credentials.clientid"),
-        azure.text("credentials.tenantid"),
-    );
+    let client_id = azure.text("credentials.clientid");
+    let tenant_id = azure.text("credentials.tenantid");
     let secret = azure.secret("credentials.secret");
     match login {
         _ if is_invalid => None,
-        Some(CredentialsType::Default) => Some(AzureCredentials::Default),
-        Some(CredentialsType::ClientSecret) => {
-            for (key, is_missing) in [
-                ("clientid", client_id.is_none()),
-                ("tenantid", tenant_id.is_none()),
-                ("secret", secret.is_none()),
-            ] {
-                if is_missing {
-                    let key = format!("credentials.{key}");
+        Some("default_credentials") => Some(AzureCredentials::Default),
+        Some("client_secret") => {
+            for key in ["clientid", "tenantid", "secret"] {
+                let key = format!("credentials.{key}");
+                if azure.located(&key).is_none() {
                     azure.missing(&key, "a login by client_secret needs it");
                 }
             }
@@ -180,7 +161,7 @@ fn credentials(azure: &mut SettingReader<'_>) -> Option<AzureCredentials> {
             azure.missing("credentials.type", remedy);
             None
         }
-        Some(CredentialsType::SharedKey) | None => {
+        _shared_key => {
             if key.is_none() {
                 let remedy = "write it, or credentials.type: default_credentials for the identity of this machine";
                 azure.missing("accountkey", remedy);

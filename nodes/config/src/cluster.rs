@@ -1,15 +1,12 @@
 //! `cluster` and `metadata`: how the processes of a cluster find and authenticate each other. Roadstead's own.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use crate::HostPort;
 use crate::reader::SettingReader;
 use crate::scalar::{self, InvalidValue};
 use crate::secret::Secret;
-
-/// Bytes of the secret at least: a client that reaches a port can guess short ones.
-const SHORTEST_SECRET: usize = 16;
 
 /// Possible sizes of a new group: an even number tolerates no more failures than the odd one below it.
 const SIZES: [usize; 3] = [1, 3, 5];
@@ -65,19 +62,10 @@ pub struct MetadataMember {
 impl ClusterSettings {
     pub(crate) fn read(reader: &mut SettingReader<'_>) -> Option<Self> {
         let mut reader = reader.below("cluster");
-        if !reader.is_set() {
+        if !reader.is_set("") {
             return None;
         }
-        let secret = reader.secret("secret");
-        if secret
-            .as_ref()
-            .is_some_and(|secret| secret.expose().len() < SHORTEST_SECRET)
-        {
-            let reason = format!(
-                "is too short; write at least {SHORTEST_SECRET} random characters, for example of openssl rand -base64 32"
-            );
-            reader.mistake("secret", reason);
-        }
+        let secret = reader.long_secret("secret");
         let tls = ClusterTls::read(&mut reader);
         Some(Self {
             metadata: reader.list("metadata", host_and_port),
@@ -92,7 +80,7 @@ impl ClusterSettings {
 impl ClusterTls {
     fn read(reader: &mut SettingReader<'_>) -> Option<Self> {
         let mut reader = reader.below("tls");
-        if !reader.is_set() {
+        if !reader.is_set("") {
             return None;
         }
         let certificate = reader.required_path("certificate", "write a PEM file");
@@ -113,10 +101,7 @@ impl MetadataMember {
     pub(crate) fn read(reader: &mut SettingReader<'_>) -> Option<Self> {
         let mut reader = reader.below("metadata");
         // `metadata.dir` alone belongs to a server that stores in a bucket, not to a member.
-        if !["id", "addr", "peers"]
-            .iter()
-            .any(|key| reader.below(key).is_set())
-        {
+        if !["id", "addr", "peers"].iter().any(|key| reader.is_set(key)) {
             return None;
         }
         let id = reader.required(
@@ -126,8 +111,8 @@ impl MetadataMember {
         );
         let dir = reader.required_path("dir", "write a directory that only this member uses");
         let peers = read_peers(&mut reader);
-        let addr = reader.read("addr", listen_addr);
-        let debug = reader.read("debug.addr", listen_addr);
+        let addr = reader.read("addr", scalar::address);
+        let debug = reader.read("debug.addr", scalar::address);
         let own = id.and_then(|id| peers.get(&id));
         if let (Some(id), None, false) = (id, own, peers.is_empty()) {
             reader.mistake(
@@ -135,13 +120,8 @@ impl MetadataMember {
                 format!("has no entry for metadata.id, which is {id}"),
             );
         }
-        let reached_at = own.and_then(|own| own.parse::<HostPort>().ok());
-        let addr = addr.or_else(|| {
-            reached_at.map(|reached| HostPort {
-                host: None,
-                port: reached.port,
-            })
-        });
+        let advertised = own.and_then(|own| own.parse::<HostPort>().ok());
+        let addr = addr.or_else(|| advertised.map(|own| HostPort { host: None, ..own }));
         Some(Self {
             id: id?,
             addr: addr.unwrap_or_default(),
@@ -173,12 +153,7 @@ fn read_peers(reader: &mut SettingReader<'_>) -> BTreeMap<u64, String> {
         );
     } else if !SIZES.contains(&read) {
         reader.mistake("peers", format!("has {read} members; write 1, 3 or 5"));
-    } else if peers
-        .values()
-        .collect::<std::collections::BTreeSet<_>>()
-        .len()
-        < peers.len()
-    {
+    } else if peers.values().collect::<BTreeSet<_>>().len() < peers.len() {
         reader.mistake("peers", "has one address twice");
     }
     peers
@@ -194,11 +169,6 @@ fn host_and_port(text: &str) -> Result<String, InvalidValue> {
         ));
     }
     Ok(text.to_owned())
-}
-
-fn listen_addr(text: &str) -> Result<HostPort, InvalidValue> {
-    text.parse::<HostPort>()
-        .map_err(|error| InvalidValue::new(error.to_string()))
 }
 
 #[cfg(test)]

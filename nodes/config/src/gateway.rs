@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::address::HostPort;
 use crate::reader::SettingReader;
-use crate::scalar::{self, InvalidValue};
+use crate::scalar;
 use crate::tls::TlsSettings;
 
 mod upstream;
@@ -172,74 +172,7 @@ const SMALLEST_CHUNK: usize = 1 << 20;
 
 impl Default for GatewaySettings {
     fn default() -> Self {
-        Self {
-            addr: HostPort::default(),
-            tls: None,
-            certificates: Vec::new(),
-            redirect: None,
-            redirect_port: None,
-            debug: None,
-            upstreams: Vec::new(),
-            resolve: Duration::from_secs(10),
-            upstream_tls: None,
-            upstream_http2: false,
-            proxy_protocol: ProxyProtocol::default(),
-            health: GatewayHealth::default(),
-            timeouts: GatewayTimeouts::default(),
-            retries: GatewayRetries::default(),
-            limits: GatewayLimits::default(),
-            refuse_ancient: false,
-        }
-    }
-}
-
-impl Default for GatewayHealth {
-    fn default() -> Self {
-        Self {
-            expect: None,
-            interval: Duration::from_secs(2),
-            timeout: Duration::from_secs(2),
-            rise: 1,
-            fall: 2,
-            slow_start: Duration::from_secs(10),
-        }
-    }
-}
-
-impl Default for GatewayTimeouts {
-    fn default() -> Self {
-        Self {
-            connect: Duration::from_secs(2),
-            answer: Duration::from_secs(30),
-            commit: Duration::from_mins(15),
-            idle: Duration::from_mins(1),
-            patience: Duration::from_secs(10),
-            keep_alive: crate::http::KEEP_ALIVE,
-            lame_duck: None,
-            drain: Duration::from_mins(1),
-        }
-    }
-}
-
-impl Default for GatewayRetries {
-    fn default() -> Self {
-        Self {
-            tries: 8,
-            percent: 20,
-            reserve: 20,
-        }
-    }
-}
-
-impl Default for GatewayLimits {
-    fn default() -> Self {
-        Self {
-            connections: None,
-            requests: 10_000,
-            per_node: 2000,
-            chunk: 32 << 20,
-            memory: 256 << 20,
-        }
+        SettingReader::defaults("gateway", Self::read_section)
     }
 }
 
@@ -247,33 +180,27 @@ impl GatewaySettings {
     /// `None` without the section.
     pub(crate) fn read(reader: &mut SettingReader<'_>) -> Option<Self> {
         let gateway = &mut reader.below("gateway");
-        if !gateway.is_set() {
-            return None;
-        }
-        let default = Self::default();
+        gateway.is_set("").then(|| Self::read_section(gateway))
+    }
+
+    fn read_section(gateway: &mut SettingReader<'_>) -> Self {
         let read = Self {
-            addr: gateway.read("addr", address).unwrap_or(default.addr),
+            addr: gateway.read("addr", scalar::address).unwrap_or_default(),
             tls: TlsSettings::read(&mut gateway.below("tls")),
             certificates: gateway.each("tls.more", CertificateFiles::read),
-            redirect: gateway.read("redirect.addr", address),
-            redirect_port: gateway.read("redirect.port", port),
-            debug: gateway.read("debug.addr", address),
+            redirect: gateway.read("redirect.addr", scalar::address),
+            redirect_port: gateway.read("redirect.port", |text| scalar::within(text, 1, u16::MAX)),
+            debug: gateway.read("debug.addr", scalar::address),
             upstreams: gateway.list("upstreams", GatewayUpstream::parse),
-            resolve: gateway
-                .period("resolve", scalar::positive_duration)
-                .unwrap_or(default.resolve),
+            resolve: gateway.positive_period_or("resolve", Duration::from_secs(10)),
             upstream_tls: UpstreamTls::read(&mut gateway.below("upstreamtls")),
-            upstream_http2: gateway
-                .read("upstreamhttp2", scalar::boolean)
-                .unwrap_or(default.upstream_http2),
+            upstream_http2: gateway.flag("upstreamhttp2"),
             proxy_protocol: ProxyProtocol::read(&mut gateway.below("proxyprotocol")),
             health: GatewayHealth::read(&mut gateway.below("health")),
             timeouts: GatewayTimeouts::read(&mut gateway.below("timeouts")),
             retries: GatewayRetries::read(&mut gateway.below("retries")),
             limits: GatewayLimits::read(&mut gateway.below("limits")),
-            refuse_ancient: gateway
-                .read("refuseancient", scalar::boolean)
-                .unwrap_or(default.refuse_ancient),
+            refuse_ancient: gateway.flag("refuseancient"),
         };
         if read.redirect_port.is_some() && read.redirect.is_none() {
             let reason = "there is no redirect without gateway.redirect.addr";
@@ -283,7 +210,7 @@ impl GatewaySettings {
             let reason = "there is nothing to redirect to without gateway.tls";
             gateway.mistake("redirect.addr", reason);
         }
-        Some(read)
+        read
     }
 }
 
@@ -300,108 +227,68 @@ impl CertificateFiles {
 
 impl ProxyProtocol {
     fn read(reader: &mut SettingReader<'_>) -> Self {
-        let send = reader.read("send", |text| scalar::one_of(text, VERSIONS));
         Self {
-            accept: reader.read("accept", scalar::boolean).unwrap_or_default(),
-            send: send.flatten(),
+            send: reader.choice("send", VERSIONS).flatten(),
+            accept: reader.flag("accept"),
         }
     }
 }
 
 impl GatewayHealth {
     fn read(reader: &mut SettingReader<'_>) -> Self {
-        let default = Self::default();
-        let expect = reader.read("expect", |text| scalar::one_of(text, EXPECTATIONS));
         Self {
-            expect: expect.unwrap_or(default.expect),
-            interval: time(reader, "interval", default.interval),
-            timeout: time(reader, "timeout", default.timeout),
-            rise: number(reader, "rise", default.rise),
-            fall: number(reader, "fall", default.fall),
-            slow_start: reader
-                .period("slowstart", scalar::duration)
-                .unwrap_or(default.slow_start),
+            expect: reader.choice("expect", EXPECTATIONS).flatten(),
+            interval: reader.positive_period_or("interval", Duration::from_secs(2)),
+            timeout: reader.positive_period_or("timeout", Duration::from_secs(2)),
+            rise: reader.read_or("rise", scalar::positive, 1),
+            fall: reader.read_or("fall", scalar::positive, 2),
+            slow_start: reader.period_or("slowstart", Duration::from_secs(10)),
         }
     }
 }
 
 impl GatewayTimeouts {
     fn read(reader: &mut SettingReader<'_>) -> Self {
-        let default = Self::default();
         Self {
-            connect: time(reader, "connect", default.connect),
-            answer: time(reader, "answer", default.answer),
-            commit: time(reader, "commit", default.commit),
-            idle: time(reader, "idle", default.idle),
-            patience: reader
-                .period("patience", scalar::duration)
-                .unwrap_or(default.patience),
-            keep_alive: time(reader, "keepalive", default.keep_alive),
+            connect: reader.positive_period_or("connect", Duration::from_secs(2)),
+            answer: reader.positive_period_or("answer", Duration::from_secs(30)),
+            commit: reader.positive_period_or("commit", Duration::from_mins(15)),
+            idle: reader.positive_period_or("idle", Duration::from_mins(1)),
+            patience: reader.period_or("patience", Duration::from_secs(10)),
+            keep_alive: reader.positive_period_or("keepalive", crate::http::KEEP_ALIVE),
             lame_duck: reader.period("lameduck", scalar::duration),
-            drain: reader
-                .period("drain", scalar::duration)
-                .unwrap_or(default.drain),
+            drain: reader.period_or("drain", Duration::from_mins(1)),
         }
     }
 }
 
 impl GatewayRetries {
     fn read(reader: &mut SettingReader<'_>) -> Self {
-        let default = Self::default();
-        let zero_too = |reader: &mut SettingReader<'_>, key: &str, default| {
-            reader.read(key, scalar::count).unwrap_or(default)
-        };
         Self {
-            tries: number(reader, "tries", default.tries),
-            percent: zero_too(reader, "percent", default.percent),
-            reserve: zero_too(reader, "reserve", default.reserve),
+            tries: reader.read_or("tries", scalar::positive, 8),
+            percent: reader.read_or("percent", scalar::count, 20),
+            reserve: reader.read_or("reserve", scalar::count, 20),
         }
     }
 }
 
 impl GatewayLimits {
     fn read(reader: &mut SettingReader<'_>) -> Self {
-        let default = Self::default();
-        let chunk = reader.read("chunk", |text| {
-            scalar::within(text, SMALLEST_CHUNK, 1 << 30)
-        });
-        let chunk = chunk.unwrap_or(default.chunk);
-        let memory = reader.read("memory", |text| {
-            scalar::within(text, SMALLEST_CHUNK, 1 << 40)
-        });
-        let memory = memory.unwrap_or(default.memory);
+        let chunk = |text: &str| scalar::within(text, SMALLEST_CHUNK, 1 << 30);
+        let chunk = reader.read_or("chunk", chunk, 32 << 20);
+        let memory = |text: &str| scalar::within(text, SMALLEST_CHUNK, 1 << 40);
+        let memory = reader.read_or("memory", memory, 256 << 20);
         if chunk > memory {
             reader.mistake("chunk", "is more than limits.memory has room for");
         }
         Self {
             connections: reader.read("connections", scalar::positive),
-            requests: number(reader, "requests", default.requests),
-            per_node: number(reader, "pernode", default.per_node),
+            requests: reader.read_or("requests", scalar::positive, 10_000),
+            per_node: reader.read_or("pernode", scalar::positive, 2000),
             chunk,
             memory,
         }
     }
-}
-
-fn address(text: &str) -> Result<HostPort, InvalidValue> {
-    text.parse()
-        .map_err(|error| InvalidValue::new(format!("{error}")))
-}
-
-fn port(text: &str) -> Result<u16, InvalidValue> {
-    scalar::within(text, 1, u16::MAX)
-}
-
-fn time(reader: &mut SettingReader<'_>, key: &str, default: Duration) -> Duration {
-    let read = reader.period(key, scalar::positive_duration);
-    read.unwrap_or(default)
-}
-
-fn number<T>(reader: &mut SettingReader<'_>, key: &str, default: T) -> T
-where
-    T: TryFrom<i64> + Default + PartialEq,
-{
-    reader.read(key, scalar::positive).unwrap_or(default)
 }
 
 #[cfg(test)]

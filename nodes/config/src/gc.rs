@@ -30,34 +30,20 @@ pub struct GcSettings {
 
 impl Default for GcSettings {
     fn default() -> Self {
-        Self {
-            interval: None,
-            grace: DAY,
-            window: DAY,
-            untagged: false,
-            requests: None,
-            bytes: None,
-        }
+        SettingReader::defaults("", Self::read)
     }
 }
 
 impl GcSettings {
     pub(crate) fn read(reader: &mut SettingReader<'_>) -> Self {
-        let default = Self::default();
         let gc = &mut reader.below("gc");
         Self {
             interval: gc
                 .period("interval", scalar::duration)
                 .filter(|interval| !interval.is_zero()),
-            grace: gc
-                .period("grace", scalar::duration)
-                .unwrap_or(default.grace),
-            window: gc
-                .period("window", scalar::duration)
-                .unwrap_or(default.window),
-            untagged: gc
-                .read("untagged", scalar::boolean)
-                .unwrap_or(default.untagged),
+            grace: gc.period_or("grace", DAY),
+            window: gc.period_or("window", DAY),
+            untagged: gc.flag("untagged"),
             requests: gc.read("requests", scalar::count).and_then(NonZeroU64::new),
             bytes: gc.read("bytes", scalar::size).and_then(NonZeroU64::new),
         }

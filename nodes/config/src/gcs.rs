@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use crate::reader::SettingReader;
 use crate::scalar::{self, InvalidValue};
 use crate::secret::Secret;
+use crate::storage;
 
 /// Google accepts uploads in multiples of this size.
 const PIECE: u64 = 256 << 10;
@@ -48,33 +49,29 @@ pub enum GcsCredentials {
 impl GcsSettings {
     /// A bucket with everything else at its default.
     pub fn new(bucket: impl Into<String>, credentials: GcsCredentials) -> Self {
+        let default =
+            SettingReader::defaults("storage.gcs", |gcs| Self::read_for(bucket.into(), gcs));
         Self {
-            bucket: bucket.into(),
             credentials,
-            root: String::new(),
-            chunk: CHUNK,
-            at_once: AT_ONCE,
-            user_agent: None,
+            ..default
         }
     }
 
     /// `None` if a mandatory setting is missing.
     pub(crate) fn read(gcs: &mut SettingReader<'_>) -> Option<Self> {
-        let bucket = gcs.required("bucket", BUCKET, |text| Ok(text.to_owned()));
-        let trimmed = |text: &str| Ok(text.trim_matches('/').to_owned());
-        let root = gcs.read("rootdirectory", trimmed);
-        let chunk = gcs.read("chunksize", chunk);
-        let at_once = gcs.read("maxconcurrency", scalar::count::<usize>);
-        let user_agent = gcs.text("useragent");
-        let default = Self::new(bucket.unwrap_or_default(), credentials(gcs));
-        let read = Self {
-            root: root.unwrap_or_default(),
-            chunk: chunk.unwrap_or(default.chunk),
-            at_once: at_once.map_or(default.at_once, |at_once| at_once.max(LEAST_AT_ONCE)),
-            user_agent,
-            ..default
-        };
-        (!read.bucket.is_empty()).then_some(read)
+        let bucket = gcs.required("bucket", BUCKET, scalar::text);
+        Some(Self::read_for(bucket.unwrap_or_default(), gcs)).filter(|read| !read.bucket.is_empty())
+    }
+
+    fn read_for(bucket: String, gcs: &mut SettingReader<'_>) -> Self {
+        Self {
+            bucket,
+            root: storage::root_prefix(gcs),
+            chunk: gcs.read_or("chunksize", chunk, CHUNK),
+            at_once: LEAST_AT_ONCE.max(gcs.read_or("maxconcurrency", scalar::count, AT_ONCE)),
+            user_agent: gcs.text("useragent"),
+            credentials: credentials(gcs),
+        }
     }
 }
 

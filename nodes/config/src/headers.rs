@@ -1,27 +1,22 @@
 //! Additional HTTP headers: a map from names to lists of values.
 
-use crate::node::ConfigNode;
 use crate::reader::{self, LocatedText, SettingReader};
 use crate::scalar::InvalidValue;
 use crate::secret::Secret;
 
 /// The headers of this key, in the order of the file.
 pub(crate) fn read(reader: &mut SettingReader<'_>, key: &str) -> Vec<(String, Vec<String>)> {
-    let map = reader.below(key);
-    let full = map.key().to_owned();
-    let Some(map) = reader.node(key) else {
-        return Vec::new();
-    };
-    let mut headers = Vec::with_capacity(map.entries().len());
-    for (name, list) in map.entries() {
-        let key = format!("{full}.{name}");
+    let mut headers = Vec::new();
+    for (name, list) in reader.entries(key) {
         let found = LocatedText {
-            key: key.clone(),
+            key: format!("{}.{name}", reader.full(key)),
             origin: &list.origin,
             text: name,
         };
         let name = reader.parse(&found, header_name);
-        let values = header_values(reader, &key, list);
+        let values = reader::texts_of(&found.key, list).into_iter();
+        let values = values.filter_map(|value| reader.parse(&value, header_value));
+        let values = values.collect();
         headers.extend(name.map(|name| (name, values)));
     }
     headers
@@ -33,13 +28,6 @@ pub(crate) fn read_secret(reader: &mut SettingReader<'_>, key: &str) -> Vec<(Str
     read(reader, key)
         .into_iter()
         .map(|(name, values)| (name, hide(values)))
-        .collect()
-}
-
-fn header_values(reader: &mut SettingReader<'_>, key: &str, list: &ConfigNode) -> Vec<String> {
-    reader::texts_of(key, list)
-        .iter()
-        .filter_map(|found| reader.parse(found, header_value))
         .collect()
 }
 

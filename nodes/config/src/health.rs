@@ -72,20 +72,11 @@ pub struct TcpCheck {
     pub schedule: CheckSchedule,
 }
 
-impl Default for CheckSchedule {
-    fn default() -> Self {
-        Self {
-            interval: INTERVAL,
-            threshold: 1,
-        }
-    }
-}
-
 impl HealthSettings {
     pub(crate) fn read(reader: &mut SettingReader<'_>) -> Self {
         let health = &mut reader.below("health");
         let driver = &mut health.below("storagedriver");
-        let enabled = driver.read("enabled", scalar::boolean) == Some(true);
+        let enabled = driver.flag("enabled");
         let schedule = CheckSchedule::read(driver);
         Self {
             storage_driver: enabled.then_some(schedule),
@@ -98,22 +89,10 @@ impl HealthSettings {
 
 impl CheckSchedule {
     fn read(check: &mut SettingReader<'_>) -> Self {
-        let interval = check.read("interval", scalar::duration);
-        let threshold = check.read("threshold", threshold);
         Self {
-            interval: interval
-                .filter(|interval| !interval.is_zero())
-                .unwrap_or(INTERVAL),
-            threshold: threshold.unwrap_or(1),
+            interval: check.nonzero_duration_or("interval", INTERVAL),
+            threshold: check.read_or("threshold", |text| scalar::count_or(text, 1), 1),
         }
-    }
-}
-
-/// Zero and negative numbers mean the default.
-fn threshold(text: &str) -> Result<u32, InvalidValue> {
-    match scalar::integer(text)? {
-        ..=0 => Ok(1),
-        _ => scalar::count(text),
     }
 }
 
@@ -137,7 +116,7 @@ impl HttpCheck {
         let uri = check.required("uri", "write the URL to ask", url::parse);
         let headers = headers::read_secret(check, "headers");
         let status = check.read("statuscode", status).unwrap_or(STATUS);
-        let timeout = timeout(check, schedule);
+        let timeout = check.nonzero_duration_or("timeout", schedule.interval);
         Some(Self {
             uri: uri?,
             headers,
@@ -152,20 +131,13 @@ impl TcpCheck {
     fn read(check: &mut SettingReader<'_>) -> Option<Self> {
         let schedule = CheckSchedule::read(check);
         let addr = check.required("addr", "write for example db.example:5432", destination);
-        let timeout = timeout(check, schedule);
+        let timeout = check.nonzero_duration_or("timeout", schedule.interval);
         Some(Self {
             addr: addr?,
             timeout,
             schedule,
         })
     }
-}
-
-fn timeout(check: &mut SettingReader<'_>, schedule: CheckSchedule) -> Duration {
-    let timeout = check.read("timeout", scalar::duration);
-    timeout
-        .filter(|timeout| !timeout.is_zero())
-        .unwrap_or(schedule.interval)
 }
 
 /// Zero means the default.
@@ -178,9 +150,7 @@ fn status(text: &str) -> Result<u16, InvalidValue> {
 }
 
 fn destination(text: &str) -> Result<HostPort, InvalidValue> {
-    let addr: HostPort = text
-        .parse()
-        .map_err(|error| InvalidValue::new(format!("{error}")))?;
+    let addr = scalar::address(text)?;
     match addr.port {
         0 => Err(InvalidValue::new("names no port to connect to")),
         _ => Ok(addr),

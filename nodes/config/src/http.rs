@@ -64,57 +64,36 @@ const METRICS_PATH: &str = "/metrics";
 
 impl Default for HttpSettings {
     fn default() -> Self {
-        Self {
-            addr: ListenAddr::default(),
-            tls: None,
-            host: None,
-            prefix: "/".to_owned(),
-            secret: None,
-            relative_urls: false,
-            drain_timeout: DRAIN_TIMEOUT,
-            lame_duck: None,
-            keep_alive: KEEP_ALIVE,
-            headers: Vec::new(),
-            debug: None,
-            http2_disabled: false,
-        }
+        SettingReader::defaults("", Self::read)
     }
 }
 
 impl HttpSettings {
     pub(crate) fn read(reader: &mut SettingReader<'_>) -> Self {
         let http = &mut reader.below("http");
-        let default = Self::default();
+
         Self {
             addr: listen(http),
             tls: TlsSettings::read_for_registry(&mut http.below("tls")),
             host: host(http),
-            prefix: prefix(http).unwrap_or(default.prefix),
+            prefix: prefix(http).unwrap_or_else(|| "/".to_owned()),
             secret: http.secret("secret"),
-            relative_urls: http
-                .read("relativeurls", scalar::boolean)
-                .unwrap_or(default.relative_urls),
-            drain_timeout: http
-                .read("draintimeout", scalar::duration)
-                .unwrap_or(default.drain_timeout),
+            relative_urls: http.flag("relativeurls"),
+            drain_timeout: http.read_or("draintimeout", scalar::duration, DRAIN_TIMEOUT),
             lame_duck: http.period("lameduck", scalar::duration),
-            keep_alive: http
-                .period("keepalive", scalar::duration)
-                .unwrap_or(default.keep_alive),
+            keep_alive: http.period_or("keepalive", KEEP_ALIVE),
             headers: headers::read(http, "headers"),
             debug: DebugServer::read(&mut http.below("debug")),
-            http2_disabled: http
-                .read("http2.disabled", scalar::boolean)
-                .unwrap_or(default.http2_disabled),
+            http2_disabled: http.flag("http2.disabled"),
         }
     }
 }
 
 impl DebugServer {
     fn read(debug: &mut SettingReader<'_>) -> Option<Self> {
-        let enabled = debug.read("prometheus.enabled", scalar::boolean) == Some(true);
+        let enabled = debug.flag("prometheus.enabled");
         let path = debug.read("prometheus.path", metrics_path);
-        let addr = debug.read("addr", addr);
+        let addr = debug.read("addr", scalar::address);
         if addr.is_none() && enabled {
             debug.warning("prometheus", "there are no metrics without http.debug.addr");
         }
@@ -125,28 +104,12 @@ impl DebugServer {
     }
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum SocketKind {
-    Tcp,
-    Unix,
-}
-
-const NETWORKS: &[(&str, SocketKind)] = &[("tcp", SocketKind::Tcp), ("unix", SocketKind::Unix)];
-
 fn listen(http: &mut SettingReader<'_>) -> ListenAddr {
-    let network = |text: &str| scalar::one_of(text, NETWORKS);
-    if http.read("net", network) != Some(SocketKind::Unix) {
-        return http
-            .read("addr", addr)
-            .map_or_else(ListenAddr::default, ListenAddr::Tcp);
+    if http.read("net", |text| scalar::word(text, &["tcp", "unix"])) != Some("unix") {
+        return ListenAddr::Tcp(http.read("addr", scalar::address).unwrap_or_default());
     }
     http.required("addr", "write the path of the socket", socket)
         .unwrap_or_default()
-}
-
-fn addr(text: &str) -> Result<HostPort, InvalidValue> {
-    text.parse()
-        .map_err(|error| InvalidValue::new(format!("{error}")))
 }
 
 /// The default `:5000` of the images is no path: it would create a socket file of that name.

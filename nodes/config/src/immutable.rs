@@ -21,7 +21,7 @@ impl ImmutableRule {
             Some(Self {
                 repositories: patterns::repositories(rule),
                 tags: patterns::tags(rule),
-                deletable: rule.read("deletable", scalar::boolean).unwrap_or(true),
+                deletable: rule.read_or("deletable", scalar::boolean, true),
             })
         })
     }

@@ -14,9 +14,6 @@ const DIRECTORY: &str = "https://acme-v02.api.letsencrypt.org/directory";
 /// The limit of Let's Encrypt for the names of one certificate.
 const MOST_HOSTS: usize = 100;
 
-/// Minimum length of a key, as for `cluster.secret`.
-const SHORTEST_KEY: usize = 16;
-
 /// Settings under `letsencrypt`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LetsEncryptSettings {
@@ -70,25 +67,20 @@ const CHALLENGES: &[(&str, Challenge)] = &[
 impl LetsEncryptSettings {
     /// Settings with the names of the certificate and defaults.
     pub fn new(hosts: Vec<String>) -> Self {
-        Self {
-            cache: None,
-            email: None,
-            hosts,
-            directory_url: DIRECTORY.to_owned(),
-            directory_ca: None,
-            external_account: None,
-            challenge: Challenge::default(),
-            challenge_addr: None,
-            encryption_key: None,
-        }
+        SettingReader::defaults("http.tls.letsencrypt", |reader| {
+            Self::read_for(hosts, reader)
+        })
     }
 
     pub(crate) fn read(reader: &mut SettingReader<'_>) -> Option<Self> {
-        let hosts = hosts(reader);
-        let challenge_addr = reader.read("challengeaddr", address);
-        let challenge = reader.read("challenge", |text| scalar::one_of(text, CHALLENGES));
+        Some(Self::read_for(hosts(reader), reader)).filter(|read| !read.hosts.is_empty())
+    }
+
+    fn read_for(hosts: Vec<String>, reader: &mut SettingReader<'_>) -> Self {
+        let challenge_addr = reader.read("challengeaddr", scalar::address);
+        let challenge = reader.choice("challenge", CHALLENGES);
         let directory_url = reader.read("directoryurl", directory_url);
-        let read = Self {
+        Self {
             cache: reader.path("cachefile"),
             email: reader.read("email", email),
             hosts,
@@ -100,15 +92,14 @@ impl LetsEncryptSettings {
                 None => Challenge::TlsAlpn01,
             }),
             challenge_addr,
-            encryption_key: encryption_key(reader),
-        };
-        (!read.hosts.is_empty()).then_some(read)
+            encryption_key: reader.long_secret("encryptionkey"),
+        }
     }
 }
 
 impl ExternalAccount {
     fn read(reader: &mut SettingReader<'_>) -> Option<Self> {
-        if !reader.is_set() {
+        if !reader.is_set("") {
             return None;
         }
         let (key_id, key) = (reader.text("keyid"), reader.secret("key"));
@@ -191,22 +182,6 @@ fn directory_url(text: &str) -> Result<String, InvalidValue> {
         ));
     }
     Ok(text.to_owned())
-}
-
-fn encryption_key(reader: &mut SettingReader<'_>) -> Option<Secret> {
-    let key = reader.secret("encryptionkey")?;
-    if key.expose().len() < SHORTEST_KEY {
-        let reason = format!(
-            "is too short; write at least {SHORTEST_KEY} random characters, for example of openssl rand -base64 32"
-        );
-        reader.mistake("encryptionkey", reason);
-    }
-    Some(key)
-}
-
-fn address(text: &str) -> Result<HostPort, InvalidValue> {
-    text.parse()
-        .map_err(|error| InvalidValue::new(format!("{error}")))
 }
 
 #[cfg(test)]

@@ -112,6 +112,10 @@ use reader::SettingReader;
 /// The only version of the format.
 const VERSION: &str = "0.1";
 
+/// Without a file, only clients on this machine may connect, and deletion is allowed, since there is one user.
+const WITHOUT_FILE: &str =
+    "{storage: {filesystem: ~, delete: {enabled: true}}, http: {addr: 'localhost:5000'}}";
+
 /// The configuration, by sections.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
@@ -197,56 +201,11 @@ impl LoadedConfig {
 impl Default for Config {
     /// The configuration of a file that says only `storage: inmemory`.
     fn default() -> Self {
-        Self {
-            log: LogSettings::default(),
-            storage: StorageSettings::with(DriverKind::InMemory),
-            http: HttpSettings::default(),
-            auth: AuthSettings::default(),
-            access: None,
-            proxies: TrustedProxies::default(),
-            probes: ProbeSettings::default(),
-            health: HealthSettings::default(),
-            notifications: NotificationSettings::default(),
-            redis: None,
-            proxy: None,
-            mirrors: Vec::new(),
-
-            catalog_max_entries: limits::PAGE,
-            tags_max: limits::PAGE,
-            validation: ValidationSettings::default(),
-            limits: RequestLimits::default(),
-            immutable: Vec::new(),
-            quotas: Vec::new(),
-            retention: None,
-            gc: GcSettings::default(),
-            verify: VerifySettings::default(),
-            ui: UiSettings::default(),
-            cluster: None,
-            metadata: None,
-            gateway: None,
-            metadata_dir: None,
-            doubts: Doubts::default(),
-        }
+        Self::with_findings(built_in("storage: inmemory"), [], None, Findings::default()).0
     }
 }
 
 impl Config {
-    /// The configuration without a file: the loopback address only, content in `root`, and deletion allowed, since there is
-    /// one user.
-    pub fn default_for(root: PathBuf) -> Self {
-        Self {
-            storage: StorageSettings {
-                delete_enabled: true,
-                ..StorageSettings::at(root)
-            },
-            http: HttpSettings {
-                addr: ListenAddr::Tcp(HostPort::loopback()),
-                ..HttpSettings::default()
-            },
-            ..Self::default()
-        }
-    }
-
     /// Reads the text of a file and applies the variables; other variables than `REGISTRY_*` are ignored.
     pub fn load(
         text: &str,
@@ -310,12 +269,12 @@ impl Config {
         Self::from_tree(root, env, None, findings)
     }
 
-    /// Reads [`Config::default_for`] and applies the variables.
+    /// The configuration without a file, with the variables applied. The content is in `root`.
     pub fn load_without_file(
         root: PathBuf,
         env: impl IntoIterator<Item = (String, String)>,
     ) -> Result<LoadedConfig, Mistakes> {
-        Self::from_tree(default_tree(), env, Some(root), Findings::default())
+        Self::from_tree(built_in(WITHOUT_FILE), env, Some(root), Findings::default())
     }
 
     fn from_tree(
@@ -430,26 +389,9 @@ fn check_version(root: &ConfigNode) -> Result<(), Mistake> {
     Err(mistake)
 }
 
-/// [`Config::default_for`] as a tree.
-fn default_tree() -> ConfigNode {
-    let built_in = |kind| ConfigNode {
-        kind,
-        origin: ValueOrigin::BuiltIn,
-    };
-    let map = |name: &str, value| built_in(NodeValue::Map(vec![(name.to_owned(), value)]));
-    let text = |text: &str| ConfigNode::scalar(text, ValueOrigin::BuiltIn);
-    let storage = vec![
-        (
-            "filesystem".to_owned(),
-            ConfigNode::null(ValueOrigin::BuiltIn),
-        ),
-        ("delete".to_owned(), map("enabled", text("true"))),
-    ];
-    let addr = HostPort::loopback().to_string();
-    built_in(NodeValue::Map(vec![
-        ("storage".to_owned(), built_in(NodeValue::Map(storage))),
-        ("http".to_owned(), map("addr", text(&addr))),
-    ]))
+fn built_in(yaml: &'static str) -> ConfigNode {
+    let document = node::parse(yaml, &|_line| ValueOrigin::BuiltIn);
+    document.expect("a built-in configuration is YAML").root
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ const MANIFEST_SIZE: usize = 4 * 1024 * 1024;
 /// Longer than the timeouts of clients, short enough that dead connections do not accumulate.
 const BODY_IDLE: Duration = Duration::from_mins(2);
 /// The CNCF registry's size of pages, of the catalogue and of tags.
-pub(crate) const PAGE: usize = 1000;
+const PAGE: usize = 1000;
 
 /// Settings under `limits`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,34 +23,26 @@ pub struct RequestLimits {
 
 impl Default for RequestLimits {
     fn default() -> Self {
-        Self {
-            manifest_size: MANIFEST_SIZE,
-            body_idle: BODY_IDLE,
-        }
+        SettingReader::defaults("", Self::read)
     }
 }
 
 impl RequestLimits {
     pub(crate) fn read(reader: &mut SettingReader<'_>) -> Self {
-        let default = Self::default();
         Self {
-            manifest_size: reader
-                .read("limits.manifestsize", scalar::positive)
-                .unwrap_or(default.manifest_size),
-            body_idle: reader
-                .period("limits.bodyidle", scalar::positive_duration)
-                .unwrap_or(default.body_idle),
+            manifest_size: reader.read_or("limits.manifestsize", scalar::positive, MANIFEST_SIZE),
+            body_idle: reader.positive_period_or("limits.bodyidle", BODY_IDLE),
         }
     }
 }
 
 /// `catalog.maxentries`: zero and negative numbers mean the default, as in the CNCF registry.
 pub(crate) fn catalog_max_entries(reader: &mut SettingReader<'_>) -> usize {
-    let entries = |text: &str| match scalar::integer(text)? {
-        ..=0 => Ok(PAGE),
-        _ => scalar::count(text),
-    };
-    reader.read("catalog.maxentries", entries).unwrap_or(PAGE)
+    reader.read_or(
+        "catalog.maxentries",
+        |text| scalar::count_or(text, PAGE),
+        PAGE,
+    )
 }
 
 /// `tags.maxtags`: zero means the default, and negative numbers are refused, as in the CNCF registry.

@@ -113,25 +113,17 @@ const FORMATTERS: &[(&str, LogFormat)] = &[
 
 impl LogSettings {
     pub(crate) fn read(reader: &mut SettingReader<'_>) -> Self {
-        let default = Self::default();
-        let level = |text: &str| scalar::one_of(text, LEVELS);
-        let formatter = |text: &str| scalar::one_of(text, FORMATTERS);
-        let old_level = reader.read("loglevel", level);
+        let old_level = reader.choice("loglevel", LEVELS);
+        let level = reader.choice("log.level", LEVELS).or(old_level);
+        let formatter = reader.choice("log.formatter", FORMATTERS);
         Self {
-            level: reader
-                .read("log.level", level)
-                .or(old_level)
-                .unwrap_or(default.level),
-            formatter: reader
-                .read("log.formatter", formatter)
-                .unwrap_or(default.formatter),
-            fields: fields(reader),
-            access_log_disabled: reader
-                .read("log.accesslog.disabled", scalar::boolean)
-                .unwrap_or(default.access_log_disabled),
-            report_caller: reader
-                .read("log.reportcaller", scalar::boolean)
-                .unwrap_or(default.report_caller),
+            level: level.unwrap_or_default(),
+            formatter: formatter.unwrap_or_default(),
+            fields: reader.each_entry("log.fields", |name, value| {
+                (name.to_owned(), value.text("").unwrap_or_default())
+            }),
+            access_log_disabled: reader.flag("log.accesslog.disabled"),
+            report_caller: reader.flag("log.reportcaller"),
             hooks: reader.each("log.hooks", MailHook::read),
         }
     }
@@ -143,14 +135,12 @@ const NOT_MAILED: &str = "nothing is mailed";
 impl MailHook {
     /// `None` for a disabled hook, which may be incomplete.
     fn read(hook: &mut SettingReader<'_>) -> Option<Self> {
-        let disabled = hook.read("disabled", scalar::boolean) == Some(true);
-        let kind = hook.read_or_warn("type", NOT_MAILED, |text| {
-            scalar::one_of(text, &[("mail", ())])
-        });
+        let disabled = hook.flag("disabled");
+        let kind = hook.read_or_warn("type", NOT_MAILED, |text| scalar::word(text, &["mail"]));
         let levels = hook.list_or_warn("levels", "it is left out", |text| {
             scalar::one_of(text, HOOK_LEVELS)
         });
-        let insecure = hook.read("options.smtp.insecure", scalar::boolean);
+        let insecure = hook.flag("options.smtp.insecure");
         let to = hook.list_or_warn("options.to", "it gets no mail", mail_address);
         let username = hook.text("options.smtp.username");
         let password = hook.secret("options.smtp.password");
@@ -163,13 +153,13 @@ impl MailHook {
             ("options.smtp.addr", "write host and port"),
             ("options.from", "write the sender"),
         ] {
-            if !hook.below(key).is_set() {
+            if !hook.is_set(key) {
                 hook.warning(key, format!("is missing; {what_to_write}; {NOT_MAILED}"));
             }
         }
         let addr = hook.read_or_warn("options.smtp.addr", NOT_MAILED, host_and_port);
         let from = hook.read_or_warn("options.from", NOT_MAILED, mail_address);
-        if !hook.below("levels").is_set() {
+        if !hook.is_set("levels") {
             hook.warning("levels", "names no level: nothing is mailed");
         }
         kind?;
@@ -183,7 +173,7 @@ impl MailHook {
             port,
             username,
             password,
-            insecure: insecure.unwrap_or_default(),
+            insecure,
             from: from?,
             to,
         })
@@ -214,16 +204,6 @@ fn mail_address(text: &str) -> Result<String, InvalidValue> {
             "is not an address such as name@example.com",
         )),
     }
-}
-
-fn fields(reader: &SettingReader<'_>) -> Vec<(String, String)> {
-    let entries = reader
-        .node("log.fields")
-        .map_or(&[][..], |map| map.entries());
-    entries
-        .iter()
-        .map(|(name, value)| (name.clone(), value.text().unwrap_or_default().to_owned()))
-        .collect()
 }
 
 #[cfg(test)]

@@ -40,7 +40,7 @@ pub(crate) fn check(reader: &mut SettingReader<'_>, driver: &DriverKind) {
     reader.each("middleware.storage", |entry| storage(entry, on_bucket));
     for list in ["middleware.registry", "middleware.repository"] {
         reader.each::<()>(list, |entry| {
-            if entry.read("disabled", scalar::boolean) == Some(true) {
+            if entry.flag("disabled") {
                 return None;
             }
             entry.required("name", "write the name of the middleware", |_| {
@@ -53,7 +53,7 @@ pub(crate) fn check(reader: &mut SettingReader<'_>, driver: &DriverKind) {
 /// The options that are checked depend on the name, so the table of keys cannot check them. A disabled entry may be
 /// incomplete.
 fn storage(entry: &mut SettingReader<'_>, on_bucket: bool) -> Option<()> {
-    let disabled = entry.read("disabled", scalar::boolean) == Some(true);
+    let disabled = entry.flag("disabled");
     let require = |entry: &mut SettingReader<'_>, options: &[(&str, &str)]| {
         for (key, what_to_write) in options {
             if entry.text(key).is_none() && !disabled {

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use roadstead_oci::Name;
 
-use crate::node::ConfigNode;
 use crate::patterns;
 use crate::reader::SettingReader;
 use crate::scalar::{self, InvalidValue};
@@ -94,9 +93,7 @@ impl MirrorSettings {
 
     /// `mirrors`, in the order of the file.
     pub(crate) fn read_mirrors(reader: &mut SettingReader<'_>) -> Vec<Self> {
-        let has_proxy = reader
-            .node("proxy.remoteurl")
-            .is_some_and(ConfigNode::is_set);
+        let has_proxy = reader.is_set("proxy.remoteurl");
         let mirrors = reader.each_entry("mirrors", Self::read_entry);
         let mirrors: Vec<Self> = mirrors.into_iter().flatten().collect();
         if has_proxy && !mirrors.is_empty() {
@@ -121,7 +118,7 @@ impl MirrorSettings {
             Some(host) => url::parse(&format!("https://{host}")).ok(),
             None => None,
         };
-        let is_given = entry.node("remoteurl").and_then(ConfigNode::text).is_some();
+        let is_given = entry.located("remoteurl").is_some();
         if !is_given && default.is_none() {
             entry.missing("remoteurl", "write the URL of the registry to mirror");
         }
@@ -148,17 +145,12 @@ impl MirrorSettings {
             Some(_) => (AnonymousPulls::Public, FRESHNESS),
         };
         let credentials = MirrorCredentials::read(reader, remote_url.as_ref());
-        let text = |text: &str| Ok(text.to_owned());
-        let anonymous = reader
-            .read("anonymous", |text| scalar::one_of(text, ANONYMOUS))
-            .unwrap_or(anonymous);
-        let freshness = reader
-            .period("freshness", scalar::duration)
-            .unwrap_or(freshness);
-        let ttl = reader.period("ttl", scalar::duration).unwrap_or(TTL);
-        let cache_write = reader.read("cachewritetimeout", scalar::duration);
-        let repositories = reader.list("repositories", text);
-        let pinned = with_and_without(prefix.as_ref(), reader.list("pinned", text));
+        let anonymous = reader.choice("anonymous", ANONYMOUS).unwrap_or(anonymous);
+        let freshness = reader.period_or("freshness", freshness);
+        let ttl = reader.period_or("ttl", TTL);
+        let cache_write_timeout = reader.nonzero_duration_or("cachewritetimeout", CACHE_WRITE);
+        let repositories = reader.list("repositories", scalar::text);
+        let pinned = with_and_without(prefix.as_ref(), reader.list("pinned", scalar::text));
         patterns::check_repositories(reader, "repositories");
         patterns::check_repositories(reader, "pinned");
         let max_size = byte_limit(reader, "maxsize");
@@ -175,9 +167,7 @@ impl MirrorSettings {
             anonymous,
             freshness,
             ttl: Some(ttl).filter(|ttl| !ttl.is_zero()),
-            cache_write_timeout: cache_write
-                .filter(|timeout| !timeout.is_zero())
-                .unwrap_or(CACHE_WRITE),
+            cache_write_timeout,
             max_size: max_size.filter(|size| *size > 0),
             pinned,
             bandwidth: bandwidth.filter(|rate| *rate > 0),

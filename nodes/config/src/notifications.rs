@@ -79,7 +79,7 @@ impl EventAction {
 impl NotificationSettings {
     pub(crate) fn read(reader: &mut SettingReader<'_>) -> Self {
         let notifications = &mut reader.below("notifications");
-        let include_references = notifications.read("events.includereferences", scalar::boolean);
+        let include_references = notifications.flag("events.includereferences");
         let (mut names, mut disabled) = (HashSet::new(), Vec::new());
         let endpoints = notifications.each("endpoints", |endpoint| {
             let mut read = Endpoint::read(endpoint, &mut disabled)?;
@@ -101,7 +101,7 @@ impl NotificationSettings {
             names.insert(name.clone());
         }
         Self {
-            include_references: include_references.unwrap_or_default(),
+            include_references,
             endpoints,
             disabled,
         }
@@ -118,9 +118,9 @@ fn unused(name: &str, names: &HashSet<String>) -> String {
 impl Endpoint {
     /// `None` for a disabled endpoint, which may be incomplete, and for an endpoint without a valid URL.
     fn read(endpoint: &mut SettingReader<'_>, disabled_names: &mut Vec<String>) -> Option<Self> {
-        let disabled = endpoint.read("disabled", scalar::boolean) == Some(true);
+        let disabled = endpoint.flag("disabled");
         let url = endpoint.read_or_warn("url", "no events are sent there", url::parse);
-        if !disabled && !endpoint.below("url").is_set() {
+        if !disabled && !endpoint.is_set("url") {
             endpoint.warning(
                 "",
                 "has no url, so no events are sent; write where they are posted, or disabled: true",
@@ -129,11 +129,11 @@ impl Endpoint {
         let name = endpoint.text("name");
         let headers = headers::read_secret(endpoint, "headers");
         let timeout = endpoint.read("timeout", second_by_default);
-        let threshold = endpoint.read("threshold", threshold);
+        let threshold = endpoint.read("threshold", |text| scalar::count_or(text, THRESHOLD));
         let backoff = endpoint.read("backoff", second_by_default);
-        let text = |text: &str| Ok(text.to_owned());
-        let mut ignored_media_types = endpoint.list("ignoredmediatypes", text);
-        ignored_media_types.extend(endpoint.list("ignore.mediatypes", text));
+
+        let mut ignored_media_types = endpoint.list("ignoredmediatypes", scalar::text);
+        ignored_media_types.extend(endpoint.list("ignore.mediatypes", scalar::text));
         let action = |text: &str| scalar::one_of(text, ACTIONS);
         let ignored_actions = endpoint.list_or_warn("ignore.actions", "it is left out", action);
         let name = name.or_else(|| url.as_ref().map(HttpUrl::to_string))?;
@@ -158,13 +158,6 @@ fn second_by_default(text: &str) -> Result<Duration, InvalidValue> {
     match scalar::nanoseconds(text)? {
         ..=0 => Ok(SECOND),
         _ => scalar::duration(text),
-    }
-}
-
-fn threshold(text: &str) -> Result<u32, InvalidValue> {
-    match scalar::integer(text)? {
-        ..=0 => Ok(THRESHOLD),
-        _ => scalar::count(text),
     }
 }
 

@@ -1,6 +1,5 @@
 //! `ui.oidc`: the login on the page at an OIDC provider. Roadstead's own.
 
-use crate::node::ConfigNode;
 use crate::reader::SettingReader;
 use crate::scalar::{self, InvalidValue};
 use crate::secret::Secret;
@@ -34,24 +33,23 @@ pub struct OidcSettings {
 impl OidcSettings {
     /// `None` without the section, and after a mistake.
     pub(crate) fn read(reader: &mut SettingReader<'_>) -> Option<Self> {
-        reader.node("ui.oidc").filter(|node| !node.is_blank())?;
-        if reader.node("access").is_none_or(ConfigNode::is_blank) {
+        if reader.is_blank("ui.oidc") {
+            return None;
+        }
+        if reader.is_blank("access") {
             let reason = "needs auth.htpasswd, whose file may be empty, and access.rules that name users or groups of \
                           the provider, as in groups: ['oidc:developers']";
             reader.mistake("ui.oidc", reason);
         }
         let oidc = &mut reader.below("ui.oidc");
         let issuer = oidc.required("issuer", "write the URL of the provider", issuer);
-        if issuer
-            .as_ref()
-            .is_some_and(|url| url.as_str().starts_with("http:"))
-        {
+        if issuer.as_ref().is_some_and(HttpUrl::is_plain) {
             let text =
                 "is reached over http: an attacker on the network path can forge logins; use https";
             oidc.warning("issuer", text);
         }
         let register = "register the registry at the provider as a confidential client";
-        let client_id = oidc.required("clientid", register, |text| Ok(text.to_owned()));
+        let client_id = oidc.required("clientid", register, scalar::text);
         let client_secret = oidc.secret("clientsecret");
         if client_secret.is_none() {
             oidc.missing("clientsecret", register);
@@ -84,7 +82,7 @@ fn issuer(text: &str) -> Result<HttpUrl, InvalidValue> {
 }
 
 fn scopes(oidc: &mut SettingReader<'_>) -> Vec<String> {
-    let mut scopes = oidc.list("scopes", |text| Ok(text.to_owned()));
+    let mut scopes = oidc.list("scopes", scalar::text);
     if scopes.is_empty() {
         scopes = vec!["email".to_owned(), "profile".to_owned()];
     }

@@ -3,7 +3,7 @@
 use roadstead_oci::{Name, Tag};
 
 use crate::access::texts;
-use crate::node::ConfigNode;
+
 use crate::reader::SettingReader;
 use crate::scalar::InvalidValue;
 
@@ -39,7 +39,7 @@ fn required(
     example: &str,
     kind: PatternKind,
 ) -> Vec<String> {
-    if !rule.node(key).is_some_and(ConfigNode::is_set) {
+    if !rule.is_set(key) {
         rule.missing(key, &format!("write patterns, as in {example}"));
     }
     check(rule, key, kind);

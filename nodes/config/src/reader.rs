@@ -13,6 +13,12 @@ use crate::scalar::{self, InvalidValue};
 use crate::schema;
 use crate::secret::Secret;
 
+/// Bytes of a key at least: a client that reaches a port can guess short ones.
+const SHORTEST_SECRET: usize = 16;
+
+/// Parses the text of a setting.
+pub(crate) type Parse<T> = fn(&str) -> Result<T, InvalidValue>;
+
 /// Reads from one node of the tree: the root, a map, or an item of a list.
 pub(crate) struct SettingReader<'a> {
     node: Option<&'a ConfigNode>,
@@ -37,6 +43,15 @@ impl<'a> SettingReader<'a> {
         }
     }
 
+    /// The result of `read` if nothing is set under this key, so that each default stands once: where its key is read.
+    pub(crate) fn defaults<T>(key: &str, read: impl FnOnce(&mut SettingReader<'_>) -> T) -> T {
+        read(&mut SettingReader {
+            node: None,
+            key: key.to_owned(),
+            findings: &mut Findings::default(),
+        })
+    }
+
     /// A reader of the map under this key.
     pub(crate) fn below(&mut self, key: &str) -> SettingReader<'_> {
         SettingReader {
@@ -52,9 +67,8 @@ impl<'a> SettingReader<'a> {
         key: &str,
         mut read: impl FnMut(&mut SettingReader<'_>) -> Option<T>,
     ) -> Vec<T> {
-        let list = self.node(key);
         let full = self.full(key);
-        let items = list.map_or(&[][..], ConfigNode::items).iter().enumerate();
+        let items = self.items(key).iter().enumerate();
         items
             .filter_map(|(index, item)| {
                 read(&mut SettingReader {
@@ -72,9 +86,8 @@ impl<'a> SettingReader<'a> {
         key: &str,
         mut read: impl FnMut(&str, &mut SettingReader<'_>) -> T,
     ) -> Vec<T> {
-        let map = self.node(key);
         let full = self.full(key);
-        let entries = map.map_or(&[][..], ConfigNode::entries).iter();
+        let entries = self.entries(key).iter();
         entries
             .map(|(name, value)| {
                 let mut reader = SettingReader {
@@ -87,20 +100,35 @@ impl<'a> SettingReader<'a> {
             .collect()
     }
 
-    /// Whether the node has a value.
-    pub(crate) fn is_set(&self) -> bool {
-        self.node.is_some_and(ConfigNode::is_set)
+    /// Whether a key has a value; an empty key stands for this node.
+    pub(crate) fn is_set(&self, key: &str) -> bool {
+        self.node(key).is_some_and(ConfigNode::is_set)
     }
 
-    /// The path of the node.
-    pub(crate) fn key(&self) -> &str {
-        &self.key
+    /// Whether a key is absent or has no text. An empty map or list is not blank.
+    pub(crate) fn is_blank(&self, key: &str) -> bool {
+        self.node(key).is_none_or(ConfigNode::is_blank)
     }
 
-    /// The place of the node.
-    pub(crate) fn origin(&self) -> ValueOrigin {
-        self.node
-            .map_or(ValueOrigin::BuiltIn, |node| node.origin.clone())
+    /// The entries of the map under this key.
+    pub(crate) fn entries(&self, key: &str) -> &'a [(String, ConfigNode)] {
+        self.node(key).map_or(&[], ConfigNode::entries)
+    }
+
+    /// The items of the list under this key.
+    pub(crate) fn items(&self, key: &str) -> &'a [ConfigNode] {
+        self.node(key).map_or(&[], ConfigNode::items)
+    }
+
+    /// The drivers or access controllers under this key, in order. Unknown names are reported already.
+    pub(crate) fn alternatives(&self, key: &str) -> Vec<(&'a str, &'a ValueOrigin)> {
+        let named = self
+            .entries(key)
+            .iter()
+            .map(|(name, value)| (name.as_str(), &value.origin));
+        named
+            .filter(|(name, _)| schema::is_known(&format!("{key}.{name}")))
+            .collect()
     }
 
     /// The node under a key of the table, or this node for an empty key; `None` without one.
@@ -129,6 +157,38 @@ impl<'a> SettingReader<'a> {
         self.parse(&found, parse)
     }
 
+    /// As [`read`](Self::read), with a default.
+    pub(crate) fn read_or<T>(&mut self, key: &str, parse: Parse<T>, default: T) -> T {
+        self.read(key, parse).unwrap_or(default)
+    }
+
+    /// A boolean that is false by default.
+    pub(crate) fn flag(&mut self, key: &str) -> bool {
+        self.read_or(key, scalar::boolean, false)
+    }
+
+    /// The meaning of one of these words.
+    pub(crate) fn choice<T: Copy>(&mut self, key: &str, words: &[(&'static str, T)]) -> Option<T> {
+        self.read(key, |text| scalar::one_of(text, words))
+    }
+
+    /// As [`period`](Self::period), with a default. Zero is allowed.
+    pub(crate) fn period_or(&mut self, key: &str, default: Duration) -> Duration {
+        self.period(key, scalar::duration).unwrap_or(default)
+    }
+
+    /// As [`period_or`](Self::period_or), for a period above zero.
+    pub(crate) fn positive_period_or(&mut self, key: &str, default: Duration) -> Duration {
+        let period = self.period(key, scalar::positive_duration);
+        period.unwrap_or(default)
+    }
+
+    /// A duration for which zero means the default.
+    pub(crate) fn nonzero_duration_or(&mut self, key: &str, default: Duration) -> Duration {
+        let duration = self.read(key, scalar::duration);
+        duration.filter(|it| !it.is_zero()).unwrap_or(default)
+    }
+
     /// The text of a key with its place; `None` if it is absent or empty.
     pub(crate) fn located(&self, key: &str) -> Option<LocatedText<'a>> {
         let node = self.node(key)?;
@@ -140,11 +200,7 @@ impl<'a> SettingReader<'a> {
     }
 
     /// As [`read`](Self::read), for a period that needs a unit.
-    pub(crate) fn period(
-        &mut self,
-        key: &str,
-        parse: impl FnOnce(&str) -> Result<Duration, InvalidValue>,
-    ) -> Option<Duration> {
+    pub(crate) fn period(&mut self, key: &str, parse: Parse<Duration>) -> Option<Duration> {
         let found = self.located(key)?;
         let Some(reason) = scalar::missing_unit(found.text) else {
             return self.parse(&found, parse);
@@ -200,15 +256,26 @@ impl<'a> SettingReader<'a> {
         self.text(key).map(Secret::from)
     }
 
+    /// As [`secret`](Self::secret), for a secret that must not be guessed.
+    pub(crate) fn long_secret(&mut self, key: &str) -> Option<Secret> {
+        let secret = self.secret(key)?;
+        if secret.expose().len() < SHORTEST_SECRET {
+            let reason = format!(
+                "is too short; write at least {SHORTEST_SECRET} random characters, for example of openssl rand -base64 32"
+            );
+            self.mistake(key, reason);
+        }
+        Some(secret)
+    }
+
     /// The value of a mandatory key.
     pub(crate) fn required<T>(
         &mut self,
         key: &str,
         what_to_write: &str,
-        parse: impl FnOnce(&str) -> Result<T, InvalidValue>,
+        parse: Parse<T>,
     ) -> Option<T> {
-        let text = self.node(key).and_then(ConfigNode::text);
-        if text.is_none() {
+        if self.located(key).is_none() {
             self.missing(key, what_to_write);
         }
         self.read(key, parse)
@@ -237,7 +304,7 @@ impl<'a> SettingReader<'a> {
         &mut self,
         key: &str,
         instead: &'static str,
-        mut parse: impl FnMut(&str) -> Result<T, InvalidValue>,
+        parse: Parse<T>,
     ) -> Vec<T> {
         self.list(key, |text| parse(text).map_err(|it| it.tolerated(instead)))
     }
@@ -261,8 +328,7 @@ impl<'a> SettingReader<'a> {
 
     /// Reports a mistake about a key, present or not; an empty key stands for this node.
     pub(crate) fn mistake(&mut self, key: &str, reason: impl Into<String>) {
-        let mistake = Mistake::new(self.full(key), self.place(key), reason);
-        self.findings.mistakes.push(mistake);
+        self.mistake_at(key, self.place(key), reason);
     }
 
     /// Reports a missing key.
@@ -270,8 +336,9 @@ impl<'a> SettingReader<'a> {
         self.mistake(key, format!("is missing; {what_to_write}"));
     }
 
-    /// Reports a mistake at another place.
-    pub(crate) fn add_mistake(&mut self, mistake: Mistake) {
+    /// Reports a mistake about a key that was caused at this origin.
+    pub(crate) fn mistake_at(&mut self, key: &str, origin: ValueOrigin, reason: impl Into<String>) {
+        let mistake = Mistake::new(self.full(key), origin, reason);
         self.findings.mistakes.push(mistake);
     }
 
@@ -283,8 +350,8 @@ impl<'a> SettingReader<'a> {
 
     /// The place of a key, or of the nearest map above it that exists.
     fn place(&self, key: &str) -> ValueOrigin {
-        let mut place = self.origin();
         let mut node = self.node;
+        let mut place = node.map_or(ValueOrigin::BuiltIn, |node| node.origin.clone());
         for name in key.split('.').filter(|name| !name.is_empty()) {
             node = node.and_then(|node| node.get(name));
             match node {
@@ -295,7 +362,8 @@ impl<'a> SettingReader<'a> {
         place
     }
 
-    fn full(&self, key: &str) -> String {
+    /// The path of a key from the root.
+    pub(crate) fn full(&self, key: &str) -> String {
         match (self.key.as_str(), key) {
             (at, "") => at.to_owned(),
             ("", key) => key.to_owned(),

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::address::HostPort;
-use crate::node::ConfigNode;
+
 use crate::reader::SettingReader;
 use crate::scalar::{self, InvalidValue};
 use crate::secret::Secret;
@@ -20,8 +20,9 @@ use self::address::RedisLogin;
 /// The version of RESP that the CNCF registry speaks.
 const PROTOCOL: u8 = 3;
 
-/// The default of the CNCF registry's library for redirects and retries.
+/// Defaults of the CNCF registry's library.
 const ATTEMPTS: u32 = 3;
+const READ_TIMEOUT: Option<Duration> = Some(Duration::from_secs(3));
 
 /// Settings under `redis`. Defaults are those of the CNCF registry's library.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -110,32 +111,27 @@ pub enum RedisIdentity {
 impl RedisSettings {
     /// These servers, with everything else at its default.
     pub fn new(servers: RedisServers) -> Self {
-        Self {
-            servers,
-            client_name: None,
-            db: 0,
-            protocol: PROTOCOL,
-            credentials: RedisCredentials::default(),
-            tls: None,
-            timeouts: RedisTimeouts::default(),
-            reads_from_replicas: false,
-            identity: RedisIdentity::default(),
-        }
+        SettingReader::defaults("redis", |redis| {
+            Self::read_for(servers, RedisLogin::default(), redis)
+        })
     }
 
     /// `None` without an address, as in the CNCF registry.
     pub(crate) fn read(reader: &mut SettingReader<'_>) -> Option<Self> {
         let redis = &mut reader.below("redis");
         let (servers, login) = servers(redis).unzip();
-        let login = login.unwrap_or_default();
+        // Without a server, the other settings are still checked.
+        let has_servers = servers.is_some();
+        let servers = servers.unwrap_or(RedisServers::Cluster(Vec::new()));
+        Some(Self::read_for(servers, login.unwrap_or_default(), redis)).filter(|_| has_servers)
+    }
+
+    fn read_for(servers: RedisServers, login: RedisLogin, redis: &mut SettingReader<'_>) -> Self {
         let timeouts = RedisTimeouts::read(redis);
         let tls = RedisTls::read(&mut redis.below("tls"));
-        let read = Self {
+        Self {
             client_name: redis.text("clientname"),
-            db: redis
-                .read("db", scalar::count)
-                .or(login.db)
-                .unwrap_or_default(),
+            db: redis.read_or("db", scalar::count, login.db.unwrap_or(0)),
             protocol: redis.read("protocol", protocol).unwrap_or(PROTOCOL),
             credentials: RedisCredentials {
                 username: redis.text("username").or(login.credentials.username),
@@ -144,14 +140,13 @@ impl RedisSettings {
             tls: tls.or_else(|| login.tls.then(RedisTls::default)),
 
             timeouts,
-            reads_from_replicas: flag(redis, "readonly")
-                | flag(redis, "routebylatency")
-                | flag(redis, "routerandomly"),
+            reads_from_replicas: redis.flag("readonly")
+                | redis.flag("routebylatency")
+                | redis.flag("routerandomly"),
             identity: identity(redis),
 
-            servers: servers?,
-        };
-        Some(read)
+            servers,
+        }
     }
 }
 
@@ -173,7 +168,7 @@ fn servers(redis: &mut SettingReader<'_>) -> Option<(RedisServers, RedisLogin)> 
         redis.warning("addr", "not used: redis.addrs takes precedence");
     }
     // An invalid address is reported already.
-    if read.is_empty() && redis.is_set() && !has_address(redis) {
+    if read.is_empty() && redis.is_set("") && !has_address(redis) {
         redis.warning("", "has no effect without redis.addrs");
     }
     let addrs = read.iter().map(|address| address.place.clone()).collect();
@@ -195,8 +190,7 @@ fn servers(redis: &mut SettingReader<'_>) -> Option<(RedisServers, RedisLogin)> 
 
 /// Whether there is an address, valid or not.
 pub(crate) fn has_address(redis: &SettingReader<'_>) -> bool {
-    let is_set = |key| redis.node(key).is_some_and(ConfigNode::is_set);
-    is_set("addrs") || is_set("addr")
+    redis.is_set("addrs") || redis.is_set("addr")
 }
 
 impl RedisTls {
@@ -232,25 +226,18 @@ impl RedisTls {
 
 impl Default for RedisTimeouts {
     fn default() -> Self {
-        let read = Some(Duration::from_secs(3));
-        Self {
-            dial: Duration::from_secs(5),
-            read,
-            write: read,
-            redirects: ATTEMPTS,
-        }
+        SettingReader::defaults("redis", Self::read)
     }
 }
 
 impl RedisTimeouts {
     fn read(redis: &mut SettingReader<'_>) -> Self {
-        let default = Self::default();
-        let read = redis.read("readtimeout", |text| timeout(text, default.read));
-        let read = read.unwrap_or(default.read);
-        let dial = redis.read("dialtimeout", scalar::duration);
+        let read = redis.read("readtimeout", |text| timeout(text, READ_TIMEOUT));
+        let read = read.unwrap_or(READ_TIMEOUT);
+        let dial = redis.nonzero_duration_or("dialtimeout", Duration::from_secs(5));
         let write = redis.read("writetimeout", |text| timeout(text, read));
         Self {
-            dial: dial.filter(|dial| !dial.is_zero()).unwrap_or(default.dial),
+            dial,
             read,
             write: write.unwrap_or(read),
             redirects: redis.read("maxredirects", attempts).unwrap_or(ATTEMPTS),
@@ -260,16 +247,12 @@ impl RedisTimeouts {
 
 fn identity(redis: &mut SettingReader<'_>) -> RedisIdentity {
     // The second is an old misspelling in the library.
-    let hidden = flag(redis, "disableidentity") | flag(redis, "disableindentity");
+    let hidden = redis.flag("disableidentity") | redis.flag("disableindentity");
     match redis.text("identitysuffix") {
         _ if hidden => RedisIdentity::Hidden,
         Some(suffix) => RedisIdentity::Suffix(suffix),
         None => RedisIdentity::Plain,
     }
-}
-
-fn flag(redis: &mut SettingReader<'_>, key: &str) -> bool {
-    redis.read(key, scalar::boolean).unwrap_or_default()
 }
 
 /// -1 and -2 mean no limit.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::access::texts;
-use crate::node::ConfigNode;
+
 use crate::patterns;
 use crate::reader::SettingReader;
 use crate::scalar;
@@ -62,24 +62,21 @@ const CRITERIA: [&str; 4] = ["newest", "pushedwithin", "pulledwithin", "always"]
 impl RetentionSettings {
     /// `None` without the key.
     pub(crate) fn read(reader: &mut SettingReader<'_>) -> Option<Self> {
-        if reader.node("retention").is_none_or(ConfigNode::is_blank) {
+        if reader.is_blank("retention") {
             return None;
         }
         let retention = &mut reader.below("retention");
-        let interval = retention.period("interval", scalar::duration);
-        let interval = interval.unwrap_or(INTERVAL);
-        let undo = retention.period("undo", scalar::duration).unwrap_or(UNDO);
+        let interval = retention.period_or("interval", INTERVAL);
+        let undo = retention.period_or("undo", UNDO);
         let rules = retention.each("rules", |rule| Some(RetentionRule::read(rule)));
-        if !retention.node("rules").is_some_and(ConfigNode::is_set) {
+        if !retention.is_set("rules") {
             retention.missing("rules", "write at least one, or remove retention");
         }
         Some(Self {
             interval: Some(interval).filter(|interval| !interval.is_zero()),
             undo,
-            in_use: retention
-                .period("inuse", scalar::duration)
-                .unwrap_or(IN_USE),
-            ignore_pulls: texts(retention, "ignorepulls", |name| Ok(name.to_owned())),
+            in_use: retention.period_or("inuse", IN_USE),
+            ignore_pulls: texts(retention, "ignorepulls", scalar::text),
             rules,
         })
     }
@@ -113,9 +110,7 @@ impl RetentionRule {
             repositories: patterns::repositories(rule),
             tags: patterns::tags(rule),
             keep: KeepSettings::read(&mut rule.below("keep")),
-            remove_untagged: rule
-                .read("removeuntagged", scalar::boolean)
-                .unwrap_or_default(),
+            remove_untagged: rule.flag("removeuntagged"),
         }
     }
 }
@@ -123,7 +118,7 @@ impl RetentionRule {
 impl KeepSettings {
     /// No criterion has a default: without it, the rule would keep less.
     fn read(keep: &mut SettingReader<'_>) -> Self {
-        let entries = keep.node("").map_or(&[][..], ConfigNode::entries);
+        let entries = keep.entries("");
         for (name, _) in entries {
             if !CRITERIA.contains(&name.as_str()) {
                 let reason =
@@ -135,9 +130,9 @@ impl KeepSettings {
             newest: keep.read("newest", scalar::positive),
             pushed_within: keep.period("pushedwithin", scalar::positive_duration),
             pulled_within: keep.period("pulledwithin", scalar::positive_duration),
-            always: keep.read("always", scalar::boolean).unwrap_or_default(),
+            always: keep.flag("always"),
         };
-        if !keep.is_set() {
+        if !keep.is_set("") {
             keep.missing("", "write newest, pushedwithin, pulledwithin or always");
         } else if read == Self::default() && entries.iter().all(|(name, _)| name == "always") {
             keep.mistake(

@@ -97,53 +97,45 @@ pub struct S3Variants {
     pub fips: bool,
 }
 
-const STORAGE_CLASSES: &[(&str, Option<&str>)] = &[
-    ("STANDARD", Some("STANDARD")),
-    ("NONE", None),
-    ("STANDARD_IA", Some("STANDARD_IA")),
-    ("ONEZONE_IA", Some("ONEZONE_IA")),
-    ("INTELLIGENT_TIERING", Some("INTELLIGENT_TIERING")),
-    ("OUTPOSTS", Some("OUTPOSTS")),
-    ("GLACIER_IR", Some("GLACIER_IR")),
-    ("EXPRESS_ONEZONE", Some("EXPRESS_ONEZONE")),
-    ("REDUCED_REDUNDANCY", Some("REDUCED_REDUNDANCY")),
+const STORAGE_CLASSES: &[&str] = &[
+    "STANDARD",
+    "NONE",
+    "STANDARD_IA",
+    "ONEZONE_IA",
+    "INTELLIGENT_TIERING",
+    "OUTPOSTS",
+    "GLACIER_IR",
+    "EXPRESS_ONEZONE",
+    "REDUCED_REDUNDANCY",
 ];
 
-const ACLS: &[(&str, &str)] = &[
-    ("private", "private"),
-    ("public-read", "public-read"),
-    ("public-read-write", "public-read-write"),
-    ("authenticated-read", "authenticated-read"),
-    ("aws-exec-read", "aws-exec-read"),
-    ("bucket-owner-read", "bucket-owner-read"),
-    ("bucket-owner-full-control", "bucket-owner-full-control"),
+const ACLS: &[&str] = &[
+    "private",
+    "public-read",
+    "public-read-write",
+    "authenticated-read",
+    "aws-exec-read",
+    "bucket-owner-read",
+    "bucket-owner-full-control",
 ];
 
 impl S3Settings {
     /// A bucket with everything else at its default.
     pub fn new(bucket: impl Into<String>) -> Self {
-        Self {
-            bucket: bucket.into(),
-            region: None,
-            endpoint: None,
-            force_path_style: false,
-            root: String::new(),
-            credentials: None,
-            skip_verify: false,
-            encryption: S3Encryption::None,
-            storage_class: Some("STANDARD".to_owned()),
-            object_acl: "private".to_owned(),
-            parts: S3Parts::default(),
-            variants: S3Variants::default(),
-            redirect_endpoint: None,
-            user_agent: None,
-        }
+        SettingReader::defaults("storage.s3", |s3| Self::read_for(bucket.into(), s3))
     }
 
     /// `None` if a mandatory setting is missing.
     pub(crate) fn read(s3: &mut SettingReader<'_>) -> Option<Self> {
-        let text = |text: &str| Ok(text.to_owned());
-        let bucket = s3.required("bucket", "write the name of a bucket that exists", text);
+        let bucket = s3.required(
+            "bucket",
+            "write the name of a bucket that exists",
+            scalar::text,
+        );
+        Some(Self::read_for(bucket.unwrap_or_default(), s3)).filter(|read| !read.bucket.is_empty())
+    }
+
+    fn read_for(bucket: String, s3: &mut SettingReader<'_>) -> Self {
         let (region, endpoint) = (s3.text("region"), endpoint(s3));
         if region.is_none() && endpoint.is_none() {
             s3.missing(
@@ -156,19 +148,16 @@ impl S3Settings {
             s3.warning("v4auth", text);
         }
         let path_style = endpoint.as_deref().is_some_and(wants_path_style);
-        let default = Self::new(bucket.unwrap_or_default());
-        let read = Self {
+        Self {
             force_path_style: flag(s3, "forcepathstyle", path_style),
-            root: root(s3),
+            root: crate::storage::root_prefix(s3),
             credentials: credentials(s3),
             skip_verify: flag(s3, "skipverify", false),
             encryption: encryption(s3),
-            storage_class: s3
-                .read("storageclass", |text| scalar::one_of(text, STORAGE_CLASSES))
-                .map_or(default.storage_class, |class| class.map(str::to_owned)),
+            storage_class: storage_class(s3),
             object_acl: s3
-                .read("objectacl", |text| scalar::one_of(text, ACLS))
-                .map_or(default.object_acl, str::to_owned),
+                .read_or("objectacl", |text| scalar::word(text, ACLS), "private")
+                .to_owned(),
             parts: S3Parts::read(s3),
             variants: S3Variants {
                 dual_stack: flag(s3, "usedualstack", false),
@@ -179,40 +168,21 @@ impl S3Settings {
             user_agent: s3.text("useragent"),
             region,
             endpoint,
-            bucket: default.bucket,
-        };
-        (!read.bucket.is_empty()).then_some(read)
-    }
-}
-
-impl Default for S3Parts {
-    fn default() -> Self {
-        Self {
-            chunk: CHUNK,
-            copy_chunk: COPY_CHUNK,
-            copy_concurrency: COPY_CONCURRENCY,
-            copy_threshold: COPY_CHUNK,
+            bucket,
         }
     }
 }
 
 impl S3Parts {
     fn read(s3: &mut SettingReader<'_>) -> Self {
-        let default = Self::default();
         let part = |text: &str| scalar::within(text, LEAST_PART, MOST_PART);
         let some = |text: &str| scalar::within(text, 1, u32::MAX as usize);
         let threshold = |text: &str| scalar::within(text, 0, MOST_PART);
         Self {
-            chunk: s3.read("chunksize", part).unwrap_or(default.chunk),
-            copy_chunk: s3
-                .read("multipartcopychunksize", part)
-                .unwrap_or(default.copy_chunk),
-            copy_concurrency: s3
-                .read("multipartcopymaxconcurrency", some)
-                .unwrap_or(default.copy_concurrency),
-            copy_threshold: s3
-                .read("multipartcopythresholdsize", threshold)
-                .unwrap_or(default.copy_threshold),
+            chunk: s3.read_or("chunksize", part, CHUNK),
+            copy_chunk: s3.read_or("multipartcopychunksize", part, COPY_CHUNK),
+            copy_concurrency: s3.read_or("multipartcopymaxconcurrency", some, COPY_CONCURRENCY),
+            copy_threshold: s3.read_or("multipartcopythresholdsize", threshold, COPY_CHUNK),
         }
     }
 }
@@ -258,9 +228,9 @@ fn wants_path_style(endpoint: &str) -> bool {
         .any(|domain| host.ends_with(&format!(".{domain}")))
 }
 
-fn root(s3: &mut SettingReader<'_>) -> String {
-    let trimmed = |text: &str| Ok(text.trim_matches('/').to_owned());
-    s3.read("rootdirectory", trimmed).unwrap_or_default()
+fn storage_class(s3: &mut SettingReader<'_>) -> Option<String> {
+    let class = s3.read("storageclass", |text| scalar::word(text, STORAGE_CLASSES));
+    (class != Some("NONE")).then(|| class.unwrap_or("STANDARD").to_owned())
 }
 
 /// The CNCF registry ignores one key without the other.

@@ -5,6 +5,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use crate::address::HostPort;
 use crate::suggest;
 
 /// The reason why a value is invalid. The value itself is added where it may be shown.
@@ -44,6 +45,18 @@ impl InvalidValue {
         self.hidden = true;
         self
     }
+}
+
+/// Any text.
+#[expect(clippy::unnecessary_wraps, reason = "the signature of all parsers")]
+pub(crate) fn text(text: &str) -> Result<String, InvalidValue> {
+    Ok(text.to_owned())
+}
+
+/// `host:port`; the host may be empty.
+pub(crate) fn address(text: &str) -> Result<HostPort, InvalidValue> {
+    let parsed = text.parse::<HostPort>();
+    parsed.map_err(|error| InvalidValue::new(error.to_string()))
 }
 
 /// A boolean as YAML 1.1 has it: `yes`, `on` and `y` are true, which YAML 1.2 takes for strings.

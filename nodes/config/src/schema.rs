@@ -271,20 +271,15 @@ impl KeyLevel {
             let (stem, names) = split_braces(row.pattern);
             for name in names {
                 let level = root.descend(stem).descend(name);
-                // `s3aws.**` describes the keys below `s3aws`, which has a row of its own.
                 level.status.get_or_insert(row.status);
                 level.syntax = row.syntax;
                 level.check = row.check;
                 level.secret |= row.sensitivity == Sensitivity::Secret;
             }
         }
-        for (parent, alias, name) in keys::ALIASES {
-            let level = root.descend(parent);
-            let mut copy = level.names.get(name).cloned().unwrap_or_default();
-            let alias = level.names.entry(alias).or_default();
-            copy.status = alias.status.or(copy.status);
-            *alias = copy;
-        }
+        // `s3aws` is another name of the driver.
+        let s3 = root.descend("storage.s3").clone();
+        *root.descend("storage.s3aws") = s3;
         root
     }
 

@@ -5,12 +5,11 @@ use std::time::Duration;
 
 use crate::azure::AzureSettings;
 use crate::gcs::GcsSettings;
-use crate::mistake::{Mistake, ValueOrigin};
-use crate::node::ConfigNode;
+use crate::mistake::ValueOrigin;
 use crate::reader::SettingReader;
 use crate::s3::S3Settings;
-use crate::scalar::InvalidValue;
-use crate::{scalar, schema, suggest};
+
+use crate::{scalar, suggest};
 
 /// Keys under `storage` that are no drivers.
 const OPTIONS: &[&str] = &["cache", "delete", "maintenance", "redirect", "tag"];
@@ -90,63 +89,39 @@ pub struct UploadPurging {
 
 impl Default for UploadPurging {
     fn default() -> Self {
-        Self {
-            enabled: true,
-            age: Duration::from_hours(168),
-            interval: Duration::from_hours(24),
-            dry_run: false,
-        }
+        SettingReader::defaults("", Self::read)
     }
 }
 
 impl StorageSettings {
-    /// The filesystem driver in this directory, with everything else at its default.
-    pub fn at(root: PathBuf) -> Self {
-        Self::with(DriverKind::Filesystem {
-            root,
-            max_threads: DEFAULT_THREADS,
-        })
-    }
-
-    pub(crate) fn with(driver: DriverKind) -> Self {
-        Self {
-            driver,
-            delete_enabled: false,
-            read_only: false,
-            redirect_disabled: false,
-            upload_purging: UploadPurging::default(),
-
-            cache: None,
-        }
-    }
-
     /// `root` is the default directory of the filesystem driver.
     pub(crate) fn read(reader: &mut SettingReader<'_>, root: Option<PathBuf>) -> Self {
         let root = root.unwrap_or_else(|| PathBuf::from(DEFAULT_ROOT));
-        let default = Self::with(driver(reader, root));
         Self {
-            delete_enabled: reader
-                .read("storage.delete.enabled", scalar::boolean)
-                .unwrap_or(default.delete_enabled),
-            read_only: reader
-                .read("storage.maintenance.readonly.enabled", scalar::boolean)
-                .unwrap_or(default.read_only),
-            redirect_disabled: reader
-                .read("storage.redirect.disable", scalar::driver_boolean)
-                .unwrap_or(default.redirect_disabled),
+            driver: driver(reader, root),
+            delete_enabled: reader.flag("storage.delete.enabled"),
+            read_only: reader.flag("storage.maintenance.readonly.enabled"),
+            redirect_disabled: reader.read_or(
+                "storage.redirect.disable",
+                scalar::driver_boolean,
+                false,
+            ),
             upload_purging: UploadPurging::read(reader),
             cache: CacheKind::read(reader),
-            driver: default.driver,
         }
     }
 }
 
+/// `rootdirectory` of a bucket, without slashes at its ends.
+pub(crate) fn root_prefix(bucket: &mut SettingReader<'_>) -> String {
+    let root = bucket.text("rootdirectory").unwrap_or_default();
+    root.trim_matches('/').to_owned()
+}
+
 /// The one driver. If there is a mistake about it, the result is not used.
 fn driver(reader: &mut SettingReader<'_>, default_root: PathBuf) -> DriverKind {
-    let is_of_cluster = ["cluster", "metadata"]
-        .iter()
-        .any(|key| reader.below(key).is_set());
-    if is_of_cluster && !reader.below("storage").is_set() {
+    let is_of_cluster = reader.is_set("cluster") || reader.is_set("metadata");
+    if is_of_cluster && !reader.is_set("storage") {
         return DriverKind::Unnamed;
     }
     let drivers = named_drivers(reader);
@@ -158,63 +133,53 @@ fn driver(reader: &mut SettingReader<'_>, default_root: PathBuf) -> DriverKind {
              (set REGISTRY_STORAGE={last} to replace the driver)",
             names.join(", ")
         );
-        reader.add_mistake(Mistake::new("storage", place.clone(), reason));
+        reader.mistake_at("storage", place.clone(), reason);
     }
+    let has = |name: &str| drivers.iter().any(|(named, _)| *named == name);
     for name in ["s3", "s3aws"] {
-        if drivers.iter().any(|(named, _)| *named == name)
+        if has(name)
             && let Some(s3) = S3Settings::read(&mut reader.below(&format!("storage.{name}")))
         {
             return DriverKind::S3(Box::new(s3));
         }
     }
-    if drivers.iter().any(|(name, _)| *name == "azure")
+    if has("azure")
         && let Some(azure) = AzureSettings::read(&mut reader.below("storage.azure"))
     {
         return DriverKind::Azure(Box::new(azure));
     }
-    if drivers.iter().any(|(name, _)| *name == "gcs")
+    if has("gcs")
         && let Some(gcs) = GcsSettings::read(&mut reader.below("storage.gcs"))
     {
         return DriverKind::Gcs(Box::new(gcs));
     }
-    if drivers.iter().any(|(name, _)| *name == "inmemory") {
+    if has("inmemory") {
         return DriverKind::InMemory;
     }
+    let directory = &mut reader.below("storage.filesystem");
+    // Negative numbers mean the minimum.
+    let threads = directory.read("maxthreads", |text| scalar::count_or(text, 0));
     DriverKind::Filesystem {
-        root: reader
-            .text("storage.filesystem.rootdirectory")
-            .map_or(default_root, PathBuf::from),
-        max_threads: reader
-            .read("storage.filesystem.maxthreads", threads)
-            .unwrap_or(DEFAULT_THREADS)
-            .max(MIN_THREADS),
-    }
-}
-
-/// Negative numbers mean the minimum.
-fn threads(text: &str) -> Result<usize, InvalidValue> {
-    match scalar::integer(text)? {
-        ..0 => Ok(0),
-        _ => scalar::count(text),
+        root: directory.path("rootdirectory").unwrap_or(default_root),
+        max_threads: threads.unwrap_or(DEFAULT_THREADS).max(MIN_THREADS),
     }
 }
 
 /// The drivers in the file, in order. Unknown names are reported already.
 fn named_drivers<'a>(reader: &mut SettingReader<'a>) -> Vec<(&'a str, &'a ValueOrigin)> {
-    let storage = reader.node("storage");
-    let entries = storage.map_or(&[][..], ConfigNode::entries);
-    let named: Vec<_> = entries
+    let is_option = |name: &str| OPTIONS.contains(&name);
+    if reader
+        .entries("storage")
         .iter()
-        .filter(|(name, _)| !OPTIONS.contains(&name.as_str()))
-        .map(|(name, value)| (name.as_str(), &value.origin))
-        .collect();
-    if named.is_empty() {
-        let place = storage.map_or(ValueOrigin::BuiltIn, |storage| storage.origin.clone());
+        .all(|(name, _)| is_option(name))
+    {
+        let origin = reader.node("storage").map(|storage| storage.origin.clone());
         let reason = "no storage driver is configured; name one, for example storage: filesystem";
-        reader.add_mistake(Mistake::new("storage", place, reason));
+        reader.mistake_at("storage", origin.unwrap_or(ValueOrigin::BuiltIn), reason);
     }
-    let known = |name: &str| schema::is_known(&format!("storage.{name}"));
-    named.into_iter().filter(|(name, _)| known(name)).collect()
+    let mut drivers = reader.alternatives("storage");
+    drivers.retain(|(name, _)| !is_option(name));
+    drivers
 }
 
 const CACHES: &[&str] = &["inmemory", "redis"];
@@ -225,7 +190,7 @@ impl CacheKind {
     fn read(reader: &mut SettingReader<'_>) -> Option<Self> {
         let cache = &mut reader.below("storage.cache");
         let size = cache.read("blobdescriptorsize", scalar::count);
-        let is_new = cache.below("blobdescriptor").is_set();
+        let is_new = cache.is_set("blobdescriptor");
         let key = if is_new {
             "blobdescriptor"
         } else {
@@ -248,53 +213,26 @@ impl CacheKind {
     }
 }
 
-const PURGING: &str = "storage.maintenance.uploadpurging";
-
 impl UploadPurging {
     fn read(reader: &mut SettingReader<'_>) -> Self {
-        let default = Self::default();
+        let purging = &mut reader.below("storage.maintenance.uploadpurging");
         let read = Self {
-            enabled: reader
-                .read("storage.maintenance.uploadpurging.enabled", scalar::boolean)
-                .unwrap_or(default.enabled),
-            age: reader
-                .period(
-                    "storage.maintenance.uploadpurging.age",
-                    scalar::positive_duration,
-                )
-                .unwrap_or(default.age),
-            interval: reader
-                .period(
-                    "storage.maintenance.uploadpurging.interval",
-                    scalar::positive_duration,
-                )
-                .unwrap_or(default.interval),
-            dry_run: reader
-                .read("storage.maintenance.uploadpurging.dryrun", scalar::boolean)
-                .unwrap_or(default.dry_run),
+            enabled: purging.read_or("enabled", scalar::boolean, true),
+            age: purging.positive_period_or("age", Duration::from_hours(168)),
+            interval: purging.positive_period_or("interval", Duration::from_hours(24)),
+            dry_run: purging.flag("dryrun"),
         };
-        if read.enabled {
-            warn_of_missing_settings(reader);
+        // The CNCF registry refuses an incomplete map; here the defaults are used, with a warning.
+        let mut absent = vec!["age", "interval", "dryrun"];
+        absent.retain(|key| !purging.is_set(key));
+        if read.enabled && purging.is_set("") && !absent.is_empty() {
+            let absent = absent.join(", ");
+            purging.warning(
+                "",
+                format!("using the default of what is missing: {absent}"),
+            );
         }
         read
-    }
-}
-
-/// The CNCF registry refuses an incomplete map; here the defaults are used, with a warning.
-fn warn_of_missing_settings(reader: &mut SettingReader<'_>) {
-    let Some(map) = reader.node(PURGING).filter(|map| map.is_set()) else {
-        return;
-    };
-    let absent: Vec<&str> = ["age", "interval", "dryrun"]
-        .into_iter()
-        .filter(|name| !map.get(name).is_some_and(ConfigNode::is_set))
-        .collect();
-    if !absent.is_empty() {
-        let text = format!(
-            "using the default of what is missing: {}",
-            absent.join(", ")
-        );
-        reader.warning(PURGING, text);
     }
 }
 

@@ -13,6 +13,18 @@ use crate::{
     ShippedConfig, config_path,
 };
 
+/// The expected configuration without a file.
+fn default_for(root: PathBuf) -> Config {
+    let mut config = Config::default();
+    config.storage.driver = DriverKind::Filesystem {
+        root,
+        max_threads: 100,
+    };
+    config.storage.delete_enabled = true;
+    config.http.addr = crate::ListenAddr::Tcp("localhost:5000".parse().unwrap());
+    config
+}
+
 fn pairs(variables: &[(&str, &str)]) -> Vec<(String, String)> {
     let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
     variables.iter().map(owned).collect()
@@ -26,7 +38,7 @@ fn warnings(loaded: &LoadedConfig) -> Vec<String> {
 fn the_default_equals_a_configuration_without_settings() {
     let loaded = Config::load_without_file(PathBuf::from("/data"), []).unwrap();
     assert_eq!(loaded.warnings, []);
-    assert_eq!(loaded.config, Config::default_for(PathBuf::from("/data")));
+    assert_eq!(loaded.config, default_for(PathBuf::from("/data")));
     assert_eq!(loaded.config.http.addr.to_string(), "localhost:5000");
     assert!(loaded.config.storage.delete_enabled);
 }

@@ -220,11 +220,9 @@ impl TlsSettings {
 
     /// As [`read`](Self::read), with the keys that only a registry has.
     pub(crate) fn read_for_registry(tls: &mut SettingReader<'_>) -> Option<Self> {
-        let in_kernel = tls.read("kernel", scalar::boolean);
-        let settings = Self::read(tls)?;
         Some(Self {
-            in_kernel: in_kernel.unwrap_or(settings.in_kernel),
-            ..settings
+            in_kernel: tls.flag("kernel"),
+            ..Self::read(tls)?
         })
     }
 
@@ -233,7 +231,7 @@ impl TlsSettings {
         let minimum = tls.read("minimumtls", version).unwrap_or_default();
         let clients = clients(tls);
         let cipher_suites = cipher_suites(tls, minimum);
-        if !tls.is_set() {
+        if !tls.is_set("") {
             return None;
         }
         Some(Self {
@@ -246,11 +244,11 @@ impl TlsSettings {
 }
 
 fn identity(tls: &mut SettingReader<'_>) -> Option<CertificateSource> {
-    if !tls.below("letsencrypt").is_set() {
+    if !tls.is_set("letsencrypt") {
         return CertificateFiles::read(tls).map(CertificateSource::Files);
     }
     for key in ["certificate", "key"] {
-        if tls.below(key).is_set() {
+        if tls.is_set(key) {
             let reason = "cannot be used together with letsencrypt; remove one of them";
             tls.mistake(key, reason);
         }
@@ -270,7 +268,7 @@ fn version(text: &str) -> Result<TlsVersion, InvalidValue> {
 
 fn clients(tls: &mut SettingReader<'_>) -> Option<ClientCertificates> {
     let authorities = tls.list("clientcas", |text| Ok(PathBuf::from(text)));
-    let auth = tls.read("clientauth", |text| scalar::one_of(text, MODES));
+    let auth = tls.choice("clientauth", MODES);
     if !authorities.is_empty() {
         let auth = auth.unwrap_or_default();
         return Some(ClientCertificates { authorities, auth });
@@ -291,7 +289,7 @@ fn cipher_suites(tls: &mut SettingReader<'_>, minimum: TlsVersion) -> Vec<Cipher
     let listed = tls.list("ciphersuites", |text| {
         Ok((text.to_owned(), cipher_suite(text)?))
     });
-    if !tls.below("ciphersuites").is_set() {
+    if !tls.is_set("ciphersuites") {
         return CipherSuite::ALL.to_vec();
     }
     if minimum == TlsVersion::Tls13 {

@@ -4,9 +4,8 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use crate::node::ConfigNode;
 use crate::reader::SettingReader;
-use crate::scalar::{self, InvalidValue};
+use crate::scalar::InvalidValue;
 
 /// Settings under `proxies`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,18 +37,8 @@ impl Default for TrustedProxies {
 }
 
 impl TrustedProxies {
-    /// Whether headers of this peer are used. A socket for IPv6 and IPv4 reports an IPv4 address as
-    /// `::ffff:10.0.0.1`.
-    pub fn trusts(&self, peer: IpAddr) -> bool {
-        let peer = peer.to_canonical();
-        self.trusted.iter().any(|net| net.contains(&peer))
-    }
-
     pub(crate) fn read(reader: &mut SettingReader<'_>) -> Self {
-        let blank = reader
-            .node("proxies.trusted")
-            .is_none_or(ConfigNode::is_blank);
-        if blank {
+        if reader.is_blank("proxies.trusted") {
             return Self::default();
         }
         Self {
@@ -93,10 +82,9 @@ const PROBES: &[(&str, ProbeMode)] =
 
 impl ProbeSettings {
     pub(crate) fn read(reader: &mut SettingReader<'_>) -> Self {
-        let probe = |text: &str| scalar::one_of(text, PROBES);
         Self {
-            root: reader.read("probes.root", probe).unwrap_or_default(),
-            requests: reader.read("probes.requests", probe).unwrap_or_default(),
+            root: reader.choice("probes.root", PROBES).unwrap_or_default(),
+            requests: reader.choice("probes.requests", PROBES).unwrap_or_default(),
         }
     }
 }

@@ -15,20 +15,14 @@ pub struct UiSettings {
 
 impl Default for UiSettings {
     fn default() -> Self {
-        Self {
-            enabled: true,
-            oidc: None,
-        }
+        SettingReader::defaults("", Self::read)
     }
 }
 
 impl UiSettings {
     pub(crate) fn read(reader: &mut SettingReader<'_>) -> Self {
-        let default = Self::default();
         Self {
-            enabled: reader
-                .read("ui.enabled", scalar::boolean)
-                .unwrap_or(default.enabled),
+            enabled: reader.read_or("ui.enabled", scalar::boolean, true),
             oidc: OidcSettings::read(reader),
         }
     }

@@ -15,6 +15,11 @@ impl HttpUrl {
     pub fn as_str(&self) -> &str {
         &self.0
     }
+
+    /// Whether it is requested without TLS.
+    pub(crate) fn is_plain(&self) -> bool {
+        self.0.starts_with("http:")
+    }
 }
 
 impl fmt::Display for HttpUrl {

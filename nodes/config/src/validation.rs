@@ -67,26 +67,12 @@ pub struct PlatformName {
     pub os: String,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Choice {
-    All,
-    None,
-    List,
-}
-
-const CHOICES: &[(&str, Choice)] = &[
-    ("all", Choice::All),
-    ("none", Choice::None),
-    ("list", Choice::List),
-];
-
 const PLATFORM_LIST: &str = "validation.manifests.indexes.platformlist";
 
 impl ValidationSettings {
     pub(crate) fn read(reader: &mut SettingReader<'_>) -> Self {
-        let enabled = reader.read("validation.enabled", scalar::boolean);
-        let disabled = reader.read("validation.disabled", scalar::boolean);
-        let disabled = disabled == Some(true) && enabled != Some(true);
+        let enabled = reader.flag("validation.enabled");
+        let disabled = reader.flag("validation.disabled") && !enabled;
         Self {
             disabled,
             manifest_urls: ManifestUrls {
@@ -98,11 +84,7 @@ impl ValidationSettings {
     }
 }
 
-fn url_patterns(
-    reader: &mut SettingReader<'_>,
-    key: &'static str,
-    disabled: bool,
-) -> Vec<UrlPattern> {
+fn url_patterns(reader: &mut SettingReader<'_>, key: &str, disabled: bool) -> Vec<UrlPattern> {
     if disabled {
         reader.list_or_warn(key, "validation is disabled anyway", url_pattern)
     } else {
@@ -122,19 +104,16 @@ pub(crate) fn url_pattern(text: &str) -> Result<UrlPattern, InvalidValue> {
 }
 
 fn platforms(reader: &mut SettingReader<'_>) -> RequiredPlatforms {
-    let choice = |text: &str| scalar::one_of(text, CHOICES);
+    let choice = |text: &str| scalar::word(text, &["all", "none", "list"]);
     let chosen = reader.read("validation.manifests.indexes.platforms", choice);
     let listed = listed(reader);
-    match chosen {
-        Some(Choice::List) => return RequiredPlatforms::List(listed),
-        Some(Choice::None) if listed.is_empty() => return RequiredPlatforms::None,
-        Some(Choice::All) | None if listed.is_empty() => return RequiredPlatforms::All,
-        _ => {}
+    if chosen != Some("list") && !listed.is_empty() {
+        let text = "has no effect unless platforms beside it is list";
+        reader.warning(PLATFORM_LIST, text);
     }
-    let text = "has no effect unless platforms beside it is list";
-    reader.warning(PLATFORM_LIST, text);
     match chosen {
-        Some(Choice::None) => RequiredPlatforms::None,
+        Some("list") => RequiredPlatforms::List(listed),
+        Some("none") => RequiredPlatforms::None,
         _ => RequiredPlatforms::All,
     }
 }

@@ -24,7 +24,7 @@ impl VerifySettings {
             interval: verify
                 .period("interval", scalar::duration)
                 .filter(|interval| !interval.is_zero()),
-            content: verify.read("content", scalar::boolean).unwrap_or_default(),
+            content: verify.flag("content"),
             bytes: verify.read("bytes", scalar::size).and_then(NonZeroU64::new),
         }
     }

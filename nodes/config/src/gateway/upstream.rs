@@ -83,7 +83,7 @@ pub struct UpstreamTls {
 impl UpstreamTls {
     /// A section with a missing path is a mistake: it must not mean plain text.
     pub(super) fn read(tls: &mut SettingReader<'_>) -> Option<Self> {
-        if !tls.is_set() {
+        if !tls.is_set("") {
             return None;
         }
         let ca = tls.required_path("ca", "write the path of the authority's certificate in PEM");

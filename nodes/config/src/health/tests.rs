@@ -46,7 +46,14 @@ fn values_out_of_range_are_mistakes() {
 fn zero_selects_the_default() {
     let text = "version: 0.1\nstorage: inmemory\nhealth: {storagedriver: {enabled: true, interval: 0, threshold: 0}}\n";
     let driver = Config::load(text, []).unwrap().config.health.storage_driver;
-    assert_eq!(driver, Some(super::CheckSchedule::default()));
+    let (interval, threshold) = (std::time::Duration::from_secs(10), 1);
+    assert_eq!(
+        driver,
+        Some(super::CheckSchedule {
+            interval,
+            threshold
+        })
+    );
 }
 
 #[test]

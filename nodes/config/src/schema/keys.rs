@@ -208,9 +208,6 @@ pub(super) const KEYS: &[KeyRow] = &[
     used("verify.{interval,content,bytes}"),
 ];
 
-/// Parent, alias, name: the alias has all settings of the name.
-pub(super) const ALIASES: &[(&str, &str, &str)] = &[("storage", "s3aws", "s3")];
-
 /// Parts of a variable's name that differ from the key: `#` is the index of a list, and a part without a key is
 /// skipped.
 const FIELD_NAMES: &[(&str, &str, Option<&str>)] = &[
@@ -252,11 +249,8 @@ pub(crate) fn environment_name(key: &[String]) -> String {
 }
 
 fn index_as_hash(name: &str) -> &str {
-    if name.bytes().all(|byte| byte.is_ascii_digit()) {
-        "#"
-    } else {
-        name
-    }
+    let is_index = name.bytes().all(|byte| byte.is_ascii_digit());
+    if is_index { "#" } else { name }
 }
 
 const fn row(pattern: &'static str, status: Status) -> KeyRow {

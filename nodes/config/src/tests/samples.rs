@@ -33,9 +33,9 @@ fn nosniff() -> Vec<(String, Vec<String>)> {
 /// The settings of a file without any: the defaults of the CNCF registry.
 pub(super) fn plain() -> Config {
     Config {
-        storage: StorageSettings::at(root()),
+        storage: storage_at(root()),
         http: HttpSettings::default(),
-        ..Config::default_for(root())
+        ..super::default_for(root())
     }
 }
 
@@ -56,6 +56,13 @@ fn cached() -> CacheKind {
     CacheKind::InMemory { size: Some(10_000) }
 }
 
+fn storage_at(root: PathBuf) -> StorageSettings {
+    StorageSettings {
+        delete_enabled: false,
+        ..super::default_for(root).storage
+    }
+}
+
 #[test]
 fn the_configuration_of_the_v2_image_is_accepted() {
     let loaded = Config::load(V2_IMAGE, []).unwrap();
@@ -70,7 +77,7 @@ fn the_configuration_of_the_v2_image_is_accepted() {
         },
         storage: StorageSettings {
             cache: Some(cached()),
-            ..StorageSettings::at(root())
+            ..storage_at(root())
         },
         health: watched_storage(),
         ..plain()
@@ -99,7 +106,7 @@ fn the_v3_development_configuration_is_accepted() {
                 enabled: false,
                 ..UploadPurging::default()
             },
-            ..StorageSettings::at(root())
+            ..storage_at(root())
         },
         http: HttpSettings {
             headers: nosniff(),

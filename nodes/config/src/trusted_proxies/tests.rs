@@ -11,7 +11,8 @@ fn load(yaml: &str) -> Config {
 }
 
 fn trusts(proxies: &TrustedProxies, address: &str) -> bool {
-    proxies.trusts(address.parse::<IpAddr>().unwrap())
+    let address = address.parse::<IpAddr>().unwrap().to_canonical();
+    proxies.trusted.iter().any(|net| net.contains(&address))
 }
 
 #[test]
