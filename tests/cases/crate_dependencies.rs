@@ -29,11 +29,11 @@ const ALLOWED: &str = "
     auth: config http-client oci pem
     events: config http-client oci
     garbage: machine oci storage-driver
-    tag-rules: auth config oci
+    tag-rules: config oci
     upstream: config http-client oci
     verify: config garbage oci storage-driver
     content: auth cache config garbage http-server metadata-client oci storage-driver tag-rules telemetry upstream verify
-    logins: auth config metadata-client storage-driver telemetry
+    logins: auth config metadata-client oci storage-driver telemetry
     mirror: auth config content garbage http-server metadata-client oci storage-driver telemetry upstream
     jobs: config content events garbage metadata-client mirror oci storage-driver tag-rules telemetry verify
     ui: content garbage oci storage-driver tag-rules

@@ -1,10 +1,12 @@
-//! The types of the OCI distribution specification: names, tags, digests, manifests, ranges and error codes.
+//! The types of the OCI distribution specification: names, tags, digests, manifests, ranges and error codes; and
+//! patterns for names and tags.
 //!
 //! Every value is valid, since parsing is the only way to create it.
 //! This crate has no I/O, no async code and no HTTP library.
 
 mod digest;
 mod error;
+mod glob;
 mod hash;
 mod manifest;
 mod media_type;
@@ -15,6 +17,7 @@ mod references;
 
 pub use digest::{Algorithm, Digest, DigestError};
 pub use error::{ErrorCode, ErrorDocument, ErrorEntry};
+pub use glob::{GlobKind, Globs, is_name_pattern};
 pub use hash::{HashState, Hasher, StateError};
 pub use manifest::{Child, Descriptor, Manifest, ManifestError, Platform, Shape};
 pub use media_type::{MediaType, essence};

@@ -38,7 +38,7 @@ pub use htpasswd::{
 pub use identity::IssuedToken;
 pub use oidc::{OidcCallback, OidcError, OidcLogin, OidcRedirect, OidcUser};
 pub use options::{AuthOptions, GuessLimits, TokenKey, TokenKeys, VerifyLimits};
-pub use rules::{AccessRules, NamePatterns, RuleMistake, is_name_pattern};
+pub use rules::{AccessRules, RuleMistake};
 pub use session::{LIFETIME as SESSION_LIFETIME, SessionStamp, Sessions};
 pub use token::TokenMistake;
 pub use token_service::{TokenCredentials, TokenService};

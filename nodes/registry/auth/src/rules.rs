@@ -4,18 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use roadstead_config::{AccessAction, AccessRule, AccessSettings, OIDC_PREFIX};
-use roadstead_oci::Name;
+use roadstead_oci::{GlobKind, Globs, Name, is_name_pattern};
 
 use crate::access::Resource;
 
 mod current;
-mod patterns;
+mod prefixes;
 mod subject;
 
 pub use current::AccessRules;
-use patterns::{Beginnings, Patterns, expression};
-pub use patterns::{NamePatterns, is_name_pattern};
+use prefixes::Prefixes;
 pub(crate) use subject::Subject;
+
+const EVERY_REPOSITORY: &str = "**";
 
 /// An invalid rule.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -69,9 +70,9 @@ pub enum RuleMistake {
 #[derive(Debug)]
 pub(crate) struct RuleBook {
     lines: Vec<CompiledRule>,
-    patterns: Patterns,
-    /// Each pattern as a regular expression, and the rules that use it.
-    expressions: Vec<String>,
+    globs: Globs,
+    /// Each pattern of `globs`, and the rules that use it.
+    patterns: Vec<String>,
     lines_of: Vec<Vec<usize>>,
 }
 
@@ -81,17 +82,17 @@ pub(crate) struct RuleVisibility {
     book: Arc<RuleBook>,
     /// For each pattern, whether a rule with it makes its repositories visible to the user.
     patterns: Vec<bool>,
-    beginnings: Beginnings,
+    prefixes: Prefixes,
 }
 
 impl RuleVisibility {
     /// Whether a repository with this prefix can be visible.
-    pub(crate) fn may_have(&self, beginning: &str) -> bool {
-        self.beginnings.allow(beginning)
+    pub(crate) fn may_have(&self, prefix: &str) -> bool {
+        self.prefixes.allow(prefix)
     }
 
     pub(crate) fn has(&self, name: &Name) -> bool {
-        let mut matching = self.book.patterns.matching(name.as_str());
+        let mut matching = self.book.globs.matching(name.as_str());
         matching.any(|pattern| self.patterns.get(pattern) == Some(&true))
     }
 }
@@ -107,22 +108,22 @@ struct CompiledRule {
 
 impl RuleBook {
     pub(crate) fn build(rules: &AccessSettings) -> Result<Self, Vec<RuleMistake>> {
-        let (mut mistakes, mut by_expression) = (Vec::new(), BTreeMap::new());
+        let (mut mistakes, mut by_pattern) = (Vec::new(), BTreeMap::new());
         let mut lines = Vec::with_capacity(rules.rules.len());
         for (number, rule) in (1..).zip(&rules.rules) {
             let line = CompiledRule::build(number, rule, rules, &mut mistakes);
-            for expression in expressions(number, rule, &mut mistakes) {
-                let having: &mut Vec<usize> = by_expression.entry(expression).or_default();
+            for pattern in valid_patterns(number, rule, &mut mistakes) {
+                let having: &mut Vec<usize> = by_pattern.entry(pattern.to_owned()).or_default();
                 having.push(lines.len());
             }
             lines.push(line);
         }
-        let (expressions, lines_of): (Vec<String>, _) = by_expression.into_iter().unzip();
-        match Patterns::compile(&expressions) {
-            Ok(patterns) if mistakes.is_empty() => Ok(Self {
+        let (patterns, lines_of): (Vec<String>, _) = by_pattern.into_iter().unzip();
+        match Globs::compile(GlobKind::Repository, &patterns) {
+            Ok(globs) if mistakes.is_empty() => Ok(Self {
                 lines,
+                globs,
                 patterns,
-                expressions,
                 lines_of,
             }),
             Ok(_) => Err(mistakes),
@@ -168,11 +169,11 @@ impl RuleBook {
         let lines: Vec<bool> = self.lines.iter().map(|line| line.shows(user)).collect();
         let shows = |having: &Vec<usize>| having.iter().any(|line| lines[*line]);
         let patterns: Vec<bool> = self.lines_of.iter().map(shows).collect();
-        let shown = self.expressions.iter().zip(&patterns);
-        let shown = shown.filter_map(|(expression, is_shown)| is_shown.then_some(expression));
+        let shown = self.patterns.iter().zip(&patterns);
+        let shown = shown.filter_map(|(pattern, is_shown)| is_shown.then_some(pattern.as_str()));
         RuleVisibility {
             book: Arc::clone(self),
-            beginnings: Beginnings::of(shown),
+            prefixes: Prefixes::of(shown),
             patterns,
         }
     }
@@ -181,10 +182,10 @@ impl RuleBook {
     pub(crate) fn allows_everything(&self, user: Subject<'_>) -> bool {
         const ALL: [AccessAction; 3] =
             [AccessAction::Pull, AccessAction::Push, AccessAction::Delete];
-        let every = expression("**");
-        let patterns = self.expressions.iter().zip(&self.lines_of);
+
+        let patterns = self.patterns.iter().zip(&self.lines_of);
         let mut lines = patterns
-            .filter(|(pattern, _)| every.as_ref() == Some(*pattern))
+            .filter(|(pattern, _)| *pattern == EVERY_REPOSITORY)
             .flat_map(|(_, lines)| lines);
         lines.any(|line| {
             let mut all = ALL.into_iter();
@@ -193,34 +194,28 @@ impl RuleBook {
     }
 
     fn allows_on(&self, user: Subject<'_>, name: &Name, action: AccessAction) -> bool {
-        let matching = self.patterns.matching(name.as_str());
+        let matching = self.globs.matching(name.as_str());
         let mut lines = matching.flat_map(|pattern| &self.lines_of[pattern]);
         lines.any(|line| self.lines[*line].allows(user, action))
     }
 }
 
 /// The patterns of a rule. No pattern means every repository.
-fn expressions(
+fn valid_patterns<'a>(
     number: usize,
-    rule: &AccessRule,
+    rule: &'a AccessRule,
     mistakes: &mut Vec<RuleMistake>,
-) -> BTreeSet<String> {
+) -> BTreeSet<&'a str> {
     if rule.repositories.is_empty() {
-        return expression("**").into_iter().collect();
+        return [EVERY_REPOSITORY].into();
     }
-    let mut expressions = BTreeSet::new();
-    for text in &rule.repositories {
-        match expression(text) {
-            Some(expression) => {
-                expressions.insert(expression);
-            }
-            None => mistakes.push(RuleMistake::Glob {
-                rule: number,
-                glob: text.clone(),
-            }),
-        }
-    }
-    expressions
+    let all = rule.repositories.iter().map(String::as_str);
+    let invalid = all.clone().filter(|glob| !is_name_pattern(glob));
+    mistakes.extend(invalid.map(|glob| RuleMistake::Glob {
+        rule: number,
+        glob: glob.to_owned(),
+    }));
+    all.filter(|glob| is_name_pattern(glob)).collect()
 }
 
 impl CompiledRule {

@@ -24,10 +24,9 @@ mod upstream_health;
 use std::fmt;
 use std::sync::Arc;
 
-use roadstead_auth::NamePatterns;
 use roadstead_config::{Config, MirrorSettings};
 use roadstead_content::{Content, MemoryBudget, Missing, RegistryError};
-use roadstead_oci::{Digest, Name};
+use roadstead_oci::{Digest, GlobKind, Globs, Name};
 use roadstead_telemetry::metrics::{Metrics, UpstreamMetrics, UpstreamResult};
 use roadstead_upstream::{InvalidUpstream, PullError, UpstreamRegistry};
 use roadstead_util::Clock;
@@ -157,7 +156,7 @@ pub struct Mirror {
     settings: MirrorSettings,
     upstream: Arc<dyn Upstream>,
     /// Repositories of the upstream registry that may be fetched. `None`: all.
-    allowed: Option<NamePatterns>,
+    allowed: Option<Globs>,
     shared: SharedByMirrors,
     metrics: Metrics,
     upstream_metrics: UpstreamMetrics,
@@ -185,7 +184,7 @@ impl Mirror {
     ) -> Self {
         let patterns = &settings.repositories;
         Self {
-            allowed: (!patterns.is_empty()).then(|| NamePatterns::new(patterns)),
+            allowed: (!patterns.is_empty()).then(|| Globs::new(GlobKind::Repository, patterns)),
             settings: settings.clone(),
             upstream,
             shared,

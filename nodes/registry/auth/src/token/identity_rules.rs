@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use futures::future::join_all;
-use regex::Regex;
 use roadstead_config::{AccessRule, AccessSettings, IdentityRule, Jwks};
+use roadstead_oci::{GlobKind, Globs};
 use roadstead_util::since_epoch;
 use serde::Deserialize;
 use serde_json::{Map, Value};
@@ -32,7 +32,7 @@ pub(crate) struct IdentityRules {
 #[derive(Debug)]
 struct IdentityMatcher {
     audience: String,
-    claims: Vec<(String, Regex)>,
+    claims: Vec<(String, Globs)>,
     keys: Arc<IssuerKeys>,
 }
 
@@ -214,8 +214,8 @@ impl IdentityMatcher {
             }),
         };
         let claims = rule.claims.iter().map(|(name, pattern)| {
-            let pattern = claim_pattern(pattern).map_err(|error| error.to_string())?;
-            Ok((name.clone(), pattern))
+            let pattern = Globs::compile(GlobKind::Claim, std::slice::from_ref(pattern));
+            Ok((name.clone(), pattern.map_err(|error| error.to_string())?))
         });
         Ok(Self {
             audience: rule.audience.clone(),
@@ -229,9 +229,9 @@ impl IdentityMatcher {
         self.claims
             .iter()
             .all(|(name, pattern)| match claims.get(name) {
-                Some(Value::String(text)) => pattern.is_match(text),
+                Some(Value::String(text)) => pattern.matches(text),
                 Some(value @ (Value::Bool(_) | Value::Number(_))) => {
-                    pattern.is_match(&value.to_string())
+                    pattern.matches(&value.to_string())
                 }
                 Some(Value::Null | Value::Array(_) | Value::Object(_)) | None => false,
             })
@@ -300,16 +300,6 @@ fn rights(settings: &[IdentityRule]) -> Result<Option<Arc<RuleBook>>, Vec<RuleMi
         ..AccessSettings::default()
     });
     Ok(Some(Arc::new(book?)))
-}
-
-/// A pattern for the whole claim: `*` is any text without a slash, `**` any text.
-fn claim_pattern(pattern: &str) -> Result<Regex, regex::Error> {
-    let parts = pattern.split("**").map(|part| {
-        let parts = part.split('*').map(regex::escape);
-        parts.collect::<Vec<_>>().join("[^/]*")
-    });
-    let parts = parts.collect::<Vec<_>>().join(".*");
-    Regex::new(&format!(r"(?s)\A(?:{parts})\z"))
 }
 
 impl fmt::Debug for ExternalIdentity {

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
-use roadstead_auth::{AccessTokenSecret, access_token_id, is_name_pattern};
+use roadstead_auth::{AccessTokenSecret, access_token_id};
 use roadstead_config::AccessAction;
 use roadstead_metadata_client::{
     AccessTokenCommand, AccessTokenId, AccessTokenOutcome, AccessTokenRecord, AccessTokens,
     Command, Metadata, Outcome, Revocation, StoredAccessToken, Unavailable,
 };
+use roadstead_oci::is_name_pattern;
 use roadstead_storage_driver::StoreError;
 use tokio::time::timeout;
 

@@ -3,10 +3,9 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use roadstead_auth::NamePatterns;
 use roadstead_config::MirrorSettings;
 use roadstead_garbage::{CachedRepository, Marker, MirrorScope};
-use roadstead_oci::Name;
+use roadstead_oci::{GlobKind, Globs, Name};
 use serde::{Deserialize, Serialize};
 
 use super::pins::PinnedImages;
@@ -42,7 +41,7 @@ pub struct MirrorSpaceStatus {
 pub(super) struct KeptMirror {
     pub(super) repositories: MirrorScope,
     pub(super) rules: KeepRules,
-    pinned: NamePatterns,
+    pinned: Globs,
     pub(super) prefix: Option<Name>,
     upstream: String,
     pub(super) space: SpaceAccount,
@@ -64,7 +63,7 @@ impl KeptMirror {
                 ttl: settings.ttl,
                 max_size: settings.max_size,
             },
-            pinned: NamePatterns::new(&settings.pinned),
+            pinned: Globs::new(GlobKind::Repository, &settings.pinned),
             prefix,
             upstream: settings.remote_url.to_string(),
             space: SpaceAccount::new(settings.max_size),

@@ -179,23 +179,3 @@ async fn tokens_with_other_claims_or_signatures_are_refused() {
             .is_ok()
     );
 }
-
-#[test]
-fn claims_are_compared_as_a_whole() {
-    for (pattern, text, expected) in [
-        ("acme/app", "acme/app", true),
-        ("acme/app", "acme/apps", false),
-        ("acme/*", "acme/app", true),
-        ("acme/*", "acme/a/b", false),
-        ("refs/**", "refs/heads/a/b", true),
-        ("a.b", "axb", false),
-        ("a|b", "a", false),
-        ("a", "a\nb", false),
-    ] {
-        assert_eq!(
-            claim_pattern(pattern).unwrap().is_match(text),
-            expected,
-            "{pattern} {text}"
-        );
-    }
-}
