@@ -1,14 +1,12 @@
 //! The access that a request needs: actions on resources, in the terms of the token specification.
 
-use std::fmt;
-
 use roadstead_config::AccessAction;
 use roadstead_oci::Name;
 use serde::Serialize;
 
 /// The object of an action.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Resource {
+pub(crate) enum Resource {
     /// One repository.
     Repository(Name),
     /// The list of repositories.
@@ -17,7 +15,7 @@ pub enum Resource {
 
 impl Resource {
     /// `repository` or `registry`.
-    pub fn kind(&self) -> &'static str {
+    pub(crate) fn kind(&self) -> &'static str {
         match self {
             Self::Repository(_) => "repository",
             Self::Catalog => "registry",
@@ -25,7 +23,7 @@ impl Resource {
     }
 
     /// The repository's name, or `catalog`.
-    pub fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         match self {
             Self::Repository(name) => name.as_str(),
             Self::Catalog => "catalog",
@@ -33,40 +31,12 @@ impl Resource {
     }
 }
 
-/// Sorted actions on one resource, without duplicates.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct ResourceAccess {
-    resource: Resource,
-    actions: Vec<AccessAction>,
-}
-
-impl ResourceAccess {
-    /// The resource.
-    pub fn resource(&self) -> &Resource {
-        &self.resource
-    }
-
-    /// The actions, at least one.
-    pub fn actions(&self) -> &[AccessAction] {
-        &self.actions
-    }
-}
-
-/// `repository:library/ubuntu:pull,push`
-impl fmt::Display for ResourceAccess {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}:", self.resource.kind(), self.resource.name())?;
-        for (at, action) in self.actions.iter().enumerate() {
-            let comma = if at == 0 { "" } else { "," };
-            write!(f, "{comma}{}", action.as_str())?;
-        }
-        Ok(())
-    }
-}
-
 /// The access that a request needs. Even without any, its credentials must be valid.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-pub struct RequiredAccess(Vec<ResourceAccess>);
+pub struct RequiredAccess(
+    /// Each resource once, with its actions: at least one, sorted, without duplicates.
+    Vec<(Resource, Vec<AccessAction>)>,
+);
 
 impl RequiredAccess {
     /// Only valid credentials, as for `/v2/`.
@@ -91,31 +61,23 @@ impl RequiredAccess {
 
     /// `_catalog`.
     pub fn catalog() -> Self {
-        Self(vec![ResourceAccess {
-            resource: Resource::Catalog,
-            actions: vec![AccessAction::Catalog],
-        }])
+        Self(vec![(Resource::Catalog, vec![AccessAction::Catalog])])
     }
 
     /// This access and `other`, as for a push to one repository with a mount from another.
     #[must_use]
     pub fn and(mut self, other: Self) -> Self {
-        for access in other.0 {
-            match self.0.iter_mut().find(|a| a.resource == access.resource) {
-                Some(same) => {
-                    same.actions.extend(access.actions);
-                    same.actions.sort_unstable();
-                    same.actions.dedup();
+        for (resource, actions) in other.0 {
+            match self.0.iter_mut().find(|(own, _)| *own == resource) {
+                Some((_, own)) => {
+                    own.extend(actions);
+                    own.sort_unstable();
+                    own.dedup();
                 }
-                None => self.0.push(access),
+                None => self.0.push((resource, actions)),
             }
         }
         self
-    }
-
-    /// The access for each resource.
-    pub fn accesses(&self) -> &[ResourceAccess] {
-        &self.0
     }
 
     /// Whether it needs no resource.
@@ -125,8 +87,16 @@ impl RequiredAccess {
 
     /// The scope that a token needs: `repository:a:pull,push repository:b:pull`.
     pub fn scope(&self) -> String {
-        let scopes: Vec<String> = self.0.iter().map(ToString::to_string).collect();
-        scopes.join(" ")
+        let scopes = self.0.iter().map(|(resource, actions)| {
+            let actions: Vec<&str> = actions.iter().map(|action| action.as_str()).collect();
+            format!(
+                "{}:{}:{}",
+                resource.kind(),
+                resource.name(),
+                actions.join(",")
+            )
+        });
+        scopes.collect::<Vec<_>>().join(" ")
     }
 
     /// The detail of an `UNAUTHORIZED` error: one entry for each action. Without entries, the CNCF registry sends `null`.
@@ -143,17 +113,13 @@ impl RequiredAccess {
 
     /// Each action with its resource.
     pub(crate) fn pairs(&self) -> impl Iterator<Item = (&Resource, AccessAction)> {
-        self.0.iter().flat_map(|access| {
-            let actions = access.actions.iter();
-            actions.map(|action| (&access.resource, *action))
-        })
+        self.0
+            .iter()
+            .flat_map(|(resource, actions)| actions.iter().map(move |action| (resource, *action)))
     }
 
     fn repository(name: &Name, actions: &[AccessAction]) -> Self {
-        Self(vec![ResourceAccess {
-            resource: Resource::Repository(name.clone()),
-            actions: actions.to_vec(),
-        }])
+        Self(vec![(Resource::Repository(name.clone()), actions.to_vec())])
     }
 }
 
@@ -194,7 +160,7 @@ mod tests {
         );
         let all = RequiredAccess::delete(&a).and(RequiredAccess::push(&a));
         assert_eq!(all.scope(), "repository:a/b:pull,push,delete");
-        assert_eq!(all.accesses().len(), 1);
+        assert_eq!(all.0.len(), 1);
     }
 
     #[test]

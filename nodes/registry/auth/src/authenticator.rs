@@ -178,17 +178,14 @@ impl Authenticator {
     /// The challenge for a request that an anonymous client may not make, although the rules allow it. `None` without
     /// authentication.
     pub fn challenge(&self, asked: AuthRequest<'_>) -> Option<Denied> {
-        let (reason, error) = match asked.authorization {
-            None => (ChallengeReason::Missing, None),
-            Some(_) => (
-                ChallengeReason::InsufficientScope,
-                Some("insufficient_scope"),
-            ),
+        let reason = match asked.authorization {
+            None => ChallengeReason::Missing,
+            Some(_) => ChallengeReason::InsufficientScope,
         };
         match &self.0 {
             AuthScheme::None | AuthScheme::Silly { .. } => None,
             AuthScheme::Htpasswd(htpasswd) => Some(htpasswd.challenge(asked, reason)),
-            AuthScheme::Token(token) => Some(token.challenge(asked, reason, error)),
+            AuthScheme::Token(token) => Some(token.challenge(asked, reason)),
         }
     }
 
@@ -207,10 +204,7 @@ impl Authenticator {
 
     /// The access rules, to replace them. `None` where `access` has no effect.
     pub fn access_rules(&self) -> Option<AccessRules> {
-        match &self.0 {
-            AuthScheme::Htpasswd(htpasswd) => Some(htpasswd.rules.clone()),
-            AuthScheme::None | AuthScheme::Silly { .. } | AuthScheme::Token(_) => None,
-        }
+        Some(self.htpasswd()?.rules.clone())
     }
 
     /// Whether the registry has no authentication, which is logged at the start.
@@ -253,7 +247,7 @@ fn silly(realm: &str, service: &str, asked: AuthRequest<'_>) -> Result<Granted, 
         ));
     }
     let scope = challenge::silly_scope(asked.wanted);
-    let www_authenticate = challenge::bearer(realm, service, &scope, None);
+    let www_authenticate = challenge::bearer(realm, service, &scope, ChallengeReason::Missing);
     Err(asked.challenge(www_authenticate, ChallengeReason::Missing))
 }
 

@@ -1,6 +1,7 @@
 //! `WWW-Authenticate` (RFC 7235, RFC 6750 section 3, RFC 7617).
 
 use crate::access::RequiredAccess;
+use crate::authenticator::ChallengeReason;
 
 /// `Basic realm="…"`
 pub(crate) fn basic(realm: &str) -> String {
@@ -8,16 +9,19 @@ pub(crate) fn basic(realm: &str) -> String {
 }
 
 /// `Bearer realm="…",service="…",scope="…",error="…"`
-pub(crate) fn bearer(realm: &str, service: &str, scope: &str, error: Option<&str>) -> String {
+pub(crate) fn bearer(realm: &str, service: &str, scope: &str, reason: ChallengeReason) -> String {
     let mut text = format!("Bearer realm={},service={}", quoted(realm), quoted(service));
     if !scope.is_empty() {
         text.push_str(",scope=");
         text.push_str(&quoted(scope));
     }
-    if let Some(error) = error {
-        text.push_str(",error=");
-        text.push_str(&quoted(error));
-    }
+    text.push_str(match reason {
+        ChallengeReason::InvalidToken => r#",error="invalid_token""#,
+        ChallengeReason::InsufficientScope => r#",error="insufficient_scope""#,
+        ChallengeReason::Missing
+        | ChallengeReason::Malformed
+        | ChallengeReason::WrongCredentials => "",
+    });
     text
 }
 

@@ -6,8 +6,8 @@ use roadstead_config::AccessAction;
 use roadstead_oci::Name;
 
 use crate::access::{RequiredAccess, Resource};
-use crate::limited::{LimitedPermissions, LimitedVisibility};
-use crate::rules::{self, RuleBook, Subject};
+use crate::limited::LimitedPermissions;
+use crate::rules::{RuleBook, RuleVisibility, Subject};
 use crate::token::TokenAccess;
 
 /// The user of a request, and their permissions.
@@ -90,14 +90,16 @@ impl Granted {
     /// The repositories in the catalog. Rules show those that may be pulled, or for which they allow [`AccessAction::Catalog`]; a
     /// token that allows the catalog shows all of it, as in the CNCF registry.
     pub fn shown(&self) -> VisibleRepositories {
-        VisibleRepositories(match &self.held {
-            Permissions::Everything => Which::All(true),
-            Permissions::Rules(book) => Which::By(book.shown(self.subject())),
+        let mut visible = VisibleRepositories::default();
+        match &self.held {
+            Permissions::Everything => visible.all = true,
+            Permissions::Rules(book) => visible.by_rules = Some(book.shown(self.subject())),
             Permissions::Token(access) => {
-                Which::All(access.allows(&Resource::Catalog, AccessAction::Catalog))
+                visible.all = access.allows(&Resource::Catalog, AccessAction::Catalog);
             }
-            Permissions::Limited(limited) => Which::Limited(limited.shown()),
-        })
+            Permissions::Limited(limited) => visible = limited.shown(),
+        }
+        visible
     }
 
     /// Whether the catalog shows this repository. For many of them, see [`shown`](Self::shown).
@@ -131,32 +133,31 @@ impl Granted {
 }
 
 /// The repositories that the catalog shows to a user.
-#[derive(Debug)]
-pub struct VisibleRepositories(Which);
-
-#[derive(Debug)]
-enum Which {
-    All(bool),
-    By(rules::RuleVisibility),
-    Limited(LimitedVisibility),
+#[derive(Debug, Default)]
+pub struct VisibleRepositories {
+    pub(crate) all: bool,
+    /// Those that the rules show to the user; with a limited credential, to every client.
+    pub(crate) by_rules: Option<RuleVisibility>,
+    /// Those in the scope of a limited credential. One of the items is enough.
+    pub(crate) by_scope: Vec<RuleVisibility>,
+    /// Limits `by_scope` to those that the credential's owner sees. `None` sets no limit.
+    pub(crate) of_owner: Option<RuleVisibility>,
 }
 
 impl VisibleRepositories {
     /// Whether the catalog shows this repository.
     pub fn has(&self, name: &Name) -> bool {
-        match &self.0 {
-            Which::All(all) => *all,
-            Which::By(shown) => shown.has(name),
-            Which::Limited(shown) => shown.has(name),
-        }
+        self.any(|shown| shown.has(name))
     }
 
     /// Whether a repository with this prefix can be visible. Other prefixes need not be listed.
-    pub fn may_have(&self, beginning: &str) -> bool {
-        match &self.0 {
-            Which::All(all) => *all,
-            Which::By(shown) => shown.may_have(beginning),
-            Which::Limited(shown) => shown.may_have(beginning),
-        }
+    pub fn may_have(&self, prefix: &str) -> bool {
+        self.any(|shown| shown.may_have(prefix))
+    }
+
+    fn any(&self, is_shown: impl Fn(&RuleVisibility) -> bool) -> bool {
+        self.all
+            || self.by_rules.as_ref().is_some_and(&is_shown)
+            || self.by_scope.iter().any(&is_shown) && self.of_owner.as_ref().is_none_or(&is_shown)
     }
 }

@@ -22,7 +22,7 @@ mod token;
 mod token_service;
 mod watched;
 
-pub use access::{Detail, RequiredAccess, Resource, ResourceAccess};
+pub use access::{Detail, RequiredAccess};
 pub use access_token::{
     AccessToken, AccessTokenSecret, AccessTokenStore, TokenState, TokensUnavailable,
     access_token_id, access_token_verifier,

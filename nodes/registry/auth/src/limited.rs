@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use roadstead_config::AccessAction;
-use roadstead_oci::Name;
 
 use crate::access::Resource;
-use crate::rules::{RuleBook, RuleVisibility, Subject};
+use crate::granted::VisibleRepositories;
+use crate::rules::{RuleBook, Subject};
 
 /// Allows what every client may do, and what both the scope and the owner's rights allow.
 #[derive(Debug, Clone)]
@@ -49,48 +49,17 @@ impl LimitedPermissions {
     }
 
     /// The repositories in the catalog.
-    pub(crate) fn shown(&self) -> LimitedVisibility {
-        let owner = self.owner();
-        let owned = owner.and_then(|owner| Some(self.rules.as_ref()?.shown(owner)));
-        LimitedVisibility {
-            public: self
-                .rules
-                .as_ref()
-                .map(|rules| rules.shown(Subject::ANONYMOUS)),
-            scope: self
-                .scope
-                .iter()
-                .flat_map(|scope| {
-                    self.bearers
-                        .iter()
-                        .map(|bearer| scope.shown(Some(bearer.as_str()).into()))
-                })
-                .collect(),
-            owned,
+    pub(crate) fn shown(&self) -> VisibleRepositories {
+        let shown_to = |user| Some(self.rules.as_ref()?.shown(user));
+        let by_scope = self.bearers.iter().filter_map(|bearer| {
+            let scope = self.scope.as_ref()?;
+            Some(scope.shown(Some(bearer.as_str()).into()))
+        });
+        VisibleRepositories {
+            all: false,
+            by_rules: shown_to(Subject::ANONYMOUS),
+            by_scope: by_scope.collect(),
+            of_owner: self.owner().and_then(shown_to),
         }
-    }
-}
-
-#[derive(Debug)]
-pub(crate) struct LimitedVisibility {
-    public: Option<RuleVisibility>,
-    /// One of them is enough.
-    scope: Vec<RuleVisibility>,
-    /// `None` sets no limit.
-    owned: Option<RuleVisibility>,
-}
-
-impl LimitedVisibility {
-    pub(crate) fn has(&self, name: &Name) -> bool {
-        self.look(|shown| shown.has(name))
-    }
-
-    pub(crate) fn may_have(&self, beginning: &str) -> bool {
-        self.look(|shown| shown.may_have(beginning))
-    }
-
-    fn look(&self, is_shown: impl Fn(&RuleVisibility) -> bool) -> bool {
-        self.public.as_ref().is_some_and(&is_shown)
-            || self.scope.iter().any(&is_shown) && self.owned.as_ref().is_none_or(&is_shown)
     }
 }

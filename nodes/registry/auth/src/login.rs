@@ -171,11 +171,8 @@ impl HtpasswdLogin {
             BasicHeader::Credentials(credentials) => {
                 let as_of = asked.as_of(self.identities.now());
                 let checked = self.check(credentials, asked.client, as_of).await;
-                let principal = checked.map_err(|refused| {
-                    denied(refused, || {
-                        self.challenge(asked, ChallengeReason::WrongCredentials)
-                    })
-                })?;
+                let wrong = || self.challenge(asked, ChallengeReason::WrongCredentials);
+                let principal = checked.map_err(|refused| denied(refused, wrong))?;
                 Ok(Authenticated::Password(principal))
             }
         }
@@ -234,11 +231,7 @@ impl HtpasswdLogin {
         let principal = match &claimed.subject {
             TokenSubject::Anonymous => {
                 let is_good = issuer.is_good(&claimed, None, as_of);
-                return if is_good {
-                    Ok(None)
-                } else {
-                    Err(LoginRefusal::Wrong)
-                };
+                return is_good.then_some(None).ok_or(LoginRefusal::Wrong);
             }
             TokenSubject::User(name) => {
                 let stored = self.verifier.stored(name).await;
@@ -290,14 +283,7 @@ impl HtpasswdLogin {
     pub(crate) fn challenge(&self, asked: AuthRequest<'_>, reason: ChallengeReason) -> Denied {
         let header = match (self.identities(), asked.token_service) {
             (Some(_), Some(url)) => {
-                let error = match reason {
-                    ChallengeReason::InvalidToken => Some("invalid_token"),
-                    ChallengeReason::InsufficientScope => Some("insufficient_scope"),
-                    ChallengeReason::Missing
-                    | ChallengeReason::Malformed
-                    | ChallengeReason::WrongCredentials => None,
-                };
-                challenge::bearer(url, &self.realm, &asked.wanted.scope(), error)
+                challenge::bearer(url, &self.realm, &asked.wanted.scope(), reason)
             }
             _ => challenge::basic(&self.realm),
         };

@@ -84,19 +84,16 @@ impl Sessions<'_> {
             password: Zeroizing::new(password.to_owned()),
         };
         let checked = self.htpasswd.verifier.check(credentials, client).await;
-        let principal = checked.map_err(|refused| {
-            login::denied(refused, || {
-                self.htpasswd
-                    .ask_for_password(ChallengeReason::WrongCredentials)
-            })
-        })?;
+        let wrong = || {
+            self.htpasswd
+                .ask_for_password(ChallengeReason::WrongCredentials)
+        };
+        let principal = checked.map_err(|refused| login::denied(refused, wrong))?;
         let issuer = &self.htpasswd.sessions;
         match &principal {
             Principal::User(user) => Ok(issuer.issue(Some((&user.name, &user.hash)))),
             Principal::AccessToken(token, hash) => Ok(issuer.issue_for_access_token(token, hash)),
-            Principal::External(_) => Err(self
-                .htpasswd
-                .ask_for_password(ChallengeReason::WrongCredentials)),
+            Principal::External(_) => Err(wrong()),
         }
     }
 

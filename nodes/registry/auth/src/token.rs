@@ -12,6 +12,7 @@ mod jwks;
 mod key;
 mod remote_key_set;
 
+use std::path::PathBuf;
 use std::time::SystemTime;
 
 pub(crate) use claims::TokenAccess;
@@ -23,7 +24,7 @@ use crate::authenticator::{AuthBuildError, AuthRequest, AuthUnavailable, Challen
 use crate::basic::after_scheme;
 use crate::challenge;
 use crate::granted::{Granted, Permissions};
-use crate::watched::WatchedFile;
+use crate::watched::{WatchedFile, WatchedFileError};
 use algorithm::{ALGORITHMS, SignatureAlgorithm};
 use certificates::Bundle;
 use claims::{Claims, ClaimsMistake};
@@ -72,6 +73,12 @@ enum KeySetSource {
     Url(RemoteKeySet),
 }
 
+impl KeySetSource {
+    fn file(path: PathBuf) -> Result<Self, WatchedFileError> {
+        WatchedFile::open(path, |content| Ok(jwks::parse(content)?)).map(Self::File)
+    }
+}
+
 /// Why a token is refused. Only the log has it.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TokenRefusal {
@@ -101,10 +108,7 @@ impl TokenVerifier {
             None => None,
         };
         let jwks = match settings.jwks {
-            Some(Jwks::File(path)) => {
-                let file = WatchedFile::open(path, |content| Ok(jwks::parse(content)?))?;
-                Some(KeySetSource::File(file))
-            }
+            Some(Jwks::File(path)) => Some(KeySetSource::file(path)?),
             Some(Jwks::Url(url)) => Some(KeySetSource::Url(RemoteKeySet::new(url.as_str())?)),
             None => None,
         };
@@ -122,7 +126,7 @@ impl TokenVerifier {
 
     pub(crate) async fn authorize(&self, asked: AuthRequest<'_>) -> Result<Granted, Denied> {
         let Some(token) = after_scheme(asked.authorization, "bearer") else {
-            return Err(self.challenge(asked, ChallengeReason::Missing, None));
+            return Err(self.challenge(asked, ChallengeReason::Missing));
         };
         let as_of = asked.as_of((self.clock)());
         let claims = match self.verify(token, as_of).await {
@@ -130,11 +134,7 @@ impl TokenVerifier {
             Err(TokenRefusal::NoKeys) => return Err(Denied::Unavailable(AuthUnavailable::NoKeys)),
             Err(refusal) => {
                 tracing::info!(reason = %refusal, "token refused");
-                return Err(self.challenge(
-                    asked,
-                    ChallengeReason::InvalidToken,
-                    Some("invalid_token"),
-                ));
+                return Err(self.challenge(asked, ChallengeReason::InvalidToken));
             }
         };
         let granted = Granted::new(claims.user, Permissions::Token(claims.access.into()));
@@ -142,8 +142,8 @@ impl TokenVerifier {
             Ok(granted)
         } else {
             // 401 and not 403, so that the client requests a token with more scope and retries.
-            let error = Some("insufficient_scope");
-            Err(self.challenge(asked, ChallengeReason::InsufficientScope, error))
+
+            Err(self.challenge(asked, ChallengeReason::InsufficientScope))
         }
     }
 
@@ -206,12 +206,7 @@ impl TokenVerifier {
         Ok(found)
     }
 
-    pub(crate) fn challenge(
-        &self,
-        asked: AuthRequest<'_>,
-        reason: ChallengeReason,
-        error: Option<&str>,
-    ) -> Denied {
+    pub(crate) fn challenge(&self, asked: AuthRequest<'_>, reason: ChallengeReason) -> Denied {
         let realm = match (&self.auto_redirect, asked.host) {
             (Some(path), Some(host))
                 if is_host(host) && matches!(asked.scheme, "http" | "https") =>
@@ -221,7 +216,7 @@ impl TokenVerifier {
             _ => self.realm.clone(),
         };
         let scope = asked.wanted.scope();
-        let header = challenge::bearer(&realm, &self.service, &scope, error);
+        let header = challenge::bearer(&realm, &self.service, &scope, reason);
         asked.challenge(header, reason)
     }
 }

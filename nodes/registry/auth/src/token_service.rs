@@ -76,11 +76,8 @@ impl TokenService<'_> {
             BasicHeader::Credentials(credentials) => {
                 let now = self.identities.now();
                 let checked = self.htpasswd.check(credentials, client, now).await;
-                let principal = checked.map_err(|refused| {
-                    denied(refused, || {
-                        self.challenge(ChallengeReason::WrongCredentials)
-                    })
-                })?;
+                let wrong = || self.challenge(ChallengeReason::WrongCredentials);
+                let principal = checked.map_err(|refused| denied(refused, wrong))?;
                 Ok(match &principal {
                     Principal::User(user) => self.identities.issue(Some((&user.name, &user.hash))),
                     Principal::AccessToken(token, hash) => {

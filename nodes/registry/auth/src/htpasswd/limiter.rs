@@ -73,7 +73,7 @@ impl Limiter {
         user: CredentialFingerprint,
     ) -> Result<(), Duration> {
         let now = Instant::now();
-        let mut tables = self.lock();
+        let mut tables = self.tables.lock();
         let all = tables.clients.get(&client).copied().unwrap_or_default();
         let one = tables.users.get(&(client, user)).copied();
         let one = one.unwrap_or_default();
@@ -86,7 +86,7 @@ impl Limiter {
 
     /// Restores the allowances after correct credentials.
     pub(crate) fn give_back(&self, client: ClientNetwork, user: CredentialFingerprint) {
-        let mut tables = self.lock();
+        let mut tables = self.tables.lock();
         if let Some(all) = tables.clients.get_mut(&client) {
             all.give_back(self.limits.per_client_every);
         }
@@ -103,16 +103,12 @@ impl Limiter {
         wrong: CredentialFingerprint,
     ) -> Result<(), Duration> {
         let now = Instant::now();
-        let mut tables = self.lock();
+        let mut tables = self.tables.lock();
         let key = (client, wrong);
         let one = tables.users.get(&key).copied().unwrap_or_default();
         let one = one.taken(now, self.limits.per_user, self.limits.per_user_every)?;
         tables.users.put(key, one);
         Ok(())
-    }
-
-    fn lock(&self) -> parking_lot::MutexGuard<'_, Tables> {
-        self.tables.lock()
     }
 }
 
@@ -213,7 +209,7 @@ mod tests {
                 .take(client(&format!("192.0.2.{at}")), [1; 32])
                 .unwrap();
         }
-        let tables = limiter.lock();
+        let tables = limiter.tables.lock();
         assert_eq!((tables.clients.len(), tables.users.len()), (100, 100));
     }
 

@@ -17,9 +17,8 @@ use super::algorithm::SignatureAlgorithm;
 use super::claims::{Claims, ClaimsMistake};
 use super::header::{Compact, Header, KeySource, object};
 use super::remote_key_set::RemoteKeySet;
-use super::{KeySetSource, TokenRefusal, jwks};
+use super::{KeySetSource, TokenRefusal};
 use crate::rules::{RuleBook, RuleMistake};
-use crate::watched::WatchedFile;
 
 /// The compiled section `access.identities`.
 #[derive(Debug, Default)]
@@ -270,10 +269,7 @@ pub(super) fn parsed<'a, T: Deserialize<'a>>(claims: &'a [u8]) -> Result<T, Toke
 fn key_source(issuer: &str, keys: Option<&Jwks>) -> Result<KeySetSource, String> {
     let remote = match keys {
         Some(Jwks::File(path)) => {
-            let file = WatchedFile::open(path.clone(), |content| Ok(jwks::parse(content)?));
-            return file
-                .map(KeySetSource::File)
-                .map_err(|error| error.to_string());
+            return KeySetSource::file(path.clone()).map_err(|error| error.to_string());
         }
         Some(Jwks::Url(url)) => RemoteKeySet::at(url.as_str(), "access.identities[].jwks"),
         None => RemoteKeySet::of_issuer(issuer),
