@@ -15,7 +15,7 @@ use std::path::PathBuf;
 use crate::doubt;
 use crate::mistake::{Findings, Mistake, Mistakes, ValueOrigin, Warning};
 use crate::node::{ConfigNode, MAX_DEPTH, NodeValue};
-use crate::schema::{self, PathStep, UnknownPath, UnknownPathReason, VariableTarget};
+use crate::schema::{self, PathStep, UnknownPath, UnknownPathReason};
 use crate::secret::Secret;
 
 pub use self::traces::{TraceCollector, trace_collector};
@@ -155,28 +155,25 @@ pub fn proxy_variables() -> ProxyVariables {
 fn in_utf8(
     all: impl Iterator<Item = (OsString, OsString)>,
 ) -> Result<Vec<(String, String)>, Mistakes> {
-    let mut variables = Vec::new();
-    let mut mistakes = Vec::new();
+    const NOT_UTF8: &str = "the variable is not UTF-8";
+    let (mut variables, mut mistakes, warnings) = (Vec::new(), Vec::new(), Vec::new());
     for (name, value) in all {
         if !name.as_encoded_bytes().starts_with(PREFIX.as_bytes()) {
             continue;
         }
         match (name.into_string(), value.into_string()) {
             (Ok(name), Ok(value)) => variables.push((name, value)),
-            (Ok(name), Err(_)) => mistakes.push(not_utf8(name)),
-            (Err(name), _) => mistakes.push(not_utf8(name.to_string_lossy().into_owned())),
+            (Ok(name), Err(_)) => mistakes.push(Mistake::of_variable(&name, NOT_UTF8)),
+            (Err(name), _) => {
+                mistakes.push(Mistake::of_variable(&name.to_string_lossy(), NOT_UTF8));
+            }
         }
     }
     if mistakes.is_empty() {
         Ok(variables)
     } else {
-        Err(mistakes.into())
+        Err(Mistakes { mistakes, warnings })
     }
-}
-
-fn not_utf8(name: String) -> Mistake {
-    let origin = ValueOrigin::Variable(name.clone());
-    Mistake::new(name, origin, "the variable is not UTF-8")
 }
 
 /// Applies the variables to the tree.
@@ -185,11 +182,8 @@ pub(crate) fn apply(
     variables: impl IntoIterator<Item = (String, String)>,
     findings: &mut Findings,
 ) {
-    let ours = |name: &str| name.starts_with(PREFIX) && name != PATH_VARIABLE;
-    let mut variables: Vec<_> = variables
-        .into_iter()
-        .filter(|(name, _)| ours(name))
-        .collect();
+    let mut variables = Vec::from_iter(variables);
+    variables.retain(|(name, _)| name.starts_with(PREFIX) && name != PATH_VARIABLE);
     variables.sort();
     for (name, value) in variables {
         if name == VERSION_VARIABLE {
@@ -209,7 +203,7 @@ fn overlay(
 ) -> Result<(), Mistake> {
     let origin = ValueOrigin::Variable(variable.to_owned());
     if variable.len() > MAX_NAME {
-        return Err(Mistake::new(variable, origin, "the name is too long"));
+        return Err(Mistake::of_variable(variable, "the name is too long"));
     }
     let fields = variable.strip_prefix(PREFIX).unwrap_or(variable);
     let fields = fields.to_lowercase();
@@ -224,20 +218,16 @@ fn overlay(
     let key = schema::join_names(&key);
     let target = match schema::follow(&key) {
         Ok(target) if target.steps.len() < MAX_DEPTH => target,
-        Ok(_) => return Err(Mistake::new(variable, origin, "the name is too long")),
-        Err(stray) => return report_unknown(variable, origin, &key, &stray, findings),
+        Ok(_) => return Err(Mistake::of_variable(variable, "the name is too long")),
+        Err(stray) => return report_unknown(variable, &key, &stray, findings),
     };
-    let VariableTarget {
-        steps,
-        shape,
-        secret,
-    } = target;
+
     let reader = ValueReader {
         variable,
         key: &key.join("."),
         origin: &origin,
-        shape,
-        secret,
+        shape: target.shape,
+        secret: target.secret,
     };
     // The value may be a secret, and is never repeated.
     let value = reader.read(value, findings).map_err(|fault| {
@@ -245,11 +235,11 @@ fn overlay(
             "the value is not YAML ({}); write a map as {{name: value}}, with quotes around values",
             fault.reason
         );
-        Mistake::new(variable, origin.clone(), reason)
+        Mistake::of_variable(variable, reason)
     })?;
-    set(root, &steps, value, &origin)
-        .map_err(|reason| Mistake::new(variable, origin.clone(), reason))?;
-    if steps.len() == 1 {
+    set(root, &target.steps, value, &origin)
+        .map_err(|reason| Mistake::of_variable(variable, reason))?;
+    if target.steps.len() == 1 {
         schema::expand_single_words(root);
     }
     Ok(())
@@ -258,7 +248,6 @@ fn overlay(
 /// Reports a variable that names no key.
 fn report_unknown(
     variable: &str,
-    origin: ValueOrigin,
     key: &[String],
     stray: &UnknownPath,
     findings: &mut Findings,
@@ -267,12 +256,12 @@ fn report_unknown(
     match stray.how {
         UnknownPathReason::UnknownKind(sort, _) if !is_service_link(&key[stray.at]) => {
             let reason = format!("there is no {sort} named {}", key[stray.at]);
-            return Err(Mistake::new(variable, origin, reason).suggest(meant));
+            return Err(Mistake::of_variable(variable, reason).suggest(meant));
         }
         UnknownPathReason::NotAnIndex => {
             let reason = format!("{:?} is not the index of a list", key[stray.at]);
             let meant = header_with_dashes(key, stray.at);
-            return Err(Mistake::new(variable, origin, reason).suggest(meant));
+            return Err(Mistake::of_variable(variable, reason).suggest(meant));
         }
         UnknownPathReason::Unknown(_) | UnknownPathReason::UnknownKind(..) => {
             let guesses = (nearest(&stray.how), meant.as_deref());

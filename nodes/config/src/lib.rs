@@ -99,7 +99,7 @@ pub use tls::{
 };
 pub use trusted_proxies::{ProbeMode, ProbeSettings, TrustedProxies};
 pub use ui::UiSettings;
-pub use url::{HttpUrl, HttpUrlError};
+pub use url::HttpUrl;
 pub use validation::{
     ManifestUrls, PlatformName, RequiredPlatforms, UrlPattern, ValidationSettings,
 };

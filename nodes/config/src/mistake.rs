@@ -55,6 +55,11 @@ impl Mistake {
         }
     }
 
+    /// A mistake about a variable as a whole.
+    pub(crate) fn of_variable(variable: &str, reason: impl Into<String>) -> Self {
+        Self::new(variable, ValueOrigin::Variable(variable.to_owned()), reason)
+    }
+
     pub(crate) fn suggest(mut self, suggestion: Option<String>) -> Self {
         self.suggestion = suggestion;
         self
@@ -69,14 +74,6 @@ impl Mistake {
             write!(line, "{shown:?}{cut} ")?;
         }
         write_text(line, &self.reason)
-    }
-
-    /// The line of the file, if the value is from the file.
-    pub fn line(&self) -> Option<usize> {
-        match self.origin {
-            ValueOrigin::Line(line) => Some(line),
-            ValueOrigin::BuiltIn | ValueOrigin::Variable(_) => None,
-        }
     }
 }
 
@@ -129,16 +126,10 @@ impl fmt::Display for Mistakes {
     }
 }
 
-impl From<Vec<Mistake>> for Mistakes {
-    fn from(mistakes: Vec<Mistake>) -> Self {
-        let warnings = Vec::new();
-        Self { mistakes, warnings }
-    }
-}
-
 impl From<Mistake> for Mistakes {
     fn from(mistake: Mistake) -> Self {
-        Self::from(vec![mistake])
+        let (mistakes, warnings) = (vec![mistake], Vec::new());
+        Self { mistakes, warnings }
     }
 }
 

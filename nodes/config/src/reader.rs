@@ -364,10 +364,9 @@ impl<'a> SettingReader<'a> {
 
     /// The path of a key from the root.
     pub(crate) fn full(&self, key: &str) -> String {
-        match (self.key.as_str(), key) {
-            (at, "") => at.to_owned(),
-            ("", key) => key.to_owned(),
-            (at, key) => format!("{at}.{key}"),
+        match key {
+            "" => self.key.clone(),
+            key => schema::join(&self.key, key),
         }
     }
 }

@@ -236,29 +236,21 @@ fn storage_class(s3: &mut SettingReader<'_>) -> Option<String> {
 /// The CNCF registry ignores one key without the other.
 fn credentials(s3: &mut SettingReader<'_>) -> Option<S3Credentials> {
     let session_token = s3.secret("sessiontoken");
-    match (s3.secret("accesskey"), s3.secret("secretkey")) {
-        (Some(access_key), Some(secret_key)) => Some(S3Credentials {
-            access_key,
-            secret_key,
-            session_token,
-        }),
-        (Some(_), None) => {
-            s3.missing("secretkey", "it belongs to the accesskey");
-            None
-        }
-        (None, Some(_)) => {
-            s3.missing("accesskey", "it belongs to the secretkey");
-            None
-        }
-        (None, None) if session_token.is_some() => {
-            s3.missing(
-                "accesskey",
-                "a sessiontoken belongs to accesskey and secretkey",
-            );
-            None
-        }
-        (None, None) => None,
+    let (access_key, secret_key) = (s3.secret("accesskey"), s3.secret("secretkey"));
+    match (&access_key, &secret_key, &session_token) {
+        (Some(_), None, _) => s3.missing("secretkey", "it belongs to the accesskey"),
+        (None, Some(_), _) => s3.missing("accesskey", "it belongs to the secretkey"),
+        (None, None, Some(_)) => s3.missing(
+            "accesskey",
+            "a sessiontoken belongs to accesskey and secretkey",
+        ),
+        _ => {}
     }
+    Some(S3Credentials {
+        access_key: access_key?,
+        secret_key: secret_key?,
+        session_token,
+    })
 }
 
 fn encryption(s3: &mut SettingReader<'_>) -> S3Encryption {

@@ -99,21 +99,11 @@ pub(crate) fn integer(text: &str) -> Result<i64, InvalidValue> {
 }
 
 fn radix(digits: &str) -> (u32, &str) {
-    let prefixes = [
-        ("0x", 16),
-        ("0X", 16),
-        ("0o", 8),
-        ("0O", 8),
-        ("0b", 2),
-        ("0B", 2),
-    ];
-    for (prefix, radix) in prefixes {
-        if let Some(rest) = digits.strip_prefix(prefix) {
-            return (radix, rest);
-        }
-    }
-    match digits.strip_prefix('0') {
-        Some(rest) if !rest.is_empty() => (8, rest),
+    match (digits.split_at_checked(2), digits.strip_prefix('0')) {
+        (Some(("0x" | "0X", rest)), _) => (16, rest),
+        (Some(("0b" | "0B", rest)), _) => (2, rest),
+        (Some(("0o" | "0O", rest)), _) => (8, rest),
+        (_, Some(rest)) if !rest.is_empty() => (8, rest),
         _ => (10, digits),
     }
 }

@@ -230,7 +230,7 @@ pub(crate) fn join_names(parts: &[String]) -> Vec<String> {
 ///
 /// For a map or a list, whether any value in it is; for a key that the table does not have, whether any value beside it is.
 pub(crate) fn is_secret(key: &str) -> bool {
-    let names: Vec<&str> = segments(key).collect();
+    let names = segments(key);
     if let Some(level) = ROOT.find(&names) {
         return level.has_secrets();
     }
@@ -249,19 +249,24 @@ pub(crate) fn is_secret(key: &str) -> bool {
 
 /// Whether the table has this key, or keys below it.
 pub(crate) fn is_known(key: &str) -> bool {
-    let names: Vec<&str> = segments(key).collect();
-    ROOT.find(&names).is_some()
+    ROOT.find(&segments(key)).is_some()
 }
 
 /// Whether the table has this name at any depth below a key.
 pub(crate) fn has_name(key: &str, name: &str) -> bool {
-    let names: Vec<&str> = segments(key).collect();
-    ROOT.find(&names).is_some_and(|level| level.has_name(name))
+    ROOT.find(&segments(key))
+        .is_some_and(|level| level.has_name(name))
 }
 
 /// The parts of a key as messages write it: `endpoints[0].url` is `endpoints`, `0]`, `url`.
-fn segments(key: &str) -> impl Iterator<Item = &str> {
-    key.split(['.', '['])
+fn segments(key: &str) -> Vec<&str> {
+    key.split(['.', '[']).collect()
+}
+
+/// The path of a name below a key. The key of the root is empty.
+pub(crate) fn join(parent: &str, name: &str) -> String {
+    let dot = if parent.is_empty() { "" } else { "." };
+    format!("{parent}{dot}{name}")
 }
 
 impl KeyLevel {

@@ -101,7 +101,7 @@ tags.maxtags (line 15): \"-1\" must not be negative
 limits.manifestsize (line 16): \"0\" must be more than zero
 warning: auth.htpasswd.user (line 12): ignoring a key that the configuration format does not have";
     assert_eq!(reported.to_string(), expected);
-    assert_eq!(reported.mistakes[2].line(), Some(7));
+    assert_eq!(reported.mistakes[2].origin, crate::ValueOrigin::Line(7));
     assert_eq!(reported.mistakes[2].value.as_deref(), Some("maybe"));
 }
 

@@ -39,16 +39,12 @@ impl fmt::Debug for HttpUrl {
     }
 }
 
-/// Why a text is no [`HttpUrl`]. The text is not repeated: it may hold a password.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the URL {0}")]
-pub struct HttpUrlError(String);
-
 impl FromStr for HttpUrl {
-    type Err = HttpUrlError;
+    /// Does not repeat the text, which may hold a password.
+    type Err = String;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        parse(text).map_err(|invalid| HttpUrlError(invalid.reason))
+        parse(text).map_err(|invalid| format!("the URL {}", invalid.reason))
     }
 }
 

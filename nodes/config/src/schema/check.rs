@@ -28,7 +28,7 @@ pub(crate) fn check(root: &ConfigNode, findings: &mut Findings) {
         findings,
         not_yet: Vec::new(),
     };
-    check.value(root, &ROOT, &KeyPosition::default());
+    check.value(root, &ROOT, KeyPosition::default());
     if !check.not_yet.is_empty() {
         let keys = check.not_yet;
         findings.warnings.push(Warning::NotYet { keys });
@@ -43,7 +43,7 @@ struct SchemaCheck<'f> {
 }
 
 /// The position in the tree.
-#[derive(Clone, Default)]
+#[derive(Default)]
 struct KeyPosition {
     key: String,
     /// The name of the key chooses an alternative, even without a value.
@@ -53,8 +53,7 @@ struct KeyPosition {
 }
 
 impl SchemaCheck<'_> {
-    fn value(&mut self, node: &ConfigNode, level: &KeyLevel, place: &KeyPosition) {
-        let mut place = place.clone();
+    fn value(&mut self, node: &ConfigNode, level: &KeyLevel, mut place: KeyPosition) {
         if let Some(Status::Refused(reason)) = level.status
             && (place.chosen || node.is_set())
         {
@@ -86,7 +85,7 @@ impl SchemaCheck<'_> {
                 for (index, item) in items.iter().enumerate() {
                     let below = place.below(format!("{}[{index}]", place.key));
                     if let Some(level) = &level.item {
-                        self.value(item, level, &below);
+                        self.value(item, level, below);
                     }
                 }
             }
@@ -105,17 +104,14 @@ impl SchemaCheck<'_> {
     }
 
     fn entry(&mut self, name: &str, value: &ConfigNode, level: &KeyLevel, place: &KeyPosition) {
-        let key = match place.key.as_str() {
-            "" => name.to_owned(),
-            parent => format!("{parent}.{name}"),
-        };
+        let key = super::join(&place.key, name);
         let Some(child) = level.child(name) else {
             self.report_unknown_key(key, name, value, level);
             return;
         };
         let mut below = place.below(key);
         below.chosen = matches!(level.status, Some(Status::Kinds(_)));
-        self.value(value, child, &below);
+        self.value(value, child, below);
     }
 
     fn report_unknown_key(

@@ -23,12 +23,7 @@ fn look(lines: &[&str], node: &ConfigNode, level: &KeyLevel, key: &str, findings
     }
     for (name, value) in node.entries() {
         if let Some(below) = level.child(name) {
-            let key = if key.is_empty() {
-                name.clone()
-            } else {
-                format!("{key}.{name}")
-            };
-            look(lines, value, below, &key, findings);
+            look(lines, value, below, &super::join(key, name), findings);
         }
     }
     for (index, item) in node.items().iter().enumerate() {

@@ -69,12 +69,12 @@ mod tests {
                 "https://auth",
                 "reg",
                 "repository:a:pull,push",
-                Some("invalid_token")
+                ChallengeReason::InvalidToken
             ),
             r#"Bearer realm="https://auth",service="reg",scope="repository:a:pull,push",error="invalid_token""#
         );
         assert_eq!(
-            bearer("r", "s", "", None),
+            bearer("r", "s", "", ChallengeReason::Missing),
             r#"Bearer realm="r",service="s""#
         );
     }

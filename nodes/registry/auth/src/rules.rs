@@ -134,6 +134,22 @@ impl RuleBook {
         }
     }
 
+    /// The rights of credentials that name their own: one rule for each user, with its repositories and actions.
+    pub(crate) fn of_scopes<'a>(
+        scopes: impl IntoIterator<Item = (String, &'a [String], &'a [AccessAction])>,
+    ) -> Result<Arc<Self>, Vec<RuleMistake>> {
+        let mut settings = AccessSettings::default();
+        for (user, repositories, actions) in scopes {
+            settings.rules.push(AccessRule {
+                repositories: repositories.to_vec(),
+                users: vec![user],
+                actions: actions.to_vec(),
+                ..AccessRule::default()
+            });
+        }
+        Self::build(&settings).map(Arc::new)
+    }
+
     pub(crate) fn allows(
         &self,
         user: Subject<'_>,

@@ -72,11 +72,16 @@ impl TokenService<'_> {
         };
         match shown {
             BasicHeader::Nothing => Ok(self.identities.issue(None)),
-            BasicHeader::Malformed => Err(self.challenge(ChallengeReason::Malformed)),
+            BasicHeader::Malformed => {
+                Err(self.htpasswd.ask_for_password(ChallengeReason::Malformed))
+            }
             BasicHeader::Credentials(credentials) => {
                 let now = self.identities.now();
                 let checked = self.htpasswd.check(credentials, client, now).await;
-                let wrong = || self.challenge(ChallengeReason::WrongCredentials);
+                let wrong = || {
+                    self.htpasswd
+                        .ask_for_password(ChallengeReason::WrongCredentials)
+                };
                 let principal = checked.map_err(|refused| denied(refused, wrong))?;
                 Ok(match &principal {
                     Principal::User(user) => self.identities.issue(Some((&user.name, &user.hash))),
@@ -129,9 +134,5 @@ impl TokenService<'_> {
             let mut repositories = pulls.into_iter().map(Resource::Repository);
             repositories.any(|name| rules.allows(Subject::ANONYMOUS, &name, AccessAction::Pull))
         })
-    }
-
-    fn challenge(&self, reason: ChallengeReason) -> Denied {
-        self.htpasswd.ask_for_password(reason)
     }
 }

@@ -1,9 +1,8 @@
 //! Finds the patterns that match nothing: mostly typing errors, after which a rule keeps less than it was meant to.
 
 use roadstead_config::RetentionRule;
-use roadstead_oci::Name;
+use roadstead_oci::{GlobKind, Globs, Name};
 
-use crate::patterns::ImagePatterns;
 use crate::rules::{Decision, TaggedImage};
 
 /// The patterns of each rule that have matched nothing so far.
@@ -12,38 +11,41 @@ pub struct UnmatchedPatterns(Vec<UnmatchedOfRule>);
 
 #[derive(Debug)]
 struct UnmatchedOfRule {
-    whole: ImagePatterns,
+    whole: Globs,
     has_repository: bool,
-    repositories: Vec<(String, ImagePatterns)>,
-    tags: Vec<(String, ImagePatterns)>,
+    repositories: Vec<(String, Globs)>,
+    tags: Vec<(String, Globs)>,
 }
 
 impl UnmatchedPatterns {
     pub fn new(rules: &[RetentionRule]) -> Self {
-        let one = std::slice::from_ref::<String>;
-        let rules = rules.iter().map(|rule| {
-            let repositories = rule.repositories.iter();
-            let repositories =
-                repositories.map(|it| (it.clone(), ImagePatterns::new(one(it), &[])));
-            let tags = rule.tags.iter();
-            let tags = tags.map(|it| (it.clone(), ImagePatterns::new(&[], one(it))));
-            UnmatchedOfRule {
-                whole: ImagePatterns::new(&rule.repositories, &[]),
-                has_repository: false,
-                repositories: repositories.collect(),
-                tags: tags.collect(),
-            }
+        let each = |kind, patterns: &[String]| {
+            let alone = |it: &String| (it.clone(), Globs::new(kind, std::slice::from_ref(it)));
+            patterns.iter().map(alone).collect()
+        };
+        let rules = rules.iter().map(|rule| UnmatchedOfRule {
+            whole: Globs::new(GlobKind::Repository, &rule.repositories),
+            has_repository: false,
+            repositories: each(GlobKind::Repository, &rule.repositories),
+            tags: each(GlobKind::Tag, &rule.tags),
         });
         Self(rules.collect())
     }
 
     /// Forgets the patterns that match this repository, or one of its tags.
     pub fn add(&mut self, name: &Name, images: &[(TaggedImage, Decision)]) {
-        for rule in self.0.iter_mut().filter(|it| it.whole.has_repository(name)) {
+        for rule in self
+            .0
+            .iter_mut()
+            .filter(|it| it.whole.matches(name.as_str()))
+        {
             rule.has_repository = true;
-            rule.repositories.retain(|it| !it.1.has_repository(name));
-            let matches =
-                |it: &ImagePatterns| images.iter().any(|(image, _)| it.has_tag(&image.tag));
+            rule.repositories.retain(|it| !it.1.matches(name.as_str()));
+            let matches = |it: &Globs| {
+                images
+                    .iter()
+                    .any(|(image, _)| it.matches(image.tag.as_str()))
+            };
             rule.tags.retain(|it| !matches(&it.1));
         }
     }

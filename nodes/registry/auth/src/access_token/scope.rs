@@ -5,10 +5,9 @@ use std::sync::Arc;
 
 use lru::LruCache;
 use parking_lot::Mutex;
-use roadstead_config::{AccessAction, AccessRule, AccessSettings};
 
 use super::AccessToken;
-use crate::rules::{RuleBook, RuleMistake};
+use crate::rules::RuleBook;
 
 /// Compiled scopes that are kept: each takes some ten thousand bytes, and some ten microseconds to compile.
 const KEPT: usize = 1000;
@@ -26,26 +25,9 @@ impl TokenScopes {
     pub(crate) fn of(&self, token: &AccessToken) -> Option<Arc<RuleBook>> {
         let mut kept = self.0.lock();
         let compiled = kept.get_or_insert(token.id, || {
-            let rules = compile(&token.repositories, &token.actions);
-            rules.ok().map(Arc::new)
+            // The rule applies to every user, since a token has only one.
+            RuleBook::of_scopes([("*".to_owned(), &*token.repositories, &*token.actions)]).ok()
         });
         compiled.clone()
     }
-}
-
-/// The rule applies to every user, since a token has only one.
-fn compile(
-    repositories: &[String],
-    actions: &[AccessAction],
-) -> Result<RuleBook, Vec<RuleMistake>> {
-    let rule = AccessRule {
-        repositories: repositories.to_vec(),
-        users: vec!["*".to_owned()],
-        actions: actions.to_vec(),
-        ..AccessRule::default()
-    };
-    RuleBook::build(&AccessSettings {
-        rules: vec![rule],
-        ..AccessSettings::default()
-    })
 }

@@ -65,24 +65,24 @@ impl UserFile {
             }],
             more: 0,
         })?;
-        let (mut users, mut mistakes) = (HashMap::new(), Vec::new());
-        let (mut without_hash, mut removed) = (HashSet::new(), HashMap::new());
+        let (mut file, mut mistakes) = (Self::default(), Vec::new());
         let mut is_damaged = false;
         for (line, text) in lines(&text) {
             match entry(text) {
                 Entry::Blank => {
-                    removed
-                        .extend(parse_removal_note(text).map(|(user, at)| (user.to_owned(), at)));
+                    if let Some((user, at)) = parse_removal_note(text) {
+                        file.removed.insert(user.to_owned(), at);
+                    }
                 }
                 // The last line of a user counts, as in the CNCF registry.
                 Entry::User(user, hash) => {
-                    if users.insert(user.to_owned(), hash).is_some() {
+                    if file.users.insert(user.to_owned(), hash).is_some() {
                         tracing::warn!(line, user = %shown(user), "htpasswd: the user has several lines; this one counts");
                     }
                 }
                 Entry::WithoutHash(user, reason) => {
-                    users.remove(user);
-                    without_hash.insert(user.to_owned());
+                    file.users.remove(user);
+                    file.without_hash.insert(user.to_owned());
                     mistakes.push(LineMistake { line, reason });
                 }
                 Entry::Damaged(reason) => {
@@ -98,24 +98,19 @@ impl UserFile {
         mistakes.truncate(NAMED);
         let mistakes = FileMistakes { mistakes, more };
         if mistakes.mistakes.is_empty() {
-            if users.is_empty() {
+            if file.users.is_empty() {
                 tracing::warn!(
                     "htpasswd: the file has no users, so every login fails; add one with: htpasswd -B FILE USER"
                 );
             }
-        } else if is_damaged || users.is_empty() {
+        } else if is_damaged || file.users.is_empty() {
             return Err(mistakes);
         } else {
             // The others can log in, as with the CNCF registry.
             tracing::warn!(%mistakes, "htpasswd: some users cannot log in");
         }
-        let costs = users.values().map(Hash::cost).collect();
-        Ok(Self {
-            users,
-            costs,
-            without_hash,
-            removed,
-        })
+        file.costs = file.users.values().map(Hash::cost).collect();
+        Ok(file)
     }
 
     pub(crate) fn get(&self, user: &str) -> Option<&Hash> {

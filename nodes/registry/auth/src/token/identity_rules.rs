@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use futures::future::join_all;
-use roadstead_config::{AccessRule, AccessSettings, IdentityRule, Jwks};
+use roadstead_config::{IdentityRule, Jwks};
 use roadstead_oci::{GlobKind, Globs};
 use roadstead_util::since_epoch;
 use serde::Deserialize;
@@ -97,8 +97,10 @@ impl IdentityRules {
                 }),
             }
         }
-        let rights = rights(settings);
-        match rights {
+        let scopes = settings.iter().enumerate();
+        let scopes =
+            scopes.map(|(index, rule)| (index.to_string(), &*rule.repositories, &*rule.actions));
+        match RuleBook::of_scopes(scopes).map(Some) {
             Ok(rights) if mistakes.is_empty() => Ok(Self { rules, rights }),
             Ok(_) => Err(mistakes),
             Err(more) => {
@@ -277,25 +279,6 @@ fn key_source(issuer: &str, keys: Option<&Jwks>) -> Result<KeySetSource, String>
     remote
         .map(KeySetSource::Url)
         .map_err(|error| error.to_string())
-}
-
-fn rights(settings: &[IdentityRule]) -> Result<Option<Arc<RuleBook>>, Vec<RuleMistake>> {
-    if settings.is_empty() {
-        return Ok(None);
-    }
-    let rules = (0..)
-        .zip(settings)
-        .map(|(number, rule): (usize, _)| AccessRule {
-            repositories: rule.repositories.clone(),
-            users: vec![number.to_string()],
-            actions: rule.actions.clone(),
-            ..AccessRule::default()
-        });
-    let book = RuleBook::build(&AccessSettings {
-        rules: rules.collect(),
-        ..AccessSettings::default()
-    });
-    Ok(Some(Arc::new(book?)))
 }
 
 impl fmt::Debug for ExternalIdentity {

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use roadstead_config::AccessAction;
+use roadstead_config::{AccessAction, AccessRule, AccessSettings};
 use roadstead_mock_http::{MockServer, Response};
 use serde_json::json;
 
