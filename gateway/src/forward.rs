@@ -82,7 +82,7 @@ async fn respond(
 /// In HTTP/1.0, a body of unknown length ends when the connection closes, so an aborted one looks complete. Such a body
 /// is buffered until its length is known. Nodes omit the length only for lists.
 async fn with_content_length(gateway: &Gateway, response: Response<Body>) -> Response<Body> {
-    let timeout = gateway.options.settings.timeouts.patience;
+    let timeout = gateway.options.settings.timeouts.wait_for_node;
     let Some(_permit) = gateway.memory.reserve(MAX_BUFFERED_LIST, timeout).await else {
         return responses::no_memory();
     };
@@ -141,7 +141,7 @@ async fn buffer_body(
 ) -> Result<(Bytes, BufferPermit), Response<Body>> {
     let limit = gateway.options.config.limits.manifest_size;
     let most = call.length.and_then(|length| usize::try_from(length).ok());
-    let timeout = gateway.options.settings.timeouts.patience;
+    let timeout = gateway.options.settings.timeouts.wait_for_node;
     let permit = gateway.memory.reserve(most.unwrap_or(limit), timeout).await;
     let permit = permit.ok_or_else(responses::no_memory)?;
     let mut collected = Vec::new();

@@ -163,7 +163,7 @@ impl NodePool {
             Err(NoNodeReason::NoneHealthy) if self.was_healthy_recently() => {}
             selected => return selected,
         }
-        let deadline = Instant::now() + self.options.settings.timeouts.patience;
+        let deadline = Instant::now() + self.options.settings.timeouts.wait_for_node;
         let mut ups = self.ups.subscribe();
         loop {
             ups.mark_unchanged();

@@ -8,7 +8,7 @@ use super::*;
 fn pool(names: &[&str]) -> Arc<NodePool> {
     let mut settings = GatewaySettings::default();
     settings.health.slow_start = Duration::ZERO;
-    settings.timeouts.patience = Duration::from_secs(5);
+    settings.timeouts.wait_for_node = Duration::from_secs(5);
     settings.limits.per_node = 2;
     let options = GatewayOptions {
         name: String::new(),

@@ -75,14 +75,14 @@ impl AuthSettings {
     /// The one access controller. Not used if there is a mistake about it.
     pub(crate) fn read(reader: &mut SettingReader<'_>) -> Self {
         let named = reader.alternatives("auth");
-        if let [.., (before, _), (last, place)] = &named[..] {
+        if let [.., (before, _), (last, origin)] = &named[..] {
             let names: Vec<&str> = named.iter().map(|(name, _)| *name).collect();
             let reason = format!(
                 "multiple access controllers: {}; keep {before} or {last} \
                  (REGISTRY_AUTH={last} replaces what the file says)",
                 names.join(", ")
             );
-            reader.mistake_at("auth", (*place).clone(), reason);
+            reader.mistake_at("auth", (*origin).clone(), reason);
         }
         let mut read = None;
         for (name, _) in named {

@@ -68,12 +68,12 @@ impl ProgramName {
 /// as `registry`, that of an image.
 ///
 /// An image has the files of both releases. The file that the operator changed is used. If neither was changed, that
-/// of release 2 is used, which allows less. `look` compares a file with its original.
+/// of release 2 is used, which allows less. `state_of` compares a file with its original.
 pub fn config_path(
     argument: Option<PathBuf>,
     env: impl IntoIterator<Item = (String, String)>,
     called: ProgramName,
-    look: impl Fn(&Path, &Path) -> ShippedConfig,
+    state_of: impl Fn(&Path, &Path) -> ShippedConfig,
 ) -> Result<Option<PathBuf>, AmbiguousConfig> {
     let variable = || {
         env.into_iter()
@@ -82,21 +82,21 @@ pub fn config_path(
     };
     match argument.or_else(variable) {
         Some(named) => Ok(Some(named)),
-        None if called == ProgramName::Registry => of_image(look),
+        None if called == ProgramName::Registry => of_image(state_of),
         None => Ok(None),
     }
 }
 
 fn of_image(
-    look: impl Fn(&Path, &Path) -> ShippedConfig,
+    state_of: impl Fn(&Path, &Path) -> ShippedConfig,
 ) -> Result<Option<PathBuf>, AmbiguousConfig> {
-    let looked = OF_IMAGES.map(|(path, shipped)| (path, look(path.as_ref(), shipped.as_ref())));
-    let those = |wanted| looked.iter().filter(move |(_, lies)| *lies == wanted);
-    if those(ShippedConfig::Edited).count() > 1 {
+    let states = OF_IMAGES.map(|(path, shipped)| (path, state_of(path.as_ref(), shipped.as_ref())));
+    let with_state = |wanted| states.iter().filter(move |(_, state)| *state == wanted);
+    if with_state(ShippedConfig::Edited).count() > 1 {
         return Err(AmbiguousConfig);
     }
-    let chosen = those(ShippedConfig::Edited)
-        .chain(those(ShippedConfig::AsShipped))
+    let chosen = with_state(ShippedConfig::Edited)
+        .chain(with_state(ShippedConfig::AsShipped))
         .next();
     Ok(chosen.map(|(path, _)| PathBuf::from(path)))
 }

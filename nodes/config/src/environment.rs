@@ -219,7 +219,7 @@ fn overlay(
     let target = match schema::follow(&key) {
         Ok(target) if target.steps.len() < MAX_DEPTH => target,
         Ok(_) => return Err(Mistake::of_variable(variable, "the name is too long")),
-        Err(stray) => return report_unknown(variable, &key, &stray, findings),
+        Err(unknown) => return report_unknown(variable, &key, &unknown, findings),
     };
 
     let reader = ValueReader {
@@ -249,23 +249,23 @@ fn overlay(
 fn report_unknown(
     variable: &str,
     key: &[String],
-    stray: &UnknownPath,
+    unknown: &UnknownPath,
     findings: &mut Findings,
 ) -> Result<(), Mistake> {
-    let meant = corrected(key, stray).map(|key| schema::environment_name(&key));
-    match stray.how {
-        UnknownPathReason::UnknownKind(sort, _) if !is_service_link(&key[stray.at]) => {
-            let reason = format!("there is no {sort} named {}", key[stray.at]);
+    let meant = corrected(key, unknown).map(|key| schema::environment_name(&key));
+    match unknown.reason {
+        UnknownPathReason::UnknownKind(sort, _) if !is_service_link(&key[unknown.at]) => {
+            let reason = format!("there is no {sort} named {}", key[unknown.at]);
             return Err(Mistake::of_variable(variable, reason).suggest(meant));
         }
         UnknownPathReason::NotAnIndex => {
-            let reason = format!("{:?} is not the index of a list", key[stray.at]);
-            let meant = header_with_dashes(key, stray.at);
+            let reason = format!("{:?} is not the index of a list", key[unknown.at]);
+            let meant = header_with_dashes(key, unknown.at);
             return Err(Mistake::of_variable(variable, reason).suggest(meant));
         }
         UnknownPathReason::Unknown(_) | UnknownPathReason::UnknownKind(..) => {
-            let guesses = (nearest(&stray.how), meant.as_deref());
-            doubt::unknown_variable(variable, (key, stray.at), guesses, findings);
+            let guesses = (nearest(&unknown.reason), meant.as_deref());
+            doubt::unknown_variable(variable, (key, unknown.at), guesses, findings);
             findings.warnings.push(Warning::UnknownVariable {
                 variable: variable.to_owned(),
                 suggestion: meant,
@@ -293,17 +293,17 @@ fn is_service_link(segment: &str) -> bool {
 }
 
 /// The key with its unknown names replaced by the nearest known ones, if that makes it a key.
-fn corrected(key: &[String], stray: &UnknownPath) -> Option<Vec<String>> {
+fn corrected(key: &[String], unknown: &UnknownPath) -> Option<Vec<String>> {
     let mut key = key.to_vec();
-    let mut at = stray.at;
-    let mut how = nearest(&stray.how);
+    let mut at = unknown.at;
+    let mut reason = nearest(&unknown.reason);
     loop {
-        how?.clone_into(&mut key[at]);
+        reason?.clone_into(&mut key[at]);
         match schema::follow(&key) {
             Ok(_) => return Some(key),
             // Each round corrects a later name, so the loop ends.
             Err(next) if next.at > at => {
-                how = nearest(&next.how);
+                reason = nearest(&next.reason);
                 at = next.at;
             }
             Err(_) => return None,
@@ -311,8 +311,8 @@ fn corrected(key: &[String], stray: &UnknownPath) -> Option<Vec<String>> {
     }
 }
 
-fn nearest(how: &UnknownPathReason) -> Option<&'static str> {
-    match how {
+fn nearest(reason: &UnknownPathReason) -> Option<&'static str> {
+    match reason {
         UnknownPathReason::Unknown(nearest) | UnknownPathReason::UnknownKind(_, nearest) => {
             *nearest
         }

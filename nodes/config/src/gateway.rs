@@ -118,7 +118,7 @@ pub struct GatewayTimeouts {
     /// `idle`: time limit for a body without progress. Default: 1 min.
     pub idle: Duration,
     /// `patience`: how long a request waits for a node while all are down. Default: 10 s.
-    pub patience: Duration,
+    pub wait_for_node: Duration,
     /// `keepalive`: how long a client or load balancer may leave a connection idle. Default: 75 min.
     pub keep_alive: Duration,
     /// `lameduck`: how long new connections are accepted after the signal to stop, while `/readyz` answers 503.
@@ -254,7 +254,7 @@ impl GatewayTimeouts {
             answer: reader.positive_period_or("answer", Duration::from_secs(30)),
             commit: reader.positive_period_or("commit", Duration::from_mins(15)),
             idle: reader.positive_period_or("idle", Duration::from_mins(1)),
-            patience: reader.period_or("patience", Duration::from_secs(10)),
+            wait_for_node: reader.period_or("patience", Duration::from_secs(10)),
             keep_alive: reader.positive_period_or("keepalive", crate::http::KEEP_ALIVE),
             lame_duck: reader.period("lameduck", scalar::duration),
             drain: reader.period_or("drain", Duration::from_mins(1)),

@@ -133,9 +133,9 @@ fn host(http: &mut SettingReader<'_>) -> Option<String> {
             let meant = url::split(&meant).is_ok().then_some(meant);
             return Err(InvalidValue::new("does not begin with https:// or http://").suggest(meant));
         };
-        let (user, place) = url::without_user(rest);
+        let (user, location) = url::without_user(rest);
         named_user = user.is_some();
-        let parts = url::split(&format!("{scheme}://{place}"));
+        let parts = url::split(&format!("{scheme}://{location}"));
         parts.map_err(|invalid| if named_user { invalid.hide() } else { invalid })
     };
     let (origin, path) = http.read_or_warn("host", UNUSED, parse)?;

@@ -193,7 +193,7 @@ impl LoadedConfig {
         }
         let mistakes = self.config.doubts.after(Vec::new());
         let mut warnings = self.warnings;
-        warnings.retain(|warning| !mistakes.iter().any(|it| warning.has_place_of(it)));
+        warnings.retain(|warning| !mistakes.iter().any(|it| warning.is_about_key_of(it)));
         Err(Mistakes { mistakes, warnings })
     }
 }

@@ -15,7 +15,7 @@ pub struct LogSettings {
     pub fields: Vec<(String, String)>,
     /// `accesslog.disabled`: no access log; other log lines are not affected. Default: false.
     pub access_log_disabled: bool,
-    /// `reportcaller`: each line names its place in the source code. Default: false.
+    /// `reportcaller`: each line names its file and line in the source code. Default: false.
     pub report_caller: bool,
     /// `hooks`, without disabled ones.
     pub hooks: Vec<MailHook>,

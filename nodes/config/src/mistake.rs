@@ -14,7 +14,7 @@ const SHOWN_VALUE_CHARS: usize = 80;
 /// Longer names are shortened, too. The longest keys have a hundred characters.
 const SHOWN_NAME_CHARS: usize = 256;
 
-/// The place where a value was set.
+/// Where a value was set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ValueOrigin {
     /// Roadstead's default configuration.
@@ -30,7 +30,7 @@ pub enum ValueOrigin {
 pub struct Mistake {
     /// The key with its path (`storage.delete.enabled`), or the name of an environment variable that matches no key.
     pub key: String,
-    /// The place where the value was set.
+    /// Where the value was set.
     pub origin: ValueOrigin,
     /// The value as written. `None` for secrets, and if the mistake is not about the value.
     pub value: Option<String>,
@@ -66,7 +66,7 @@ impl Mistake {
     }
 
     fn write_reason(&self, line: &mut Printable<'_, '_>) -> fmt::Result {
-        write_place(line, &self.key, &self.origin)?;
+        write_key_and_origin(line, &self.key, &self.origin)?;
         if let Some(value) = &self.value {
             let value = without_password(value);
             let shown: String = value.chars().take(SHOWN_VALUE_CHARS).collect();
@@ -140,7 +140,7 @@ pub enum Warning {
     UnknownKey {
         /// The key with its path.
         key: String,
-        /// The place where the key was set.
+        /// Where the key was set.
         origin: ValueOrigin,
         /// The key that was probably meant.
         suggestion: Option<String>,
@@ -168,7 +168,7 @@ pub enum Warning {
     Adjusted {
         /// The key with its path.
         key: String,
-        /// The place where the value was set.
+        /// Where the value was set.
         origin: ValueOrigin,
         /// The way in which it is used.
         text: String,
@@ -177,7 +177,7 @@ pub enum Warning {
 
 impl Warning {
     /// Whether the warning is about the key or variable that a mistake is about.
-    pub(crate) fn has_place_of(&self, mistake: &Mistake) -> bool {
+    pub(crate) fn is_about_key_of(&self, mistake: &Mistake) -> bool {
         match self {
             Self::UnknownKey { key, .. } => *key == mistake.key,
             Self::UnknownVariable { variable, .. } => {
@@ -198,7 +198,7 @@ impl fmt::Display for Warning {
                 origin,
                 suggestion,
             } => {
-                write_place(f, key, origin)?;
+                write_key_and_origin(f, key, origin)?;
                 f.write_str("ignoring a key that the configuration format does not have")?;
                 write_suggestion(f, suggestion.as_deref())
             }
@@ -224,7 +224,7 @@ impl fmt::Display for Warning {
                 write_suggestion(f, mistake.suggestion.as_deref())
             }
             Self::Adjusted { key, origin, text } => {
-                write_place(f, key, origin)?;
+                write_key_and_origin(f, key, origin)?;
                 write_text(f, text)
             }
         }
@@ -251,7 +251,7 @@ impl Findings {
     }
 }
 
-fn write_place(f: &mut Printable<'_, '_>, key: &str, origin: &ValueOrigin) -> fmt::Result {
+fn write_key_and_origin(f: &mut Printable<'_, '_>, key: &str, origin: &ValueOrigin) -> fmt::Result {
     write_name(f, key)?;
     match origin {
         ValueOrigin::Line(line) => write!(f, " (line {line}): "),
@@ -280,19 +280,19 @@ pub fn without_password(value: &str) -> Cow<'_, str> {
         Some((scheme, rest)) => (Some(scheme), rest),
         None => (None, value),
     };
-    let (user, place) = match rest.rsplit_once('@') {
-        Some((user, place)) if scheme.is_some() || user.contains(':') => ("...@", place),
+    let (user, location) = match rest.rsplit_once('@') {
+        Some((user, location)) if scheme.is_some() || user.contains(':') => ("...@", location),
         _ => ("", rest),
     };
-    let (place, query) = match place.split_once('?') {
-        Some((place, _)) if scheme.is_some() => (place, "?..."),
-        _ => (place, ""),
+    let (location, query) = match location.split_once('?') {
+        Some((location, _)) if scheme.is_some() => (location, "?..."),
+        _ => (location, ""),
     };
     if user.is_empty() && query.is_empty() {
         return value.into();
     }
     let scheme = scheme.map_or_else(String::new, |scheme| format!("{scheme}://"));
-    format!("{scheme}{user}{place}{query}").into()
+    format!("{scheme}{user}{location}{query}").into()
 }
 
 /// Writes a key or a variable, shortened if it is very long. If the space after a colon is missing, the value is part

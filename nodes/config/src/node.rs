@@ -14,7 +14,7 @@ use crate::mistake::ValueOrigin;
 /// Deeper than any configuration, and small enough for recursion.
 pub(crate) const MAX_DEPTH: usize = 64;
 
-/// A value with the place where it was set: for a value in a map, the place of its key.
+/// A value with its origin: for a value in a map, that of its key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ConfigNode {
     pub(crate) kind: NodeValue,

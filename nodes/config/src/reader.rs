@@ -27,7 +27,7 @@ pub(crate) struct SettingReader<'a> {
     findings: &'a mut Findings,
 }
 
-/// A text with its key and its place.
+/// A text with its key and its origin.
 pub(crate) struct LocatedText<'a> {
     pub(crate) key: String,
     pub(crate) origin: &'a ValueOrigin,
@@ -189,7 +189,7 @@ impl<'a> SettingReader<'a> {
         duration.filter(|it| !it.is_zero()).unwrap_or(default)
     }
 
-    /// The text of a key with its place; `None` if it is absent or empty.
+    /// The text of a key with its origin; `None` if it is absent or empty.
     pub(crate) fn located(&self, key: &str) -> Option<LocatedText<'a>> {
         let node = self.node(key)?;
         Some(LocatedText {
@@ -328,7 +328,7 @@ impl<'a> SettingReader<'a> {
 
     /// Reports a mistake about a key, present or not; an empty key stands for this node.
     pub(crate) fn mistake(&mut self, key: &str, reason: impl Into<String>) {
-        self.mistake_at(key, self.place(key), reason);
+        self.mistake_at(key, self.origin(key), reason);
     }
 
     /// Reports a missing key.
@@ -344,22 +344,22 @@ impl<'a> SettingReader<'a> {
 
     /// Reports a warning about a key; an empty key stands for this node.
     pub(crate) fn warning(&mut self, key: &str, text: impl Into<String>) {
-        let (full, place) = (self.full(key), self.place(key));
-        self.findings.warning(&full, &place, text);
+        let (full, origin) = (self.full(key), self.origin(key));
+        self.findings.warning(&full, &origin, text);
     }
 
-    /// The place of a key, or of the nearest map above it that exists.
-    fn place(&self, key: &str) -> ValueOrigin {
+    /// The origin of a key, or of the nearest map above it that exists.
+    fn origin(&self, key: &str) -> ValueOrigin {
         let mut node = self.node;
-        let mut place = node.map_or(ValueOrigin::BuiltIn, |node| node.origin.clone());
+        let mut origin = node.map_or(ValueOrigin::BuiltIn, |node| node.origin.clone());
         for name in key.split('.').filter(|name| !name.is_empty()) {
             node = node.and_then(|node| node.get(name));
             match node {
-                Some(node) => place = node.origin.clone(),
+                Some(node) => origin = node.origin.clone(),
                 None => break,
             }
         }
-        place
+        origin
     }
 
     /// The path of a key from the root.

@@ -43,7 +43,7 @@ pub struct RedisSettings {
     pub timeouts: RedisTimeouts,
     /// `readonly`, `routebylatency` or `routerandomly`: reads may go to replicas of a cluster. Default: false.
     pub reads_from_replicas: bool,
-    /// `disableidentity`, else `identitysuffix`: the name of the client library that Redis is told. Default: its own.
+    /// `disableidentity`, else `identitysuffix`: the name of the client library that is sent to Redis. Default: its own.
     pub identity: RedisIdentity,
 }
 
@@ -96,7 +96,7 @@ pub struct RedisTimeouts {
     pub redirects: u32,
 }
 
-/// The name of the client library that Redis is told.
+/// The name of the client library that is sent to Redis.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum RedisIdentity {
     /// The library's name and version.
@@ -163,7 +163,7 @@ fn servers(redis: &mut SettingReader<'_>) -> Option<(RedisServers, RedisLogin)> 
         read = old;
     } else if old
         .iter()
-        .any(|old| read.len() > 1 || read[0].place != old.place)
+        .any(|old| read.len() > 1 || read[0].server != old.server)
     {
         redis.warning("addr", "not used: redis.addrs takes precedence");
     }
@@ -171,7 +171,7 @@ fn servers(redis: &mut SettingReader<'_>) -> Option<(RedisServers, RedisLogin)> 
     if read.is_empty() && redis.is_set("") && !has_address(redis) {
         redis.warning("", "has no effect without redis.addrs");
     }
-    let addrs = read.iter().map(|address| address.place.clone()).collect();
+    let addrs = read.iter().map(|address| address.server.clone()).collect();
     let login = read.into_iter().next()?.login;
     if let Some(master) = master {
         let servers = RedisServers::Sentinel {

@@ -158,7 +158,7 @@ pub(crate) enum PathStep {
 pub(crate) struct UnknownPath {
     /// The index of that part.
     pub(crate) at: usize,
-    pub(crate) how: UnknownPathReason,
+    pub(crate) reason: UnknownPathReason,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -181,15 +181,16 @@ pub(crate) fn follow(segments: &[String]) -> Result<VariableTarget, UnknownPath>
         } else if let Some(item) = &level.item {
             let index = segment.parse().map_err(|_not_a_number| UnknownPath {
                 at,
-                how: UnknownPathReason::NotAnIndex,
+                reason: UnknownPathReason::NotAnIndex,
             })?;
             steps.push(PathStep::Index(index));
             level = item;
         } else {
-            let how = || level.unknown_reason(segment);
-            level = level
-                .child(segment)
-                .ok_or_else(|| UnknownPath { at, how: how() })?;
+            let reason = || level.unknown_reason(segment);
+            level = level.child(segment).ok_or_else(|| UnknownPath {
+                at,
+                reason: reason(),
+            })?;
             steps.push(PathStep::Key(segment.clone()));
         }
     }

@@ -125,7 +125,7 @@ fn driver(reader: &mut SettingReader<'_>, default_root: PathBuf) -> DriverKind {
         return DriverKind::Unnamed;
     }
     let drivers = named_drivers(reader);
-    if let [_, .., (last, place)] = drivers[..] {
+    if let [_, .., (last, origin)] = drivers[..] {
         // Operators often set REGISTRY_STORAGE_S3_BUCKET for an image whose file has `filesystem`.
         let names: Vec<&str> = drivers.iter().map(|(name, _)| *name).collect();
         let reason = format!(
@@ -133,7 +133,7 @@ fn driver(reader: &mut SettingReader<'_>, default_root: PathBuf) -> DriverKind {
              (set REGISTRY_STORAGE={last} to replace the driver)",
             names.join(", ")
         );
-        reader.mistake_at("storage", place.clone(), reason);
+        reader.mistake_at("storage", origin.clone(), reason);
     }
     let has = |name: &str| drivers.iter().any(|(named, _)| *named == name);
     for name in ["s3", "s3aws"] {

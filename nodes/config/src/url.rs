@@ -27,9 +27,9 @@ impl fmt::Display for HttpUrl {
         let end = self.0.find(['?', '#']).unwrap_or(self.0.len());
         let shown = self.0.get(..end).unwrap_or_default();
         let (scheme, rest) = shown.split_once("://").unwrap_or(("", shown));
-        let (user, place) = without_user(rest);
+        let (user, location) = without_user(rest);
         let mark = if user.is_some() { "...@" } else { "" };
-        write!(f, "{scheme}://{mark}{place}")
+        write!(f, "{scheme}://{mark}{location}")
     }
 }
 
@@ -54,24 +54,26 @@ const UNENCODED_LOGIN: &str =
 /// Parses the URL of a setting.
 pub(crate) fn parse(text: &str) -> Result<HttpUrl, InvalidValue> {
     // The text may hold a password, and then is not shown.
-    let careful = |invalid: InvalidValue| {
+    let hide_if_secret = |invalid: InvalidValue| {
         if text.contains(['@', '?']) {
             return invalid.hide();
         }
         invalid
     };
     if text.contains(|c: char| c.is_whitespace() || c.is_control()) {
-        return Err(careful(not_a_url()));
+        return Err(hide_if_secret(not_a_url()));
     }
-    let (scheme, rest) = text.split_once("://").ok_or_else(|| careful(not_a_url()))?;
-    let (user, place) = without_user(rest);
-    let end = place.find(['?', '#']).unwrap_or(place.len());
-    let host = place.get(..end).unwrap_or_default();
+    let (scheme, rest) = text
+        .split_once("://")
+        .ok_or_else(|| hide_if_secret(not_a_url()))?;
+    let (user, location) = without_user(rest);
+    let end = location.find(['?', '#']).unwrap_or(location.len());
+    let host = location.get(..end).unwrap_or_default();
     split(&format!("{scheme}://{host}")).map_err(|invalid| {
-        if user.is_none() && place.contains('@') {
+        if user.is_none() && location.contains('@') {
             InvalidValue::new(UNENCODED_LOGIN).hide()
         } else {
-            careful(invalid)
+            hide_if_secret(invalid)
         }
     })?;
     Ok(HttpUrl(text.to_owned()))

@@ -84,11 +84,11 @@ mod tests {
 
     #[test]
     fn errors_contain_the_line_number_but_no_text() {
-        let told = |bytes: &[u8]| text(bytes).unwrap_err().to_string();
-        let latin = told(b"a\nsecret: Zo\xeb\n");
+        let message = |bytes: &[u8]| text(bytes).unwrap_err().to_string();
+        let latin = message(b"a\nsecret: Zo\xeb\n");
         assert_eq!(latin, "is not UTF-8 text (line 2); save it as UTF-8");
         for other in [&b"\xff\xfea"[..], b"\xff\xfe\0\0a\0\0\0", b"\xff\xfe\0\xd8"] {
-            assert_eq!(told(other), "is not UTF-8 text; save it as UTF-8");
+            assert_eq!(message(other), "is not UTF-8 text; save it as UTF-8");
         }
     }
 

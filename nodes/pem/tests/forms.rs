@@ -168,8 +168,8 @@ fn unusable_files_are_reported_with_a_remedy() {
     std::fs::write(dir.join("key"), &sample.key).unwrap();
     let read = |name: &str| std::fs::read(dir.join(name)).unwrap();
     let refused = |chain: &[u8], key: &[u8], parts: &[&str]| {
-        let told = pair(chain, key).unwrap_err();
-        assert!(parts.iter().all(|part| told.contains(part)), "{told}");
+        let message = pair(chain, key).unwrap_err();
+        assert!(parts.iter().all(|part| message.contains(part)), "{message}");
     };
     let (chain, key) = (sample.chain().into_bytes(), sample.key.clone().into_bytes());
     refused(
@@ -238,14 +238,17 @@ fn errors_never_contain_key_material() {
                 else {
                     continue;
                 };
-                let told = format!("{error} {error:?}");
-                assert!(told.len() < 600, "{told}");
+                let message = format!("{error} {error:?}");
+                assert!(message.len() < 600, "{message}");
                 for line in &lines {
                     for piece in line.as_bytes().chunks_exact(8) {
-                        assert!(!told.contains(str::from_utf8(piece).unwrap()), "{told}");
                         assert!(
-                            !told.contains(format!("{piece:?}").trim_matches(['[', ']'])),
-                            "{told}"
+                            !message.contains(str::from_utf8(piece).unwrap()),
+                            "{message}"
+                        );
+                        assert!(
+                            !message.contains(format!("{piece:?}").trim_matches(['[', ']'])),
+                            "{message}"
                         );
                     }
                 }
@@ -257,19 +260,19 @@ fn errors_never_contain_key_material() {
 #[test]
 fn directories_pipes_and_large_files_are_refused() {
     let directory = tempfile::tempdir().unwrap();
-    let told = |path: &Path| Contents::read(path).unwrap_err().to_string();
-    let said = told(directory.path());
+    let message = |path: &Path| Contents::read(path).unwrap_err().to_string();
+    let said = message(directory.path());
     assert!(
         said.contains("is a directory") && said.contains("bind mount"),
         "{said}"
     );
-    assert!(told(Path::new("/dev/zero")).contains("not a regular file"));
-    let missing = told(&directory.path().join("none"));
+    assert!(message(Path::new("/dev/zero")).contains("not a regular file"));
+    let missing = message(&directory.path().join("none"));
     assert_eq!(missing.matches("No such file").count(), 1, "{missing}");
     let large = directory.path().join("large");
     std::fs::File::create(&large)
         .unwrap()
         .set_len((4 << 20) + 1)
         .unwrap();
-    assert!(told(&large).ends_with("is larger than 4 MiB"));
+    assert!(message(&large).ends_with("is larger than 4 MiB"));
 }

@@ -14,7 +14,7 @@ const EMPTY: &str = "is empty; write a value, or remove it";
 
 impl DeletingSection {
     /// The key of the map that has the section, and its name there.
-    fn place(self) -> (&'static str, &'static str) {
+    fn parent_and_name(self) -> (&'static str, &'static str) {
         let key = self.key();
         key.rsplit_once('.').unwrap_or(("", key))
     }
@@ -32,7 +32,7 @@ impl DeletingSection {
             Self::UploadPurging => &["upload", "purg"],
             Self::Proxy | Self::Mirrors => &[],
         };
-        let (own_parent, own_name) = self.place();
+        let (own_parent, own_name) = self.parent_and_name();
         let name = name.to_lowercase();
         parent == own_parent
             && (nearest == Some(own_name) || stems.iter().any(|stem| name.contains(stem)))
@@ -40,13 +40,13 @@ impl DeletingSection {
 
     /// Whether a map or list of this name is the section, wherever it stands. `proxy` has other meanings.
     fn is_named(self, name: &str) -> bool {
-        self != Self::Proxy && name == self.place().1
+        self != Self::Proxy && name == self.parent_and_name().1
             || self == Self::UploadPurging && name == "maintenance"
     }
 
     /// Whether an unknown name below `parent` is a key of the section: any of them above it, and elsewhere those that
     /// mean nothing else.
-    fn has_lost(self, parent: &str, name: &str) -> bool {
+    fn is_misplaced_key(self, parent: &str, name: &str) -> bool {
         let distinct: &[&str] = match self {
             Self::Retention => &["undo", "inuse", "ignorepulls", "keep"],
             Self::Gc => &["grace", "untagged"],
@@ -83,7 +83,7 @@ pub(crate) fn unknown_key(
             (reason, None)
         } else if is_within(key, section.key()) || is_misspelt {
             (remedy(section, name).to_owned(), nearest)
-        } else if is_present && section.has_lost(parent, name) {
+        } else if is_present && section.is_misplaced_key(parent, name) {
             let reason =
                 "is not a setting at this level; indent it below its section, or remove it";
             (reason.to_owned(), None)
@@ -140,7 +140,8 @@ pub(crate) fn unknown_variable(
         let is_misspelt = matches!(unknown, [name, .., last] if unknown.len() >= least
             && section.is_misspelt(&parent, name, nearest)
             && schema::has_name(section.key(), last));
-        let is_misplaced = section == DeletingSection::UploadPurging && has(section.place().1);
+        let is_misplaced =
+            section == DeletingSection::UploadPurging && has(section.parent_and_name().1);
         if is_within(&key, section.key()) || is_misspelt || is_misplaced {
             let reason = match unknown.first().map(|name| remedy(section, name)) {
                 Some(UNKNOWN) | None => "is not a setting; correct or remove the variable",
@@ -183,7 +184,7 @@ pub(crate) fn ignored_sections(text: &str, from: usize, findings: &mut Findings)
     for (number, line) in (1..).zip(text.lines()).skip(from.saturating_sub(1)) {
         let name = line.split_once(':').map(|(name, _)| name.trim());
         let mut sections = DeletingSection::ALL.into_iter();
-        if let Some(section) = sections.find(|it| Some(it.place().1) == name) {
+        if let Some(section) = sections.find(|it| Some(it.parent_and_name().1) == name) {
             let reason = "is in a second document, which is not read; remove the --- above it";
             let mistake = Mistake::new(section.key(), ValueOrigin::Line(number), reason);
             findings.doubts.push(Doubt::new(section, mistake));

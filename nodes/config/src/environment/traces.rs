@@ -21,7 +21,7 @@ const ABOUT_TRACES: [&str; 5] = [
 const ABOUT_OTHERS: [&str; 2] = ["OTEL_EXPORTER_OTLP_METRICS_", "OTEL_EXPORTER_OTLP_LOGS_"];
 
 /// Used suffixes of `OTEL_EXPORTER_OTLP_` and `OTEL_EXPORTER_OTLP_TRACES_`.
-const HEEDED: [&str; 4] = ["ENDPOINT", "HEADERS", "TIMEOUT", "CERTIFICATE"];
+const USED_SUFFIXES: [&str; 4] = ["ENDPOINT", "HEADERS", "TIMEOUT", "CERTIFICATE"];
 
 /// Values that match the present behaviour, or that the library handles.
 const UNDERSTOOD: &[(&str, &[&str])] = &[
@@ -111,7 +111,7 @@ fn collector(variables: &[(String, String)]) -> Option<TraceCollector> {
 
 fn ignored(variables: &[(String, String)]) -> Vec<String> {
     let starts = |name: &str, with: &[&str]| with.iter().any(|start| name.starts_with(start));
-    let is_heeded = |name: &str, value: &str| {
+    let is_used = |name: &str, value: &str| {
         let ending = name.strip_prefix("OTEL_EXPORTER_OTLP_").unwrap_or(name);
         let ending = ending.strip_prefix("TRACES_").unwrap_or(ending);
         let understood = UNDERSTOOD
@@ -119,14 +119,14 @@ fn ignored(variables: &[(String, String)]) -> Vec<String> {
             .find(|(known, _)| [name, ending].contains(known));
         match understood {
             Some((_, values)) => values.is_empty() || values.contains(&value),
-            None => HEEDED.contains(&ending),
+            None => USED_SUFFIXES.contains(&ending),
         }
     };
     let mut ignored: Vec<_> = variables
         .iter()
         .filter(|(name, value)| !value.is_empty() && starts(name, &ABOUT_TRACES))
         .filter(|(name, _)| !starts(name, &ABOUT_OTHERS))
-        .filter(|(name, value)| !is_heeded(name, value.trim()))
+        .filter(|(name, value)| !is_used(name, value.trim()))
         .map(|(name, _)| name.clone())
         .collect();
     ignored.sort();
@@ -157,9 +157,9 @@ mod tests {
             endpoint(&[BASE, whole]),
             Some(("http://b:1/in".to_owned(), true))
         );
-        let asked = ("OTEL_TRACES_EXPORTER", "otlp");
+        let enabled = ("OTEL_TRACES_EXPORTER", "otlp");
         assert_eq!(
-            endpoint(&[asked]),
+            endpoint(&[enabled]),
             Some(("http://localhost:4318".to_owned(), false))
         );
     }

@@ -97,7 +97,7 @@ fn assert_numbers(read: &GatewaySettings) {
         answer: seconds(8),
         commit: seconds(9),
         idle: seconds(10),
-        patience: seconds(11),
+        wait_for_node: seconds(11),
         keep_alive: seconds(19),
         lame_duck: Some(seconds(18)),
         drain: seconds(12),

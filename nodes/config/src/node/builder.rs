@@ -20,7 +20,7 @@ const SIGNS: [char; 7] = ['*', '&', '!', '%', '@', '`', '|'];
 /// The key that merges other maps into this one.
 const MERGE: &str = "<<";
 
-/// Parses the first document of `text`. `origin` turns a line into the place for messages.
+/// Parses the first document of `text`. `origin` turns a line into the origin for messages.
 pub(crate) fn parse(
     text: &str,
     origin: &dyn Fn(usize) -> ValueOrigin,

@@ -17,7 +17,7 @@ const UNUSED: &str = "it is not used";
 
 /// A server's address.
 pub(super) struct RedisAddress {
-    pub(super) place: HostPort,
+    pub(super) server: HostPort,
     pub(super) login: RedisLogin,
     /// The form in which it should be written, if it is written in another.
     meant: Option<String>,
@@ -51,10 +51,10 @@ fn parse(text: &str) -> Result<RedisAddress, InvalidValue> {
     let invalid =
         || InvalidValue::new("is not an address; write for example redis.example:6379").hide();
     let Some((scheme, rest)) = text.split_once("://") else {
-        let place = place(text).ok_or_else(invalid)?;
+        let server = server(text).ok_or_else(invalid)?;
         return Ok(RedisAddress {
-            meant: Some(place.to_string()).filter(|meant| meant != text),
-            place,
+            meant: Some(server.to_string()).filter(|meant| meant != text),
+            server,
             login: RedisLogin::default(),
         });
     };
@@ -66,7 +66,7 @@ fn parse(text: &str) -> Result<RedisAddress, InvalidValue> {
     let (user, rest) = url::without_user(rest);
     let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
     let (authority, path) = rest.split_at_checked(end).unwrap_or((rest, ""));
-    let place = place(authority).ok_or_else(invalid)?;
+    let server = server(authority).ok_or_else(invalid)?;
     let db = path.split(['?', '#']).next().unwrap_or_default();
     let login = RedisLogin {
         credentials: user.map(credentials).unwrap_or_default(),
@@ -74,14 +74,14 @@ fn parse(text: &str) -> Result<RedisAddress, InvalidValue> {
         tls,
     };
     Ok(RedisAddress {
-        meant: Some(login.equivalent_settings(&place)),
-        place,
+        meant: Some(login.equivalent_settings(&server)),
+        server,
         login,
     })
 }
 
 /// Host and port; without a port, the default.
-fn place(text: &str) -> Option<HostPort> {
+fn server(text: &str) -> Option<HostPort> {
     let addr: HostPort = match text.parse() {
         Ok(addr) => addr,
         Err(_no_port) => format!("{text}:{PORT}").parse().ok()?,
@@ -104,7 +104,7 @@ fn credentials(user: &str) -> RedisCredentials {
 
 impl RedisLogin {
     /// The equivalent settings, without the secret.
-    fn equivalent_settings(&self, place: &HostPort) -> String {
+    fn equivalent_settings(&self, server: &HostPort) -> String {
         let names = [
             ("username", self.credentials.username.is_some()),
             ("password", self.credentials.password.is_some()),
@@ -117,8 +117,8 @@ impl RedisLogin {
             .map(|(name, _)| *name)
             .collect();
         if named.is_empty() {
-            return place.to_string();
+            return server.to_string();
         }
-        format!("{place}; write that, and {} beside it", named.join(", "))
+        format!("{server}; write that, and {} beside it", named.join(", "))
     }
 }

@@ -82,7 +82,7 @@ fn an_address_may_be_a_url_or_lack_its_port() {
         assert!(!reported.contains("hunter2"), "{reported}");
         (loaded.config.redis.unwrap(), reported)
     };
-    for (given, place, meant) in [
+    for (given, server, meant) in [
         ("a", "a:6379", "a:6379"),
         ("[::1]", "[::1]:6379", "[::1]:6379"),
         (
@@ -93,7 +93,7 @@ fn an_address_may_be_a_url_or_lack_its_port() {
         ("redis://a", "a:6379", "a:6379"),
     ] {
         let (redis, reported) = read(given);
-        assert_eq!(redis.servers, RedisServers::Single(place.parse().unwrap()));
+        assert_eq!(redis.servers, RedisServers::Single(server.parse().unwrap()));
         assert_eq!(reported, format!("redis.addr (line 3): is read as {meant}"));
     }
     let (redis, reported) = read("rediss://me:hunter2%21@a:1/3");

@@ -53,63 +53,63 @@ struct KeyPosition {
 }
 
 impl SchemaCheck<'_> {
-    fn value(&mut self, node: &ConfigNode, level: &KeyLevel, mut place: KeyPosition) {
+    fn value(&mut self, node: &ConfigNode, level: &KeyLevel, mut position: KeyPosition) {
         if let Some(Status::Refused(reason)) = level.status
-            && (place.chosen || node.is_set())
+            && (position.chosen || node.is_set())
         {
-            let mistake = Mistake::new(&place.key, node.origin.clone(), reason);
+            let mistake = Mistake::new(&position.key, node.origin.clone(), reason);
             self.findings.mistakes.push(mistake);
-            place.reported = true;
+            position.reported = true;
         }
-        let idle = !level.is_used() && !level.refuses();
-        if idle && !place.key.is_empty() && !place.reported && node.is_set() {
-            self.not_yet.push(place.key.clone());
-            place.reported = true;
+        let has_no_effect = !level.is_used() && !level.refuses();
+        if has_no_effect && !position.key.is_empty() && !position.reported && node.is_set() {
+            self.not_yet.push(position.key.clone());
+            position.reported = true;
         }
         if !level.free {
-            self.shaped(node, level, &place);
+            self.shaped(node, level, &position);
         }
     }
 
-    fn shaped(&mut self, node: &ConfigNode, level: &KeyLevel, place: &KeyPosition) {
-        let wanted = level.kind_name();
+    fn shaped(&mut self, node: &ConfigNode, level: &KeyLevel, position: &KeyPosition) {
+        let expected = level.kind_name();
         match &node.kind {
             NodeValue::Null => {}
             _ if node.is_blank() => {}
-            NodeValue::Map(entries) if wanted == Some("a map") => {
+            NodeValue::Map(entries) if expected == Some("a map") => {
                 for (name, value) in entries {
-                    self.entry(name, value, level, place);
+                    self.entry(name, value, level, position);
                 }
             }
-            NodeValue::Seq(items) if wanted == Some("a list") => {
+            NodeValue::Seq(items) if expected == Some("a list") => {
                 for (index, item) in items.iter().enumerate() {
-                    let below = place.below(format!("{}[{index}]", place.key));
+                    let below = position.below(format!("{}[{index}]", position.key));
                     if let Some(level) = &level.item {
                         self.value(item, level, below);
                     }
                 }
             }
-            NodeValue::Scalar(text) if wanted == Some("a single value") => {
+            NodeValue::Scalar(text) if expected == Some("a single value") => {
                 #[cfg(test)]
                 if level.check.is_some() {
-                    crate::tests::recipe::record(&place.key);
+                    crate::tests::recipe::record(&position.key);
                 }
                 if let Some(Err(invalid)) = level.check.map(|check| check(text)) {
-                    let (key, origin) = (place.key.clone(), &node.origin);
+                    let (key, origin) = (position.key.clone(), &node.origin);
                     LocatedText { key, origin, text }.report(invalid, self.findings);
                 }
             }
-            _ => self.report_wrong_shape(node, level, place),
+            _ => self.report_wrong_shape(node, level, position),
         }
     }
 
-    fn entry(&mut self, name: &str, value: &ConfigNode, level: &KeyLevel, place: &KeyPosition) {
-        let key = super::join(&place.key, name);
+    fn entry(&mut self, name: &str, value: &ConfigNode, level: &KeyLevel, position: &KeyPosition) {
+        let key = super::join(&position.key, name);
         let Some(child) = level.child(name) else {
             self.report_unknown_key(key, name, value, level);
             return;
         };
-        let mut below = place.below(key);
+        let mut below = position.below(key);
         below.chosen = matches!(level.status, Some(Status::Kinds(_)));
         self.value(value, child, below);
     }
@@ -136,13 +136,13 @@ impl SchemaCheck<'_> {
         }
     }
 
-    fn report_wrong_shape(&mut self, node: &ConfigNode, level: &KeyLevel, place: &KeyPosition) {
-        let wanted = level.kind_name().unwrap_or_default();
-        let mut reason = format!("expected {wanted}, found {}", node.kind_name());
+    fn report_wrong_shape(&mut self, node: &ConfigNode, level: &KeyLevel, position: &KeyPosition) {
+        let expected = level.kind_name().unwrap_or_default();
+        let mut reason = format!("expected {expected}, found {}", node.kind_name());
         if level.item.is_some() && node.text().is_some_and(|text| text.contains(',')) {
             reason.push_str("; several values are written as [a, b]");
         }
-        let key = match place.key.as_str() {
+        let key = match position.key.as_str() {
             "" => "configuration",
             key => key,
         };

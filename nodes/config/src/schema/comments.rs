@@ -7,10 +7,16 @@ use crate::node::ConfigNode;
 /// Warns of text settings that end at a `#` followed by a word, which is seldom meant as a comment.
 pub(crate) fn warn_of_comments(source: &str, root: &ConfigNode, findings: &mut Findings) {
     let lines: Vec<&str> = source.lines().collect();
-    look(&lines, root, &ROOT, "", findings);
+    check_node(&lines, root, &ROOT, "", findings);
 }
 
-fn look(lines: &[&str], node: &ConfigNode, level: &KeyLevel, key: &str, findings: &mut Findings) {
+fn check_node(
+    lines: &[&str],
+    node: &ConfigNode,
+    level: &KeyLevel,
+    key: &str,
+    findings: &mut Findings,
+) {
     if let (ValueShape::Single(ValueSyntax::Text), ValueOrigin::Line(line)) =
         (level.shape(), &node.origin)
         && lines
@@ -23,12 +29,12 @@ fn look(lines: &[&str], node: &ConfigNode, level: &KeyLevel, key: &str, findings
     }
     for (name, value) in node.entries() {
         if let Some(below) = level.child(name) {
-            look(lines, value, below, &super::join(key, name), findings);
+            check_node(lines, value, below, &super::join(key, name), findings);
         }
     }
     for (index, item) in node.items().iter().enumerate() {
         if let Some(below) = &level.item {
-            look(lines, item, below, &format!("{key}[{index}]"), findings);
+            check_node(lines, item, below, &format!("{key}[{index}]"), findings);
         }
     }
 }

@@ -190,20 +190,20 @@ fn a_path_resolves_through_maps_lists_and_free_form_maps() {
 
 #[test]
 fn the_error_for_an_unknown_path_names_the_unknown_part() {
-    let stray = |at, how| Err(UnknownPath { at, how });
+    let unknown = |at, reason| Err(UnknownPath { at, reason });
     assert_eq!(
         follow(&path("http.adr")),
-        stray(1, UnknownPathReason::Unknown(Some("addr")))
+        unknown(1, UnknownPathReason::Unknown(Some("addr")))
     );
     assert_eq!(
         follow(&path("http.addr.more")),
-        stray(2, UnknownPathReason::Unknown(None))
+        unknown(2, UnknownPathReason::Unknown(None))
     );
-    let how = UnknownPathReason::UnknownKind("access controller", Some("htpasswd"));
-    assert_eq!(follow(&path("auth.htpassword.realm")), stray(1, how));
+    let reason = UnknownPathReason::UnknownKind("access controller", Some("htpasswd"));
+    assert_eq!(follow(&path("auth.htpassword.realm")), unknown(1, reason));
     assert_eq!(
         follow(&path("log.hooks.first.type")),
-        stray(2, UnknownPathReason::NotAnIndex)
+        unknown(2, UnknownPathReason::NotAnIndex)
     );
 }
 

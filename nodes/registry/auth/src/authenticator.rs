@@ -166,26 +166,26 @@ impl Authenticator {
     }
 
     /// Checks whether a request may have all the access that it needs.
-    pub async fn authorize(&self, asked: AuthRequest<'_>) -> Result<Granted, Denied> {
+    pub async fn authorize(&self, request: AuthRequest<'_>) -> Result<Granted, Denied> {
         match &self.0 {
             AuthScheme::None => Ok(Granted::new(None, Permissions::Everything)),
-            AuthScheme::Silly { realm, service } => silly(realm, service, asked),
-            AuthScheme::Htpasswd(htpasswd) => htpasswd.authorize(asked).await,
-            AuthScheme::Token(token) => token.authorize(asked).await,
+            AuthScheme::Silly { realm, service } => silly(realm, service, request),
+            AuthScheme::Htpasswd(htpasswd) => htpasswd.authorize(request).await,
+            AuthScheme::Token(token) => token.authorize(request).await,
         }
     }
 
     /// The challenge for a request that an anonymous client may not make, although the rules allow it. `None` without
     /// authentication.
-    pub fn challenge(&self, asked: AuthRequest<'_>) -> Option<Denied> {
-        let reason = match asked.authorization {
+    pub fn challenge(&self, request: AuthRequest<'_>) -> Option<Denied> {
+        let reason = match request.authorization {
             None => ChallengeReason::Missing,
             Some(_) => ChallengeReason::InsufficientScope,
         };
         match &self.0 {
             AuthScheme::None | AuthScheme::Silly { .. } => None,
-            AuthScheme::Htpasswd(htpasswd) => Some(htpasswd.challenge(asked, reason)),
-            AuthScheme::Token(token) => Some(token.challenge(asked, reason)),
+            AuthScheme::Htpasswd(htpasswd) => Some(htpasswd.challenge(request, reason)),
+            AuthScheme::Token(token) => Some(token.challenge(request, reason)),
         }
     }
 
@@ -239,16 +239,19 @@ impl AuthScheme {
 }
 
 /// The CNCF registry's test double for a token server: it accepts any non-empty header.
-fn silly(realm: &str, service: &str, asked: AuthRequest<'_>) -> Result<Granted, Denied> {
-    if asked.authorization.is_some_and(|header| !header.is_empty()) {
+fn silly(realm: &str, service: &str, request: AuthRequest<'_>) -> Result<Granted, Denied> {
+    if request
+        .authorization
+        .is_some_and(|header| !header.is_empty())
+    {
         return Ok(Granted::new(
             Some("silly".to_owned()),
             Permissions::Everything,
         ));
     }
-    let scope = challenge::silly_scope(asked.wanted);
+    let scope = challenge::silly_scope(request.wanted);
     let www_authenticate = challenge::bearer(realm, service, &scope, ChallengeReason::Missing);
-    Err(asked.challenge(www_authenticate, ChallengeReason::Missing))
+    Err(request.challenge(www_authenticate, ChallengeReason::Missing))
 }
 
 /// Without credentials.

@@ -17,7 +17,7 @@ pub struct Granted {
     groups: Vec<String>,
     /// The name of the access token.
     token: Option<String>,
-    held: Permissions,
+    permissions: Permissions,
 }
 
 #[derive(Debug, Clone)]
@@ -29,12 +29,12 @@ pub(crate) enum Permissions {
 }
 
 impl Granted {
-    pub(crate) fn new(user: Option<String>, held: Permissions) -> Self {
+    pub(crate) fn new(user: Option<String>, permissions: Permissions) -> Self {
         Self {
             user,
             groups: Vec::new(),
             token: None,
-            held,
+            permissions,
         }
     }
 
@@ -57,7 +57,7 @@ impl Granted {
 
     /// The user, if they logged in themselves. A client with a token manages no tokens: it could create a wider one.
     pub fn token_owner(&self) -> Option<&str> {
-        match self.held {
+        match self.permissions {
             Permissions::Everything | Permissions::Rules(_) => self.user(),
             Permissions::Token(_) | Permissions::Limited(_) => None,
         }
@@ -91,7 +91,7 @@ impl Granted {
     /// token that allows the catalog shows all of it, as in the CNCF registry.
     pub fn shown(&self) -> VisibleRepositories {
         let mut visible = VisibleRepositories::default();
-        match &self.held {
+        match &self.permissions {
             Permissions::Everything => visible.all = true,
             Permissions::Rules(book) => visible.by_rules = Some(book.shown(self.subject())),
             Permissions::Token(access) => {
@@ -109,13 +109,13 @@ impl Granted {
 
     /// Whether all actions are allowed in all repositories: a mount without a named source needs that.
     pub fn may_everything(&self) -> bool {
-        matches!(self.held, Permissions::Everything)
+        matches!(self.permissions, Permissions::Everything)
     }
 
     /// Whether this is a visitor who may see the state of the registry: one rule allows everything in every repository, or
     /// there are no rules.
     pub fn administers(&self) -> bool {
-        match &self.held {
+        match &self.permissions {
             Permissions::Everything => true,
             Permissions::Rules(book) => book.allows_everything(self.subject()),
             Permissions::Token(_) | Permissions::Limited(_) => false,
@@ -123,7 +123,7 @@ impl Granted {
     }
 
     fn allows(&self, resource: &Resource, action: AccessAction) -> bool {
-        match &self.held {
+        match &self.permissions {
             Permissions::Everything => true,
             Permissions::Rules(book) => book.allows(self.subject(), resource, action),
             Permissions::Token(access) => access.allows(resource, action),

@@ -155,7 +155,7 @@ impl TokenIssuer {
     pub(crate) fn document<T: DeserializeOwned>(&self, token: &str, secret: &[u8]) -> Option<T> {
         let claimed = read(token.as_bytes())?;
         match &claimed.subject {
-            TokenSubject::Document(json) if self.is_good(&claimed, Some(secret), self.now()) => {
+            TokenSubject::Document(json) if self.is_valid(&claimed, Some(secret), self.now()) => {
                 serde_json::from_slice(json).ok()
             }
             _ => None,
@@ -172,7 +172,7 @@ impl TokenIssuer {
         bytes.extend_from_slice(&expires.to_be_bytes());
         bytes.extend_from_slice(name);
         if let Some(key) = self.keys.now().first() {
-            let mac = self.over(key, &bytes, stored);
+            let mac = self.mac(key, &bytes, stored);
             bytes.extend_from_slice(&mac.finalize().into_bytes());
         }
         IssuedToken {
@@ -184,7 +184,7 @@ impl TokenIssuer {
 
     /// Whether a node with one of the keys issued the token for the subject with this stored hash, and it had not expired at
     /// that time.
-    pub(crate) fn is_good(
+    pub(crate) fn is_valid(
         &self,
         claimed: &UnverifiedToken,
         stored: Option<&[u8]>,
@@ -196,16 +196,16 @@ impl TokenIssuer {
         };
         // The same work for an unknown user.
         let keys = self.keys.now();
-        let fits = |key| self.over(key, signed, stored).verify_slice(mac).is_ok();
+        let fits = |key| self.mac(key, signed, stored).verify_slice(mac).is_ok();
         let signature_fits = keys.iter().any(fits);
-        let is_there = claimed.subject == TokenSubject::Anonymous || stored.is_some();
+        let subject_exists = claimed.subject == TokenSubject::Anonymous || stored.is_some();
         let now = unix_seconds(as_of);
         let [issued, expires] = times(signed).unwrap_or_default();
         let is_in_time = now < expires && issued <= now.saturating_add(LEEWAY.as_secs());
-        signature_fits && is_there && is_in_time
+        signature_fits && subject_exists && is_in_time
     }
 
-    fn over(&self, key: &TokenKey, signed: &[u8], stored: Option<&[u8]>) -> Hmac<Sha256> {
+    fn mac(&self, key: &TokenKey, signed: &[u8], stored: Option<&[u8]>) -> Hmac<Sha256> {
         let keyed = |key: &[u8]| {
             Hmac::<Sha256>::new_from_slice(key).expect("an HMAC takes a key of any length")
         };

@@ -85,27 +85,27 @@ impl HtpasswdLogin {
         })
     }
 
-    pub(crate) async fn authorize(&self, asked: AuthRequest<'_>) -> Result<Granted, Denied> {
-        let (principal, has_token) = match self.authenticate(asked).await? {
+    pub(crate) async fn authorize(&self, request: AuthRequest<'_>) -> Result<Granted, Denied> {
+        let (principal, has_token) = match self.authenticate(request).await? {
             Authenticated::Nothing => (None, false),
             Authenticated::Password(principal) => (Some(principal), false),
             Authenticated::Token(principal) => (principal, true),
         };
         let Some(granted) = self.granted(principal) else {
-            return Err(self.challenge(asked, ChallengeReason::Missing));
+            return Err(self.challenge(request, ChallengeReason::Missing));
         };
-        let may = granted.may(asked.wanted);
+        let may = granted.may(request.wanted);
         match granted.user() {
             Some(_) if may => Ok(granted),
             Some(user) => Err(Denied::Forbidden {
                 user: user.to_owned(),
-                wanted: asked.wanted.clone(),
+                wanted: request.wanted.clone(),
             }),
             None if has_token && may => Ok(granted),
-            None if has_token => Err(self.challenge(asked, ChallengeReason::InsufficientScope)),
+            None if has_token => Err(self.challenge(request, ChallengeReason::InsufficientScope)),
             // A request for no resource asks whether a login is needed.
-            None if may && !asked.wanted.is_nothing() => Ok(granted),
-            None => Err(self.challenge(asked, ChallengeReason::Missing)),
+            None if may && !request.wanted.is_nothing() => Ok(granted),
+            None => Err(self.challenge(request, ChallengeReason::Missing)),
         }
     }
 
@@ -129,18 +129,18 @@ impl HtpasswdLogin {
         match principal {
             Some(Principal::AccessToken(token, _)) => Some(self.granted_to_token(&token, rules)),
             Some(Principal::External(identity)) => {
-                let held = Permissions::Limited(LimitedPermissions {
+                let permissions = Permissions::Limited(LimitedPermissions {
                     rules,
                     scope: identity.rights,
                     bearers: identity.rules,
                     owner: None,
                     groups: Vec::new(),
                 });
-                Some(Granted::new(Some(identity.user), held))
+                Some(Granted::new(Some(identity.user), permissions))
             }
             Some(Principal::User(user)) => {
-                let held = rules.map_or(Permissions::Everything, Permissions::Rules);
-                Some(Granted::new(Some(user.name), held))
+                let permissions = rules.map_or(Permissions::Everything, Permissions::Rules);
+                Some(Granted::new(Some(user.name), permissions))
             }
             None => rules.map(|rules| Granted::new(None, Permissions::Rules(rules))),
         }
@@ -148,30 +148,30 @@ impl HtpasswdLogin {
 
     fn granted_to_token(&self, token: &AccessToken, rules: Option<Arc<RuleBook>>) -> Granted {
         self.verifier.record_use(token);
-        let held = Permissions::Limited(LimitedPermissions {
+        let permissions = Permissions::Limited(LimitedPermissions {
             rules,
             scope: self.scopes.of(token),
             bearers: vec![BEARER.to_owned()],
             owner: token.owner.clone(),
             groups: token.groups.clone(),
         });
-        Granted::new(Some(token.user()), held).by_token(token.name.clone())
+        Granted::new(Some(token.user()), permissions).by_token(token.name.clone())
     }
 
-    async fn authenticate(&self, asked: AuthRequest<'_>) -> Result<Authenticated, Denied> {
+    async fn authenticate(&self, request: AuthRequest<'_>) -> Result<Authenticated, Denied> {
         if let Some(identities) = self.identities()
-            && let Some(token) = after_scheme(asked.authorization, "bearer")
+            && let Some(token) = after_scheme(request.authorization, "bearer")
         {
-            let principal = self.bearer(identities, token, asked).await?;
+            let principal = self.bearer(identities, token, request).await?;
             return Ok(Authenticated::Token(principal));
         }
-        match basic::parse(asked.authorization) {
+        match basic::parse(request.authorization) {
             BasicHeader::Nothing => Ok(Authenticated::Nothing),
-            BasicHeader::Malformed => Err(self.challenge(asked, ChallengeReason::Malformed)),
+            BasicHeader::Malformed => Err(self.challenge(request, ChallengeReason::Malformed)),
             BasicHeader::Credentials(credentials) => {
-                let as_of = asked.as_of(self.identities.now());
-                let checked = self.check(credentials, asked.client, as_of).await;
-                let wrong = || self.challenge(asked, ChallengeReason::WrongCredentials);
+                let as_of = request.as_of(self.identities.now());
+                let checked = self.check(credentials, request.client, as_of).await;
+                let wrong = || self.challenge(request, ChallengeReason::WrongCredentials);
                 let principal = checked.map_err(|refused| denied(refused, wrong))?;
                 Ok(Authenticated::Password(principal))
             }
@@ -200,10 +200,10 @@ impl HtpasswdLogin {
         &self,
         identities: &TokenIssuer,
         token: &[u8],
-        asked: AuthRequest<'_>,
+        request: AuthRequest<'_>,
     ) -> Result<Option<Principal>, Denied> {
-        let invalid = || self.challenge(asked, ChallengeReason::InvalidToken);
-        let as_of = asked.as_of(identities.now());
+        let invalid = || self.challenge(request, ChallengeReason::InvalidToken);
+        let as_of = request.as_of(identities.now());
         let external = self.rules.identities();
         if let Some(token) = str::from_utf8(token)
             .ok()
@@ -214,7 +214,7 @@ impl HtpasswdLogin {
                 .map(Some)
                 .map_err(|refused| denied(refused, invalid));
         }
-        let verified = self.verify(identities, token, asked.client, as_of).await;
+        let verified = self.verify(identities, token, request.client, as_of).await;
         verified.map_err(|refused| denied(refused, invalid))
     }
 
@@ -227,34 +227,34 @@ impl HtpasswdLogin {
         as_of: SystemTime,
     ) -> Result<Option<Principal>, LoginRefusal> {
         let claimed = identity::read(token).ok_or(LoginRefusal::Wrong)?;
-        let is_good = |stored: &[u8]| issuer.is_good(&claimed, Some(stored), as_of);
+        let is_valid = |stored: &[u8]| issuer.is_valid(&claimed, Some(stored), as_of);
         let principal = match &claimed.subject {
             TokenSubject::Anonymous => {
-                let is_good = issuer.is_good(&claimed, None, as_of);
-                return is_good.then_some(None).ok_or(LoginRefusal::Wrong);
+                let is_valid = issuer.is_valid(&claimed, None, as_of);
+                return is_valid.then_some(None).ok_or(LoginRefusal::Wrong);
             }
             TokenSubject::User(name) => {
                 let stored = self.verifier.stored(name).await;
                 // The same work for an unknown user.
-                let is_good = match &stored {
-                    Some(stored) => is_good(stored.as_str().as_bytes()),
-                    None => issuer.is_good(&claimed, None, as_of),
+                let is_valid = match &stored {
+                    Some(stored) => is_valid(stored.as_str().as_bytes()),
+                    None => issuer.is_valid(&claimed, None, as_of),
                 };
                 let user = |hash| User {
                     name: name.clone(),
                     hash,
                 };
-                stored.filter(|_| is_good).map(user).map(Principal::User)
+                stored.filter(|_| is_valid).map(user).map(Principal::User)
             }
             TokenSubject::AccessToken(id) => {
                 let found = self.verifier.access_token(*id, client).await?;
                 let hash = found
                     .as_ref()
                     .and_then(|token| token.secret_hash().copied());
-                self.of_token(found, hash.filter(|hash| is_good(hash)))
+                self.of_token(found, hash.filter(|hash| is_valid(hash)))
                     .await
             }
-            TokenSubject::AccessTokenHash(hash) if is_good(hash) => {
+            TokenSubject::AccessTokenHash(hash) if is_valid(hash) => {
                 let found = self
                     .verifier
                     .access_token(access_token_id(hash), client)
@@ -280,14 +280,14 @@ impl HtpasswdLogin {
 
     /// Asks for a token if the client can get one here, otherwise for a password. Never for both: docker answers each challenge,
     /// and has no password for the second.
-    pub(crate) fn challenge(&self, asked: AuthRequest<'_>, reason: ChallengeReason) -> Denied {
-        let header = match (self.identities(), asked.token_service) {
+    pub(crate) fn challenge(&self, request: AuthRequest<'_>, reason: ChallengeReason) -> Denied {
+        let header = match (self.identities(), request.token_service) {
             (Some(_), Some(url)) => {
-                challenge::bearer(url, &self.realm, &asked.wanted.scope(), reason)
+                challenge::bearer(url, &self.realm, &request.wanted.scope(), reason)
             }
             _ => challenge::basic(&self.realm),
         };
-        asked.challenge(header, reason)
+        request.challenge(header, reason)
     }
 
     pub(crate) fn ask_for_password(&self, reason: ChallengeReason) -> Denied {

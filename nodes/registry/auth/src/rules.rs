@@ -69,11 +69,11 @@ pub enum RuleMistake {
 /// The compiled rules of `access`.
 #[derive(Debug)]
 pub(crate) struct RuleBook {
-    lines: Vec<CompiledRule>,
+    rules: Vec<CompiledRule>,
     globs: Globs,
     /// Each pattern of `globs`, and the rules that use it.
     patterns: Vec<String>,
-    lines_of: Vec<Vec<usize>>,
+    rules_of: Vec<Vec<usize>>,
 }
 
 /// The repositories that the catalog shows to a user.
@@ -107,24 +107,24 @@ struct CompiledRule {
 }
 
 impl RuleBook {
-    pub(crate) fn build(rules: &AccessSettings) -> Result<Self, Vec<RuleMistake>> {
+    pub(crate) fn build(settings: &AccessSettings) -> Result<Self, Vec<RuleMistake>> {
         let (mut mistakes, mut by_pattern) = (Vec::new(), BTreeMap::new());
-        let mut lines = Vec::with_capacity(rules.rules.len());
-        for (number, rule) in (1..).zip(&rules.rules) {
-            let line = CompiledRule::build(number, rule, rules, &mut mistakes);
+        let mut rules = Vec::with_capacity(settings.rules.len());
+        for (number, rule) in (1..).zip(&settings.rules) {
+            let compiled = CompiledRule::build(number, rule, settings, &mut mistakes);
             for pattern in valid_patterns(number, rule, &mut mistakes) {
                 let having: &mut Vec<usize> = by_pattern.entry(pattern.to_owned()).or_default();
-                having.push(lines.len());
+                having.push(rules.len());
             }
-            lines.push(line);
+            rules.push(compiled);
         }
-        let (patterns, lines_of): (Vec<String>, _) = by_pattern.into_iter().unzip();
+        let (patterns, rules_of): (Vec<String>, _) = by_pattern.into_iter().unzip();
         match Globs::compile(GlobKind::Repository, &patterns) {
             Ok(globs) if mistakes.is_empty() => Ok(Self {
-                lines,
+                rules,
                 globs,
                 patterns,
-                lines_of,
+                rules_of,
             }),
             Ok(_) => Err(mistakes),
             Err(error) => {
@@ -159,32 +159,32 @@ impl RuleBook {
         match resource {
             Resource::Repository(name) => self.allows_on(user, name, action),
             // The list itself is filtered: see `shown`.
-            Resource::Catalog => self.lines.iter().any(|line| line.shows(user)),
+            Resource::Catalog => self.rules.iter().any(|rule| rule.shows(user)),
         }
     }
 
     /// Whether a rule names the user, or a group of theirs.
     pub(crate) fn names(&self, user: Subject<'_>) -> bool {
-        self.lines
+        self.rules
             .iter()
-            .any(|line| user.is_among(&line.users, &line.groups))
+            .any(|rule| user.is_among(&rule.users, &rule.groups))
     }
 
     /// Whether a rule names this group of the OIDC provider.
     pub(crate) fn names_group(&self, group: &str) -> bool {
-        self.lines.iter().any(|line| line.groups.contains(group))
+        self.rules.iter().any(|rule| rule.groups.contains(group))
     }
 
     /// Whether anonymous requests may do anything.
     pub(crate) fn allows_anonymous(&self) -> bool {
-        self.lines.iter().any(|line| line.anonymous)
+        self.rules.iter().any(|rule| rule.anonymous)
     }
 
     /// The repositories that a user may pull or list. Computed once for a user, then checked for each name.
     pub(crate) fn shown(self: &Arc<Self>, user: Subject<'_>) -> RuleVisibility {
-        let lines: Vec<bool> = self.lines.iter().map(|line| line.shows(user)).collect();
-        let shows = |having: &Vec<usize>| having.iter().any(|line| lines[*line]);
-        let patterns: Vec<bool> = self.lines_of.iter().map(shows).collect();
+        let rules: Vec<bool> = self.rules.iter().map(|rule| rule.shows(user)).collect();
+        let shows = |having: &Vec<usize>| having.iter().any(|rule| rules[*rule]);
+        let patterns: Vec<bool> = self.rules_of.iter().map(shows).collect();
         let shown = self.patterns.iter().zip(&patterns);
         let shown = shown.filter_map(|(pattern, is_shown)| is_shown.then_some(pattern.as_str()));
         RuleVisibility {
@@ -199,20 +199,20 @@ impl RuleBook {
         const ALL: [AccessAction; 3] =
             [AccessAction::Pull, AccessAction::Push, AccessAction::Delete];
 
-        let patterns = self.patterns.iter().zip(&self.lines_of);
-        let mut lines = patterns
+        let patterns = self.patterns.iter().zip(&self.rules_of);
+        let mut rules = patterns
             .filter(|(pattern, _)| *pattern == EVERY_REPOSITORY)
-            .flat_map(|(_, lines)| lines);
-        lines.any(|line| {
+            .flat_map(|(_, rules)| rules);
+        rules.any(|rule| {
             let mut all = ALL.into_iter();
-            all.all(|action| self.lines[*line].allows(user, action))
+            all.all(|action| self.rules[*rule].allows(user, action))
         })
     }
 
     fn allows_on(&self, user: Subject<'_>, name: &Name, action: AccessAction) -> bool {
         let matching = self.globs.matching(name.as_str());
-        let mut lines = matching.flat_map(|pattern| &self.lines_of[pattern]);
-        lines.any(|line| self.lines[*line].allows(user, action))
+        let mut rules = matching.flat_map(|pattern| &self.rules_of[pattern]);
+        rules.any(|rule| self.rules[*rule].allows(user, action))
     }
 }
 

@@ -124,26 +124,26 @@ impl TokenVerifier {
         })
     }
 
-    pub(crate) async fn authorize(&self, asked: AuthRequest<'_>) -> Result<Granted, Denied> {
-        let Some(token) = after_scheme(asked.authorization, "bearer") else {
-            return Err(self.challenge(asked, ChallengeReason::Missing));
+    pub(crate) async fn authorize(&self, request: AuthRequest<'_>) -> Result<Granted, Denied> {
+        let Some(token) = after_scheme(request.authorization, "bearer") else {
+            return Err(self.challenge(request, ChallengeReason::Missing));
         };
-        let as_of = asked.as_of((self.clock)());
+        let as_of = request.as_of((self.clock)());
         let claims = match self.verify(token, as_of).await {
             Ok(claims) => claims,
             Err(TokenRefusal::NoKeys) => return Err(Denied::Unavailable(AuthUnavailable::NoKeys)),
             Err(refusal) => {
                 tracing::info!(reason = %refusal, "token refused");
-                return Err(self.challenge(asked, ChallengeReason::InvalidToken));
+                return Err(self.challenge(request, ChallengeReason::InvalidToken));
             }
         };
         let granted = Granted::new(claims.user, Permissions::Token(claims.access.into()));
-        if granted.may(asked.wanted) {
+        if granted.may(request.wanted) {
             Ok(granted)
         } else {
             // 401 and not 403, so that the client requests a token with more scope and retries.
 
-            Err(self.challenge(asked, ChallengeReason::InsufficientScope))
+            Err(self.challenge(request, ChallengeReason::InsufficientScope))
         }
     }
 
@@ -206,18 +206,18 @@ impl TokenVerifier {
         Ok(found)
     }
 
-    pub(crate) fn challenge(&self, asked: AuthRequest<'_>, reason: ChallengeReason) -> Denied {
-        let realm = match (&self.auto_redirect, asked.host) {
+    pub(crate) fn challenge(&self, request: AuthRequest<'_>, reason: ChallengeReason) -> Denied {
+        let realm = match (&self.auto_redirect, request.host) {
             (Some(path), Some(host))
-                if is_host(host) && matches!(asked.scheme, "http" | "https") =>
+                if is_host(host) && matches!(request.scheme, "http" | "https") =>
             {
-                format!("{}://{host}{path}", asked.scheme)
+                format!("{}://{host}{path}", request.scheme)
             }
             _ => self.realm.clone(),
         };
-        let scope = asked.wanted.scope();
+        let scope = request.wanted.scope();
         let header = challenge::bearer(&realm, &self.service, &scope, reason);
-        asked.challenge(header, reason)
+        request.challenge(header, reason)
     }
 }
 

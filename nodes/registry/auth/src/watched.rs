@@ -48,11 +48,11 @@ pub(crate) struct WatchedFile<T> {
 }
 
 struct WatchedContent<T> {
-    good: Arc<T>,
+    valid: Arc<T>,
     /// The digest of the last parsed version, valid or not.
     digest_of_last: [u8; 32],
     /// The stamp of that version, unless a later change could have the same.
-    seen: Option<FileStamp>,
+    stamp_of_last: Option<FileStamp>,
     /// The last logged error, so that each is logged once.
     logged_error: Option<String>,
 }
@@ -75,9 +75,9 @@ impl<T: Send + Sync + 'static> WatchedFile<T> {
         let clock = system_clock();
         let (content, stamp) = read(&path)?;
         let state = WatchedContent {
-            good: Arc::new(parsed(&path, parse, content.bytes())?),
+            valid: Arc::new(parsed(&path, parse, content.bytes())?),
             digest_of_last: Sha256::digest(content.bytes()).into(),
-            seen: stamp.settled(clock()),
+            stamp_of_last: stamp.settled(clock()),
             logged_error: None,
         };
         Ok(Self {
@@ -93,19 +93,19 @@ impl<T: Send + Sync + 'static> WatchedFile<T> {
         let mut state = Arc::clone(&self.state).lock_owned().await;
         let (path, parse, now) = (self.path.clone(), self.parse, (self.clock)());
         // The check continues and holds the lock if this request is cancelled.
-        let look = tokio::task::spawn_blocking(move || {
-            state.look(&path, parse, now);
-            Arc::clone(&state.good)
+        let refresh = tokio::task::spawn_blocking(move || {
+            state.refresh(&path, parse, now);
+            Arc::clone(&state.valid)
         });
-        match look.await {
-            Ok(good) => good,
-            Err(_stopped) => Arc::clone(&self.state.lock().await.good),
+        match refresh.await {
+            Ok(valid) => valid,
+            Err(_stopped) => Arc::clone(&self.state.lock().await.valid),
         }
     }
 }
 
 impl<T> WatchedContent<T> {
-    fn look(&mut self, path: &Path, parse: Parse<T>, now: SystemTime) {
+    fn refresh(&mut self, path: &Path, parse: Parse<T>, now: SystemTime) {
         match self.renew(path, parse, now) {
             Ok(()) => self.logged_error = None,
             Err(error) => {
@@ -125,15 +125,15 @@ impl<T> WatchedContent<T> {
         now: SystemTime,
     ) -> Result<(), WatchedFileError> {
         let metadata = path.metadata().map_err(|source| io_error(path, source))?;
-        if self.seen == Some(FileStamp::of(&metadata)) {
+        if self.stamp_of_last == Some(FileStamp::of(&metadata)) {
             return Ok(());
         }
         let (content, stamp) = read(path)?;
         let digest: [u8; 32] = Sha256::digest(content.bytes()).into();
-        self.seen = stamp.settled(now);
+        self.stamp_of_last = stamp.settled(now);
         if self.digest_of_last != digest {
             self.digest_of_last = digest;
-            self.good = Arc::new(parsed(path, parse, content.bytes())?);
+            self.valid = Arc::new(parsed(path, parse, content.bytes())?);
             tracing::info!(path = %path.display(), "changed file loaded");
         }
         Ok(())

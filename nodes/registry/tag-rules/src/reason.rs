@@ -74,7 +74,7 @@ pub enum RemoveReason {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnmetRule {
     pub rule: usize,
-    /// The number of images that it keeps, and the place of this one.
+    /// The number of images that it keeps, and the rank of this one.
     pub newest: Option<(usize, usize)>,
     pub pushed_within: Option<Duration>,
     /// Its period, and the time since the last pull.
@@ -146,7 +146,7 @@ impl fmt::Display for UnmetRule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let newest = self
             .newest
-            .map(|(limit, place)| format!("the newest {limit}, and this is number {place}"));
+            .map(|(limit, rank)| format!("the newest {limit}, and this is number {rank}"));
         let pushed = self
             .pushed_within
             .map(|limit| format!("{} after the push", Age(limit)));

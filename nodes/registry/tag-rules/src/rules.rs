@@ -17,7 +17,7 @@ use crate::reason::{KeepReason, RemoveReason, UnmetRule};
 pub struct TaggedImage {
     pub tag: Tag,
     pub digest: Digest,
-    /// The time of its file. `None` if the storage does not tell.
+    /// The time of its file. `None` if the storage has none.
     pub pushed: Option<SystemTime>,
     pub time: PushTime,
     /// An operator has restored the tag.
@@ -28,7 +28,7 @@ pub struct TaggedImage {
     pub marked_until: Option<SystemTime>,
 }
 
-/// When a tag was pushed. Only a tag with the time of its file takes a place among the newest.
+/// When a tag was pushed. Only a tag with the time of its file has a rank among the newest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PushTime {
     OfFile,
@@ -106,11 +106,11 @@ struct Rule {
     keep: KeepSettings,
 }
 
-/// A rule with the places of a repository's images: 1 for the one that was pushed last. Tags of the same image share a
-/// place.
+/// A rule with the ranks of a repository's images: 1 for the one that was pushed last. Tags of the same image share a
+/// rank.
 struct RankedRule<'a> {
     rule: &'a Rule,
-    places: HashMap<&'a Digest, usize>,
+    ranks: HashMap<&'a Digest, usize>,
 }
 
 impl RetentionRules {
@@ -174,13 +174,13 @@ impl<'a> RankedRule<'a> {
         }
         let mut certain: Vec<SystemTime> = certain.into_values().flatten().collect();
         certain.sort_unstable();
-        // Only images that are certainly newer count. Some stores tell whole seconds: images of the same time share the
-        // better place.
+        // Only images that are certainly newer count. Some stores report whole seconds: images of the same time share the
+        // better rank.
         let newer = |last| certain.len() - certain.partition_point(|other| *other <= last);
-        let places = pushed.into_iter();
-        let places = places.map(|(digest, last)| (digest, 1 + last.map_or(0, newer)));
-        let places = places.collect();
-        Self { rule, places }
+        let ranks = pushed.into_iter();
+        let ranks = ranks.map(|(digest, last)| (digest, 1 + last.map_or(0, newer)));
+        let ranks = ranks.collect();
+        Self { rule, ranks }
     }
 
     /// The reason why the rule keeps the image, or why not.
@@ -195,12 +195,12 @@ impl<'a> RankedRule<'a> {
         if keep.always {
             return Ok(KeepReason::Always { rule });
         }
-        let place = self.places.get(&image.digest).copied();
-        let newest = keep.newest.zip(place);
-        if let Some((limit, place)) = newest
-            && place <= limit
+        let rank = self.ranks.get(&image.digest).copied();
+        let newest = keep.newest.zip(rank);
+        if let Some((limit, rank)) = newest
+            && rank <= limit
         {
-            if matches!(image.time, PushTime::Before(_)) && self.places.len() > limit {
+            if matches!(image.time, PushTime::Before(_)) && self.ranks.len() > limit {
                 return Ok(KeepReason::UnknownOrder { rule, limit });
             }
             return Ok(KeepReason::Newest { rule, limit });

@@ -198,7 +198,7 @@ async fn rules_allow_anonymous_pulls_and_pushes_by_users() {
 
 #[test]
 fn debug_output_has_no_credentials() {
-    let asked = AuthRequest {
+    let request = AuthRequest {
         authorization: Some(b"Basic HIDDEN"),
         wanted: &RequiredAccess::nothing(),
         received_at: None,
@@ -207,7 +207,7 @@ fn debug_output_has_no_credentials() {
         host: None,
         token_service: None,
     };
-    let plain = format!("{asked:?}");
+    let plain = format!("{request:?}");
     // A byte slice would print as numbers.
     assert!(
         !plain.contains("HIDDEN") && !plain.contains("66, 97"),
@@ -237,24 +237,24 @@ async fn invalid_settings_are_reported() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("htpasswd");
     fs::write(&path, "ann:{SHA}HIDDEN\n").unwrap();
-    let told = |options| async {
+    let message = |options| async {
         let built = Authenticator::build(options).await;
         built.unwrap_err().to_string()
     };
-    let sha = told(AuthOptions::htpasswd("r", &path)).await;
+    let sha = message(AuthOptions::htpasswd("r", &path)).await;
     assert!(
         sha.contains("line 1: the password of ann is hashed with SHA-1"),
         "{sha}"
     );
     assert!(!sha.contains("HIDDEN"));
-    let realm = told(AuthOptions::htpasswd("a\nb", &path)).await;
+    let realm = message(AuthOptions::htpasswd("a\nb", &path)).await;
     assert!(realm.contains("control characters"), "{realm}");
     let mut options = AuthOptions::htpasswd("r", &path);
     options.access = Some(AccessSettings {
         rules: vec![AccessRule::default()],
         ..AccessSettings::default()
     });
-    let rules = told(options).await;
+    let rules = message(options).await;
     assert!(rules.starts_with("rule 1 applies to no user"), "{rules}");
 }
 

@@ -127,7 +127,7 @@ impl Service {
     }
 
     async fn ask(&self, header: &str, wanted: &RequiredAccess) -> Result<Granted, Denied> {
-        let asked = AuthRequest {
+        let request = AuthRequest {
             authorization: Some(header.as_bytes()),
             wanted,
             received_at: None,
@@ -136,7 +136,7 @@ impl Service {
             host: Some("registry.example"),
             token_service: Some(URL),
         };
-        self.it.authorize(asked).await
+        self.it.authorize(request).await
     }
 
     /// Both ways to use the token: as the password, and for a token of the registry.

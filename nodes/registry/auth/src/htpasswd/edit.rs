@@ -132,7 +132,7 @@ impl HtpasswdFile {
     pub fn note_removal(&mut self, user: &str, now: SystemTime) {
         let digest = short_digest(user);
         self.lines
-            .retain(|line| parse_removal_note(line).is_none_or(|(noted, _)| noted != digest));
+            .retain(|line| parse_removal_note(line).is_none_or(|(recorded, _)| recorded != digest));
         self.lines.push(removal_note(user, now));
     }
 

@@ -161,10 +161,10 @@ impl HtpasswdUsers {
     ) -> Verification {
         let file = self.file.0.current().await;
         let [a, b, c, d, ..] = user;
-        let stranger = || file.dummy(u32::from_le_bytes([a, b, c, d]) as usize);
+        let dummy = || file.dummy(u32::from_le_bytes([a, b, c, d]) as usize);
         let found = file.get(&credentials.user).cloned();
         let is_user = found.is_some();
-        let hash: Hash = found.unwrap_or_else(stranger);
+        let hash: Hash = found.unwrap_or_else(dummy);
         let limiter = Arc::clone(&self.limiter);
         Verification {
             // The fingerprint includes the stored hash, so that remembered credentials become invalid with a new password.

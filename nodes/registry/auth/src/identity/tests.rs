@@ -23,9 +23,9 @@ fn hash(cost: u32) -> StoredHash {
     StoredHash::dummy(cost)
 }
 
-fn is_good(it: &TokenIssuer, token: &str, stored: Option<&StoredHash>) -> bool {
+fn is_valid(it: &TokenIssuer, token: &str, stored: Option<&StoredHash>) -> bool {
     let stored = stored.map(|stored| stored.as_str().as_bytes());
-    read(token.as_bytes()).is_some_and(|claimed| it.is_good(&claimed, stored, it.now()))
+    read(token.as_bytes()).is_some_and(|claimed| it.is_valid(&claimed, stored, it.now()))
 }
 
 #[test]
@@ -34,11 +34,11 @@ fn a_token_identifies_its_user() {
     let ann = it.issue(Some(("ann", &hash(4))));
     let claimed = read(ann.token.as_bytes()).unwrap();
     assert_eq!(claimed.subject, TokenSubject::User("ann".to_owned()));
-    assert!(is_good(&it, &ann.token, Some(&hash(4))));
+    assert!(is_valid(&it, &ann.token, Some(&hash(4))));
     let anonymous = it.issue(None);
     let claimed = read(anonymous.token.as_bytes()).unwrap();
     assert_eq!(claimed.subject, TokenSubject::Anonymous);
-    assert!(is_good(&it, &anonymous.token, None));
+    assert!(is_valid(&it, &anonymous.token, None));
     assert_eq!(ann.issued_at, UNIX_EPOCH + Duration::from_secs(NOW));
     assert_eq!(ann.expires_in, Duration::from_mins(5));
     assert!(!format!("{ann:?} {it:?}").contains(&ann.token));
@@ -48,8 +48,8 @@ fn a_token_identifies_its_user() {
 fn a_token_is_invalid_after_expiry_or_a_change_of_the_password() {
     let (it, now) = identities(1, "realm");
     let ann = it.issue(Some(("ann", &hash(4)))).token;
-    assert!(!is_good(&it, &ann, None), "no such user any more");
-    assert!(!is_good(&it, &ann, Some(&hash(5))), "another password");
+    assert!(!is_valid(&it, &ann, None), "no such user any more");
+    assert!(!is_valid(&it, &ann, Some(&hash(5))), "another password");
     for (at, good) in [
         (NOW - 60, true),
         (NOW - 61, false),
@@ -57,7 +57,7 @@ fn a_token_is_invalid_after_expiry_or_a_change_of_the_password() {
         (NOW + 300, false),
     ] {
         now.store(at, Ordering::Relaxed);
-        assert_eq!(is_good(&it, &ann, Some(&hash(4))), good, "{at}");
+        assert_eq!(is_valid(&it, &ann, Some(&hash(4))), good, "{at}");
     }
 }
 
@@ -65,9 +65,9 @@ fn a_token_is_invalid_after_expiry_or_a_change_of_the_password() {
 fn only_nodes_with_the_same_key_accept_a_token() {
     let (one, _) = identities(1, "realm");
     let token = one.issue(None).token;
-    assert!(is_good(&identities(1, "realm").0, &token, None));
-    assert!(!is_good(&identities(2, "realm").0, &token, None));
-    assert!(!is_good(&identities(1, "other").0, &token, None));
+    assert!(is_valid(&identities(1, "realm").0, &token, None));
+    assert!(!is_valid(&identities(2, "realm").0, &token, None));
+    assert!(!is_valid(&identities(1, "other").0, &token, None));
 }
 
 /// The key may be public: `http.secret` of a sample configuration.
@@ -76,12 +76,12 @@ fn the_signing_key_alone_cannot_forge_a_user_s_token() {
     let (it, _) = identities(1, "realm");
     let forged = |stored: &StoredHash| it.issue(Some(("ann", stored))).token;
     let stored: StoredHash = hash(6);
-    assert!(!is_good(&it, &forged(&hash(4)), Some(&stored)));
+    assert!(!is_valid(&it, &forged(&hash(4)), Some(&stored)));
     // An anonymous token cannot be turned into a user's.
     let mut bytes = URL_SAFE_NO_PAD.decode(it.issue(None).token).unwrap();
     bytes[0] = USER;
     let token = URL_SAFE_NO_PAD.encode(&bytes);
-    assert!(!is_good(&it, &token, Some(&stored)) && !is_good(&it, &token, None));
+    assert!(!is_valid(&it, &token, Some(&stored)) && !is_valid(&it, &token, None));
 }
 
 #[test]
@@ -95,8 +95,8 @@ fn a_change_of_any_bit_invalidates_a_token() {
         let mut forged = bytes.clone();
         forged[bit / 8] ^= 1 << (bit % 8);
         let token = URL_SAFE_NO_PAD.encode(&forged);
-        assert!(!is_good(&it, &token, Some(&stored)), "bit {bit}");
-        assert!(!is_good(&it, &token, None), "bit {bit}");
+        assert!(!is_valid(&it, &token, Some(&stored)), "bit {bit}");
+        assert!(!is_valid(&it, &token, None), "bit {bit}");
     }
 }
 
@@ -106,7 +106,7 @@ proptest! {
         let (it, _) = identities(1, "realm");
         let encoded = URL_SAFE_NO_PAD.encode(bytes);
         for token in [text.as_slice(), encoded.as_bytes()] {
-            let good = read(token).is_some_and(|claimed| it.is_good(&claimed, Some(b"hash"), it.now()));
+            let good = read(token).is_some_and(|claimed| it.is_valid(&claimed, Some(b"hash"), it.now()));
             prop_assert!(!good);
         }
     }

@@ -88,7 +88,7 @@ impl Service {
         wanted: &RequiredAccess,
         url: Option<&str>,
     ) -> Result<Granted, Denied> {
-        let asked = AuthRequest {
+        let request = AuthRequest {
             authorization: header.map(str::as_bytes),
             wanted,
             received_at: None,
@@ -97,7 +97,7 @@ impl Service {
             host: Some("registry.example"),
             token_service: url,
         };
-        self.it.authorize(asked).await
+        self.it.authorize(request).await
     }
 
     /// The header `Bearer …` with a token from the service.

@@ -44,7 +44,7 @@ struct IssuerKeys {
     source: KeySetSource,
 }
 
-/// The place of the keys, without credentials.
+/// The location of the keys, without credentials.
 impl fmt::Display for IssuerKeys {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.jwks {
@@ -58,7 +58,7 @@ impl fmt::Display for IssuerKeys {
 /// A client with a valid token, to which some rules apply.
 #[derive(Clone)]
 pub(crate) struct ExternalIdentity {
-    /// The issuer's host and the claim `sub`, and the place of the keys if the issuer has several. No htpasswd
+    /// The issuer's host and the claim `sub`, and the location of the keys if the issuer has several. No htpasswd
     /// user has a colon in the name.
     pub(crate) user: String,
     /// The rules that apply, as users of `rights`.

@@ -69,8 +69,8 @@ impl Fixture {
     }
 
     async fn header(&self, header: &str, wanted: &RequiredAccess) -> Result<Granted, Denied> {
-        let asked = asked(Some(header.as_bytes()), wanted);
-        self.token.authorize(asked).await
+        let request = request(Some(header.as_bytes()), wanted);
+        self.token.authorize(request).await
     }
 
     /// The reason for refusing a token, or `None` if it is accepted.
@@ -87,7 +87,7 @@ impl Fixture {
     }
 }
 
-fn asked<'a>(authorization: Option<&'a [u8]>, wanted: &'a RequiredAccess) -> AuthRequest<'a> {
+fn request<'a>(authorization: Option<&'a [u8]>, wanted: &'a RequiredAccess) -> AuthRequest<'a> {
     AuthRequest {
         authorization,
         wanted,
@@ -316,14 +316,14 @@ async fn a_token_may_expire_during_its_request() {
     claims["exp"] = json!(NOW - 100);
     let header = bearer(&claims);
     let ago = |seconds| now().checked_sub(Duration::from_secs(seconds));
-    for (received_at, is_good) in [(None, false), (ago(20), false), (ago(60), true)] {
-        let asked = AuthRequest {
+    for (received_at, is_valid) in [(None, false), (ago(20), false), (ago(60), true)] {
+        let request = AuthRequest {
             received_at,
-            ..asked(Some(header.as_bytes()), &wanted)
+            ..request(Some(header.as_bytes()), &wanted)
         };
         assert_eq!(
-            it.token.authorize(asked).await.is_ok(),
-            is_good,
+            it.token.authorize(request).await.is_ok(),
+            is_valid,
             "{received_at:?}"
         );
     }
@@ -331,11 +331,11 @@ async fn a_token_may_expire_during_its_request() {
     claims["exp"] = json!(NOW + 300);
     claims["nbf"] = json!(NOW + 200);
     let header = bearer(&claims);
-    let asked = AuthRequest {
+    let request = AuthRequest {
         received_at: now().checked_add(Duration::from_secs(250)),
-        ..asked(Some(header.as_bytes()), &wanted)
+        ..request(Some(header.as_bytes()), &wanted)
     };
-    assert!(it.token.authorize(asked).await.is_err());
+    assert!(it.token.authorize(request).await.is_err());
 }
 
 #[tokio::test]
@@ -402,12 +402,12 @@ async fn the_realm_may_use_the_host_of_the_request() {
         ("javascript", Some("a"), "https://fallback/token"),
     ];
     for (scheme, host, realm) in realms {
-        let asked = AuthRequest {
+        let request = AuthRequest {
             scheme,
             host,
-            ..asked(None, &wanted)
+            ..request(None, &wanted)
         };
-        let denied = it.token.authorize(asked).await.unwrap_err();
+        let denied = it.token.authorize(request).await.unwrap_err();
         let Denied::Challenge {
             www_authenticate, ..
         } = denied
@@ -424,19 +424,19 @@ async fn the_realm_may_use_the_host_of_the_request() {
 #[test]
 fn invalid_settings_are_reported() {
     let directory = tempfile::tempdir().unwrap();
-    let told = |change: fn(&mut TokenSettings)| {
+    let message = |change: fn(&mut TokenSettings)| {
         let mut options = options(&directory);
         change(&mut options);
         TokenVerifier::build(options, std::sync::Arc::new(now))
             .unwrap_err()
             .to_string()
     };
-    let neither = told(|options| (options.jwks, options.root_cert_bundle) = (None, None));
+    let neither = message(|options| (options.jwks, options.root_cert_bundle) = (None, None));
     assert!(neither.contains("set rootcertbundle or jwks"), "{neither}");
-    assert!(told(|options| options.issuer.clear()).contains("needs an issuer"));
-    assert!(told(|options| options.service.clear()).contains("needs a service"));
-    assert!(told(|options| options.service.push('\r')).contains("control characters"));
-    assert!(told(|_| {}).contains("bundle.pem cannot be read: No such file"));
+    assert!(message(|options| options.issuer.clear()).contains("needs an issuer"));
+    assert!(message(|options| options.service.clear()).contains("needs a service"));
+    assert!(message(|options| options.service.push('\r')).contains("control characters"));
+    assert!(message(|_| {}).contains("bundle.pem cannot be read: No such file"));
     let algorithm = algorithms(&["ES999".to_owned()]).unwrap_err();
     assert!(
         algorithm

@@ -46,19 +46,22 @@ async fn valid_changes_take_effect_and_invalid_ones_do_not() {
 fn the_first_version_must_be_valid() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("file");
-    let told = open(&path).unwrap_err().to_string();
-    assert_eq!(told.matches("No such file").count(), 1, "{told}");
+    let message = open(&path).unwrap_err().to_string();
+    assert_eq!(message.matches("No such file").count(), 1, "{message}");
     fs::write(&path, "bad").unwrap();
-    let told = open(&path).unwrap_err().to_string();
-    assert!(told.ends_with("file: it is bad"), "{told}");
-    let told = open(directory.path()).unwrap_err().to_string();
-    assert!(told.contains("is a directory"), "{told}");
+    let message = open(&path).unwrap_err().to_string();
+    assert!(message.ends_with("file: it is bad"), "{message}");
+    let message = open(directory.path()).unwrap_err().to_string();
+    assert!(message.contains("is a directory"), "{message}");
     let large = File::create(directory.path().join("large")).unwrap();
     large.set_len(MAX_FILE + 1).unwrap();
-    let told = open(&directory.path().join("large"))
+    let message = open(&directory.path().join("large"))
         .unwrap_err()
         .to_string();
-    assert!(told.ends_with("large is larger than 16 MiB"), "{told}");
+    assert!(
+        message.ends_with("large is larger than 16 MiB"),
+        "{message}"
+    );
 }
 
 #[test]

@@ -49,12 +49,12 @@ fn setting_keeps_all_other_lines() {
 fn invalid_user_names_are_refused() {
     let long = "a".repeat(USER_BYTES + 1);
     for user in ["", "a:b", "a\nb", " a", "a ", "#a", "\u{feff}a", &long] {
-        let told = with("").set(user, "secret", COST);
-        assert!(matches!(told, Err(EditError::User)), "{user:?}");
+        let message = with("").set(user, "secret", COST);
+        assert!(matches!(message, Err(EditError::User)), "{user:?}");
     }
-    let told = with("").set("a", "", COST);
+    let message = with("").set("a", "", COST);
     assert!(matches!(
-        told,
+        message,
         Err(EditError::Password(PasswordError::Empty))
     ));
 }

@@ -32,9 +32,9 @@ fn options() -> AuthOptions {
 /// The users ann and bob with the password `secret`.
 fn fixture(change: impl FnOnce(&mut AuthOptions)) -> Fixture {
     let work = Arc::new(Mutex::new(Vec::new()));
-    let noted = Arc::clone(&work);
+    let recorded = Arc::clone(&work);
     fixture_with(change, work, move |password, hash| {
-        noted.lock().unwrap().push(hash.cost());
+        recorded.lock().unwrap().push(hash.cost());
         hash.fits(password)
     })
 }
@@ -150,8 +150,8 @@ async fn guessing_is_limited_without_effect_on_other_users() {
     for guess in ["a", "b", "c"] {
         assert_eq!(it.login("ann", guess).await, Err(LoginRefusal::Wrong));
     }
-    let told = it.login("ann", "d").await;
-    assert!(is_too_often(&told), "{told:?}");
+    let message = it.login("ann", "d").await;
+    assert!(is_too_often(&message), "{message:?}");
     assert_eq!(it.work(), 4);
     // From the same address: known credentials, another user's, and ann's own after a while.
     assert!(it.login("bob", "secret").await.is_ok());
@@ -234,7 +234,7 @@ async fn remembered_credentials_expire() {
 }
 
 /// Verifications that wait for one message each.
-fn held(limits: VerifyLimits) -> (Fixture, mpsc::Receiver<()>, mpsc::Sender<()>) {
+fn permissions(limits: VerifyLimits) -> (Fixture, mpsc::Receiver<()>, mpsc::Sender<()>) {
     let (began_in, began) = mpsc::channel();
     let (go, go_on) = mpsc::channel::<()>();
     let go_on = Mutex::new(go_on);
@@ -255,7 +255,7 @@ fn held(limits: VerifyLimits) -> (Fixture, mpsc::Receiver<()>, mpsc::Sender<()>)
 
 #[tokio::test]
 async fn verifications_beyond_the_limit_are_refused() {
-    let (it, began, go) = held(VerifyLimits {
+    let (it, began, go) = permissions(VerifyLimits {
         at_once: 1,
         waiting: 2,
         ..VerifyLimits::default()
@@ -289,7 +289,7 @@ async fn verifications_beyond_the_limit_are_refused() {
 
 #[tokio::test]
 async fn a_verification_survives_its_cancelled_request() {
-    let (it, began, go) = held(VerifyLimits::default());
+    let (it, began, go) = permissions(VerifyLimits::default());
     let begun = tokio::task::spawn_blocking(move || {
         began.recv_timeout(DEADLINE).unwrap();
         began

@@ -105,15 +105,15 @@ fn keys_have_a_thumbprint_and_a_libtrust_id() {
 
 #[test]
 fn unusable_bundles_are_reported() {
-    let told = |content: &str| Bundle::parse(content.as_bytes()).unwrap_err().to_string();
-    assert_eq!(told(""), "it holds no certificate: it is empty");
-    assert!(told("junk").starts_with("it holds no certificate: it is not PEM"));
+    let message = |content: &str| Bundle::parse(content.as_bytes()).unwrap_err().to_string();
+    assert_eq!(message(""), "it holds no certificate: it is empty");
+    assert!(message("junk").starts_with("it holds no certificate: it is not PEM"));
     let key = "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n";
-    assert!(told(key).starts_with("it holds no certificate: it is a private key"));
+    assert!(message(key).starts_with("it holds no certificate: it is a private key"));
     let root = TestCertificate::self_signed(CertificateProperties::ROOT, SignatureAlgorithm::ES256);
     let bad = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
     assert_eq!(
-        told(&format!("{}{bad}", root.pem())),
+        message(&format!("{}{bad}", root.pem())),
         "certificate 2 is malformed"
     );
     let beside = format!("{key}# text\n{}", root.pem());

@@ -94,7 +94,7 @@ impl Service {
     }
 
     async fn ask(&self, header: &str, wanted: &RequiredAccess) -> Result<Granted, Denied> {
-        let asked = AuthRequest {
+        let request = AuthRequest {
             authorization: Some(header.as_bytes()),
             wanted,
             received_at: None,
@@ -103,7 +103,7 @@ impl Service {
             host: Some("registry.example"),
             token_service: Some("https://registry.example/auth/token"),
         };
-        self.it.authorize(asked).await
+        self.it.authorize(request).await
     }
 }
 
@@ -151,7 +151,7 @@ async fn a_ci_job_has_the_rights_of_all_rules_that_match_its_claims() {
 #[tokio::test]
 async fn tokens_with_other_claims_or_signatures_are_refused() {
     let it = service(false).await;
-    let stranger = Signer::new(SignatureAlgorithm::ES256);
+    let untrusted = Signer::new(SignatureAlgorithm::ES256);
     let claims = json!({
         "iss": it.issuer, "aud": "registry.example", "sub": "x", "exp": NOW + 300, "repository": "acme/app",
     });
@@ -162,7 +162,7 @@ async fn tokens_with_other_claims_or_signatures_are_refused() {
         it.token(|claims| claims["aud"] = json!("other.example")),
         it.token(|claims| claims["exp"] = json!(NOW - 61)),
         it.token(|claims| claims["iss"] = json!("https://other.example")),
-        stranger.sign(&json!({"alg": "ES256", "kid": "k"}), &claims),
+        untrusted.sign(&json!({"alg": "ES256", "kid": "k"}), &claims),
         it.signer
             .sign(&json!({"alg": "RS256", "kid": "other"}), &claims),
     ];

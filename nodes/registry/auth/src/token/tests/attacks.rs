@@ -123,11 +123,11 @@ async fn curves_are_not_confused() {
                 let mut lie = leaf.signer.header(&extra);
                 lie["alg"] = json!(other.name());
                 assert!(it.refuses(&leaf.signer.sign(&lie, &claims())).await);
-                let stranger = Signer::new(other);
-                assert!(it.refuses(&stranger.token(&extra)).await);
-                let mut lie = stranger.header(&extra);
+                let untrusted = Signer::new(other);
+                assert!(it.refuses(&untrusted.token(&extra)).await);
+                let mut lie = untrusted.header(&extra);
                 lie["alg"] = json!(algorithm.name());
-                assert!(it.refuses(&stranger.sign(&lie, &claims())).await);
+                assert!(it.refuses(&untrusted.sign(&lie, &claims())).await);
             }
         }
     }
