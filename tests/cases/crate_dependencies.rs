@@ -34,7 +34,7 @@ const ALLOWED: &str = "
     verify: config garbage oci storage-driver
     content: auth cache config garbage http-server metadata-client oci storage-driver tag-rules telemetry upstream verify
     logins: auth config metadata-client oci storage-driver telemetry
-    mirror: auth config content garbage http-server metadata-client oci storage-driver telemetry upstream
+    mirror: config content garbage http-server metadata-client oci storage-driver telemetry upstream
     jobs: config content events garbage metadata-client mirror oci storage-driver tag-rules telemetry verify
     ui: content garbage oci storage-driver tag-rules
     api: auth config content events http-server jobs logins metadata-client mirror oci storage-driver telemetry ui upstream
