@@ -32,12 +32,12 @@ const ALLOWED: &str = "
     tag-rules: config oci
     upstream: config http-client oci
     verify: config garbage oci storage-driver
-    content: auth cache config garbage http-server metadata-client oci storage-driver tag-rules telemetry upstream verify
+    content: auth cache config garbage http-server metadata-client oci storage-driver tag-rules telemetry verify
     logins: auth config metadata-client oci storage-driver telemetry
     mirror: config content garbage http-server metadata-client oci storage-driver telemetry upstream
     jobs: config content events garbage metadata-client mirror oci storage-driver tag-rules telemetry verify
     ui: content garbage oci storage-driver tag-rules
-    api: auth config content events http-server jobs logins metadata-client mirror oci storage-driver telemetry ui upstream
+    api: auth config content events http-server jobs logins metadata-client mirror oci storage-driver telemetry ui
     roadstead: acme api auth cache clouds config content events garbage gateway http-client http-server jobs listen logins metadata-client metadata-server mirror objects pem s3 storage-driver tag-rules telemetry verify
     gateway: config http-server metadata-client oci pem telemetry
     powercut:

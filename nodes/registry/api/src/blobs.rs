@@ -2,7 +2,7 @@
 
 use axum::body::Body;
 use http::{Method, Response, StatusCode, header};
-use roadstead_content::{FoundBlob, RegistryError};
+use roadstead_content::FoundBlob;
 use roadstead_http_server::FileBody;
 use roadstead_oci::{ByteRange, ErrorCode, Name};
 use roadstead_storage_driver::{OpenFile, UrlMethod};
@@ -101,15 +101,15 @@ async fn find(
     request: &ApiRequest,
     name: &Name,
     digest: &roadstead_oci::Digest,
-) -> Result<FoundBlob, RegistryError> {
-    match &request.mirrored {
+) -> Result<FoundBlob, ErrorResponse> {
+    Ok(match &request.mirrored {
         Some(mirrored) if request.is_head() => {
-            Box::pin(mirrored.repository.describe_blob(digest)).await
+            Box::pin(mirrored.repository.describe_blob(digest)).await?
         }
-        Some(mirrored) => Box::pin(mirrored.repository.blob(digest)).await,
-        None if request.is_head() => api.registry.content.blobs.confirm(name, digest).await,
-        None => api.registry.content.blobs.find(name, digest).await,
-    }
+        Some(mirrored) => Box::pin(mirrored.repository.blob(digest)).await?,
+        None if request.is_head() => api.registry.content.blobs.confirm(name, digest).await?,
+        None => api.registry.content.blobs.find(name, digest).await?,
+    })
 }
 
 /// Redirects to the store, also for ranges. The URL expires, so the response must not be cached.

@@ -4,9 +4,9 @@ use axum::body::Body;
 use http::{HeaderName, Method, Response, StatusCode, header};
 use roadstead_content::{Missing, RegistryError};
 use roadstead_http_server::body::BodyError;
+use roadstead_mirror::{MirrorError, PullError};
 use roadstead_oci::{Digest, ErrorCode, ErrorDocument, ErrorEntry, Name};
 use roadstead_storage_driver::StoreError;
-use roadstead_upstream::PullError;
 use serde_json::{Value, json};
 
 use crate::responses::{json as json_answer, method_list, set};
@@ -199,9 +199,17 @@ impl From<RegistryError> for ErrorResponse {
                 Self::new(ErrorCode::BlobUploadInvalid, detail)
                     .with_status(StatusCode::REQUEST_TIMEOUT)
             }
-            RegistryError::Upstream(error) => Self::upstream(&error),
             RegistryError::Store(error) => Self::store(&error),
             RegistryError::Metadata(_) | RegistryError::Busy(_) => unavailable(detail),
+        }
+    }
+}
+
+impl From<MirrorError> for ErrorResponse {
+    fn from(error: MirrorError) -> Self {
+        match error {
+            MirrorError::Upstream(error) => Self::upstream(&error),
+            MirrorError::Registry(error) => error.into(),
         }
     }
 }

@@ -154,11 +154,11 @@ async fn find(
     request: &ApiRequest,
     name: &Name,
     reference: &Reference,
-) -> Result<StoredManifest, RegistryError> {
-    match &request.mirrored {
-        Some(mirrored) => Box::pin(mirrored.repository.manifest(reference)).await,
-        None => api.registry.content.manifests.find(name, reference).await,
-    }
+) -> Result<StoredManifest, ErrorResponse> {
+    Ok(match &request.mirrored {
+        Some(mirrored) => Box::pin(mirrored.repository.manifest(reference)).await?,
+        None => api.registry.content.manifests.find(name, reference).await?,
+    })
 }
 
 async fn put(

@@ -6,7 +6,7 @@
 use axum::body::Body;
 use http::{HeaderName, Method, Response, StatusCode};
 use roadstead_auth::VisibleRepositories;
-use roadstead_content::{Missing, RegistryError, RepositoryFilter};
+use roadstead_content::{Missing, RepositoryFilter};
 use roadstead_mirror::{Mirrors, RepositoryRoute, RequestedContent};
 use roadstead_oci::{Digest, ErrorCode, Name, Reference};
 
@@ -103,7 +103,7 @@ pub(crate) async fn refuse(
     let content = requested_content(endpoint)?;
     if !repository.is_allowed() {
         let name = &repository.name;
-        return Some(unknown(name, &content, Missing::NotMirrored).into());
+        return Some(content.unknown(name, Missing::NotMirrored).into());
     }
     if request.user().is_some() {
         return None;
@@ -112,7 +112,7 @@ pub(crate) async fn refuse(
         Ok(true) => None,
         Ok(false) => {
             let name = &repository.name;
-            let unknown = || unknown(name, &content, Missing::DeniedUpstream).into();
+            let unknown = || content.unknown(name, Missing::DeniedUpstream).into();
             Some(login_needed(api, request, name).unwrap_or_else(unknown))
         }
         Err(error) => Some(error.into()),
@@ -135,16 +135,6 @@ fn requested_content(endpoint: &ApiEndpoint) -> Option<RequestedContent> {
         }
         ApiEndpoint::Tags { .. } => Some(RequestedContent::Tags),
         _without_content => None,
-    }
-}
-
-fn unknown(name: &Name, content: &RequestedContent, why: Missing) -> RegistryError {
-    match content {
-        RequestedContent::Manifest(reference) => {
-            RegistryError::manifest_unknown(name, reference, why)
-        }
-        RequestedContent::Blob(digest) => RegistryError::blob_unknown(name, digest, why),
-        RequestedContent::Tags => RegistryError::NameUnknown(name.clone()),
     }
 }
 

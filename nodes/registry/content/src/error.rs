@@ -5,7 +5,6 @@ use roadstead_http_server::body::BodyError;
 use roadstead_metadata_client::Unavailable;
 use roadstead_oci::{Digest, ManifestError, Name, Tag};
 use roadstead_tag_rules::Age;
-use roadstead_upstream::PullError;
 
 use crate::missing::Missing;
 use crate::usage_report::QuotaRefusal;
@@ -88,9 +87,6 @@ pub enum RegistryError {
     /// Out of memory, slots or time for this request at the moment.
     #[error("{0}: try again")]
     Busy(&'static str),
-    /// A mirror needs the registry that it mirrors.
-    #[error(transparent)]
-    Upstream(PullError),
     #[error(transparent)]
     Body(#[from] BodyError),
     #[error(transparent)]

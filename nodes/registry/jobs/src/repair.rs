@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use roadstead_content::{Content, RegistryError, link_to, manifest_objects};
-use roadstead_mirror::{Mirrors, RepositoryRoute};
+use roadstead_mirror::{MirrorError, Mirrors, RepositoryRoute};
 use roadstead_oci::{Digest, Name, Reference, Tag};
 use roadstead_storage_driver::layout;
 use roadstead_verify::{ContentState, Repair, intended_target};
@@ -31,36 +31,42 @@ impl Repairer {
         }
     }
 
-    async fn repair(&self, repair: &Repair) -> Result<bool, RegistryError> {
-        if self.content.backend.is_read_only() {
-            return Err(RegistryError::Unsupported("the registry is read-only"));
+    async fn repair(&self, repair: &Repair) -> Result<bool, MirrorError> {
+        let backend = &self.content.backend;
+        if backend.is_read_only() {
+            return Err(RegistryError::Unsupported("the registry is read-only").into());
         }
-        self.content.backend.damage.refresh().await?;
-        match repair {
-            Repair::LinkBlob { repository, digest } => Ok(self.is_sound(digest).await?
-                && Box::pin(self.content.blobs.mount(repository, digest, None)).await?),
+        backend
+            .damage
+            .refresh()
+            .await
+            .map_err(RegistryError::from)?;
+        Ok(match repair {
+            Repair::LinkBlob { repository, digest } => {
+                self.is_sound(digest).await?
+                    && Box::pin(self.content.blobs.mount(repository, digest, None)).await?
+            }
             Repair::LinkManifest { repository, digest } => {
-                self.link_manifest(repository, digest).await
+                self.link_manifest(repository, digest).await?
             }
             Repair::RewriteTag { repository, tag } => match tag.parse() {
-                Ok(tag) => Box::pin(self.rewrite_tag(repository, &tag)).await,
-                Err(_malformed) => Ok(false),
+                Ok(tag) => Box::pin(self.rewrite_tag(repository, &tag)).await?,
+                Err(_malformed) => false,
             },
             Repair::FetchBlob { repository, digest }
             | Repair::FetchManifest { repository, digest } => {
                 let RepositoryRoute::Mirrored(mirrored) = self.mirrors.route(repository, None)
                 else {
-                    return Err(RegistryError::Unsupported("no mirror has this repository"));
+                    return Err(RegistryError::Unsupported("no mirror has this repository").into());
                 };
                 if matches!(repair, Repair::FetchBlob { .. }) {
-                    let stored = Box::pin(mirrored.store_blob(digest)).await;
-                    stored.map_err(RegistryError::Upstream)?;
+                    Box::pin(mirrored.store_blob(digest)).await?;
                 } else {
                     Box::pin(mirrored.manifest(&Reference::Digest(digest.clone()))).await?;
                 }
-                self.is_sound(digest).await
+                self.is_sound(digest).await?
             }
-        }
+        })
     }
 
     async fn is_sound(&self, digest: &Digest) -> Result<bool, RegistryError> {

@@ -12,7 +12,7 @@ use roadstead_oci::Digest;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
-use crate::admin_error::OperatorError;
+use crate::error::OperatorError;
 use crate::eviction::requested::CachedImage;
 use crate::eviction::{Evictor, MirrorSpaceStatus};
 use crate::image_name::ImageName;

@@ -3,7 +3,7 @@
 //! [`Mirrors`] serves pulls, [`Eviction`] decides what to remove, and [`MirrorAdmin`] carries out the commands of operators.
 
 mod admin;
-mod admin_error;
+mod error;
 mod eviction;
 mod image_name;
 mod last_pulls;
@@ -15,6 +15,7 @@ pub use admin::{
     ImageOutcome, ImageResult, MirrorAdmin, MirrorCommand, MirrorReply, MirrorRequestError,
     MirrorStoreRequest, PlatformError, WantedPlatform,
 };
+pub use error::MirrorError;
 pub use eviction::pins::PinnedImages;
 pub use eviction::plan::CachedAmount;
 pub use eviction::requested::{CachedImage, ReadRepositories, TaggedImages};
@@ -28,4 +29,5 @@ pub use image_name::{ImageName, ImageNameError};
 pub use last_pulls::MirrorUsage;
 pub use last_pulls::last_uses::{LastUses, UseKey};
 pub use pull::{Mirror, MirroredRepository, Mirrors, RepositoryRoute, RequestedContent, Upstreams};
+pub use roadstead_upstream::PullError;
 pub use traffic::{MirrorTraffic, TrafficAccount};

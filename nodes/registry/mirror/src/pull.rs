@@ -32,6 +32,7 @@ use roadstead_upstream::{InvalidUpstream, PullError, UpstreamRegistry};
 use roadstead_util::Clock;
 use tokio::sync::Semaphore;
 
+use crate::error::MirrorError;
 use crate::eviction::{Eviction, Evictor};
 use claims::FetchClaims;
 use expiring_map::ExpiringMap;
@@ -268,17 +269,17 @@ impl MirroredRepository {
         self.mirror.shared.eviction.used(&self.name, digest);
     }
 
-    fn blob_error(&self, digest: &Digest, error: PullError) -> RegistryError {
+    fn blob_error(&self, digest: &Digest, error: PullError) -> MirrorError {
         match missing(&error) {
-            Some(why) => RegistryError::blob_unknown(&self.name, digest, why),
-            None => RegistryError::Upstream(error),
+            Some(why) => RegistryError::blob_unknown(&self.name, digest, why).into(),
+            None => error.into(),
         }
     }
 
-    fn manifest_error(&self, reference: &impl ToString, error: PullError) -> RegistryError {
+    fn manifest_error(&self, reference: &impl ToString, error: PullError) -> MirrorError {
         match missing(&error) {
-            Some(why) => RegistryError::manifest_unknown(&self.name, reference, why),
-            None => RegistryError::Upstream(error),
+            Some(why) => RegistryError::manifest_unknown(&self.name, reference, why).into(),
+            None => error.into(),
         }
     }
 }

@@ -12,7 +12,7 @@ use super::image_graph::{ImageGraph, UsedSpace};
 use super::pins::PinnedImages;
 use super::plan::UsedRepository;
 use super::{CachedAmount, EvictedRepository, Eviction, Evictor, evicted_data};
-use crate::admin_error::OperatorError;
+use crate::error::OperatorError;
 use crate::image_name::ImageName;
 
 /// The tags of a repository, with the digests of their manifests.

@@ -13,13 +13,14 @@ use super::MirroredRepository;
 use super::transfer::ArrivingBlob;
 use super::unstored::UnstoredBlob;
 use super::upstream_blob::UpstreamBlob;
+use crate::error::MirrorError;
 
 /// Attempts to read a blob whose size is known only once it is stored: it may be evicted right after that.
 const ATTEMPTS: usize = 3;
 
 impl MirroredRepository {
     /// The blob for a download.
-    pub async fn blob(&self, digest: &Digest) -> Result<FoundBlob, RegistryError> {
+    pub async fn blob(&self, digest: &Digest) -> Result<FoundBlob, MirrorError> {
         let cached = self.cached_blob(digest).await;
         let is_hit = cached.is_some();
         let found = match cached {
@@ -33,7 +34,7 @@ impl MirroredRepository {
     }
 
     /// The blob for a client that asks whether it exists. Nothing is downloaded.
-    pub async fn describe_blob(&self, digest: &Digest) -> Result<FoundBlob, RegistryError> {
+    pub async fn describe_blob(&self, digest: &Digest) -> Result<FoundBlob, MirrorError> {
         if let Some(found) = self.cached_blob(digest).await {
             return Ok(found);
         }

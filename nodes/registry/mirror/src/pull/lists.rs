@@ -10,6 +10,7 @@ use tokio::time::{Instant, timeout};
 
 use super::MirroredRepository;
 use super::upstream_health::UpstreamState;
+use crate::error::MirrorError;
 
 /// Clients wait for 30 s.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -25,20 +26,20 @@ const REMEMBERED_FOR: Duration = Duration::from_hours(168);
 
 impl MirroredRepository {
     /// At most `limit` tags after `last`.
-    pub async fn tags(&self, last: Option<&str>, limit: usize) -> Result<Page<Tag>, RegistryError> {
+    pub async fn tags(&self, last: Option<&str>, limit: usize) -> Result<Page<Tag>, MirrorError> {
         let stored = || self.mirror.local().tags.list(&self.name, last, limit);
         let after: Option<Tag> = last.and_then(|last| last.parse().ok());
         // A text that is no tag has a place in the order of the store only.
         if last.is_some() && after.is_none() {
-            return stored().await;
+            return Ok(stored().await?);
         }
         match self.ask_for_list(self.upstream_tags(after, limit)).await {
             Ok(page) => Ok(page),
             Err(error) => stored().await.map_err(|_none| match error {
                 PullError::NotFound | PullError::Denied(_) => {
-                    RegistryError::NameUnknown(self.name.clone())
+                    RegistryError::NameUnknown(self.name.clone()).into()
                 }
-                error => RegistryError::Upstream(error),
+                error => error.into(),
             }),
         }
     }
@@ -71,7 +72,7 @@ impl MirroredRepository {
     pub async fn referrers(
         &self,
         query: ReferrersQuery<'_>,
-    ) -> Result<Page<Descriptor>, RegistryError> {
+    ) -> Result<Page<Descriptor>, MirrorError> {
         let listing = self
             .mirror
             .upstream
@@ -90,16 +91,13 @@ impl MirroredRepository {
             // Registries without the endpoint.
             Err(PullError::NotFound | PullError::Denied(_)) => {
                 has_referrers.insert(key, false, REMEMBERED_FOR);
-                stored
+                Ok(stored?)
             }
-            Err(_) if has_referrers.get(&key) == Some(false) => stored,
-            Err(error) => stored.and_then(|stored| {
-                if stored.items.is_empty() && query.last.is_none() {
-                    Err(RegistryError::Upstream(error))
-                } else {
-                    Ok(stored)
-                }
-            }),
+            Err(_) if has_referrers.get(&key) == Some(false) => Ok(stored?),
+            Err(error) => match stored? {
+                stored if stored.items.is_empty() && query.last.is_none() => Err(error.into()),
+                stored => Ok(stored),
+            },
         }
     }
 

@@ -8,6 +8,7 @@ use roadstead_upstream::{FetchedManifest, PullError, PullIdentity};
 use roadstead_util::SingleFlight;
 
 use super::{MirroredRepository, stopping};
+use crate::error::MirrorError;
 
 /// Calls that fetch a manifest, by repository and digest.
 pub(super) type ManifestPulls = SingleFlight<(Name, Digest), Result<PulledManifest, PullError>>;
@@ -23,7 +24,7 @@ pub(crate) struct PulledManifest {
 
 impl MirroredRepository {
     /// The manifest for a client.
-    pub async fn manifest(&self, reference: &Reference) -> Result<StoredManifest, RegistryError> {
+    pub async fn manifest(&self, reference: &Reference) -> Result<StoredManifest, MirrorError> {
         let (found, is_hit) = match reference {
             Reference::Digest(digest) => self.manifest_by_digest(digest).await?,
             Reference::Tag(tag) => self.manifest_by_tag(tag).await?,
@@ -38,7 +39,7 @@ impl MirroredRepository {
     pub(crate) async fn manifest_by_digest(
         &self,
         digest: &Digest,
-    ) -> Result<(StoredManifest, bool), RegistryError> {
+    ) -> Result<(StoredManifest, bool), MirrorError> {
         let reference = Reference::Digest(digest.clone());
         if let Some(cached) = self.cached_manifest(&reference).await {
             return Ok((cached, true));
@@ -65,7 +66,7 @@ impl MirroredRepository {
     pub(super) fn pulled_content(
         &self,
         pulled: PulledManifest,
-    ) -> Result<StoredManifest, RegistryError> {
+    ) -> Result<StoredManifest, MirrorError> {
         let PulledManifest {
             digest,
             mut bytes,

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use roadstead_config::{AnonymousPulls, MirrorCredentials};
-use roadstead_content::RegistryError;
+use roadstead_content::{Missing, RegistryError};
 use roadstead_oci::{Digest, Name, Reference};
 use roadstead_storage_driver::{Put, StoreError, StorePath};
 use roadstead_upstream::{PullError, PullIdentity};
@@ -16,6 +16,7 @@ use tokio::time::timeout;
 
 use super::MirroredRepository;
 use super::expiring_map::ExpiringMap;
+use crate::error::MirrorError;
 
 /// An answer counts for this time, or for `freshness` if that is longer.
 const VALID_FOR: Duration = Duration::from_mins(5);
@@ -42,9 +43,20 @@ pub enum RequestedContent {
     Tags,
 }
 
+impl RequestedContent {
+    /// The error for a repository that lacks this content.
+    pub fn unknown(&self, name: &Name, why: Missing) -> RegistryError {
+        match self {
+            Self::Manifest(reference) => RegistryError::manifest_unknown(name, reference, why),
+            Self::Blob(digest) => RegistryError::blob_unknown(name, digest, why),
+            Self::Tags => RegistryError::NameUnknown(name.clone()),
+        }
+    }
+}
+
 impl MirroredRepository {
     /// Whether a client without a login may pull this content.
-    pub async fn is_public(&self, content: &RequestedContent) -> Result<bool, RegistryError> {
+    pub async fn is_public(&self, content: &RequestedContent) -> Result<bool, MirrorError> {
         if !self.mirror.has_secrets() {
             return Ok(true);
         }
@@ -82,17 +94,13 @@ impl MirroredRepository {
                 Ok(false)
             }
             // Says nothing about the repository's other content. Some registries hide private repositories so.
-            Err(PullError::NotFound) => Err(match content {
-                RequestedContent::Manifest(reference) => {
-                    self.manifest_error(reference, PullError::NotFound)
-                }
-                RequestedContent::Blob(digest) => self.blob_error(digest, PullError::NotFound),
-                RequestedContent::Tags => RegistryError::NameUnknown(self.name.clone()),
-            }),
+            Err(PullError::NotFound) => {
+                Err(content.unknown(&self.name, Missing::NotUpstream).into())
+            }
             Err(error) => {
                 self.learn::<()>(&Err(error.clone()));
                 if recorded.is_none() {
-                    return Err(RegistryError::Upstream(error));
+                    return Err(error.into());
                 }
                 self.mirror
                     .public

@@ -5,7 +5,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use roadstead_content::{RegistryError, StoredManifest, fetched};
+use roadstead_content::{StoredManifest, fetched};
 use roadstead_garbage::{CollectError, FetchRecord, Marker, MirrorScope};
 use roadstead_oci::{Digest, Manifest, Name, Reference, Tag};
 use roadstead_storage_driver::layout;
@@ -17,6 +17,7 @@ use super::expiring_map::ExpiringMap;
 use super::manifests::PulledManifest;
 use super::upstream_health::UpstreamState;
 use super::{MirroredRepository, stopping};
+use crate::error::MirrorError;
 
 /// Time that a client waits if the store has an image for the tag. It gets an answer within 5 s.
 const WAIT_WITH_CACHED: Duration = Duration::from_secs(4);
@@ -39,7 +40,7 @@ impl MirroredRepository {
     pub(super) async fn manifest_by_tag(
         &self,
         tag: &Tag,
-    ) -> Result<(StoredManifest, bool), RegistryError> {
+    ) -> Result<(StoredManifest, bool), MirrorError> {
         let cached = self.cached_manifest(&Reference::Tag(tag.clone())).await;
         let Some(cached) = cached else {
             let pulled = self.check_tag(tag).await;

@@ -97,7 +97,7 @@ impl Bench {
     }
 
     /// The digest of a manifest.
-    async fn manifest(&self, repository: &str, reference: &str) -> Result<Digest, RegistryError> {
+    async fn manifest(&self, repository: &str, reference: &str) -> Result<Digest, MirrorError> {
         let reference: Reference = reference.parse().unwrap();
         let found = self.repository(repository).manifest(&reference).await?;
         assert_eq!(
@@ -122,7 +122,7 @@ impl Bench {
         self.registry.blobs.find(&name, digest).await.is_ok()
     }
 
-    async fn blob(&self, repository: &str, digest: &Digest) -> Result<ByteStream, RegistryError> {
+    async fn blob(&self, repository: &str, digest: &Digest) -> Result<ByteStream, MirrorError> {
         let repository = self.repository(repository);
         let found = repository.blob(digest).await?;
         self.open(&repository, found).await
@@ -132,7 +132,7 @@ impl Bench {
         &self,
         repository: &MirroredRepository,
         found: FoundBlob,
-    ) -> Result<ByteStream, RegistryError> {
+    ) -> Result<ByteStream, MirrorError> {
         let size = found.size;
         let opened = self.registry.blobs.open(&repository.name, found).await?;
         Ok(opened.object.read(0..size))

@@ -114,7 +114,7 @@ async fn a_small_blob_with_wrong_bytes_is_an_error_and_not_hammered() {
         let refused = bench.blob("a/b", &digest).await;
         assert!(matches!(
             refused,
-            Err(RegistryError::Upstream(PullError::Invalid(_)))
+            Err(MirrorError::Upstream(PullError::Invalid(_)))
         ));
     }
     assert_eq!(bench.upstream.requests().len(), 2);
@@ -127,7 +127,10 @@ async fn two_repositories_share_a_download_that_both_have() {
     bench.upstream.hold_blobs_at(MIB);
     let mut first = bench.blob("a/b", &digest).await.unwrap();
     let refused = bench.blob("a/c", &digest).await;
-    assert!(matches!(refused, Err(RegistryError::BlobUnknown { .. })));
+    assert!(matches!(
+        refused,
+        Err(MirrorError::Registry(RegistryError::BlobUnknown { .. }))
+    ));
     bench.upstream.add("a/d", content.clone());
     let mut second = bench.blob("a/d", &digest).await.unwrap();
     bench.upstream.hold_blobs_at(usize::MAX);

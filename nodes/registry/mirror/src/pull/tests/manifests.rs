@@ -73,7 +73,7 @@ async fn cached_tags_do_not_wait_for_a_failing_registry() {
     let missing = bench.manifest("a/b", "v2").await;
     let limited = Err(PullError::RateLimited { retry_after: None });
     assert!(
-        matches!(missing, Err(RegistryError::Upstream(error)) if Err::<(), _>(error.clone()) == limited)
+        matches!(missing, Err(MirrorError::Upstream(error)) if Err::<(), _>(error.clone()) == limited)
     );
 
     bench.upstream.fail(None);
@@ -94,10 +94,10 @@ async fn missing_manifests_are_no_failure() {
     let missing = bench.manifest("a/b", "v1").await;
     assert!(matches!(
         missing,
-        Err(RegistryError::ManifestUnknown {
+        Err(MirrorError::Registry(RegistryError::ManifestUnknown {
             why: Missing::NotUpstream,
             ..
-        })
+        }))
     ));
     bench.upstream.tag("a/b", "v1", &index("one"));
     bench.manifest("a/b", "v1").await.unwrap();
@@ -112,7 +112,7 @@ async fn stored_manifests_belong_to_their_repositories() {
     let elsewhere = bench.manifest("a/c", &digest.to_string()).await;
     assert!(matches!(
         elsewhere,
-        Err(RegistryError::ManifestUnknown { .. })
+        Err(MirrorError::Registry(RegistryError::ManifestUnknown { .. }))
     ));
     bench.upstream.add("a/c", index("one"));
     bench.upstream.requests();

@@ -106,5 +106,5 @@ async fn clients_without_a_login_get_what_is_public_upstream() {
     assert!(is_public(&other, "m/open", &open).await);
     let unknown = RequestedContent::Manifest(Reference::Digest(secret));
     let unknown = other.repository("m/secret").is_public(&unknown).await;
-    assert!(matches!(unknown, Err(RegistryError::Upstream(_))));
+    assert!(matches!(unknown, Err(MirrorError::Upstream(_))));
 }

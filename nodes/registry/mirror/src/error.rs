@@ -1,9 +1,19 @@
-//! Failures of the commands of operators.
+//! Failures of pulls through a mirror, and of the commands of operators.
 
 use roadstead_content::RegistryError;
 use roadstead_garbage::CollectError;
 use roadstead_storage_driver::StoreError;
 use roadstead_upstream::PullError;
+
+/// Why a mirror could not serve a request.
+#[derive(Debug, thiserror::Error)]
+pub enum MirrorError {
+    /// The cache lacks the content, and the upstream registry fails.
+    #[error(transparent)]
+    Upstream(#[from] PullError),
+    #[error(transparent)]
+    Registry(#[from] RegistryError),
+}
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum OperatorError {
@@ -33,6 +43,8 @@ pub(crate) enum OperatorError {
     NotStored,
     #[error(transparent)]
     Pull(#[from] PullError),
+    #[error(transparent)]
+    Mirror(#[from] MirrorError),
     #[error(transparent)]
     Registry(#[from] RegistryError),
     #[error(transparent)]
