@@ -55,7 +55,7 @@ impl Content {
             referrers: Referrers::new(backend.clone(), reader, subjects),
             catalog: Catalog::new(backend.clone()),
             quotas,
-            pulls: Arc::new(PullRecorder::new(Arc::clone(store), config)),
+            pulls: Arc::new(PullRecorder::for_retention(Arc::clone(store), config)),
             maintenance: Maintenance::new(backend.clone()),
             backend,
         })

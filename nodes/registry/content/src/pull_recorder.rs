@@ -1,22 +1,22 @@
 //! Records pulls: in memory at once, in the store now and then.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use roadstead_auth::Granted;
 use roadstead_config::Config;
-use roadstead_garbage::{ManifestKey, ManifestUse, PullTimes, store_time};
+use roadstead_garbage::{
+    CollectError, ManifestKey, ManifestUse, PullFormat, PullTimes, store_time,
+};
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Reference};
 use roadstead_storage_driver::Driver;
 use roadstead_tag_rules::RetentionRules;
-use roadstead_util::system_clock;
+use roadstead_util::{Clock, system_clock};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
-
-use crate::error::RegistryError;
 
 /// The longest time between two saves, if there are pulls. A node that is killed loses only repeated pulls of this time.
 const SAVE_INTERVAL: Duration = Duration::from_mins(5);
@@ -27,21 +27,26 @@ const IDLE_INTERVAL: Duration = Duration::from_hours(24);
 /// A save rewrites all times: so the pause after it is a second, and another one for so many manifests.
 const MANIFESTS_A_SECOND: usize = 2000;
 
-/// The page shows the pulls of other nodes this much later.
+/// The web UI shows the pulls of other nodes this much later.
 const RELOAD_AFTER: Duration = Duration::from_secs(10);
 
-/// A store that hangs must not delay the end of the process.
+/// A store that hangs must not delay the end of the process. A mirror waits longer, since it saves no pull early.
 const LAST_SAVE_WITHIN: Duration = Duration::from_secs(2);
 
+/// The pulls of this node in one [`PullFormat`].
 #[derive(Debug)]
 pub struct PullRecorder {
     store: Arc<dyn Driver>,
+    format: PullFormat,
+    clock: Clock,
     rules: Option<RetentionRules>,
     in_use: Duration,
     ignored: Vec<String>,
     unsaved: Mutex<HashMap<ManifestKey, RecentPull>>,
     /// The times in the store, and when they were read.
     saved: Mutex<(Arc<PullTimes>, Option<Instant>)>,
+    /// Held during a save or merge, which would otherwise undo another one in `saved`.
+    saving: tokio::sync::Mutex<()>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,20 +56,28 @@ struct RecentPull {
     pins: bool,
 }
 
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
-}
-
 impl PullRecorder {
-    pub(crate) fn new(store: Arc<dyn Driver>, config: &Config) -> Self {
-        let settings = config.retention.as_ref();
+    pub fn new(store: Arc<dyn Driver>, format: PullFormat, clock: Clock) -> Self {
         Self {
             store,
+            format,
+            clock,
+            rules: None,
+            in_use: Duration::ZERO,
+            ignored: Vec::new(),
+            unsaved: Mutex::default(),
+            saved: Mutex::new((Arc::new(PullTimes::new(format)), None)),
+            saving: tokio::sync::Mutex::default(),
+        }
+    }
+
+    pub(crate) fn for_retention(store: Arc<dyn Driver>, config: &Config) -> Self {
+        let settings = config.retention.as_ref();
+        Self {
             rules: settings.map(|it| RetentionRules::new(&it.rules)),
             in_use: settings.map_or(Duration::ZERO, |it| it.in_use),
             ignored: settings.map_or_else(Vec::new, |it| it.ignore_pulls.clone()),
-            unsaved: Mutex::default(),
-            saved: Mutex::default(),
+            ..Self::new(store, PullFormat::Manifests, system_clock())
         }
     }
 
@@ -73,7 +86,7 @@ impl PullRecorder {
         &self,
         client: Option<&Granted>,
         name: &Name,
-        asked: &Reference,
+        reference: &Reference,
         digest: &Digest,
     ) {
         let names = client.map_or([None; 2], |it| [it.user(), it.token()]);
@@ -84,9 +97,18 @@ impl PullRecorder {
         {
             return;
         }
-        let pins = matches!(asked, Reference::Digest(_)) && !self.in_use.is_zero();
-        let (key, at) = (ManifestKey::of(name, digest), Instant::now());
-        let mut unsaved = locked(&self.unsaved);
+        let pins = matches!(reference, Reference::Digest(_)) && !self.in_use.is_zero();
+        self.record_key(ManifestKey::of(name, digest), pins);
+    }
+
+    /// Counts a pull of a manifest or a layer in [`PullFormat::Mirror`]. Does no I/O.
+    pub fn record_mirrored(&self, name: &Name, digest: &Digest) {
+        self.record_key(ManifestKey::mirrored(name, digest), false);
+    }
+
+    fn record_key(&self, key: ManifestKey, pins: bool) {
+        let at = Instant::now();
+        let mut unsaved = self.unsaved.lock();
         if let Some(pull) = unsaved.get_mut(&key) {
             (pull.at, pull.pins) = (at, pull.pins || pins);
         } else if unsaved.len() < PullTimes::LIMIT {
@@ -95,12 +117,17 @@ impl PullRecorder {
     }
 
     /// Saves the recent pulls, and marks these manifests as in use.
-    pub async fn save(&self, marked: &[ManifestKey]) -> Result<(), RegistryError> {
-        let recent = locked(&self.unsaved).clone();
-        // Before the store tells its time, so that a pause makes no pull older.
+    pub async fn save(&self, marked: &[ManifestKey]) -> Result<(), CollectError> {
+        let _saving = self.saving.lock().await;
+        let recent = self.unsaved.lock().clone();
+        // Before the time is read, so that a pause makes no pull older.
         let taken = Instant::now();
-        let now = Timestamp::from(store_time(&*self.store).await?);
-        let mut times = PullTimes::load(&*self.store).await?;
+        let store = &*self.store;
+        let (now, mut times) = match self.format {
+            PullFormat::Manifests => (store_time(store).await?, PullTimes::load(store).await?),
+            PullFormat::Mirror => ((self.clock)(), PullTimes::clone(&self.saved())),
+        };
+        let now = Timestamp::from(now);
         let pulls = recent.iter().map(|(key, pull)| {
             let pulled = now.minus(taken - pull.at);
             let used = ManifestUse {
@@ -115,10 +142,37 @@ impl PullRecorder {
             ..ManifestUse::default()
         };
         times.add(pulls.chain(marked.iter().map(|key| (*key, mark))));
-        times.save(&*self.store, now).await?;
-        *locked(&self.saved) = (Arc::new(times), Some(taken));
-        locked(&self.unsaved).retain(|key, pull| recent.get(key) != Some(pull));
+        times.save(store, now).await?;
+        *self.saved.lock() = (Arc::new(times), Some(taken));
+        self.unsaved
+            .lock()
+            .retain(|key, pull| recent.get(key) != Some(pull));
         Ok(())
+    }
+
+    /// Merges the files of all nodes and `imported` pulls, and saves the result. `store` may limit the rate of reads.
+    pub async fn merge(
+        &self,
+        store: &dyn Driver,
+        imported: HashMap<ManifestKey, Timestamp>,
+    ) -> Result<(), CollectError> {
+        let saving = self.saving.lock().await;
+        let mut times = PullTimes::clone(&self.saved());
+        let is_changed = times.merge(store).await? || !imported.is_empty() || self.has_unsaved();
+        let imported = imported.into_iter();
+        times.add(imported.map(|(key, at)| (key, ManifestUse::pulled_at(at))));
+        self.saved.lock().0 = Arc::new(times);
+        drop(saving);
+        if is_changed {
+            self.save(&[]).await?;
+        }
+        Ok(())
+    }
+
+    /// Forgets saved pulls before `since`, except those of `kept`. The next save in [`PullFormat::Mirror`] omits them.
+    pub fn forget_before(&self, since: Timestamp, kept: &HashSet<ManifestKey>) {
+        let is_kept = |key, it: ManifestUse| it.pulled >= Some(since) || kept.contains(&key);
+        Arc::make_mut(&mut self.saved.lock().0).retain(is_kept);
     }
 
     /// Saves until cancelled, and then once more. With rules, the record begins at once.
@@ -130,7 +184,7 @@ impl PullRecorder {
                     let saved = self.save(&[]).await;
                     match &saved {
                         Ok(()) => last = Some(Instant::now()),
-                        Err(error) if !has_failed => report(error),
+                        Err(error) if !has_failed => self.report(error),
                         Err(_) => sleep(RELOAD_AFTER).await,
                     }
                     has_failed = saved.is_err();
@@ -139,33 +193,47 @@ impl PullRecorder {
             }
         };
         cancelled.run_until_cancelled(saving).await;
-        let has_pulls = !locked(&self.unsaved).is_empty();
-        if has_pulls {
-            let saved = timeout(LAST_SAVE_WITHIN, self.save(&[])).await;
-            if let Err(error) =
-                saved.unwrap_or(Err(RegistryError::Busy("the storage does not answer")))
-            {
-                report(&error);
+        if self.has_unsaved() {
+            let within = match self.format {
+                PullFormat::Manifests => LAST_SAVE_WITHIN,
+                PullFormat::Mirror => Duration::MAX,
+            };
+            match timeout(within, self.save(&[])).await {
+                Ok(Ok(())) => {}
+                Ok(Err(error)) => self.report(&error),
+                Err(_elapsed) => self.report(&"the storage does not answer"),
             }
         }
     }
 
+    fn report(&self, error: &dyn std::fmt::Display) {
+        tracing::warn!(%error, record = ?self.format, "could not save when images were last pulled");
+    }
+
+    fn has_unsaved(&self) -> bool {
+        !self.unsaved.lock().is_empty()
+    }
+
+    fn saved(&self) -> Arc<PullTimes> {
+        Arc::clone(&self.saved.lock().0)
+    }
+
     fn pause(&self) -> Duration {
-        let manifests = locked(&self.saved).0.manifests();
+        let manifests = self.saved.lock().0.manifests();
         Duration::from_secs(1 + (manifests / MANIFESTS_A_SECOND) as u64)
     }
 
     /// A pull that may change a decision is saved at once: the first one after half of a period.
     fn is_due(&self, since_last: Duration) -> bool {
-        let saved = Arc::clone(&locked(&self.saved).0);
-        let unsaved = locked(&self.unsaved);
+        let saved = self.saved();
+        let unsaved = self.unsaved.lock();
         if !unsaved.is_empty() && since_last >= SAVE_INTERVAL {
             return true;
         }
         let Some(rules) = &self.rules else {
             return false;
         };
-        let now = Timestamp::from(system_clock()());
+        let now = Timestamp::from((self.clock)());
         let pulled_after = rules.shortest_pull_period().map(|it| now.minus(it / 2));
         let pinned_after = Some(now.plus(self.in_use / 2));
         let matters = |(key, pull): (&ManifestKey, &RecentPull)| {
@@ -177,24 +245,20 @@ impl PullRecorder {
 
     /// Reads the pulls of other nodes for [`last_pull`](Self::last_pull), unless that happened moments ago.
     pub async fn reload(&self) {
-        let read = locked(&self.saved).1;
+        let read = self.saved.lock().1;
         if read.is_some_and(|read| read.elapsed() < RELOAD_AFTER + self.pause()) {
             return;
         }
-        locked(&self.saved).1 = Some(Instant::now());
+        self.saved.lock().1 = Some(Instant::now());
         match PullTimes::load(&*self.store).await {
-            Ok(times) => locked(&self.saved).0 = Arc::new(times),
+            Ok(times) => self.saved.lock().0 = Arc::new(times),
             Err(error) => tracing::warn!(%error, "could not read when images were last pulled"),
         }
     }
 
     pub fn last_pull(&self, key: ManifestKey) -> Option<SystemTime> {
-        let own = locked(&self.unsaved).get(&key).copied();
-        let own = own.and_then(|pull| system_clock()().checked_sub(pull.at.elapsed()));
-        own.max(locked(&self.saved).0.find(key).pulled.map(SystemTime::from))
+        let own = self.unsaved.lock().get(&key).copied();
+        let own = own.and_then(|pull| (self.clock)().checked_sub(pull.at.elapsed()));
+        own.max(self.saved.lock().0.find(key).pulled.map(SystemTime::from))
     }
-}
-
-fn report(error: &RegistryError) {
-    tracing::warn!(%error, "could not save when images were last pulled");
 }

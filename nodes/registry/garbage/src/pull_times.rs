@@ -1,27 +1,24 @@
-//! When manifests were last pulled, and until when they count as in use.
+//! When content was last pulled, and until when manifests count as in use. [`PullFormat`] has the two stored forms.
 //!
-//! ```text
-//! /roadstead/retention/pulls/<id>
-//!   "roadstead pull times 1\n" <since> <written>
-//!   then for each manifest, ordered by key: <key> <pulled> <pinned until> <marked until>
-//! ```
-//! Each field has eight bytes, big-endian. Times are milliseconds since 1970 by the clock of the store, or 0.
-//!
-//! Files never change, and the latest time of each field counts. A node merges the files, writes a new one, and then
-//! removes those that it has merged: so nodes need no lock, and a node that was paused loses no time of another one.
+//! Files never change, and the latest time of each field counts. A node writes all that it knows to a new file, and then
+//! removes files that it has merged: so nodes need no lock, and a node that was paused loses no time of another one.
 
 use std::time::Duration;
 
 use roadstead_machine::Timestamp;
 use roadstead_oci::{Digest, Name};
-use roadstead_storage_driver::{Driver, Put, StoreError, StorePath};
+use roadstead_storage_driver::layout::own;
+use roadstead_storage_driver::{Driver, StoreError, StorePath};
 use sha2::{Digest as _, Sha256};
 
+use crate::node_files::{is_of_earlier_release, is_superseded, new_node_file};
 use crate::refusal::{CollectError, CollectRefusal};
-use crate::removed_tags::{files_in, new_file_in};
 
-const DIRECTORY: &str = "/roadstead/retention/pulls";
 const HEADER: &[u8] = b"roadstead pull times 1\n";
+const MIRROR_HEADER: &[u8] = b"roadstead mirror uses 1\n";
+
+/// Digests of mirrors at most: a hundred thousand images, in 15 MB of memory and a file of 4 MB.
+const MIRROR_LIMIT: usize = 1 << 18;
 
 /// A registry with rules writes each day. After this time without a file, another registry may have served the store.
 const LONGEST_GAP: Duration = Duration::from_hours(7 * 24);
@@ -29,14 +26,44 @@ const LONGEST_GAP: Duration = Duration::from_hours(7 * 24);
 /// Listings after which a reader gives up: each time, a node replaced a file before it was read.
 const ATTEMPTS: usize = 16;
 
-/// Identifies a manifest in a repository. Two that collide keep each other for too long.
+/// Fields have eight bytes, big-endian, and entries are ordered by key. Times are milliseconds since 1970.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum PullFormat {
+    /// For retention and the collection, by the clock of the store. Each save merges and replaces all files.
+    /// ```text
+    /// /roadstead/retention/pulls/<id>
+    ///   "roadstead pull times 1\n" <since> <written>
+    ///   then for each manifest: <key> <pulled> <pinned until> <marked until>, or 0 for no time
+    /// ```
+    #[default]
+    Manifests,
+    /// For eviction, by the clock of the node. Each node has a file; only the evicting one reads the others.
+    /// ```text
+    /// /roadstead/mirror/uses/<written>-<id>-2
+    ///   "roadstead mirror uses 1\n"
+    ///   then for each manifest and layer: <key> <pulled>
+    /// ```
+    Mirror,
+}
+
+/// Identifies a manifest in a repository, or a layer of a mirror. Two that collide keep each other for too long.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ManifestKey(pub(crate) u64);
 
 impl ManifestKey {
+    /// The key in [`PullFormat::Manifests`].
     pub fn of(repository: &Name, digest: &Digest) -> Self {
+        Self::hash(repository, digest.hex())
+    }
+
+    /// The key in [`PullFormat::Mirror`].
+    pub fn mirrored(repository: &Name, digest: &Digest) -> Self {
+        Self::hash(repository, digest.as_str())
+    }
+
+    fn hash(repository: &Name, digest: &str) -> Self {
         let hash = Sha256::new().chain_update(repository.as_str());
-        let hash = hash.chain_update("@").chain_update(digest.hex()).finalize();
+        let hash = hash.chain_update("@").chain_update(digest).finalize();
         Self(hash.first_chunk().copied().map_or(0, u64::from_be_bytes))
     }
 }
@@ -51,6 +78,13 @@ pub struct ManifestUse {
 }
 
 impl ManifestUse {
+    pub fn pulled_at(time: Timestamp) -> Self {
+        Self {
+            pulled: Some(time),
+            ..Self::default()
+        }
+    }
+
     #[must_use]
     pub fn merged(self, other: Self) -> Self {
         Self {
@@ -68,55 +102,113 @@ impl ManifestUse {
 /// The pulls that all nodes have saved.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PullTimes {
+    format: PullFormat,
     since: Timestamp,
     written: Timestamp,
     /// Ordered by key.
     uses: Vec<(ManifestKey, ManifestUse)>,
+    /// Merged files that the next save removes.
     files: Vec<StorePath>,
+    /// Merged files of other nodes' mirrors. They stay for an hour, since an evicting node of an earlier release skips a
+    /// file that vanishes between listing and reading.
+    node_files: Vec<StorePath>,
 }
 
 impl PullTimes {
     /// Manifests at most, in a file of 16 MB. Beyond that, the least recently used ones are forgotten.
     pub const LIMIT: usize = 500_000;
 
+    pub fn new(format: PullFormat) -> Self {
+        Self {
+            format,
+            ..Self::default()
+        }
+    }
+
+    /// Reads all files in [`PullFormat::Manifests`].
     pub async fn load(store: &dyn Driver) -> Result<Self, CollectError> {
-        let mut attempt = 1;
-        loop {
-            match Self::read_files(store).await {
-                Err(CollectError::Store(StoreError::NotFound(_))) if attempt < ATTEMPTS => {
-                    attempt += 1;
+        let mut times = Self::default();
+        times.merge(store).await?;
+        Ok(times)
+    }
+
+    /// Adds the files that are new since the last merge. Returns whether there were any.
+    pub async fn merge(&mut self, store: &dyn Driver) -> Result<bool, CollectError> {
+        self.merge_if(store, |_| true).await
+    }
+
+    /// The same for the files of releases whose mirrors did not record what they fetched.
+    pub async fn merge_earlier_releases(
+        &mut self,
+        store: &dyn Driver,
+    ) -> Result<bool, CollectError> {
+        self.merge_if(store, is_of_earlier_release).await
+    }
+
+    async fn merge_if(
+        &mut self,
+        store: &dyn Driver,
+        is_wanted: fn(&StorePath) -> bool,
+    ) -> Result<bool, CollectError> {
+        let (directory, limit) = match self.format {
+            PullFormat::Manifests => (own::PULL_TIMES, HEADER.len() + 16 + 32 * Self::LIMIT),
+            PullFormat::Mirror => (own::MIRROR_USES, MIRROR_HEADER.len() + 16 * MIRROR_LIMIT),
+        };
+        let (mut attempt, mut has_new) = (1, false);
+        'listing: loop {
+            let mut paths = store.list_paths(&directory).await?;
+            self.node_files.retain(|it| paths.contains(it));
+            let is_merged =
+                |it: &StorePath| self.files.contains(it) || self.node_files.contains(it);
+            paths.retain(|it| is_wanted(it) && !is_merged(it));
+            for path in paths {
+                match store.get(&path, limit).await {
+                    Err(StoreError::NotFound(_)) if attempt < ATTEMPTS => {
+                        attempt += 1;
+                        continue 'listing;
+                    }
+                    content => self.add_file(path, &content?)?,
                 }
-                read => return read,
+                has_new = true;
             }
+            return Ok(has_new);
         }
     }
 
-    async fn read_files(store: &dyn Driver) -> Result<Self, CollectError> {
-        let mut all = Self::default();
-        for path in files_in(store, DIRECTORY).await? {
-            let limit = HEADER.len() + 16 + 32 * Self::LIMIT;
-            let file = Self::decode(&store.get(&path, limit).await?);
-            let file = file.ok_or_else(|| CollectRefusal::DamagedPullTimes.at(&path))?;
-            all.since = all.since.max(file.since);
-            all.written = all.written.max(file.written);
-            all.add(file.uses);
-            all.files.push(path);
+    /// An unreadable file stops retention and the collection, but not eviction: evicted content is fetched again.
+    fn add_file(&mut self, path: StorePath, content: &[u8]) -> Result<(), CollectError> {
+        if self.format == PullFormat::Manifests {
+            let added = self.add_manifests(content);
+            added.ok_or_else(|| CollectRefusal::DamagedPullTimes.at(&path))?;
+            self.files.push(path);
+            return Ok(());
         }
-        Ok(all)
+        if self.add_mirrored(content).is_none() {
+            tracing::warn!(file = %path, "ignored a file with last uses of mirrored images: a newer release wrote it");
+        }
+        self.node_files.push(path);
+        Ok(())
     }
 
-    /// Replaces the files that were loaded.
+    /// Writes a new file, and removes those that it replaces.
     pub async fn save(&mut self, store: &dyn Driver, now: Timestamp) -> Result<(), StoreError> {
         (self.since, self.written) = (self.recorded_since(now), now);
-        self.forget_beyond(Self::LIMIT);
-        let (path, content) = (new_file_in(DIRECTORY)?, self.encode().into());
-        let files = vec![path.clone()];
-        store.put(vec![Put { path, content }]).await?;
-        for merged in std::mem::replace(&mut self.files, files) {
-            match store.remove(&merged).await {
-                Err(StoreError::NotFound(_)) => {}
-                removed => removed?,
+        let (path, limit) = match self.format {
+            PullFormat::Manifests => {
+                let id = uuid::Uuid::new_v4().simple().to_string();
+                (own::PULL_TIMES.join(&id)?, Self::LIMIT)
             }
+            PullFormat::Mirror => (new_node_file(&own::MIRROR_USES, now)?, MIRROR_LIMIT),
+        };
+        self.forget_beyond(limit);
+        store.put_one(&path, self.encode().into()).await?;
+        // The files of an earlier release show which content it has fetched.
+        let is_replaced =
+            |it: &mut StorePath| !is_of_earlier_release(it) && is_superseded(it, &path, now);
+        self.files
+            .extend(self.node_files.extract_if(.., is_replaced));
+        for merged in std::mem::replace(&mut self.files, vec![path]) {
+            store.remove_if_exists(&merged).await?;
         }
         Ok(())
     }
@@ -140,6 +232,14 @@ impl PullTimes {
 
     pub fn has_marks(&self, now: Timestamp) -> bool {
         self.uses.iter().any(|(_, it)| it.marked_until > Some(now))
+    }
+
+    pub fn latest_pull(&self) -> Option<Timestamp> {
+        self.uses.iter().filter_map(|(_, it)| it.pulled).max()
+    }
+
+    pub fn retain(&mut self, is_kept: impl Fn(ManifestKey, ManifestUse) -> bool) {
+        self.uses.retain(|(key, it)| is_kept(*key, *it));
     }
 
     pub fn add(&mut self, uses: impl IntoIterator<Item = (ManifestKey, ManifestUse)>) {
@@ -168,22 +268,25 @@ impl PullTimes {
     }
 
     fn encode(&self) -> Vec<u8> {
+        let (header, times, entry_fields) = match self.format {
+            PullFormat::Manifests => (HEADER, vec![self.since.0, self.written.0], 4),
+            PullFormat::Mirror => (MIRROR_HEADER, Vec::new(), 2),
+        };
         let time = |time: Option<Timestamp>| time.unwrap_or_default().0;
         let entries = self.uses.iter().flat_map(|(key, it)| {
-            [
-                key.0,
-                time(it.pulled),
-                time(it.pinned_until),
-                time(it.marked_until),
-            ]
+            let [pulled, pinned, marked] = [it.pulled, it.pinned_until, it.marked_until].map(time);
+            [key.0, pulled, pinned, marked]
+                .into_iter()
+                .take(entry_fields)
         });
-        let fields = [self.since.0, self.written.0].into_iter().chain(entries);
-        let mut bytes = HEADER.to_vec();
+        let fields = times.into_iter().chain(entries);
+        let mut bytes = header.to_vec();
         bytes.extend(fields.flat_map(u64::to_be_bytes));
         bytes
     }
 
-    fn decode(bytes: &[u8]) -> Option<Self> {
+    /// `None` for another format, or a cut file.
+    fn add_manifests(&mut self, bytes: &[u8]) -> Option<()> {
         let ([since, written, entries @ ..], []) = bytes.strip_prefix(HEADER)?.as_chunks::<8>()
         else {
             return None;
@@ -193,19 +296,27 @@ impl PullTimes {
         };
         let time =
             |field: &[u8; 8]| Some(Timestamp(u64::from_be_bytes(*field))).filter(|it| it.0 > 0);
-        let uses = entries.iter().map(|[key, pulled, pinned, marked]| {
+        self.since = self.since.max(time(since)?);
+        self.written = self.written.max(time(written)?);
+        self.add(entries.iter().map(|[key, pulled, pinned, marked]| {
             let used = ManifestUse {
                 pulled: time(pulled),
                 pinned_until: time(pinned),
                 marked_until: time(marked),
             };
             (ManifestKey(u64::from_be_bytes(*key)), used)
-        });
-        Some(Self {
-            since: time(since)?,
-            written: time(written)?,
-            uses: uses.collect(),
-            files: Vec::new(),
-        })
+        }));
+        Some(())
+    }
+
+    /// `None` for another format. A torn last entry is ignored.
+    fn add_mirrored(&mut self, bytes: &[u8]) -> Option<()> {
+        let (fields, _torn) = bytes.strip_prefix(MIRROR_HEADER)?.as_chunks::<8>();
+        self.add(fields.as_chunks::<2>().0.iter().map(|entry| {
+            let [key, pulled] = entry.map(u64::from_be_bytes);
+            (ManifestKey(key), ManifestUse::pulled_at(Timestamp(pulled)))
+        }));
+        self.forget_beyond(MIRROR_LIMIT);
+        Some(())
     }
 }

@@ -125,7 +125,7 @@ impl MirrorAdmin {
 
     /// The space of each mirror, as far as this process knows it.
     pub fn space(&self) -> Vec<MirrorSpaceStatus> {
-        self.evictor.eviction.space()
+        self.evictor.caches.space()
     }
 
     /// Carries out a command. The last reply is `Done` or `Failed`.

@@ -21,6 +21,7 @@ mod upstream;
 mod upstream_blob;
 mod upstream_health;
 
+use std::collections::HashSet;
 use std::fmt;
 use std::sync::Arc;
 
@@ -33,7 +34,7 @@ use roadstead_util::Clock;
 use tokio::sync::Semaphore;
 
 use crate::error::MirrorError;
-use crate::eviction::{Eviction, Evictor};
+use crate::eviction::Evictor;
 use claims::FetchClaims;
 use expiring_map::ExpiringMap;
 use failed_pulls::FailedPulls;
@@ -95,13 +96,10 @@ impl Mirrors {
     /// Call it once for the content.
     pub async fn open(local: &Arc<Content>, upstreams: &Upstreams, clock: Clock) -> Self {
         let (store, config) = (&*local.backend.store, &local.backend.config);
-        let mut eviction = Eviction::new(config, clock);
-        eviction.short_names = routing::find_short_names(store, config).await;
-        let eviction = Arc::new(eviction);
-        local.uploads.observe(Arc::<Eviction>::clone(&eviction));
         let shared = SharedByMirrors {
             local: Arc::clone(local),
-            eviction,
+            evictor: Evictor::new(local, &clock),
+            short_names: routing::find_short_names(store, config).await,
             tasks: MirrorTasks::new(local.backend.background.clone()),
             transfers: Arc::default(),
             gate: StoreGate::new(local.backend.clone()),
@@ -123,10 +121,7 @@ impl Mirrors {
     }
 
     pub fn evictor(&self) -> Evictor {
-        Evictor {
-            content: Arc::clone(&self.shared.local),
-            eviction: Arc::clone(&self.shared.eviction),
-        }
+        self.shared.evictor.clone()
     }
 
     /// The settings of each mirror, and whether its upstream registry works.
@@ -145,7 +140,9 @@ impl Mirrors {
 #[derive(Debug, Clone)]
 struct SharedByMirrors {
     local: Arc<Content>,
-    eviction: Arc<Eviction>,
+    evictor: Evictor,
+    /// Repositories that keep a name which Docker Hub knows only with `library/`.
+    short_names: HashSet<String>,
     tasks: MirrorTasks,
     transfers: Arc<Transfers>,
     gate: StoreGate,
@@ -153,7 +150,7 @@ struct SharedByMirrors {
 }
 
 /// The mirror of one registry.
-pub struct Mirror {
+struct Mirror {
     settings: MirrorSettings,
     upstream: Arc<dyn Upstream>,
     /// Repositories of the upstream registry that may be fetched. `None`: all.
@@ -266,7 +263,7 @@ impl MirroredRepository {
 
     /// Counts a pull of cached or new content.
     pub(crate) fn note_use(&self, digest: &Digest) {
-        self.mirror.shared.eviction.used(&self.name, digest);
+        self.mirror.shared.evictor.record_pull(&self.name, digest);
     }
 
     fn blob_error(&self, digest: &Digest, error: PullError) -> MirrorError {

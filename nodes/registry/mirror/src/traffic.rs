@@ -29,8 +29,7 @@ impl MirrorTraffic {
     }
 
     /// The traffic of two nodes. They share one rate limit, so the newer value counts.
-    #[must_use]
-    pub fn with(self, other: Self) -> Self {
+    fn with(self, other: Self) -> Self {
         let newer = std::cmp::max_by_key(self, other, |it| it.pulls_remaining_at);
         Self {
             hits: self.hits.saturating_add(other.hits),
@@ -45,13 +44,13 @@ impl MirrorTraffic {
 
 /// The traffic of a mirror at this node, and the last reports of the other nodes.
 #[derive(Debug, Default)]
-pub struct TrafficAccount {
+pub(crate) struct TrafficAccount {
     own: Mutex<MirrorTraffic>,
     others: Mutex<MirrorTraffic>,
 }
 
 impl TrafficAccount {
-    pub fn own(&self) -> MutexGuard<'_, MirrorTraffic> {
+    pub(crate) fn own(&self) -> MutexGuard<'_, MirrorTraffic> {
         self.own.lock()
     }
 
@@ -60,7 +59,7 @@ impl TrafficAccount {
         *self.others.lock() = reports.fold(MirrorTraffic::default(), MirrorTraffic::with);
     }
 
-    pub fn total(&self) -> MirrorTraffic {
+    pub(crate) fn total(&self) -> MirrorTraffic {
         let others = *self.others.lock();
         others.with(*self.own())
     }

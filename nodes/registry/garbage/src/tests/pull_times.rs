@@ -8,7 +8,7 @@ use roadstead_storage_driver::{FileStore as _, MemoryDriver, Put};
 
 use crate::removed_tags::files_in;
 use crate::tests::mark::{HOUR, name};
-use crate::{ManifestKey, ManifestUse, PullTimes};
+use crate::{ManifestKey, ManifestUse, PullFormat, PullTimes};
 
 const NOW: Timestamp = Timestamp(1_800_000_000_000);
 const DIRECTORY: &str = "/roadstead/retention/pulls";
@@ -81,4 +81,16 @@ async fn the_record_begins_again_after_forgotten_pulls_and_after_a_gap() {
     assert_eq!(times.recorded_since(tomorrow), NOW.plus(2 * HOUR));
     times.save(&store, next_month).await.unwrap();
     assert_eq!(times.recorded_since(next_month.plus(HOUR)), next_month);
+}
+
+#[tokio::test]
+async fn the_pulls_of_mirrors_are_bounded_and_the_oldest_are_forgotten() {
+    let (store, mut times) = (MemoryDriver::new(), PullTimes::new(PullFormat::Mirror));
+    let last = 1 << 18;
+    times.add((0..=last).map(|n| (ManifestKey(n), ManifestUse::pulled_at(Timestamp(n)))));
+    times.save(&store, NOW).await.unwrap();
+    let mut read = PullTimes::new(PullFormat::Mirror);
+    read.merge(&store).await.unwrap();
+    let pulled = [0, 1, last].map(|key| read.find(ManifestKey(key)).pulled);
+    assert_eq!(pulled, [None, Some(Timestamp(1)), Some(Timestamp(last))]);
 }

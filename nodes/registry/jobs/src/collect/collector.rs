@@ -90,20 +90,7 @@ impl Collector {
         let collections = self
             .state
             .follow(self.lease.clone(), metrics, cancelled.clone());
-        let uses = async {
-            let eviction = &self.evictor.eviction;
-            if eviction.is_enabled() {
-                let saving = eviction.usage.save_periodically(&*self.store, &cancelled);
-                saving.await;
-            }
-        };
-        let space = async {
-            if !self.lease.is_unlimited() {
-                let eviction = &self.evictor.eviction;
-                eviction.share_space(&*self.store, &cancelled).await;
-            }
-        };
-        tokio::join!(collections, uses, space);
+        tokio::join!(collections, self.evictor.keep_reporting(&cancelled));
     }
 
     async fn collect_in_turn(

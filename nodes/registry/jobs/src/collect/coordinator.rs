@@ -283,15 +283,15 @@ impl Coordinator {
     }
 
     async fn mark(&mut self, only: Option<&BTreeSet<GcObject>>) -> Result<MarkResult, StopReason> {
-        let eviction = Arc::clone(&self.collector.evictor.eviction);
+        let evictor = self.collector.evictor.clone();
         let policy = MarkPolicy {
             untagged: self.settings.untagged,
             grace: self.settings.grace,
             now: SystemTime::from(self.collector.metadata.now().await?),
             only,
             limit: CONDEMNED,
-            mirrors: &eviction.repositories,
-            may_be_empty: !eviction.is_directory,
+            mirrors: evictor.repositories(),
+            may_be_empty: !evictor.is_directory(),
         };
         self.mark_by(&policy).await
     }

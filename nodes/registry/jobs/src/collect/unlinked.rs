@@ -73,8 +73,8 @@ impl Coordinator {
             now: SystemTime::from(self.collector.metadata.now().await?),
             only: Some(only),
             limit: CONDEMNED,
-            mirrors: &evictor.eviction.repositories,
-            may_be_empty: !evictor.eviction.is_directory,
+            mirrors: evictor.repositories(),
+            may_be_empty: !evictor.is_directory(),
         };
         Ok(self.mark_by(&policy).await?.unneeded)
     }

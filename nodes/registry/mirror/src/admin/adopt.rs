@@ -7,32 +7,30 @@ use roadstead_oci::Reference;
 
 use super::MirrorAdmin;
 use super::{ImageName, ImageOutcome, ImageResult, OperatorError, Replies, done, report};
+use crate::eviction::unmanaged::split;
 
 impl MirrorAdmin {
     /// Adopts all content of all mirrors.
     pub(super) async fn adopt_all(&self, replies: &Replies) -> Result<(), OperatorError> {
-        let (eviction, store) = (&self.evictor.eviction, &*self.backend().store);
+        let (caches, store) = (&self.evictor.caches, &*self.backend().store);
         let mut marker = Marker::default();
-        let all = eviction.read_holdings(store, &mut marker, &eviction.repositories);
-        for holdings in all.await? {
-            let repository = holdings.content.name.clone();
-            if !holdings.split().1.links.is_empty() {
-                let image = ImageName {
-                    repository,
-                    reference: None,
-                };
-                report(&image, self.adopt(&image).await, replies).await;
-            }
+        let all = caches.read_holdings(store, &mut marker, &caches.repositories);
+        for unmanaged in split(all.await?).1 {
+            let image = ImageName {
+                repository: unmanaged.repository,
+                reference: None,
+            };
+            report(&image, self.adopt(&image).await, replies).await;
         }
         Ok(())
     }
 
     pub(super) async fn adopt(&self, image: &ImageName) -> Result<ImageResult, OperatorError> {
         let (_, image) = self.mirrored(image)?;
-        let (eviction, store) = (&self.evictor.eviction, &*self.backend().store);
+        let (caches, store) = (&self.evictor.caches, &*self.backend().store);
         let (name, mut marker) = (&image.repository, Marker::default());
         let only = MirrorScope::One(name.clone());
-        let holdings = eviction.read_holdings(store, &mut marker, &only).await?;
+        let holdings = caches.read_holdings(store, &mut marker, &only).await?;
         let mut holdings = holdings.into_iter().next().ok_or(OperatorError::NoImage)?;
         let adopted = self.named_content(&image, &holdings, &marker).await?;
         if adopted.is_empty() {
@@ -40,11 +38,11 @@ impl MirrorAdmin {
         }
         // Before the records: the content gets a whole `ttl`.
         for id in &adopted {
-            eviction.used(name, &marker.digest(*id));
+            self.evictor.record_pull(name, &marker.digest(*id));
         }
-        eviction.usage.save(store).await?;
+        self.evictor.pulls.save(&[]).await?;
         FetchRecord::write(store, name, &holdings.adopt(&adopted, &marker)).await?;
-        eviction.request_pass();
+        caches.request_pass();
         tracing::info!(%image, "handed content over to its mirror on request");
         let text = "adopted: the mirror may evict it, and its tags follow the upstream";
         Ok(done(image, ImageOutcome::Adopted, text))

@@ -8,7 +8,7 @@ use roadstead_oci::{Name, Reference};
 use super::MirrorAdmin;
 use super::{ImageName, ImageOutcome, ImageResult, MirrorReply, OperatorError, Replies, done};
 use crate::eviction::pins::PinnedImages;
-use crate::eviction::requested::{CachedImage, ReadRepositories, RequestedEviction, TaggedImages};
+use crate::eviction::requested::{CacheSnapshot, CachedImage, RequestedEviction, TaggedImages};
 use crate::eviction::{CachedAmount, MirrorSpaceStatus, pins};
 
 /// Tags whose links are read at a time.
@@ -19,13 +19,8 @@ impl MirrorAdmin {
         &self,
         repository: &Name,
     ) -> Result<TaggedImages, RegistryError> {
-        let tags = match self
-            .evictor
-            .content
-            .tags
-            .list(repository, None, usize::MAX)
-            .await
-        {
+        let tags = &self.evictor.content.tags;
+        let tags = match tags.list(repository, None, usize::MAX).await {
             Err(RegistryError::NameUnknown(_)) => return Ok(Vec::new()),
             tags => tags?.items,
         };
@@ -41,16 +36,16 @@ impl MirrorAdmin {
 
     /// The present space of each mirror.
     pub(super) async fn count_cached(&self) -> Result<Vec<MirrorSpaceStatus>, OperatorError> {
-        let (eviction, store) = (&self.evictor.eviction, &*self.backend().store);
+        let (caches, store) = (&self.evictor.caches, &*self.backend().store);
         let mut marker = Marker::default();
-        let content = eviction.read_content(store, &mut marker, &eviction.repositories);
-        let content = content.await?.cached;
-        let now = eviction.usage.now();
+        let content = caches.read_content(store, &mut marker, &caches.repositories);
+        let (content, _) = content.await?;
+        let now = caches.now();
         let no_pins = PinnedImages::default();
-        let plan = eviction.plan(content, &no_pins, &marker, now).await;
-        let mut mirrors = eviction.space();
-        for (mirror, cached) in mirrors.iter_mut().zip(plan.cached()) {
-            let CachedAmount { images, bytes } = cached;
+        let plans = self.evictor.plan(content, &no_pins, &marker, now).await;
+        let mut mirrors = caches.space();
+        for (mirror, plan) in mirrors.iter_mut().zip(plans) {
+            let CachedAmount { images, bytes } = plan.kept.with(plan.freed);
             (mirror.images, mirror.bytes) = (images, bytes);
         }
         Ok(mirrors)
@@ -61,33 +56,30 @@ impl MirrorAdmin {
         only: Option<ImageName>,
         replies: &Replies,
     ) -> Result<(), OperatorError> {
-        let (eviction, store) = (&self.evictor.eviction, &*self.backend().store);
+        let (caches, store) = (&self.evictor.caches, &*self.backend().store);
         let only = only.map(|image| self.mirrored(&image)).transpose()?;
         let only = only.map(|(_, image)| image);
         let scope = match &only {
-            None => eviction.repositories.clone(),
+            None => caches.repositories.clone(),
             Some(image) => MirrorScope::One(image.repository.clone()),
         };
         let reference = only.and_then(|image| image.reference);
         let is_wanted = |image: &ImageName| reference.is_none() || image.reference == reference;
-        eviction.usage.merge(store, eviction.cncf_ttl()).await?;
+        self.evictor.merge_pulls(store).await?;
         let mut marker = Marker::default();
-        let content = eviction
-            .read_content(store, &mut marker, &scope)
-            .await?
-            .cached;
+        let (content, _) = caches.read_content(store, &mut marker, &scope).await?;
         let pins = PinnedImages::read(store).await?;
-        let read = ReadRepositories {
+        let read = CacheSnapshot {
             marker: &marker,
             sizes: &content.sizes,
             pins: &pins,
-            now: eviction.usage.now(),
+            now: caches.now(),
         };
         let mut uncached = pins.names.clone();
         uncached.retain(|pin| scope.contains(&pin.repository) && is_wanted(pin));
         for repository in content.repositories {
             let tags = self.tagged_images(&repository.name).await?;
-            for image in eviction.images(repository, tags, &read) {
+            for image in self.evictor.images(repository, tags, &read) {
                 uncached.retain(|pin| !pin.includes(&image.image));
                 if is_wanted(&image.image) {
                     let _reader_gone = replies.send(MirrorReply::Cached(image)).await;
@@ -103,8 +95,7 @@ impl MirrorAdmin {
 
     pub(super) async fn pin(&self, image: &ImageName) -> Result<ImageResult, OperatorError> {
         let (_, image) = self.mirrored(image)?;
-        let eviction = &self.evictor.eviction;
-        let removal = eviction.removals.lock().await;
+        let removal = self.evictor.caches.removals.lock().await;
         pins::add(&*self.backend().store, &image).await?;
         drop(removal);
         let is_cached = match &image.reference {
@@ -114,11 +105,8 @@ impl MirrorAdmin {
                 self.backend().linked_manifest(name, digest).await?
             }
             None => {
-                return Ok(done(
-                    image,
-                    ImageOutcome::Pinned,
-                    "pinned: all of its images",
-                ));
+                let text = "pinned: all of its images";
+                return Ok(done(image, ImageOutcome::Pinned, text));
             }
         };
         let text = if is_cached.is_some() {
@@ -141,13 +129,11 @@ impl MirrorAdmin {
     pub(super) async fn evict(&self, image: &ImageName) -> Result<ImageResult, OperatorError> {
         let (_, image) = self.mirrored(image)?;
         let tags = self.tagged_images(&image.repository).await?;
-        let (evictor, store) = (&self.evictor, &*self.backend().store);
-        let wanted = (&image.repository, image.reference.as_ref());
         let RequestedEviction {
             evicted: CachedAmount { images, bytes },
             has_pinned,
             has_unmanaged,
-        } = evictor.evict_requested(store, wanted, &tags).await?;
+        } = self.evictor.evict_requested(&image, &tags).await?;
         tracing::info!(%image, images, bytes, "evicted cached images on request");
         let text = if has_pinned {
             "evicted, except for pinned images"

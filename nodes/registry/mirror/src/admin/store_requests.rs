@@ -65,11 +65,11 @@ pub enum MirrorRequestError {
 impl MirrorAdmin {
     /// Carries out commands from the store until cancelled.
     pub async fn answer_mirror_requests(self, cancelled: CancellationToken) {
-        let eviction = &self.evictor.eviction;
+        let eviction = &self.evictor;
         if !eviction.is_enabled() {
             return;
         }
-        let interval = if eviction.is_directory {
+        let interval = if eviction.is_directory() {
             CHECK_DIRECTORY
         } else {
             CHECK_BUCKET
@@ -128,7 +128,7 @@ impl MirrorAdmin {
     }
 
     fn is_older(&self, written: Option<SystemTime>, lifetime: Duration) -> bool {
-        let now = SystemTime::from(self.evictor.eviction.usage.now());
+        let now = SystemTime::from(self.evictor.caches.now());
         let age = written.and_then(|written| now.duration_since(written).ok());
         age.is_some_and(|age| age > lifetime)
     }

@@ -9,25 +9,24 @@
 use std::fmt::Write as _;
 
 use roadstead_oci::Digest;
-use roadstead_storage_driver::{Driver, PathError, Put, StoreError, StorePath};
+use roadstead_storage_driver::layout::own::MIRROR_EVICTED;
+use roadstead_storage_driver::{Driver, Put, StoreError, StorePath};
 
-const DIRECTORY: &str = "/roadstead/mirror/evicted";
 const HEADER: &str = "roadstead evicted 1\n";
 
 /// Digests in one list: below the number of objects that a collection condemns at once.
-pub(crate) const LISTED: usize = 20_000;
+const LISTED: usize = 20_000;
 
 /// A digest of SHA-512 has 135 characters.
 const FILE_LIMIT: usize = HEADER.len() + 136 * LISTED;
 
 /// Writes lists of digests.
 pub async fn write(store: &dyn Driver, digests: &[Digest]) -> Result<(), StoreError> {
-    let directory = directory()?;
     let mut lists = Vec::new();
     for digests in digests.chunks(LISTED) {
         let name = uuid::Uuid::new_v4().simple().to_string();
         lists.push(Put {
-            path: directory.join(&name).map_err(damaged)?,
+            path: MIRROR_EVICTED.join(&name)?,
             content: encode(digests).into(),
         });
     }
@@ -48,46 +47,24 @@ fn encode(digests: &[Digest]) -> String {
 
 /// The paths of all lists.
 pub async fn lists(store: &dyn Driver) -> Result<Vec<StorePath>, StoreError> {
-    let directory = directory()?;
-    let entries = match store.list(&directory, None, usize::MAX).await {
-        Err(StoreError::NotFound(_)) => return Ok(Vec::new()),
-        entries => entries?,
-    };
-    let paths = entries.iter().map(|entry| directory.join(&entry.name));
-    paths.collect::<Result<_, _>>().map_err(damaged)
+    store.list_paths(&MIRROR_EVICTED).await
 }
 
 /// The digests of a list. Empty for a list that another node has removed, or whose format is unknown.
 pub async fn read(store: &dyn Driver, list: &StorePath) -> Result<Vec<Digest>, StoreError> {
-    let content = match store.get(list, FILE_LIMIT).await {
-        Err(StoreError::NotFound(_)) => return Ok(Vec::new()),
-        content => content?,
-    };
+    let content = store
+        .get_optional(list, FILE_LIMIT)
+        .await?
+        .unwrap_or_default();
     let content = String::from_utf8_lossy(&content);
     let digests = content.strip_prefix(HEADER).unwrap_or_default().lines();
     Ok(digests.filter_map(|line| line.parse().ok()).collect())
 }
 
-/// Removes a list whose data is gone, or needed again.
-pub async fn remove(store: &dyn Driver, list: &StorePath) -> Result<(), StoreError> {
-    match store.remove(list).await {
-        Err(StoreError::NotFound(_)) => Ok(()),
-        removed => removed,
-    }
-}
-
-fn directory() -> Result<StorePath, StoreError> {
-    DIRECTORY.parse().map_err(damaged)
-}
-
-fn damaged(_invalid: PathError) -> StoreError {
-    StoreError::Damaged
-}
-
 #[cfg(test)]
 mod tests {
     use roadstead_oci::Algorithm;
-    use roadstead_storage_driver::MemoryDriver;
+    use roadstead_storage_driver::{FileStore as _, MemoryDriver};
 
     use super::*;
 
@@ -103,8 +80,7 @@ mod tests {
         assert_eq!(read(&store, list).await.unwrap(), digests);
         let golden = include_str!("../../tests/golden/mirror-evicted-1.txt");
         assert_eq!(encode(&digests), golden);
-        remove(&store, list).await.unwrap();
-        remove(&store, list).await.unwrap();
+        store.remove(list).await.unwrap();
         assert_eq!(read(&store, list).await.unwrap(), []);
     }
 }

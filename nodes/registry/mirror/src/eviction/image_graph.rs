@@ -74,7 +74,7 @@ impl<'a> ImageGraph<'a> {
         graph
     }
 
-    /// The place of a manifest, by the digest that clients ask for.
+    /// The index of a manifest, by the digest that clients ask for.
     pub(super) fn manifest(&self, name: DigestId) -> Option<usize> {
         self.manifest_at.get(&name).copied()
     }

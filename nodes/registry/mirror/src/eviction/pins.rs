@@ -11,11 +11,11 @@ use std::collections::HashMap;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_garbage::{DigestId, Marker};
 use roadstead_oci::{Algorithm, Digest, Name, Reference};
-use roadstead_storage_driver::{Driver, PathError, Put, StoreError, StorePath, layout};
+use roadstead_storage_driver::layout::own::MIRROR_PINS;
+use roadstead_storage_driver::{Driver, Optional as _, StoreError, StorePath, layout};
 
 use crate::image_name::ImageName;
 
-const DIRECTORY: &str = "/roadstead/mirror/pins";
 const HEADER: &str = "roadstead pin 1\n";
 
 /// Bytes of a file: the longest name, and a digest.
@@ -33,25 +33,18 @@ struct RepositoryPins {
 
 /// The pins in the store at one moment, with the present images of their tags.
 #[derive(Debug, Default)]
-pub struct PinnedImages {
+pub(crate) struct PinnedImages {
     /// As operators named them, sorted.
-    pub names: Vec<ImageName>,
+    pub(crate) names: Vec<ImageName>,
     repositories: HashMap<Name, RepositoryPins>,
     /// A pin that cannot be read may be of any image.
     has_unreadable: bool,
 }
 
 impl PinnedImages {
-    pub async fn read(store: &dyn Driver) -> Result<Self, StoreError> {
-        let directory = directory()?;
-        let entries = match store.list(&directory, None, usize::MAX).await {
-            Err(StoreError::NotFound(_)) => return Ok(Self::default()),
-            entries => entries?,
-        };
-        let names = entries.iter().map(|entry| &entry.name);
-        let names = names.filter(|name| Digest::from_parts(Algorithm::Sha256, name).is_ok());
-        let paths = names.map(|name| directory.join(name));
-        let paths: Vec<StorePath> = paths.collect::<Result<_, _>>().map_err(damaged)?;
+    pub(crate) async fn read(store: &dyn Driver) -> Result<Self, StoreError> {
+        let mut paths = store.list_paths(&MIRROR_PINS).await?;
+        paths.retain(|path| Digest::from_parts(Algorithm::Sha256, path.name()).is_ok());
         let reads: Vec<_> = paths.iter().map(|path| read_pin(store, path)).collect();
         let reads = stream::iter(reads).buffer_unordered(AT_ONCE);
         let pins: Vec<_> = reads.try_collect().await?;
@@ -106,9 +99,8 @@ enum StoredPin {
 }
 
 async fn read_pin(store: &dyn Driver, file: &StorePath) -> Result<StoredPin, StoreError> {
-    let content = match store.get(file, FILE_LIMIT).await {
-        Err(StoreError::NotFound(_)) => return Ok(StoredPin::Removed),
-        content => content?,
+    let Some(content) = store.get_optional(file, FILE_LIMIT).await? else {
+        return Ok(StoredPin::Removed);
     };
     let text = String::from_utf8_lossy(&content);
     let name = text.strip_prefix(HEADER).map(str::trim_end);
@@ -122,48 +114,31 @@ async fn read_pin(store: &dyn Driver, file: &StorePath) -> Result<StoredPin, Sto
         Some(Reference::Digest(digest)) => Some(digest.clone()),
         Some(Reference::Tag(tag)) => {
             let link = layout::tag_current(&name.repository, tag);
-            match store.get(&link, layout::LINK_LIMIT).await {
-                Ok(content) => layout::link_target(&content),
-                Err(StoreError::NotFound(_)) => None,
-                Err(error) => return Err(error),
-            }
+            let content = store.get_optional(&link, layout::LINK_LIMIT).await?;
+            content.and_then(|content| layout::link_target(&content))
         }
     };
     Ok(StoredPin::Of(name, digest))
 }
 
 pub(crate) async fn add(store: &dyn Driver, image: &ImageName) -> Result<(), StoreError> {
-    let pin = Put {
-        path: path(image)?,
-        content: format!("{HEADER}{image}\n").into(),
-    };
-    store.put(vec![pin]).await
+    let content = format!("{HEADER}{image}\n");
+    store.put_one(&path(image)?, content.into()).await
 }
 
 /// Returns whether the image was pinned under this name.
 pub(crate) async fn remove(store: &dyn Driver, image: &ImageName) -> Result<bool, StoreError> {
-    match store.remove(&path(image)?).await {
-        Err(StoreError::NotFound(_)) => Ok(false),
-        removed => removed.map(|()| true),
-    }
+    Ok(store.remove(&path(image)?).await.optional()?.is_some())
 }
 
 fn path(image: &ImageName) -> Result<StorePath, StoreError> {
     let name = Digest::of(Algorithm::Sha256, image.to_string().as_bytes());
-    directory()?.join(name.hex()).map_err(damaged)
-}
-
-fn directory() -> Result<StorePath, StoreError> {
-    DIRECTORY.parse().map_err(damaged)
-}
-
-fn damaged(_invalid: PathError) -> StoreError {
-    StoreError::Damaged
+    Ok(MIRROR_PINS.join(name.hex())?)
 }
 
 #[cfg(test)]
 mod tests {
-    use roadstead_storage_driver::{FileStore as _, MemoryDriver};
+    use roadstead_storage_driver::{FileStore as _, MemoryDriver, Put};
 
     use super::*;
 

@@ -38,23 +38,23 @@ pub(super) struct KeepRules {
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct MirrorPlan {
+pub(crate) struct MirrorPlan {
     pub(super) evicted: Vec<EvictedLinks>,
     /// Content to which no link of the mirror leads afterwards.
     pub(super) unlinked: Vec<DigestId>,
     /// The content that stays, each digest once.
-    pub(super) kept: CachedAmount,
-    pub(super) freed: CachedAmount,
+    pub(crate) kept: CachedAmount,
+    pub(crate) freed: CachedAmount,
     /// When the next content expires, if it is not used before.
     pub(super) next_expiry: Option<Timestamp>,
 }
 
 /// An amount of images and their bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct CachedAmount {
+pub(crate) struct CachedAmount {
     /// An index with its manifests is one image.
-    pub images: u64,
-    pub bytes: u64,
+    pub(crate) images: u64,
+    pub(crate) bytes: u64,
 }
 
 impl CachedAmount {
@@ -66,7 +66,7 @@ impl CachedAmount {
         }
     }
 
-    pub(super) fn with(self, other: Self) -> Self {
+    pub(crate) fn with(self, other: Self) -> Self {
         Self {
             images: self.images.saturating_add(other.images),
             bytes: self.bytes.saturating_add(other.bytes),

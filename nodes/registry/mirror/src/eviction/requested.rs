@@ -4,19 +4,18 @@ use std::collections::{HashMap, HashSet};
 
 use roadstead_garbage::{CachedRepository, DigestId, Marker, MirrorScope};
 use roadstead_metadata_client::Timestamp;
-use roadstead_oci::{Digest, Name, Reference, Tag};
-use roadstead_storage_driver::Driver;
+use roadstead_oci::{Digest, Reference, Tag};
 use serde::{Deserialize, Serialize};
 
 use super::image_graph::{ImageGraph, UsedSpace};
 use super::pins::PinnedImages;
-use super::plan::UsedRepository;
-use super::{CachedAmount, EvictedRepository, Eviction, Evictor, evicted_data};
+use super::plan::{EvictedLinks, UsedRepository};
+use super::{CachedAmount, Evictor, evicted_data};
 use crate::error::OperatorError;
 use crate::image_name::ImageName;
 
 /// The tags of a repository, with the digests of their manifests.
-pub type TaggedImages = Vec<(Tag, Digest)>;
+pub(crate) type TaggedImages = Vec<(Tag, Digest)>;
 
 /// An image that a mirror keeps.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,7 +31,7 @@ pub struct CachedImage {
 
 impl CachedImage {
     /// A pinned image that is not cached.
-    pub fn uncached(image: ImageName) -> Self {
+    pub(crate) fn uncached(image: ImageName) -> Self {
         Self {
             image,
             digest: None,
@@ -55,51 +54,46 @@ pub(crate) struct RequestedEviction {
 
 /// The content of mirrors at one moment.
 #[derive(Debug)]
-pub struct ReadRepositories<'a> {
-    pub marker: &'a Marker,
+pub(crate) struct CacheSnapshot<'a> {
+    pub(crate) marker: &'a Marker,
     pub(crate) sizes: &'a HashMap<DigestId, u64>,
     pub(crate) pins: &'a PinnedImages,
-    pub now: Timestamp,
+    pub(crate) now: Timestamp,
 }
 
-impl ReadRepositories<'_> {
-    /// The place of each manifest, by its digest.
-    fn places(&self, repository: &CachedRepository) -> HashMap<Digest, usize> {
+impl CacheSnapshot<'_> {
+    /// The index of each manifest, by its digest.
+    fn indexes(&self, repository: &CachedRepository) -> HashMap<Digest, usize> {
         let manifests = repository.manifests.iter().enumerate();
-        let places = manifests.map(|(at, it)| (self.marker.digest(it.link.name), at));
-        places.collect()
-    }
-
-    fn digests(&self, ids: Vec<DigestId>) -> Vec<Digest> {
-        ids.into_iter().map(|id| self.marker.digest(id)).collect()
+        let indexes = manifests.map(|(at, it)| (self.marker.digest(it.link.name), at));
+        indexes.collect()
     }
 }
 
-impl Eviction {
+impl Evictor {
     fn with_pins(
         &self,
         repository: CachedRepository,
-        read: &ReadRepositories<'_>,
+        read: &CacheSnapshot<'_>,
     ) -> Option<UsedRepository> {
-        let mirror = self.mirror(&repository.name)?;
-        let mut not_forgotten = HashMap::new();
-        let mut used = self.with_uses(repository, read.marker, read.now, &mut not_forgotten);
+        let mirror = self.caches.mirror(&repository.name)?;
+        let mut used = self.with_pulls(repository, read.marker, read.now, &mut HashSet::new());
         mirror.pin(&mut used, read.pins, read.marker);
         Some(used)
     }
 
     /// The images of a repository: each tag, and images without one.
-    pub fn images(
+    pub(crate) fn images(
         &self,
         repository: CachedRepository,
         tags: TaggedImages,
-        read: &ReadRepositories<'_>,
+        read: &CacheSnapshot<'_>,
     ) -> Vec<CachedImage> {
         let Some(used) = self.with_pins(repository, read) else {
             return Vec::new();
         };
         let images = ImageGraph::new(&used);
-        let places = read.places(&used.content);
+        let indexes = read.indexes(&used.content);
         let tagged: HashSet<&Digest> = tags.iter().map(|(_, digest)| digest).collect();
         let untagged = images.images().map(|at| {
             let link = used.content.manifests[at].link;
@@ -112,7 +106,7 @@ impl Eviction {
             .into_iter()
             .map(|(tag, digest)| (Reference::Tag(tag), digest));
         let found = tags.chain(untagged).filter_map(|(reference, digest)| {
-            let at = *places.get(&digest)?;
+            let at = *indexes.get(&digest)?;
             let manifest = &images.manifests[at];
             Some(CachedImage {
                 image: ImageName {
@@ -128,15 +122,15 @@ impl Eviction {
         found.collect()
     }
 
-    /// Chooses the links of an image, or of a repository, that go.
+    /// Chooses the links of an image, or of a repository, to evict. Also returns the data that then has no link there.
     fn plan_requested(
         &self,
         repository: CachedRepository,
         reference: Option<&Reference>,
         tags: &TaggedImages,
-        read: &ReadRepositories<'_>,
-    ) -> Result<RequestedPlan, OperatorError> {
-        let places = read.places(&repository);
+        read: &CacheSnapshot<'_>,
+    ) -> Result<(EvictedLinks, Vec<DigestId>, RequestedEviction), OperatorError> {
+        let indexes = read.indexes(&repository);
         let used = self.with_pins(repository, read);
         let used = used.ok_or(OperatorError::NotCached)?;
         if used.is_pinned {
@@ -155,12 +149,12 @@ impl Eviction {
                         found.map(|(_, digest)| digest)
                     }
                 };
-                let image = digest.and_then(|digest| places.get(digest));
+                let image = digest.and_then(|digest| indexes.get(digest));
                 let image = *image.ok_or(OperatorError::NotCached)?;
                 if images.manifests[image].is_pinned {
                     return Err(OperatorError::Pinned);
                 }
-                let tagged = tags.iter().filter_map(|(_, digest)| places.get(digest));
+                let tagged = tags.iter().filter_map(|(_, digest)| indexes.get(digest));
                 let tagged = tagged.map(|at| used.content.manifests[*at].link.name);
                 images.evict_image(image, &tagged.collect(), &mut space);
                 false
@@ -172,27 +166,13 @@ impl Eviction {
         } else {
             OperatorError::NotCached
         })?;
-        Ok(RequestedPlan {
-            links: EvictedRepository {
-                name: links.repository,
-                manifests: read.digests(links.manifests),
-                layers: read.digests(links.layers),
-            },
-            unlinked: read.digests(space.unlinked),
-            result: RequestedEviction {
-                evicted,
-                has_pinned,
-                has_unmanaged: false,
-            },
-        })
+        let result = RequestedEviction {
+            evicted,
+            has_pinned,
+            has_unmanaged: false,
+        };
+        Ok((links, space.unlinked, result))
     }
-}
-
-struct RequestedPlan {
-    links: EvictedRepository,
-    /// Data to which the repository has no link afterwards.
-    unlinked: Vec<Digest>,
-    result: RequestedEviction,
 }
 
 /// Evicts all that is not pinned. Returns whether anything is.
@@ -217,37 +197,37 @@ impl Evictor {
     /// Evicts an image, or all images of a repository. The node that leads the collection removes their data soon.
     pub(crate) async fn evict_requested(
         &self,
-        store: &dyn Driver,
-        (repository, reference): (&Name, Option<&Reference>),
+        image: &ImageName,
         tags: &TaggedImages,
     ) -> Result<RequestedEviction, OperatorError> {
-        let eviction = &self.eviction;
+        let (caches, store) = (&self.caches, &*self.content.backend.store);
+        let (repository, reference) = (&image.repository, image.reference.as_ref());
         let mut marker = Marker::default();
         let only = MirrorScope::One(repository.clone());
-        let read = eviction.read_content(store, &mut marker, &only).await?;
-        let (mut content, has_unmanaged) = (read.cached, !read.unmanaged.is_empty());
+        let (mut content, has_unmanaged) = caches.read_content(store, &mut marker, &only).await?;
         let cached = content.repositories.pop().ok_or(OperatorError::NotCached)?;
-        let _removal = eviction.removals.lock().await;
+        let _removal = caches.removals.lock().await;
         let pins = PinnedImages::read(store).await?;
-        let read = ReadRepositories {
+        let read = CacheSnapshot {
             marker: &marker,
             sizes: &content.sizes,
             pins: &pins,
-            now: eviction.usage.now(),
+            now: caches.now(),
         };
-        let plan = match eviction.plan_requested(cached, reference, tags, &read) {
+        let (links, unlinked, result) = match self.plan_requested(cached, reference, tags, &read) {
             Err(OperatorError::NotCached) if has_unmanaged => Err(OperatorError::Unmanaged),
             plan => plan,
         }?;
-        evicted_data::write(store, &plan.unlinked).await?;
-        self.remove_links(&plan.links).await?;
-        if let Some(mirror) = eviction.mirror(repository) {
-            mirror.count_evicted(plan.result.evicted);
+        let unlinked: Vec<_> = unlinked.iter().map(|id| marker.digest(*id)).collect();
+        evicted_data::write(store, &unlinked).await?;
+        self.remove_links(&links, &marker).await?;
+        if let Some(mirror) = caches.mirror(repository) {
+            mirror.count_evicted(result.evicted);
         }
-        eviction.request_pass();
+        caches.request_pass();
         Ok(RequestedEviction {
             has_unmanaged: has_unmanaged && reference.is_none(),
-            ..plan.result
+            ..result
         })
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// After the start, the first pulls come first.
+/// Start-up delay, so that the first pulls are not slowed.
 const FIRST_AFTER: Duration = Duration::from_secs(10);
 
 /// Pause between passes at least, and for each blob in the storage: a quarter of an hour for a million, whose listings
@@ -21,49 +21,50 @@ const COUNT_PAUSE_FOR_BLOB: Duration = Duration::from_millis(100);
 /// Pause when a mirror is still full after a pass: all of its content was used in the last minute, or is pinned.
 const FULL_PAUSE: Duration = Duration::from_mins(1);
 
-/// Pause until evicted data is looked at again that a client was reading.
+/// Delay before another attempt to remove evicted data that a client was reading.
 const LEFTOVER_PAUSE: Duration = Duration::from_mins(5);
 
 /// The part of `ttl` by which content may stay longer, so that much expires at once.
 const TTL_PART: u32 = 50;
 
-/// Another node evicts, or this one failed.
+/// Delay after a failed pass, or while another node evicts.
 const POSTPONED: Duration = Duration::from_mins(1);
 
-/// Also finds content that other programs have removed or restored.
+/// A pass at least this often notices content that other programs have removed or restored.
 const LONGEST_PAUSE: Duration = Duration::from_hours(24);
 
 /// The result of a pass.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct EvictionPass {
+pub(super) struct PassSummary {
     /// In the whole storage.
-    pub blobs: usize,
+    pub(super) blobs: usize,
     /// Time until the next content expires, if it is not used before.
-    pub next_expiry: Option<Duration>,
+    pub(super) next_expiry: Option<Duration>,
     /// The shortest `ttl`.
-    pub ttl: Option<Duration>,
+    pub(super) ttl: Option<Duration>,
     /// Whether a mirror is still above its limit.
-    pub is_exceeded: bool,
+    pub(super) is_exceeded: bool,
     /// Whether evicted data is left, which a client was reading.
-    pub has_leftover: bool,
+    pub(super) has_leftover: bool,
 }
 
 /// Changes to the space of the mirrors since the last pass.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SpaceChange {
+pub(super) enum SpaceChange {
     Unchanged,
     Grown,
     /// A mirror takes more space than it may, or an operator has evicted images.
     Urgent,
 }
 
+/// The times of the next pass. [`Evictor::is_due`](super::Evictor::is_due) reads them.
 #[derive(Debug)]
 pub struct EvictionSchedule {
-    /// Not before this time, whatever happens.
+    /// No pass begins before this time.
     earliest: Instant,
-    /// At this time, also if no mirror is full.
+    /// A pass is due at this time, also if no mirror is full.
     next: Instant,
-    /// At this time, if anything was stored.
+    /// A pass is due at this time if anything was stored, to count the images.
     count: Instant,
 }
 
@@ -79,7 +80,7 @@ impl Default for EvictionSchedule {
 }
 
 impl EvictionSchedule {
-    pub fn is_due(&self, space: SpaceChange) -> bool {
+    pub(super) fn is_due(&self, space: SpaceChange) -> bool {
         let now = Instant::now();
         let is_due = match space {
             SpaceChange::Unchanged => self.next <= now,
@@ -93,7 +94,7 @@ impl EvictionSchedule {
         self.earliest = Instant::now() + POSTPONED;
     }
 
-    pub fn passed(&mut self, pass: EvictionPass) {
+    pub(super) fn passed(&mut self, pass: PassSummary) {
         let now = Instant::now();
         let shortest = if pass.is_exceeded {
             FULL_PAUSE
@@ -126,11 +127,11 @@ mod tests {
         assert!(!schedule.is_due(Urgent));
         tokio::time::advance(FIRST_AFTER).await;
         assert!(schedule.is_due(Unchanged));
-        schedule.passed(EvictionPass {
+        schedule.passed(PassSummary {
             blobs: 1_000_000,
             next_expiry: Some(second),
             ttl: Some(168 * hour),
-            ..EvictionPass::default()
+            ..PassSummary::default()
         });
         tokio::time::advance(999 * second).await;
         assert!(!schedule.is_due(Urgent));
@@ -138,12 +139,12 @@ mod tests {
         assert!(schedule.is_due(Urgent) && !schedule.is_due(Unchanged));
         tokio::time::advance(4 * hour).await;
         assert!(schedule.is_due(Unchanged), "expiries share one pass");
-        schedule.passed(EvictionPass::default());
+        schedule.passed(PassSummary::default());
         tokio::time::advance(5 * second).await;
         assert!(schedule.is_due(Urgent) && !schedule.is_due(Unchanged));
-        schedule.passed(EvictionPass {
+        schedule.passed(PassSummary {
             is_exceeded: true,
-            ..EvictionPass::default()
+            ..PassSummary::default()
         });
         tokio::time::advance(5 * second).await;
         assert!(!schedule.is_due(Urgent));

@@ -1,5 +1,5 @@
-//! How the nodes of a cluster tell each other, and operators, how much space the mirrors take. Otherwise each node would
-//! store until it exceeds `maxsize` alone.
+//! Reports of the space that the mirrors take, for the other nodes of a cluster and for operators. Without them, each node
+//! would store until it exceeds `maxsize` alone.
 //!
 //! The file of a node is a JSON object with a report for each mirror, by its prefix; that of `proxy` is empty.
 
@@ -7,20 +7,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use roadstead_config::Config;
-use roadstead_oci::Name;
-use roadstead_storage_driver::{Driver, StoreError, StorePath};
+use roadstead_garbage::{is_superseded, new_node_file};
+use roadstead_storage_driver::layout::own::MIRROR_SIZES;
+use roadstead_storage_driver::{Driver, JsonRecord, StoreError, StorePath};
 use roadstead_util::system_clock;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::space::SpaceReport;
-use super::{Eviction, MirrorSpaceStatus};
-use crate::node_files;
-use crate::node_files::NodeFiles;
+use super::{Evictor, MirrorCaches, MirrorSpaceStatus};
 use crate::traffic::MirrorTraffic;
-
-const FILES: &str = "/roadstead/mirror/sizes";
 
 /// Interval between reports in a bucket, where each costs money. In this time, the mirrors may exceed their limits by what
 /// the other nodes store.
@@ -44,57 +41,81 @@ struct MirrorReport {
     traffic: MirrorTraffic,
 }
 
-impl Eviction {
-    /// Exchanges reports until cancelled.
-    pub async fn share_space(&self, store: &dyn Driver, cancelled: &CancellationToken) {
-        if !self.is_enabled() {
+/// The file of this process, and its content.
+#[derive(Default)]
+struct OwnReports {
+    file: Option<StorePath>,
+    reports: Reports,
+}
+
+impl Evictor {
+    /// In a cluster, exchanges reports until cancelled.
+    pub(super) async fn share_space(&self, cancelled: &CancellationToken) {
+        let backend = &self.content.backend;
+        if backend.lease.is_unlimited() {
             return;
         }
-        let interval = if self.is_directory {
+        let interval = if self.is_directory() {
             SHORT_INTERVAL
         } else {
             INTERVAL
         };
-        let (mut files, mut last) = (NodeFiles::new(FILES), Reports::new());
+        let mut own = OwnReports::default();
         while let Some(()) = cancelled.run_until_cancelled(sleep(interval)).await {
-            if let Err(error) = self.exchange_reports(store, &mut files, &mut last).await {
+            if let Err(error) = self
+                .caches
+                .exchange_reports(&*backend.store, &mut own)
+                .await
+            {
                 tracing::warn!(%error, "could not share the sizes of mirrors with other nodes");
             }
         }
     }
+}
 
+impl MirrorCaches {
     async fn exchange_reports(
         &self,
         store: &dyn Driver,
-        files: &mut NodeFiles,
-        last: &mut Reports,
+        own: &mut OwnReports,
     ) -> Result<(), StoreError> {
-        let others = files.others(store).await?;
-        self.learn_reports(store, &others).await?;
+        let mut others = store.list_paths(&MIRROR_SIZES).await?;
+        others.retain(|file| own.file.as_ref() != Some(file));
+        self.merge_reports(store, &others).await?;
         let reports = self.mirrors.iter().map(|mirror| {
-            let prefix = mirror.prefix.as_ref().map_or("", Name::as_str);
             let space = mirror.space.report();
             let traffic = *mirror.traffic.own();
-            (prefix.to_owned(), MirrorReport { space, traffic })
+            (mirror.prefix.clone(), MirrorReport { space, traffic })
         });
-        let own: Reports = reports.collect();
-        if own != *last {
-            let content = serde_json::to_vec(&own).map_err(|_impossible| StoreError::Damaged)?;
-            let now = self.usage.now();
-            files.replace(store, now, content.into()).await?;
-            *last = own;
+        let reports: Reports = reports.collect();
+        if reports != own.reports {
+            let record = JsonRecord::new(new_node_file(&MIRROR_SIZES, self.now())?, FILE_LIMIT);
+            record.save(store, &reports).await?;
+            if let Some(former) = own.file.replace(record.path) {
+                store.remove_if_exists(&former).await?;
+            }
+            own.reports = reports;
         }
-        files.remove_replaced(store, self.usage.now(), others).await
+        for file in &others {
+            if own
+                .file
+                .as_ref()
+                .is_some_and(|own| is_superseded(file, own, self.now()))
+            {
+                store.remove_if_exists(file).await?;
+            }
+        }
+        Ok(())
     }
 
-    async fn learn_reports(
+    async fn merge_reports(
         &self,
         store: &dyn Driver,
         files: &[StorePath],
     ) -> Result<(), StoreError> {
         let mut reports: BTreeMap<String, Vec<MirrorReport>> = BTreeMap::new();
         for path in files {
-            let content = node_files::read(store, path, FILE_LIMIT).await?;
+            let content = store.get_optional(path, FILE_LIMIT).await?;
             // A file of a newer release may have another format.
             let report = content.and_then(|it| serde_json::from_slice::<Reports>(&it).ok());
             for (mirror, report) in report.into_iter().flatten() {
@@ -102,8 +123,7 @@ impl Eviction {
             }
         }
         for mirror in &self.mirrors {
-            let prefix = mirror.prefix.as_ref().map_or("", Name::as_str);
-            let others = reports.get(prefix).map_or(&[][..], Vec::as_slice);
+            let others = reports.get(&mirror.prefix).map_or(&[][..], Vec::as_slice);
             let spaces: Vec<SpaceReport> = others.iter().map(|it| it.space).collect();
             mirror.space.learn(&spaces);
             mirror.traffic.learn(others.iter().map(|it| it.traffic));
@@ -117,10 +137,10 @@ pub async fn read_mirror_space(
     store: &dyn Driver,
     config: &Config,
 ) -> Result<Vec<MirrorSpaceStatus>, StoreError> {
-    let eviction = Eviction::new(config, system_clock());
-    let files = NodeFiles::new(FILES).others(store).await?;
-    eviction.learn_reports(store, &files).await?;
-    Ok(eviction.space())
+    let caches = MirrorCaches::new(config, system_clock());
+    let files = store.list_paths(&MIRROR_SIZES).await?;
+    caches.merge_reports(store, &files).await?;
+    Ok(caches.space())
 }
 
 #[cfg(test)]
@@ -138,32 +158,37 @@ mod tests {
     #[tokio::test]
     async fn reports_have_a_frozen_format_and_reach_the_other_nodes() {
         let (store, config) = (MemoryDriver::new(), config(None, Some(100)));
-        let node = || Eviction::new(&config, Arc::new(|| Timestamp(7).into()));
+        let node = || MirrorCaches::new(&config, Arc::new(|| Timestamp(7).into()));
         let (one, two) = (node(), node());
-        let [mut files, mut other_files] = [(); 2].map(|()| NodeFiles::new(FILES));
-        one.begin_measurement();
+        one.mirrors[0].space.begin_measurement();
         let measured = |images| CachedAmount { images, bytes: 50 };
         one.mirrors[0]
             .space
             .end_measurement(measured(0), Timestamp(5));
         one.stored(&name("hub/a"), 60);
-        let [mut last, mut other_last] = [(); 2].map(|()| Reports::new());
-        let exchanged = one.exchange_reports(&store, &mut files, &mut last);
+        let [mut last, mut other_last] = [(); 2].map(|()| OwnReports::default());
+        let exchanged = one.exchange_reports(&store, &mut last);
         exchanged.await.unwrap();
         let golden = include_str!("../../tests/golden/mirror-sizes-1.json");
-        assert_eq!(serde_json::to_string(&last).unwrap(), golden.trim_end());
-        assert!(two.has_room(&name("hub/a"), 1));
-        let exchanged = two.exchange_reports(&store, &mut other_files, &mut other_last);
+        assert_eq!(
+            serde_json::to_string(&last.reports).unwrap(),
+            golden.trim_end()
+        );
+        assert!(two.mirrors[0].space.has_room(1));
+        let exchanged = two.exchange_reports(&store, &mut other_last);
         exchanged.await.unwrap();
-        assert!(!two.has_room(&name("hub/a"), 1));
+        assert!(!two.mirrors[0].space.has_room(1));
 
         one.mirrors[0]
             .space
             .end_measurement(measured(3), Timestamp(6));
-        let exchanged = one.exchange_reports(&store, &mut files, &mut last);
+        let exchanged = one.exchange_reports(&store, &mut last);
         exchanged.await.unwrap();
         let golden = include_str!("../../tests/golden/mirror-sizes-2.json");
-        assert_eq!(serde_json::to_string(&last).unwrap(), golden.trim_end());
+        assert_eq!(
+            serde_json::to_string(&last.reports).unwrap(),
+            golden.trim_end()
+        );
         let read = read_mirror_space(&store, &config).await.unwrap();
         assert_eq!(read, one.space());
         assert_eq!((read[0].images, read[0].limit), (3, Some(100)));
@@ -182,10 +207,10 @@ mod tests {
             ..newer
         };
         for traffic in [newer, older, MirrorTraffic::default()] {
-            let node = Eviction::new(&config, Arc::new(|| Timestamp(7).into()));
+            let node = MirrorCaches::new(&config, Arc::new(|| Timestamp(7).into()));
             *node.mirrors[0].traffic.own() = traffic;
-            let (mut files, mut last) = (NodeFiles::new(FILES), Reports::new());
-            let exchanged = node.exchange_reports(&store, &mut files, &mut last);
+            let mut last = OwnReports::default();
+            let exchanged = node.exchange_reports(&store, &mut last);
             exchanged.await.unwrap();
         }
         let expected = MirrorTraffic {

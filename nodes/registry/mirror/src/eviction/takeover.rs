@@ -7,15 +7,17 @@
 use std::collections::{HashMap, HashSet};
 use std::time::{Duration, SystemTime};
 
-use roadstead_garbage::{CachedLink, CachedManifest, DigestId, Marker, MirrorHoldings};
-use roadstead_storage_driver::{Driver, StoreError, StorePath, layout};
+use roadstead_garbage::{
+    CachedLink, CachedManifest, DigestId, ManifestKey, Marker, MirrorHoldings,
+};
+use roadstead_storage_driver::{Driver, StoreError, layout};
 
-use crate::last_pulls::{EarlierCaches, UseKey, use_key};
+use super::earlier_caches::EarlierCaches;
 
 /// Layers of one image whose times are compared.
 const COMPARED: usize = 8;
 
-/// The pull that fetches content is recorded within this time of its link. Buckets tell whole seconds.
+/// The pull that fetches content is recorded within this time of its link. Buckets report whole seconds.
 const RECORDED_WITHIN: Duration = Duration::from_millis(1200);
 
 pub(super) struct CacheTakeover<'a> {
@@ -82,8 +84,8 @@ impl<'a> CacheTakeover<'a> {
         Ok(found)
     }
 
-    fn key(&self, id: DigestId) -> UseKey {
-        use_key(&self.holdings.content.name, &self.marker.digest(id))
+    fn key(&self, id: DigestId) -> ManifestKey {
+        ManifestKey::mirrored(&self.holdings.content.name, &self.marker.digest(id))
     }
 
     fn is_scheduled(&self, link: &CachedLink) -> bool {
@@ -162,14 +164,20 @@ impl<'a> CacheTakeover<'a> {
     ) -> Result<usize, StoreError> {
         let name = &self.holdings.content.name;
         let link = layout::revision_link(name, &self.marker.digest(manifest.name));
-        let (Some(stored), Some(linked)) = (self.stored(manifest).await?, self.time(link).await?)
-        else {
+        let (Some(stored), Some(linked)) = (
+            self.stored(manifest).await?,
+            self.store.modified(&link).await?,
+        ) else {
             return Ok(0);
         };
         let mut times = Vec::with_capacity(layers.len());
         for layer in layers {
             let link = layout::layer_link(name, &self.marker.digest(layer.name));
-            times.extend(self.stored(layer).await?.zip(self.time(link).await?));
+            times.extend(
+                self.stored(layer)
+                    .await?
+                    .zip(self.store.modified(&link).await?),
+            );
         }
         if !was_served {
             let later = times
@@ -185,13 +193,6 @@ impl<'a> CacheTakeover<'a> {
 
     async fn stored(&self, link: &CachedLink) -> Result<Option<SystemTime>, StoreError> {
         let data = layout::blob_data(&self.marker.digest(link.content));
-        self.time(data).await
-    }
-
-    async fn time(&self, file: StorePath) -> Result<Option<SystemTime>, StoreError> {
-        match self.store.stat(&file).await {
-            Err(StoreError::NotFound(_)) => Ok(None),
-            stat => Ok(stat?.modified),
-        }
+        self.store.modified(&data).await
     }
 }

@@ -1,6 +1,9 @@
+mod last_pulls;
+
 use roadstead_config::{AnonymousPulls, MirrorCredentials, MirrorSettings};
 use roadstead_util::system_clock;
 
+use super::plan::KeepRules;
 use super::*;
 
 pub(super) fn name(text: &str) -> Name {
@@ -46,7 +49,7 @@ fn hours(ttl: u64) -> KeepRules {
 #[test]
 fn pins_are_written_for_names_of_the_mirrored_registry() {
     let is_pinned = |prefix: Option<&str>, repository: &str| {
-        let mirror = KeptMirror::new(&settings(prefix, KeepRules::default()));
+        let mirror = MirrorCache::new(&settings(prefix, KeepRules::default()));
         mirror.is_pinned(&name(repository))
     };
     assert!(is_pinned(Some("hub"), "hub/library/postgres"));
@@ -64,8 +67,8 @@ fn the_rules_of_the_longest_prefix_apply() {
         ],
         ..Config::default()
     };
-    let eviction = Eviction::new(&config, system_clock());
-    let ttl = |repository| eviction.mirror(&name(repository)).unwrap().rules.ttl;
+    let caches = MirrorCaches::new(&config, system_clock());
+    let ttl = |repository| caches.mirror(&name(repository)).unwrap().rules.ttl;
     assert_eq!(ttl("hub/slow/a"), hours(100).ttl);
     assert_eq!(ttl("hub/other/a"), hours(1).ttl);
 }

@@ -4,14 +4,14 @@ use std::collections::HashSet;
 
 use roadstead_config::Config;
 use roadstead_garbage::{
-    CachedContent, CollectError, FetchRecord, Marker, MirrorHoldings, MirrorScope,
+    CachedContent, CachedRepository, CollectError, FetchRecord, Marker, MirrorHoldings, MirrorScope,
 };
 use roadstead_oci::Name;
 use roadstead_storage_driver::{Driver, StoreError};
 use roadstead_util::system_clock;
 use serde::{Deserialize, Serialize};
 
-use super::Eviction;
+use super::MirrorCaches;
 use super::takeover::CacheTakeover;
 
 /// Repositories that one pass names in the log, and that a mirror names in its status and metrics.
@@ -26,14 +26,23 @@ pub struct UnmanagedRepository {
     pub images: u64,
 }
 
-/// The cached content of mirrors, and the repositories that have other content.
-#[derive(Debug)]
-pub struct MirrorContent {
-    pub cached: CachedContent,
-    pub unmanaged: Vec<UnmanagedRepository>,
+/// The fetched content of each repository, and the repositories that have other content.
+pub(crate) fn split(all: Vec<MirrorHoldings>) -> (Vec<CachedRepository>, Vec<UnmanagedRepository>) {
+    let (mut cached, mut unmanaged) = (Vec::new(), Vec::new());
+    for holdings in all {
+        let (repository, others) = holdings.split();
+        if !others.links.is_empty() {
+            unmanaged.push(UnmanagedRepository {
+                repository: repository.name.clone(),
+                images: others.images,
+            });
+        }
+        cached.push(repository);
+    }
+    (cached, unmanaged)
 }
 
-impl Eviction {
+impl MirrorCaches {
     /// Reads repositories of mirrors, and takes over the content of earlier caches in them.
     pub(crate) async fn read_holdings(
         &self,
@@ -59,32 +68,23 @@ impl Eviction {
         Ok(all)
     }
 
-    /// Reads repositories of mirrors, with the sizes of their cached content.
-    pub async fn read_content(
+    /// Reads repositories of mirrors, with the sizes of their cached content. Also returns whether they have other content.
+    pub(crate) async fn read_content(
         &self,
         store: &dyn Driver,
         marker: &mut Marker,
         scope: &MirrorScope,
-    ) -> Result<MirrorContent, CollectError> {
-        let (mut cached, mut unmanaged) = (Vec::new(), Vec::new());
-        for holdings in self.read_holdings(store, marker, scope).await? {
-            holdings
-                .remove_stale_records(store, self.usage.now())
-                .await?;
-            let (repository, others) = holdings.split();
-            if !others.links.is_empty() {
-                unmanaged.push(UnmanagedRepository {
-                    repository: repository.name.clone(),
-                    images: others.images,
-                });
-            }
-            cached.push(repository);
+    ) -> Result<(CachedContent, bool), CollectError> {
+        let all = self.read_holdings(store, marker, scope).await?;
+        for holdings in &all {
+            holdings.remove_stale_records(store, self.now()).await?;
         }
+        let (cached, unmanaged) = split(all);
         if *scope == self.repositories {
             self.report_unmanaged(&unmanaged);
         }
         let cached = marker.with_sizes(store, cached).await?;
-        Ok(MirrorContent { cached, unmanaged })
+        Ok((cached, !unmanaged.is_empty()))
     }
 
     /// Logs each repository once.
@@ -118,17 +118,11 @@ pub async fn read_unmanaged(
     store: &dyn Driver,
     config: &Config,
 ) -> Result<Vec<UnmanagedRepository>, CollectError> {
-    let eviction = Eviction {
+    let caches = MirrorCaches {
         is_read_only: true,
-        ..Eviction::new(config, system_clock())
+        ..MirrorCaches::new(config, system_clock())
     };
     let mut marker = Marker::default();
-    let all = eviction.read_holdings(store, &mut marker, &eviction.repositories);
-    let split = all.await?.into_iter().map(MirrorHoldings::split);
-    let found = split.filter(|(_, others)| !others.links.is_empty());
-    let found = found.map(|(repository, others)| UnmanagedRepository {
-        repository: repository.name,
-        images: others.images,
-    });
-    Ok(found.collect())
+    let all = caches.read_holdings(store, &mut marker, &caches.repositories);
+    Ok(split(all.await?).1)
 }

@@ -109,8 +109,8 @@ impl MirroredRepository {
     }
 
     fn may_store(&self) -> bool {
-        let eviction = &self.mirror.shared.eviction;
-        eviction.has_room(&self.name, 0) && self.mirror.shared.gate.is_open()
+        let shared = &self.mirror.shared;
+        shared.evictor.has_room(&self.name, 0) && shared.gate.is_open()
     }
 
     /// A blob that the store has, but not this repository. The mirrored registry decides whether the repository has it.

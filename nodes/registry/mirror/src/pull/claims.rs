@@ -9,12 +9,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use roadstead_content::{Backend, RegistryError};
 use roadstead_oci::{Algorithm, Digest, Name};
+use roadstead_storage_driver::layout::own::MIRROR_CLAIMS;
 use roadstead_storage_driver::{Expected, Put, StoreError, StorePath};
 use roadstead_util::Backoff;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
-
-const DIRECTORY: &str = "/roadstead/mirror/claims";
 
 /// Bytes of a claim: a repository's name, and some numbers.
 const LIMIT: usize = 1024;
@@ -97,7 +96,7 @@ impl FetchClaims {
             if !self.are_needed() || Instant::now() >= deadline {
                 return work().await;
             }
-            match self.take_as(key, None).await {
+            match self.take(key, None).await {
                 Ok(ClaimOutcome::Held(_)) => sleep(backoff.next_delay()).await,
                 Ok(ClaimOutcome::Taken(claim)) => {
                     // The other node may have ended since.
@@ -116,16 +115,8 @@ impl FetchClaims {
         }
     }
 
-    /// Claims a download, unless a node with a lease has. Continues the upload of a node without one.
+    /// Takes a claim, unless a node with a lease has it. A download continues the upload of a node without one.
     pub(super) async fn take(
-        &self,
-        key: &str,
-        upload: ClaimedUpload,
-    ) -> Result<ClaimOutcome, RegistryError> {
-        self.take_as(key, Some(upload)).await
-    }
-
-    async fn take_as(
         &self,
         key: &str,
         mut upload: Option<ClaimedUpload>,
@@ -144,7 +135,7 @@ impl FetchClaims {
             if store.put_new(Put { path, content }).await? {
                 return Ok(ClaimOutcome::Taken(claim));
             }
-            let Some(found) = self.read(&claim.path).await? else {
+            let Some(found) = store.get_optional(&claim.path, LIMIT).await? else {
                 continue;
             };
             // A bucket wrote the claim, its answer was lost, and the repeated request found the file.
@@ -167,13 +158,14 @@ impl FetchClaims {
 
     /// Whether another node still has its claim.
     pub(super) async fn is_held(&self, claim: &FetchClaim) -> Result<bool, RegistryError> {
-        let found = self.read(&claim.path).await?;
+        let found = self.backend.store.get_optional(&claim.path, LIMIT).await?;
         Ok(found.as_ref() == Some(&claim.content) && self.is_live(claim).await?)
     }
 
     /// Whether any node has the claim.
     pub(super) async fn is_taken(&self, key: &str) -> Result<bool, RegistryError> {
-        Ok(self.read(&path(key)?).await?.is_some())
+        let claim = self.backend.store.get_optional(&path(key)?, LIMIT).await?;
+        Ok(claim.is_some())
     }
 
     /// Gives a claim up. After a failure, other nodes wait until this one loses its lease.
@@ -192,14 +184,6 @@ impl FetchClaims {
             .values()
             .map(|node| collection.store_epoch(node.epoch));
         Ok(epochs.any(|epoch| epoch == claim.epoch))
-    }
-
-    async fn read(&self, path: &StorePath) -> Result<Option<Bytes>, RegistryError> {
-        match self.backend.store.get(path, LIMIT).await {
-            Ok(content) => Ok(Some(content)),
-            Err(StoreError::NotFound(_)) => Ok(None),
-            Err(error) => Err(error.into()),
-        }
     }
 }
 
@@ -230,11 +214,9 @@ impl FetchClaim {
     }
 }
 
-fn path(key: &str) -> Result<StorePath, RegistryError> {
+fn path(key: &str) -> Result<StorePath, StoreError> {
     let digest = Digest::of(Algorithm::Sha256, key.as_bytes());
-    let path = format!("{DIRECTORY}/{}", digest.hex());
-    let path = path.parse();
-    path.map_err(|_malformed| RegistryError::Store(StoreError::Damaged))
+    Ok(MIRROR_CLAIMS.join(digest.hex())?)
 }
 
 #[cfg(test)]

@@ -33,7 +33,7 @@ impl MirroredRepository {
             metrics.set_remaining(pulls);
         }
         let has_failed = !matches!(result, UpstreamResult::Ok | UpstreamResult::Missing);
-        let now = self.mirror.shared.eviction.usage.now();
+        let now = self.mirror.shared.evictor.caches.now();
         self.change_traffic(|traffic| {
             traffic.upstream_errors += u64::from(has_failed);
             if traffic.pulls_remaining != remaining {
@@ -44,9 +44,8 @@ impl MirroredRepository {
     }
 
     fn change_traffic(&self, change: impl FnOnce(&mut MirrorTraffic)) {
-        let eviction = &self.mirror.shared.eviction;
-        if let Some(account) = eviction.traffic(&self.name) {
-            change(&mut account.own());
+        if let Some(cache) = self.mirror.shared.evictor.caches.mirror(&self.name) {
+            change(&mut cache.traffic.own());
         }
     }
 }

@@ -99,7 +99,7 @@ impl Mirror {
         let (mut name, mut upstream) = (here(upstream), upstream.to_owned());
         if !upstream.contains('/') && is_docker_hub(&self.settings) {
             upstream = format!("{OFFICIAL}/{upstream}");
-            if !self.shared.eviction.short_names.contains(&name) {
+            if !self.shared.short_names.contains(&name) {
                 name = here(&upstream);
             }
         }

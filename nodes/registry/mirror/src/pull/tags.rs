@@ -184,11 +184,8 @@ impl MirroredRepository {
             return Ok(true);
         }
         let (mut marker, only) = (Marker::default(), MirrorScope::One(name.clone()));
-        let holdings = self
-            .mirror
-            .shared
-            .eviction
-            .read_holdings(store, &mut marker, &only);
+        let caches = &self.mirror.shared.evictor.caches;
+        let holdings = caches.read_holdings(store, &mut marker, &only);
         let is_pushed = !holdings.await?.iter().all(|it| it.is_fetched_tag(tag));
         if is_pushed {
             let pushed = &self.mirror.pushed_tags;

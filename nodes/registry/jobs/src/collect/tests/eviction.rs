@@ -9,7 +9,7 @@ use roadstead_config::{AnonymousPulls, Config, GcSettings, MirrorCredentials, Mi
 use roadstead_content::{Content, ManifestPush};
 use roadstead_http_server::body::Body;
 use roadstead_metadata_client::{GcObject, LocalMetadata, LogLocation, Timestamp};
-use roadstead_mirror::{Eviction, Mirrors, Upstreams, evicted_data};
+use roadstead_mirror::{Evictor, Mirrors, Upstreams, evicted_data};
 use roadstead_oci::{Algorithm, Digest, Name, Reference};
 use roadstead_storage_driver::{Driver, FilesystemDriver, MemoryDriver, layout};
 use roadstead_telemetry::metrics::{Metrics, RetentionMetrics};
@@ -41,7 +41,7 @@ struct KeepRules {
 }
 
 struct TestMirror {
-    eviction: Arc<Eviction>,
+    evictor: Evictor,
     registry: Arc<Content>,
     time: Arc<AtomicU64>,
     /// While it exists, the runtime does not advance the paused clock by itself: it would not wait for the thread of the
@@ -135,7 +135,7 @@ impl TestMirror {
             tokio::join!(collecting, collector.follow(metrics, ended.clone()));
         });
         Self {
-            eviction: mirrors.evictor().eviction,
+            evictor: mirrors.evictor(),
             registry,
             time,
             _frozen: frozen,
@@ -172,8 +172,7 @@ impl TestMirror {
         let (repository, digest) = (name(repository), digest(content));
         let pushed = self.registry.uploads.push_whole(&repository, &digest, body);
         pushed.await.unwrap();
-        let eviction = &self.eviction;
-        eviction.used(&repository, &digest);
+        self.evictor.record_pull(&repository, &digest);
     }
 
     /// An image of these layers, tagged `tag`. Returns its digest.
@@ -209,7 +208,7 @@ impl TestMirror {
     }
 
     fn pull(&self, repository: &str, digest: &Digest) {
-        self.eviction.used(&name(repository), digest);
+        self.evictor.record_pull(&name(repository), digest);
     }
 
     async fn has_data(&self, digest: &Digest) -> bool {
@@ -293,11 +292,11 @@ async fn a_full_mirror_frees_space_while_a_collection_waits() {
         let old = mirror.image(NGINX, "old", &[&first]).await;
         mirror.pass(10 * MINUTE).await;
         assert!(mirror.serves(NGINX, "old").await);
-        let eviction = &mirror.eviction;
-        assert!(eviction.has_room(&name(REDIS), 900));
+        let evictor = &mirror.evictor;
+        assert!(evictor.has_room(&name(REDIS), 900));
         mirror.image(REDIS, "new", &[&second]).await;
         mirror.blob(REDIS, &"3".repeat(300)).await;
-        assert!(!eviction.has_room(&name(REDIS), 1));
+        assert!(!evictor.has_room(&name(REDIS), 1));
         mirror.until_gone(&digest(&first), HOUR).await;
         mirror.until_gone(&old, HOUR).await;
         assert!(mirror.serves(REDIS, "new").await && !mirror.serves(NGINX, "old").await);
@@ -306,7 +305,7 @@ async fn a_full_mirror_frees_space_while_a_collection_waits() {
             "its push window is not over"
         );
         mirror.pass(10 * MINUTE).await;
-        assert!(eviction.has_room(&name(REDIS), 900));
+        assert!(evictor.has_room(&name(REDIS), 900));
         // It can be fetched again, although the collection goes on.
         mirror.image(NGINX, "old", &[&first]).await;
         assert!(mirror.serves(NGINX, "old").await);

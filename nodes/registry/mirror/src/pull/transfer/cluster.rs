@@ -66,7 +66,7 @@ impl Download {
             None => self.new_upload().await?,
         };
         let key = claim_key(&self.transfer().digest);
-        let (claim, is_own) = match claims.take(&key, wanted).await? {
+        let (claim, is_own) = match claims.take(&key, Some(wanted)).await? {
             ClaimOutcome::Taken(claim) => (claim, true),
             ClaimOutcome::Held(claim) => (claim, false),
         };

@@ -165,8 +165,7 @@ impl Download {
         };
         if let Some(size) = blob.size() {
             let _told_once = transfer.size.set(size);
-            let eviction = &self.shared().eviction;
-            if !eviction.has_room(&self.repository.name, size) {
+            if !self.shared().evictor.has_room(&self.repository.name, size) {
                 return DownloadStep::Ended(self.passed_on());
             }
         }

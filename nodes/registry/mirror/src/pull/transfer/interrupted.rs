@@ -15,7 +15,7 @@ impl Mirrors {
             else {
                 continue;
             };
-            if !self.shared.eviction.repositories.contains(repository) {
+            if !self.shared.evictor.repositories().contains(repository) {
                 continue;
             }
             let origin = SessionOrigin {

@@ -1,7 +1,5 @@
 //! The cache of one mirror: its rules, its pins and its space.
 
-use std::sync::atomic::{AtomicU64, Ordering};
-
 use parking_lot::Mutex;
 use roadstead_config::MirrorSettings;
 use roadstead_garbage::{CachedRepository, Marker, MirrorScope};
@@ -38,25 +36,26 @@ pub struct MirrorSpaceStatus {
     pub evicted_bytes: u64,
 }
 
-pub(super) struct KeptMirror {
+#[derive(Debug)]
+pub(crate) struct MirrorCache {
     pub(super) repositories: MirrorScope,
     pub(super) rules: KeepRules,
     pinned: Globs,
-    pub(super) prefix: Option<Name>,
+    /// Empty for `proxy`.
+    pub(super) prefix: String,
     upstream: String,
     pub(super) space: SpaceAccount,
-    pub(super) traffic: TrafficAccount,
+    pub(crate) traffic: TrafficAccount,
     /// As of the last reading of all mirrors by this process.
     pub(super) unmanaged: Mutex<Vec<UnmanagedRepository>>,
-    evicted_images: AtomicU64,
-    evicted_bytes: AtomicU64,
+    evicted: Mutex<CachedAmount>,
 }
 
-impl KeptMirror {
+impl MirrorCache {
     pub(super) fn new(settings: &MirrorSettings) -> Self {
-        let prefix = settings.prefix.clone();
+        let prefix = settings.prefix.as_ref();
         Self {
-            repositories: prefix.as_ref().map_or(MirrorScope::All, |prefix| {
+            repositories: prefix.map_or(MirrorScope::All, |prefix| {
                 MirrorScope::Below(vec![prefix.clone()])
             }),
             rules: KeepRules {
@@ -64,43 +63,40 @@ impl KeptMirror {
                 max_size: settings.max_size,
             },
             pinned: Globs::new(GlobKind::Repository, &settings.pinned),
-            prefix,
+            prefix: prefix.map(Name::to_string).unwrap_or_default(),
             upstream: settings.remote_url.to_string(),
             space: SpaceAccount::new(settings.max_size),
             traffic: TrafficAccount::default(),
             unmanaged: Mutex::default(),
-            evicted_images: AtomicU64::default(),
-            evicted_bytes: AtomicU64::default(),
+            evicted: Mutex::default(),
         }
     }
 
-    pub(super) fn count_evicted(&self, evicted: CachedAmount) {
-        let CachedAmount { images, bytes } = evicted;
-        self.evicted_images.fetch_add(images, Ordering::Relaxed);
-        self.evicted_bytes.fetch_add(bytes, Ordering::Relaxed);
+    pub(super) fn count_evicted(&self, freed: CachedAmount) {
+        let mut evicted = self.evicted.lock();
+        *evicted = evicted.with(freed);
     }
 
-    pub(super) fn space(&self) -> MirrorSpaceStatus {
+    pub(super) fn status(&self) -> MirrorSpaceStatus {
         let CachedAmount { images, bytes } = self.space.amount();
-        let unmanaged = self.unmanaged.lock();
+        let evicted = *self.evicted.lock();
         MirrorSpaceStatus {
-            mirror: self.prefix.as_ref().map_or("", Name::as_str).to_owned(),
+            mirror: self.prefix.clone(),
             upstream: self.upstream.clone(),
             images,
             bytes,
             limit: self.space.limit(),
             traffic: self.traffic.total(),
-            unmanaged: unmanaged.clone(),
-            evicted_images: self.evicted_images.load(Ordering::Relaxed),
-            evicted_bytes: self.evicted_bytes.load(Ordering::Relaxed),
+            unmanaged: self.unmanaged.lock().clone(),
+            evicted_images: evicted.images,
+            evicted_bytes: evicted.bytes,
         }
     }
 
     /// Patterns are written for the names in the mirrored registry.
     pub(super) fn is_pinned(&self, repository: &Name) -> bool {
         let name = repository.as_str();
-        let prefix = self.prefix.as_ref().map_or("", Name::as_str);
-        let upstream = name.strip_prefix(prefix).unwrap_or(name);
+        let upstream = name.strip_prefix(&self.prefix).unwrap_or(name);
         let upstream = upstream.trim_start_matches('/');
         self.pinned.matches(upstream)
     }

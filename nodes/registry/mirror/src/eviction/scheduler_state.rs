@@ -7,14 +7,13 @@
 use std::collections::HashMap;
 use std::time::{Duration, SystemTime};
 
+use roadstead_garbage::ManifestKey;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name};
 use roadstead_storage_driver::{Driver, StoreError, StorePath};
 use serde::Deserialize;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
-
-use super::last_uses::{LastUses, use_key};
 
 const STATE: &str = "/scheduler-state.json";
 
@@ -31,13 +30,13 @@ struct ScheduledEntry {
 pub(super) async fn read_scheduler_state(
     store: &dyn Driver,
     ttl: Duration,
-) -> Result<LastUses, StoreError> {
-    let path = path()?;
+) -> Result<HashMap<ManifestKey, Timestamp>, StoreError> {
+    let path: StorePath = STATE.parse()?;
     let content = match store.get(&path, STATE_LIMIT).await {
-        Err(StoreError::NotFound(_)) => return Ok(LastUses::default()),
+        Err(StoreError::NotFound(_)) => return Ok(HashMap::new()),
         Err(StoreError::TooLarge { .. }) => {
             tracing::warn!(file = %path, "ignored the CNCF registry's cache state, which is too large: cached images count as last used when they were stored");
-            return Ok(LastUses::default());
+            return Ok(HashMap::new());
         }
         content => content?,
     };
@@ -54,24 +53,17 @@ pub(super) async fn read_scheduler_state(
 pub(super) async fn scheduler_state_written(
     store: &dyn Driver,
 ) -> Result<Option<Timestamp>, StoreError> {
-    match store.stat(&path()?).await {
-        Err(StoreError::NotFound(_)) => Ok(None),
-        stat => Ok(stat?.modified.map(Timestamp::from)),
-    }
+    Ok(store.modified(&STATE.parse()?).await?.map(Timestamp::from))
 }
 
-fn path() -> Result<StorePath, StoreError> {
-    STATE.parse().map_err(|_impossible| StoreError::Damaged)
-}
-
-fn parse(content: &[u8], ttl: Duration) -> Option<LastUses> {
+fn parse(content: &[u8], ttl: Duration) -> Option<HashMap<ManifestKey, Timestamp>> {
     let entries: HashMap<String, ScheduledEntry> = serde_json::from_slice(content).ok()?;
     let uses = entries.iter().filter_map(|(key, entry)| {
         let (repository, digest) = key.split_once('@')?;
         let (repository, digest): (Name, Digest) = (repository.parse().ok()?, digest.parse().ok()?);
         let expiry = OffsetDateTime::parse(&entry.expiry, &Rfc3339).ok()?;
         let fetched = Timestamp::from(SystemTime::from(expiry)).minus(ttl);
-        Some((use_key(&repository, &digest), fetched))
+        Some((ManifestKey::mirrored(&repository, &digest), fetched))
     });
     Some(uses.collect())
 }
