@@ -269,7 +269,7 @@ async fn start_maintenance(
 /// Reads the files of CA certificates of the mirrored registries.
 async fn upstreams(config: &Config, metrics: &Metrics) -> Result<Upstreams> {
     let (config, metrics) = (config.clone(), metrics.clone());
-    let reading = move || Upstreams::of(&config, metrics, roadstead_util::system_clock());
+    let reading = move || Upstreams::of(&config, &metrics);
     tokio::task::spawn_blocking(reading)
         .await?
         .context("proxy or mirrors")

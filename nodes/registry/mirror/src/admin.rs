@@ -101,6 +101,16 @@ pub enum ImageOutcome {
     Failed,
 }
 
+/// What a command does to each of its images.
+enum Action {
+    Refresh,
+    Prefetch(Vec<WantedPlatform>),
+    Pin,
+    Unpin,
+    Evict,
+    Adopt,
+}
+
 /// The receiver of replies. A command goes on without one until its next reply.
 type Replies = mpsc::Sender<MirrorReply>;
 
@@ -144,58 +154,43 @@ impl MirrorAdmin {
         command: MirrorCommand,
         replies: &Replies,
     ) -> Result<(), OperatorError> {
-        match command {
+        let (images, action) = match command {
             MirrorCommand::Status => {
                 for mirror in self.count_cached().await? {
                     let _reader_gone = replies.send(MirrorReply::Mirror(mirror)).await;
                 }
-                Ok(())
+                return Ok(());
             }
-            MirrorCommand::List { image } => self.list_cached(image, replies).await,
-            MirrorCommand::Refresh { images } => {
-                for image in self.with_tags(images).await? {
-                    report(&image, self.refresh(&image).await, replies).await;
-                }
-                Ok(())
-            }
-            MirrorCommand::Prefetch { images, platforms } => {
-                for image in images {
-                    let fetched = self.prefetch(&image, &platforms, replies).await;
-                    report(&image, fetched, replies).await;
-                }
-                Ok(())
-            }
-            MirrorCommand::Pin { images } => {
-                for image in images {
-                    report(&image, self.pin(&image).await, replies).await;
-                }
-                Ok(())
-            }
-            MirrorCommand::Unpin { images } => {
-                for image in images {
-                    report(&image, self.unpin(&image).await, replies).await;
-                }
-                Ok(())
-            }
+            MirrorCommand::List { image } => return self.list_cached(image, replies).await,
+            MirrorCommand::Refresh { images } => (self.with_tags(images).await?, Action::Refresh),
+            MirrorCommand::Prefetch { images, platforms } => (images, Action::Prefetch(platforms)),
+            MirrorCommand::Pin { images } => (images, Action::Pin),
+            MirrorCommand::Unpin { images } => (images, Action::Unpin),
             MirrorCommand::Evict { images } => {
                 let doubts = &self.backend().config.doubts;
                 if let Some(refusal) = images.iter().find_map(|it| doubts.eviction(&it.repository))
                 {
                     return Err(RegistryError::SwitchedOff(refusal).into());
                 }
-                for image in images {
-                    report(&image, self.evict(&image).await, replies).await;
-                }
-                Ok(())
+                (images, Action::Evict)
             }
-            MirrorCommand::Adopt { images } => {
-                for image in images {
-                    report(&image, self.adopt(&image).await, replies).await;
-                }
-                Ok(())
-            }
-            MirrorCommand::AdoptAll => self.adopt_all(replies).await,
+            MirrorCommand::Adopt { images } => (images, Action::Adopt),
+            MirrorCommand::AdoptAll => (self.unmanaged_repositories().await?, Action::Adopt),
+        };
+        for image in images {
+            let result = match &action {
+                Action::Refresh => self.refresh(&image).await,
+                Action::Prefetch(platforms) => self.prefetch(&image, platforms, replies).await,
+                Action::Pin => self.pin(&image).await,
+                Action::Unpin => self.unpin(&image).await,
+                Action::Evict => self.evict(&image).await,
+                Action::Adopt => self.adopt(&image).await,
+            };
+            let result =
+                result.unwrap_or_else(|it| done(image, ImageOutcome::Failed, &it.to_string()));
+            let _reader_gone = replies.send(MirrorReply::Result(result)).await;
         }
+        Ok(())
     }
 
     /// The repository that an operator names, and the name of the image in this registry.
@@ -236,10 +231,4 @@ fn done(image: ImageName, outcome: ImageOutcome, text: &str) -> ImageResult {
         digest: None,
         bytes: None,
     }
-}
-
-async fn report(image: &ImageName, ended: Result<ImageResult, OperatorError>, replies: &Replies) {
-    let result =
-        ended.unwrap_or_else(|error| done(image.clone(), ImageOutcome::Failed, &error.to_string()));
-    let _reader_gone = replies.send(MirrorReply::Result(result)).await;
 }

@@ -51,21 +51,17 @@ pub struct Evictor {
 
 impl Evictor {
     /// Call it once for the content.
-    pub(crate) fn new(content: &Arc<Content>, clock: &Clock) -> Self {
+    pub(crate) fn new(content: &Arc<Content>, clock: Clock) -> Self {
         let store = Arc::clone(&content.backend.store);
         let caches = Arc::new(MirrorCaches::new(
             &content.backend.config,
-            Clock::clone(clock),
+            Clock::clone(&clock),
         ));
         content.uploads.observe(Arc::<MirrorCaches>::clone(&caches));
         Self {
             content: Arc::clone(content),
             caches,
-            pulls: Arc::new(PullRecorder::new(
-                store,
-                PullFormat::Mirror,
-                Clock::clone(clock),
-            )),
+            pulls: Arc::new(PullRecorder::new(store, PullFormat::Mirror, clock)),
         }
     }
 

@@ -24,10 +24,12 @@ mod upstream_health;
 use std::collections::HashSet;
 use std::fmt;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use roadstead_config::{Config, MirrorSettings};
 use roadstead_content::{Content, MemoryBudget, Missing, RegistryError};
 use roadstead_oci::{Digest, GlobKind, Globs, Name};
+use roadstead_storage_driver::Driver;
 use roadstead_telemetry::metrics::{Metrics, UpstreamMetrics, UpstreamResult};
 use roadstead_upstream::{InvalidUpstream, PullError, UpstreamRegistry};
 use roadstead_util::Clock;
@@ -58,30 +60,25 @@ const UNSTORED_MANIFESTS: u32 = 16 * 1024;
 /// The registries to mirror.
 #[derive(Clone, Default)]
 pub struct Upstreams {
-    registries: Vec<(MirrorSettings, Arc<dyn Upstream>)>,
-    measured: Option<(Metrics, Clock)>,
+    registries: Vec<(MirrorSettings, Arc<dyn Upstream>, Metrics)>,
 }
 
 impl Upstreams {
     /// The registries of `proxy` and `mirrors`. Reads their files of CA certificates. Blocks.
-    pub fn of(config: &Config, metrics: Metrics, clock: Clock) -> Result<Self, InvalidUpstream> {
+    pub fn of(config: &Config, metrics: &Metrics) -> Result<Self, InvalidUpstream> {
         let settings = config.proxy.iter().chain(&config.mirrors);
         let registries = settings.map(|settings| {
             let upstream: Arc<dyn Upstream> = Arc::new(UpstreamRegistry::new(settings)?);
-            Ok((settings.clone(), upstream))
+            Ok((settings.clone(), upstream, metrics.clone()))
         });
-        Ok(Self {
-            registries: registries.collect::<Result<_, InvalidUpstream>>()?,
-            measured: Some((metrics, clock)),
-        })
+        let registries = registries.collect::<Result<_, InvalidUpstream>>()?;
+        Ok(Self { registries })
     }
 }
 
 impl fmt::Debug for Upstreams {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_list()
-            .entries(self.registries.iter().map(|(_, upstream)| upstream))
-            .finish()
+        f.debug_struct("Upstreams").finish_non_exhaustive()
     }
 }
 
@@ -89,30 +86,31 @@ impl fmt::Debug for Upstreams {
 #[derive(Debug, Clone)]
 pub struct Mirrors {
     all: Vec<Arc<Mirror>>,
-    shared: SharedByMirrors,
+    shared: Arc<SharedByMirrors>,
 }
 
 impl Mirrors {
     /// Call it once for the content.
-    pub async fn open(local: &Arc<Content>, upstreams: &Upstreams, clock: Clock) -> Self {
-        let (store, config) = (&*local.backend.store, &local.backend.config);
-        let shared = SharedByMirrors {
-            local: Arc::clone(local),
-            evictor: Evictor::new(local, &clock),
-            short_names: routing::find_short_names(store, config).await,
-            tasks: MirrorTasks::new(local.backend.background.clone()),
+    pub async fn open(content: &Arc<Content>, upstreams: &Upstreams, clock: Clock) -> Self {
+        let backend = &content.backend;
+        let shared = Arc::new(SharedByMirrors {
+            short_names: routing::find_short_names(&*backend.store, &backend.config).await,
+            evictor: Evictor::new(content, clock),
+            tasks: MirrorTasks::new(backend.background.clone()),
             transfers: Arc::default(),
-            gate: StoreGate::new(local.backend.clone()),
-            claims: FetchClaims::new(local.backend.clone()),
-        };
-        let mut all = Vec::with_capacity(upstreams.registries.len());
-        if let Some((metrics, clock)) = &upstreams.measured {
-            all.extend(upstreams.registries.iter().map(|(settings, upstream)| {
-                let telemetry = (metrics.clone(), Clock::clone(clock));
-                let mirror = Mirror::new(settings, Arc::clone(upstream), shared.clone(), telemetry);
-                Arc::new(mirror)
-            }));
-        }
+            gate: StoreGate::new(backend.clone()),
+            claims: FetchClaims::new(backend.clone()),
+        });
+        let mirrors = upstreams.registries.iter().cloned();
+        let all = mirrors.map(|(settings, upstream, metrics)| {
+            Arc::new(Mirror::new(
+                settings,
+                upstream,
+                metrics,
+                Arc::clone(&shared),
+            ))
+        });
+        let all = all.collect();
         Self { all, shared }
     }
 
@@ -137,9 +135,8 @@ impl Mirrors {
 }
 
 /// Two mirrors may fetch the same blob.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 struct SharedByMirrors {
-    local: Arc<Content>,
     evictor: Evictor,
     /// Repositories that keep a name which Docker Hub knows only with `library/`.
     short_names: HashSet<String>,
@@ -155,10 +152,9 @@ struct Mirror {
     upstream: Arc<dyn Upstream>,
     /// Repositories of the upstream registry that may be fetched. `None`: all.
     allowed: Option<Globs>,
-    shared: SharedByMirrors,
+    shared: Arc<SharedByMirrors>,
     metrics: Metrics,
     upstream_metrics: UpstreamMetrics,
-    clock: Clock,
     health: UpstreamHealth,
     failed: FailedPulls,
     manifest_pulls: ManifestPulls,
@@ -175,20 +171,19 @@ struct Mirror {
 
 impl Mirror {
     fn new(
-        settings: &MirrorSettings,
+        settings: MirrorSettings,
         upstream: Arc<dyn Upstream>,
-        shared: SharedByMirrors,
-        (metrics, clock): (Metrics, Clock),
+        metrics: Metrics,
+        shared: Arc<SharedByMirrors>,
     ) -> Self {
         let patterns = &settings.repositories;
         Self {
             allowed: (!patterns.is_empty()).then(|| Globs::new(GlobKind::Repository, patterns)),
-            settings: settings.clone(),
             upstream,
             shared,
             upstream_metrics: metrics.upstream(&settings.remote_url.to_string()),
             metrics,
-            clock,
+            settings,
             health: UpstreamHealth::default(),
             failed: FailedPulls::default(),
             manifest_pulls: ManifestPulls::default(),
@@ -200,10 +195,6 @@ impl Mirror {
             public: PublicRepositories::default(),
             has_referrers: ExpiringMap::default(),
         }
-    }
-
-    fn local(&self) -> &Content {
-        &self.shared.local
     }
 }
 
@@ -226,6 +217,18 @@ pub struct MirroredRepository {
 }
 
 impl MirroredRepository {
+    fn content(&self) -> &Content {
+        &self.mirror.shared.evictor.content
+    }
+
+    fn store(&self) -> &dyn Driver {
+        &*self.content().backend.store
+    }
+
+    fn now(&self) -> SystemTime {
+        (self.mirror.shared.evictor.caches.clock)()
+    }
+
     /// Whether `repositories` allows to fetch from it.
     pub fn is_allowed(&self) -> bool {
         let patterns = self.mirror.allowed.as_ref();

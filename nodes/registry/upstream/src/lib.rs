@@ -58,7 +58,7 @@ impl UpstreamRegistry {
 }
 
 /// Ends a pull that takes too long.
-async fn within<T>(
+pub async fn within<T>(
     limit: Duration,
     pull: impl Future<Output = Result<T, PullError>>,
 ) -> Result<T, PullError> {

@@ -100,8 +100,7 @@ async fn repair_here(config: &Config, opened: OpenStorage, repairs: &[Repair]) -
     } = opened;
     let repairing = async {
         let metrics = Metrics::new(env!("CARGO_PKG_VERSION"), roadstead_util::system_clock()());
-        let upstreams = Upstreams::of(config, metrics, roadstead_util::system_clock())
-            .context("proxy or mirrors")?;
+        let upstreams = Upstreams::of(config, &metrics).context("proxy or mirrors")?;
         let content = Content::open(driver, metadata, config.clone()).await?;
         let mirrors = Mirrors::open(&content, &upstreams, roadstead_util::system_clock()).await;
         content.backend.collection.begin_alone().await?;

@@ -5,24 +5,21 @@ use std::collections::HashSet;
 use roadstead_garbage::{DigestId, FetchRecord, Marker, MirrorHoldings, MirrorScope};
 use roadstead_oci::Reference;
 
-use super::MirrorAdmin;
-use super::{ImageName, ImageOutcome, ImageResult, OperatorError, Replies, done, report};
-use crate::eviction::unmanaged::split;
+use super::{ImageName, ImageOutcome, ImageResult, MirrorAdmin, OperatorError, done};
 
 impl MirrorAdmin {
-    /// Adopts all content of all mirrors.
-    pub(super) async fn adopt_all(&self, replies: &Replies) -> Result<(), OperatorError> {
-        let (caches, store) = (&self.evictor.caches, &*self.backend().store);
-        let mut marker = Marker::default();
-        let all = caches.read_holdings(store, &mut marker, &caches.repositories);
-        for unmanaged in split(all.await?).1 {
-            let image = ImageName {
-                repository: unmanaged.repository,
-                reference: None,
-            };
-            report(&image, self.adopt(&image).await, replies).await;
-        }
-        Ok(())
+    /// The repositories with content that no mirror is known to have fetched.
+    pub(super) async fn unmanaged_repositories(&self) -> Result<Vec<ImageName>, OperatorError> {
+        let found = self
+            .evictor
+            .caches
+            .find_unmanaged(&*self.backend().store)
+            .await?;
+        let names = found.into_iter().map(|it| ImageName {
+            repository: it.repository,
+            reference: None,
+        });
+        Ok(names.collect())
     }
 
     pub(super) async fn adopt(&self, image: &ImageName) -> Result<ImageResult, OperatorError> {

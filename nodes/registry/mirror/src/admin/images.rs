@@ -5,8 +5,9 @@ use roadstead_content::RegistryError;
 use roadstead_garbage::{Marker, MirrorScope};
 use roadstead_oci::{Name, Reference};
 
-use super::MirrorAdmin;
-use super::{ImageName, ImageOutcome, ImageResult, MirrorReply, OperatorError, Replies, done};
+use super::{
+    ImageName, ImageOutcome, ImageResult, MirrorAdmin, MirrorReply, OperatorError, Replies, done,
+};
 use crate::eviction::pins::PinnedImages;
 use crate::eviction::requested::{CacheSnapshot, CachedImage, RequestedEviction, TaggedImages};
 use crate::eviction::{CachedAmount, MirrorSpaceStatus, pins};

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_oci::{Child, Digest, Manifest, Reference, Shape};
 
-use super::MirrorAdmin;
 use super::platform::{WantedPlatform, images_of};
-use super::{ImageName, ImageOutcome, ImageResult, MirrorReply, OperatorError, Replies, done};
+use super::{
+    ImageName, ImageOutcome, ImageResult, MirrorAdmin, MirrorReply, OperatorError, Replies, done,
+};
 use crate::pull::MirroredRepository;
 
 /// Blobs that are downloaded at a time, as by docker.

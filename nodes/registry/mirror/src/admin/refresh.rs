@@ -2,8 +2,7 @@
 
 use roadstead_oci::{Digest, Reference, Tag};
 
-use super::MirrorAdmin;
-use super::{ImageName, ImageOutcome, ImageResult, OperatorError};
+use super::{ImageName, ImageOutcome, ImageResult, MirrorAdmin, OperatorError, done};
 use crate::pull::MirroredRepository;
 
 impl MirrorAdmin {
@@ -49,11 +48,8 @@ impl MirrorAdmin {
             None => (ImageOutcome::Updated, format!("new: {now}")),
         };
         Ok(ImageResult {
-            image,
-            outcome,
-            text,
             digest: Some(now),
-            bytes: None,
+            ..done(image, outcome, &text)
         })
     }
 

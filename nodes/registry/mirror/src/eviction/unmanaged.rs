@@ -27,7 +27,7 @@ pub struct UnmanagedRepository {
 }
 
 /// The fetched content of each repository, and the repositories that have other content.
-pub(crate) fn split(all: Vec<MirrorHoldings>) -> (Vec<CachedRepository>, Vec<UnmanagedRepository>) {
+fn split(all: Vec<MirrorHoldings>) -> (Vec<CachedRepository>, Vec<UnmanagedRepository>) {
     let (mut cached, mut unmanaged) = (Vec::new(), Vec::new());
     for holdings in all {
         let (repository, others) = holdings.split();
@@ -87,6 +87,15 @@ impl MirrorCaches {
         Ok((cached, !unmanaged.is_empty()))
     }
 
+    pub(crate) async fn find_unmanaged(
+        &self,
+        store: &dyn Driver,
+    ) -> Result<Vec<UnmanagedRepository>, CollectError> {
+        let mut marker = Marker::default();
+        let all = self.read_holdings(store, &mut marker, &self.repositories);
+        Ok(split(all.await?).1)
+    }
+
     /// Logs each repository once.
     fn report_unmanaged(&self, all: &[UnmanagedRepository]) {
         for (at, mirror) in self.mirrors.iter().enumerate() {
@@ -122,7 +131,5 @@ pub async fn read_unmanaged(
         is_read_only: true,
         ..MirrorCaches::new(config, system_clock())
     };
-    let mut marker = Marker::default();
-    let all = caches.read_holdings(store, &mut marker, &caches.repositories);
-    Ok(split(all.await?).1)
+    caches.find_unmanaged(store).await
 }

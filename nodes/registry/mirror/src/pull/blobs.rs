@@ -5,7 +5,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use roadstead_content::{Backend, FoundBlob, RegistryError};
 use roadstead_oci::{Digest, Hasher};
-use roadstead_storage_driver::{StoreError, layout};
+use roadstead_storage_driver::{Optional as _, layout};
 use roadstead_telemetry::metrics::ProxiedContent;
 use roadstead_upstream::{PullError, PullIdentity};
 
@@ -45,7 +45,7 @@ impl MirroredRepository {
 
     /// The blob, if the store has it. If the storage fails, the upstream registry may still have it.
     pub(crate) async fn cached_blob(&self, digest: &Digest) -> Option<FoundBlob> {
-        match self.mirror.local().blobs.find(&self.name, digest).await {
+        match self.content().blobs.find(&self.name, digest).await {
             Ok(found) => Some(found),
             Err(RegistryError::BlobUnknown { .. }) => None,
             Err(error) => {
@@ -115,17 +115,17 @@ impl MirroredRepository {
 
     /// A blob that the store has, but not this repository. The mirrored registry decides whether the repository has it.
     async fn link_stored(&self, digest: &Digest) -> Result<Option<FoundBlob>, PullError> {
-        let Backend { store, damage, .. } = &self.mirror.local().backend;
+        let Backend { store, damage, .. } = &self.content().backend;
         if damage.is_damaged(digest).await.unwrap_or(true) {
             return Ok(None);
         }
-        let opened = match store.open(&layout::blob_data(digest)).await {
-            Ok(opened) => opened,
-            Err(StoreError::NotFound(_)) => return Ok(None),
-            Err(error) => {
-                tracing::warn!(%error, %digest, "could not look for a blob in the storage");
-                return Ok(None);
-            }
+        let opened = store.open(&layout::blob_data(digest)).await.optional();
+        let opened = opened.unwrap_or_else(|error| {
+            tracing::warn!(%error, %digest, "could not look for a blob in the storage");
+            None
+        });
+        let Some(opened) = opened else {
+            return Ok(None);
         };
         // An interrupted write of another registry may have left a part.
         if self.confirm_blob(digest).await? != opened.size {
@@ -138,16 +138,12 @@ impl MirroredRepository {
                 return Ok(Some(found));
             }
         }
-        let size = opened.size;
-        Ok(Some(FoundBlob::elsewhere(
-            digest,
-            size,
-            Some(opened.object),
-        )))
+        let found = FoundBlob::elsewhere(digest, opened.size, Some(opened.object));
+        Ok(Some(found))
     }
 
     pub(super) async fn link_blob(&self, digest: &Digest) {
-        let blobs = &self.mirror.local().blobs;
+        let blobs = &self.content().blobs;
         if let Err(error) = blobs.mount(&self.name, digest, None).await {
             self.mirror.shared.gate.learn(&error);
         }

@@ -27,8 +27,7 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_
 /// Time after which a node does the work itself. A request to the mirrored registry takes less, and clients wait for 30 s.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Cheap to clone.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub(super) struct FetchClaims {
     backend: Backend,
 }
@@ -126,11 +125,8 @@ impl FetchClaims {
         for _ in 0..ATTEMPTS {
             let epoch = self.backend.lease.epoch();
             let epoch = epoch.ok_or(RegistryError::Busy("this node has no lease"))?;
-            let claim = FetchClaim::new(
-                &path,
-                self.backend.collection.store_epoch(epoch),
-                upload.as_ref(),
-            );
+            let epoch = self.backend.collection.store_epoch(epoch);
+            let claim = FetchClaim::new(&path, epoch, upload.as_ref());
             let (path, content) = (path.clone(), claim.content.clone());
             if store.put_new(Put { path, content }).await? {
                 return Ok(ClaimOutcome::Taken(claim));

@@ -5,7 +5,7 @@ use std::fmt;
 use std::hash::Hash;
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// Entries at most: some megabytes. Clients choose the names.
@@ -21,40 +21,28 @@ struct ExpiringValue<V> {
 
 impl<K: Eq + Hash, V: Clone> ExpiringMap<K, V> {
     pub(super) fn get(&self, key: &K) -> Option<V> {
-        let entries = self.lock();
+        let entries = self.0.lock();
         let entry = entries.get(key)?;
         (Instant::now() < entry.expires).then(|| entry.value.clone())
     }
 
     pub(super) fn insert(&self, key: K, value: V, lifetime: Duration) {
         let now = Instant::now();
-        let mut entries = self.lock();
+        let mut entries = self.0.lock();
         if entries.len() >= CAPACITY {
             entries.retain(|_, entry| now < entry.expires);
         }
         // Half of them at once, so that a full map costs little for each insertion.
-        let mut excess = if entries.len() < CAPACITY {
-            0
-        } else {
-            CAPACITY / 2
-        };
-        if excess > 0 {
-            entries.retain(|_, _| {
-                let stays = excess == 0;
-                excess = excess.saturating_sub(1);
-                stays
-            });
+        if entries.len() >= CAPACITY {
+            let evicted = entries.extract_if(|_, _| true);
+            evicted.take(CAPACITY / 2).for_each(drop);
         }
         let expires = now + lifetime;
         entries.insert(key, ExpiringValue { value, expires });
     }
 
     pub(super) fn remove(&self, key: &K) {
-        self.lock().remove(key);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<K, ExpiringValue<V>>> {
-        self.0.lock()
+        self.0.lock().remove(key);
     }
 }
 
@@ -85,7 +73,7 @@ mod tests {
             map.insert(key, "", Duration::from_secs(1));
             assert_eq!(map.get(&key), Some(""), "the newest stays");
         }
-        assert!(map.lock().len() <= CAPACITY);
+        assert!(map.0.lock().len() <= CAPACITY);
         map.remove(&(3 * CAPACITY - 1));
         assert_eq!(map.get(&(3 * CAPACITY - 1)), None);
     }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use roadstead_content::{Page, ReferrersQuery, RegistryError};
 use roadstead_oci::{Descriptor, Tag};
-use roadstead_upstream::{PullError, PullIdentity};
-use tokio::time::{Instant, timeout};
+use roadstead_upstream::{PullError, PullIdentity, within};
+use tokio::time::Instant;
 
 use super::MirroredRepository;
 use super::upstream_health::UpstreamState;
@@ -27,7 +27,7 @@ const REMEMBERED_FOR: Duration = Duration::from_hours(168);
 impl MirroredRepository {
     /// At most `limit` tags after `last`.
     pub async fn tags(&self, last: Option<&str>, limit: usize) -> Result<Page<Tag>, MirrorError> {
-        let stored = || self.mirror.local().tags.list(&self.name, last, limit);
+        let stored = || self.content().tags.list(&self.name, last, limit);
         let after: Option<Tag> = last.and_then(|last| last.parse().ok());
         // A text that is no tag has a place in the order of the store only.
         if last.is_some() && after.is_none() {
@@ -78,7 +78,7 @@ impl MirroredRepository {
             .upstream
             .referrers(&self.upstream, query.subject);
         let (stored, listed) = tokio::join!(
-            self.mirror.local().referrers.list(&self.name, query),
+            self.content().referrers.list(&self.name, query),
             self.ask_for_list(listing)
         );
         let has_referrers = &self.mirror.has_referrers;
@@ -112,10 +112,7 @@ impl MirroredRepository {
         {
             return Err(PullError::Unavailable("it failed a moment ago".to_owned()));
         }
-        let listed = timeout(TIMEOUT, listing).await.unwrap_or_else(|_elapsed| {
-            let slow = format!("no list within {TIMEOUT:?}");
-            Err(PullError::Unavailable(slow))
-        });
+        let listed = within(TIMEOUT, listing).await;
         self.learn(&listed);
         listed
     }

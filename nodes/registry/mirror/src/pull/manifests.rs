@@ -51,7 +51,7 @@ impl MirroredRepository {
 
     /// The manifest, if the store has it. If the storage fails, the upstream registry may still have it.
     pub(crate) async fn cached_manifest(&self, reference: &Reference) -> Option<StoredManifest> {
-        let manifests = &self.mirror.local().manifests;
+        let manifests = &self.content().manifests;
         match manifests.find(&self.name, reference).await {
             Ok(found) => Some(found),
             Err(RegistryError::ManifestUnknown { .. }) => None,
@@ -106,7 +106,7 @@ impl MirroredRepository {
             cached.map(|cached| Ok(PulledManifest::cached(&cached)))
         };
         let fetch = || async {
-            let fetched = match self.mirror.local().backend.cache.manifest(digest) {
+            let fetched = match self.content().backend.cache.manifest(digest) {
                 Some(cached) => self.confirm_manifest(reference, cached.bytes).await,
                 None => self.request_manifest(reference).await,
             };
@@ -139,7 +139,7 @@ impl MirroredRepository {
         reference: &Reference,
     ) -> Result<FetchedManifest, PullError> {
         let mirror = &self.mirror;
-        let limit = mirror.local().backend.config.limits.manifest_size;
+        let limit = self.content().backend.config.limits.manifest_size;
         let _slot = mirror.manifest_slots.acquire().await;
         let fetched = mirror.upstream.manifest(&self.upstream, reference, limit);
         let fetched = fetched.await;
@@ -157,11 +157,11 @@ impl MirroredRepository {
     /// Stores a fetched manifest, if that is possible now.
     pub(super) async fn keep_manifest(&self, fetched: FetchedManifest) -> PulledManifest {
         let FetchedManifest { bytes, digest, .. } = fetched;
-        let tags = &self.mirror.local().tags;
+        let tags = &self.content().tags;
         let moves = tags.begin_moves(&self.name, &[], None);
         let is_stored = self.store_manifest(&digest, &bytes, None, moves).await;
         if !is_stored {
-            let cache = &self.mirror.local().backend.cache;
+            let cache = &self.content().backend.cache;
             cache.insert_manifest(&digest, &bytes);
         }
         PulledManifest {
@@ -192,12 +192,7 @@ impl MirroredRepository {
             content_type: None,
             bytes: bytes.clone(),
         };
-        let stored = self
-            .mirror
-            .local()
-            .manifests
-            .push_fetched(push, moves)
-            .await;
+        let stored = self.content().manifests.push_fetched(push, moves).await;
         if let Err(error) = &stored {
             gate.learn(error);
         }

@@ -5,14 +5,13 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use roadstead_config::{AnonymousPulls, MirrorCredentials};
 use roadstead_content::{Missing, RegistryError};
 use roadstead_oci::{Digest, Name, Reference};
-use roadstead_storage_driver::{Put, StoreError, StorePath};
-use roadstead_upstream::{PullError, PullIdentity};
+use roadstead_storage_driver::StorePath;
+use roadstead_storage_driver::layout::own::MIRROR_PUBLIC;
+use roadstead_upstream::{PullError, PullIdentity, within};
 use roadstead_util::{from_unix_seconds, unix_seconds};
-use tokio::time::timeout;
 
 use super::MirroredRepository;
 use super::expiring_map::ExpiringMap;
@@ -26,8 +25,6 @@ const REFUSED_FOR: Duration = Duration::from_secs(30);
 
 /// Clients get cached images within 5 s.
 const TIMEOUT: Duration = Duration::from_secs(4);
-
-const FILES: &str = "/roadstead/mirror/public";
 
 /// No component of a repository's name begins like this.
 const FILE: &str = "_public";
@@ -69,28 +66,24 @@ impl MirroredRepository {
         let recorded = self.recorded_age().await;
         let valid_for = self.mirror.settings.freshness.max(VALID_FOR);
         let left = recorded.and_then(|age| valid_for.checked_sub(age));
+        let remember = |is_public: bool, time: Duration| {
+            self.mirror
+                .public
+                .insert(self.name.clone(), is_public, time);
+        };
         if let Some(left) = left.filter(|left| !left.is_zero()) {
-            self.mirror.public.insert(self.name.clone(), true, left);
+            remember(true, left);
             return Ok(true);
         }
-        let asked = timeout(TIMEOUT, self.ask_without_login(content)).await;
-        let asked = asked.unwrap_or_else(|_elapsed| {
-            let slow = format!("no response within {TIMEOUT:?}");
-            Err(PullError::Unavailable(slow))
-        });
-        match asked {
+        match within(TIMEOUT, self.ask_without_login(content)).await {
             Ok(()) => {
-                self.mirror
-                    .public
-                    .insert(self.name.clone(), true, valid_for);
-                self.record().await;
+                remember(true, valid_for);
+                self.record(true).await;
                 Ok(true)
             }
             Err(PullError::Denied(_) | PullError::LoginRefused(_)) => {
-                self.mirror
-                    .public
-                    .insert(self.name.clone(), false, REFUSED_FOR);
-                self.forget_record().await;
+                remember(false, REFUSED_FOR);
+                self.record(false).await;
                 Ok(false)
             }
             // Says nothing about the repository's other content. Some registries hide private repositories so.
@@ -102,9 +95,7 @@ impl MirroredRepository {
                 if recorded.is_none() {
                     return Err(error.into());
                 }
-                self.mirror
-                    .public
-                    .insert(self.name.clone(), true, REFUSED_FOR);
+                remember(true, REFUSED_FOR);
                 Ok(true)
             }
         }
@@ -125,46 +116,32 @@ impl MirroredRepository {
     }
 
     fn record_path(&self) -> Option<StorePath> {
-        format!("{FILES}/{}/{FILE}", self.name).parse().ok()
+        format!("{MIRROR_PUBLIC}/{}/{FILE}", self.name).parse().ok()
     }
 
     /// The time since a node found the repository public. `None` if that is not known.
     async fn recorded_age(&self) -> Option<Duration> {
-        let store = &self.mirror.local().backend.store;
-        let content = store.get(&self.record_path()?, 32).await.ok()?;
+        let content = self.store().get(&self.record_path()?, 32).await.ok()?;
         let seconds = std::str::from_utf8(&content).ok()?.parse().ok()?;
         let recorded = from_unix_seconds(seconds)?;
         // A clock that is ahead.
-        Some(
-            (self.mirror.clock)()
-                .duration_since(recorded)
-                .unwrap_or_default(),
-        )
+        Some(self.now().duration_since(recorded).unwrap_or_default())
     }
 
-    async fn record(&self) {
-        let content = Bytes::from(unix_seconds((self.mirror.clock)()).to_string());
-        if let Some(path) = self
-            .record_path()
-            .filter(|_| self.mirror.shared.gate.is_open())
-        {
-            let store = &self.mirror.local().backend.store;
-            if let Err(error) = store.put(vec![Put { path, content }]).await {
-                self.mirror.shared.gate.learn(&error.into());
-            }
-        }
-    }
-
-    async fn forget_record(&self) {
-        if let Some(path) = self
-            .record_path()
-            .filter(|_| self.mirror.shared.gate.is_open())
-        {
-            let store = &self.mirror.local().backend.store;
-            match store.remove(&path).await {
-                Ok(()) | Err(StoreError::NotFound(_)) => {}
-                Err(error) => self.mirror.shared.gate.learn(&error.into()),
-            }
+    /// Writes the time to the repository's file, or removes that.
+    async fn record(&self, is_public: bool) {
+        let gate = &self.mirror.shared.gate;
+        let Some(path) = self.record_path().filter(|_| gate.is_open()) else {
+            return;
+        };
+        let written = if is_public {
+            let now = unix_seconds(self.now()).to_string();
+            self.store().put_one(&path, now.into()).await
+        } else {
+            self.store().remove_if_exists(&path).await
+        };
+        if let Err(error) = written {
+            gate.learn(&error.into());
         }
     }
 }

@@ -49,9 +49,7 @@ impl Mirrors {
             mirror.repository(upstream)
         })
     }
-}
 
-impl Mirrors {
     /// The repository that an operator names, who may begin with the name of the registry also under `proxy`.
     pub(crate) fn route_full_name(&self, name: &Name) -> RepositoryRoute {
         let proxy = self.all.first().filter(|only| only.prefix().is_none());
@@ -123,7 +121,6 @@ pub(crate) async fn find_short_names(store: &dyn Driver, config: &Config) -> Has
         if is_docker_hub(settings) {
             match repositories_in(store, settings.prefix.as_ref()).await {
                 Ok(names) => found.extend(names),
-                Err(StoreError::NotFound(_)) => {}
                 Err(error) => {
                     tracing::warn!(%error, "could not list the repositories below the mirror of Docker Hub: until the next start, a name without a namespace means library/NAME, also if images were pushed to it");
                 }
@@ -139,7 +136,7 @@ async fn repositories_in(
     prefix: Option<&Name>,
 ) -> Result<Vec<String>, StoreError> {
     let directory = prefix.map_or_else(layout::repositories, layout::repository);
-    let entries = store.list(&directory, None, usize::MAX).await?;
+    let entries = store.list_or_empty(&directory).await?;
     let names = entries.into_iter().filter_map(|entry| match prefix {
         Some(prefix) => format!("{prefix}/{}", entry.name).parse().ok(),
         None => entry.name.parse().ok(),
@@ -159,8 +156,8 @@ fn is_docker_hub(settings: &MirrorSettings) -> bool {
 
 fn host(settings: &MirrorSettings) -> String {
     let url = settings.remote_url.to_string();
-    let (_, place) = url.split_once("://").unwrap_or_default();
-    let host = place.split(['/', ':']).next().unwrap_or_default();
+    let (_, rest) = url.split_once("://").unwrap_or_default();
+    let host = rest.split(['/', ':']).next().unwrap_or_default();
     host.to_owned()
 }
 

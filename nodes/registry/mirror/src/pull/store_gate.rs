@@ -1,6 +1,5 @@
 //! Whether this node can store what it fetches. If not, clients get it all the same.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -10,18 +9,17 @@ use tokio::time::Instant;
 /// The pause after the storage refused a write, for example because it is full.
 const PAUSE: Duration = Duration::from_secs(30);
 
-/// Cheap to clone.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub(super) struct StoreGate {
     backend: Backend,
-    closed_until: Arc<Mutex<Option<Instant>>>,
+    closed_until: Mutex<Option<Instant>>,
 }
 
 impl StoreGate {
     pub(super) fn new(backend: Backend) -> Self {
         Self {
             backend,
-            closed_until: Arc::default(),
+            closed_until: Mutex::default(),
         }
     }
 
@@ -32,7 +30,7 @@ impl StoreGate {
             && closed_until.is_none_or(|until| until <= Instant::now())
     }
 
-    /// Learns why content could not be stored.
+    /// Logs why content could not be stored, and pauses if the storage refuses writes.
     pub(super) fn learn(&self, error: &RegistryError) {
         tracing::warn!(%error, "mirrored content could not be stored: clients get it directly");
         if matches!(error, RegistryError::Store(error) if error.is_write_refused()) {

@@ -54,7 +54,7 @@ impl MirroredRepository {
             if is_attempt_due {
                 let (this, tag) = (self.clone(), tag.clone());
                 self.mirror.shared.tasks.spawn(async move {
-                    let _learned = this.check_tag(&tag).await;
+                    let _recorded = this.check_tag(&tag).await;
                 });
             }
             return Ok((cached, true));
@@ -64,8 +64,7 @@ impl MirroredRepository {
                 Ok((self.pulled_content(pulled)?, false))
             }
             // The tag may be gone in the mirrored registry: its image stays.
-            Ok(_same_or_failed) => Ok((cached, true)),
-            Err(_elapsed) => Ok((cached, true)),
+            _same_or_failed_or_slow => Ok((cached, true)),
         }
     }
 
@@ -80,12 +79,8 @@ impl MirroredRepository {
             return true;
         }
         let link = layout::tag_current(&self.name, tag);
-        let compared = match self.mirror.local().backend.store.stat(&link).await {
-            Ok(stat) => stat.modified,
-            Err(_unknown) => None,
-        };
-        let now = (self.mirror.clock)();
-        let left = compared.and_then(|compared| fresh_for(compared, now, freshness));
+        let compared = self.store().modified(&link).await.unwrap_or_default();
+        let left = compared.and_then(|compared| fresh_for(compared, self.now(), freshness));
         if let Some(left) = left {
             self.mirror.checked_tags.insert(key, cached.clone(), left);
         }
@@ -125,11 +120,11 @@ impl MirroredRepository {
     /// Compares a tag with the upstream registry now.
     pub(crate) async fn ask_for_tag(&self, tag: &Tag) -> Result<PulledManifest, PullError> {
         // Before the request: a node that is paused after it does not undo a later comparison.
-        let tags = &self.mirror.local().tags;
+        let tags = &self.content().tags;
         let moves = tags.begin_moves(&self.name, std::slice::from_ref(tag), None);
         let pulled = self.resolve_tag(&Reference::Tag(tag.clone())).await?;
         let freshness = self.mirror.settings.freshness;
-        let backend = &self.mirror.local().backend;
+        let backend = &self.content().backend;
         let link = layout::tag_current(&self.name, tag);
         // A tag that cannot be read may have been pushed: it is not written.
         let Ok(pointed) = backend.read_link(&link).await else {
@@ -169,7 +164,7 @@ impl MirroredRepository {
         tag: &Tag,
         digest: &Digest,
     ) -> Result<bool, CollectError> {
-        let backend = &self.mirror.local().backend;
+        let backend = &self.content().backend;
         let (store, name) = (&*backend.store, &self.name);
         // The CNCF registry leaves such tags in its cache.
         let Some(linked) = fetched::linked_at(backend, name, digest).await? else {

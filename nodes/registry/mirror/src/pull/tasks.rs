@@ -4,9 +4,9 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::Instrument as _;
 
-/// Tasks that end when this process stops. Cheap to clone.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct MirrorTasks {
+/// Tasks that end when this process stops.
+#[derive(Debug)]
+pub(super) struct MirrorTasks {
     /// Shared with other background work of the registry, which is awaited at the end.
     tracker: TaskTracker,
     stopping: CancellationToken,

@@ -67,14 +67,13 @@ impl Bench {
 
     async fn of(registry: Arc<Content>, upstream: Arc<FakeUpstream>) -> Self {
         let config = &registry.backend.config;
+        let metrics = Metrics::new("test", SystemTime::UNIX_EPOCH);
         let registries = config.proxy.iter().chain(&config.mirrors).map(|settings| {
             let upstream: Arc<dyn Upstream> = Arc::<FakeUpstream>::clone(&upstream);
-            (MirrorSettings::clone(settings), upstream)
+            (MirrorSettings::clone(settings), upstream, metrics.clone())
         });
-        let metrics = Metrics::new("test", SystemTime::UNIX_EPOCH);
         let upstreams = Upstreams {
             registries: registries.collect(),
-            measured: Some((metrics, system_clock())),
         };
         Self {
             upstream,

@@ -16,7 +16,7 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use roadstead_metadata_client::Segment;
 use roadstead_oci::{Digest, Hasher, Name};
 use roadstead_upstream::PullError;
@@ -53,7 +53,7 @@ impl Transfers {
         repository: &MirroredRepository,
         digest: &Digest,
     ) -> Arc<Transfer> {
-        let mut transfers = self.lock();
+        let mut transfers = self.by_digest.lock();
         if let Some(transfer) = transfers.get(digest) {
             return Arc::clone(transfer);
         }
@@ -72,11 +72,7 @@ impl Transfers {
 
     #[cfg(test)]
     pub(super) fn is_busy(&self) -> bool {
-        !self.lock().is_empty()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<Digest, Arc<Transfer>>> {
-        self.by_digest.lock()
+        !self.by_digest.lock().is_empty()
     }
 }
 
@@ -96,7 +92,10 @@ impl RegisteredTransfer {
 
 impl Drop for RegisteredTransfer {
     fn drop(&mut self) {
-        self.transfers.lock().remove(&self.transfer.digest);
+        self.transfers
+            .by_digest
+            .lock()
+            .remove(&self.transfer.digest);
         let state = &self.transfer.state;
         // The process stops.
         state.send_if_modified(|state| {
@@ -145,6 +144,10 @@ enum TransferState {
 }
 
 impl TransferState {
+    fn unavailable(reason: &str) -> Self {
+        Self::Failed(PullError::Unavailable(reason.to_owned()))
+    }
+
     fn is_final(&self) -> bool {
         !matches!(self, Self::Arriving { .. })
     }
@@ -206,17 +209,13 @@ impl Transfer {
         is_within.then(|| segment.clone())
     }
 
-    fn lock_readers(&self) -> MutexGuard<'_, Readers> {
-        self.readers.lock()
-    }
-
     fn has_readers(&self) -> bool {
-        self.lock_readers().count > 0
+        self.readers.lock().count > 0
     }
 
     /// Whether no client has read it for this time.
     fn is_abandoned(&self, after: Duration) -> bool {
-        let readers = self.lock_readers();
+        let readers = self.readers.lock();
         readers.count == 0 && readers.left.elapsed() > after
     }
 
@@ -257,14 +256,14 @@ struct ReaderGuard(Arc<Transfer>);
 
 impl ReaderGuard {
     fn new(transfer: Arc<Transfer>) -> Self {
-        transfer.lock_readers().count += 1;
+        transfer.readers.lock().count += 1;
         Self(transfer)
     }
 }
 
 impl Drop for ReaderGuard {
     fn drop(&mut self) {
-        let mut readers = self.0.lock_readers();
+        let mut readers = self.0.readers.lock();
         readers.count = readers.count.saturating_sub(1);
         readers.left = Instant::now();
     }

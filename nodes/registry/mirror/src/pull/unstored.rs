@@ -42,7 +42,7 @@ impl FileContent for UnstoredBlob {
                 Some(download) if range.start == self.from => download,
                 _ => UpstreamBlob::open(&self.repository, &self.digest, range.start)
                     .await
-                    .map_err(|error| pull_failed(&error))?,
+                    .map_err(read_failed)?,
             };
             Ok::<_, StoreError>(if is_whole {
                 let verified = VerifiedDownload::new(download, self.digest, self.hasher);
@@ -63,7 +63,7 @@ async fn next_of_range(
         return Ok(None);
     }
     let piece = download.next(left).await.transpose();
-    let piece = piece.map_err(|error| pull_failed(&error))?;
+    let piece = piece.map_err(read_failed)?;
     Ok(piece.map(|piece| {
         let left = left - piece.len() as u64;
         (piece, (download, left))
@@ -104,9 +104,9 @@ impl VerifiedDownload {
                 self.verify(&hasher.finish())?;
                 continue;
             };
-            let piece = piece.map_err(|error| pull_failed(&error))?;
+            let piece = piece.map_err(read_failed)?;
             let hashed = hash(hasher, vec![piece.clone()]).await;
-            self.hasher = Some(hashed.map_err(failed)?);
+            self.hasher = Some(hashed.map_err(read_failed)?);
             self.held_bytes += piece.len() as u64;
             self.held.push_back(piece);
         }
@@ -119,7 +119,7 @@ impl VerifiedDownload {
         let why = format!("the content's digest is {content}, not {}", self.digest);
         let wrong = PullError::Invalid(why);
         self.download.refuse(&wrong);
-        Err(pull_failed(&wrong))
+        Err(read_failed(wrong))
     }
 
     /// The first held bytes, if more than `kept` are held.
@@ -136,13 +136,8 @@ impl VerifiedDownload {
 }
 
 /// An error in a body. Its client only sees that the response ends early.
-pub(super) fn pull_failed(error: &PullError) -> StoreError {
-    failed(error.clone())
-}
-
-fn failed(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> StoreError {
-    StoreError::Io {
-        what: "reading a mirrored blob".to_owned(),
-        source: std::io::Error::other(error),
-    }
+pub(super) fn read_failed(
+    error: impl Into<Box<dyn std::error::Error + Send + Sync>>,
+) -> StoreError {
+    StoreError::other("reading a mirrored blob".to_owned(), error)
 }

@@ -10,12 +10,11 @@ use std::time::Duration;
 
 use roadstead_content::{Chunk, Missing, RegistryError, UploadSession};
 use roadstead_metadata_client::SessionStatus;
-use roadstead_upstream::PullError;
 use tokio::time::{Instant, sleep};
 
 use super::super::claims::{ClaimOutcome, ClaimedUpload, FetchClaim};
 use super::TransferState;
-use super::download::{Download, DownloadStep, abandoned, claim_key};
+use super::download::{ABANDONED, Download, DownloadStep, claim_key};
 
 /// Interval at which a node learns of new segments.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -51,8 +50,7 @@ impl Download {
                 return TransferState::Complete;
             }
         }
-        let lost = "other nodes interrupt the download again and again".to_owned();
-        TransferState::Failed(PullError::Unavailable(lost))
+        TransferState::unavailable("other nodes interrupt the download again and again")
     }
 
     /// Downloads the blob, or follows the node that does. `upload` is the session that was read last.
@@ -72,9 +70,9 @@ impl Download {
         };
         let is_other = upload.is_some() && *upload != claim.upload;
         let step = if is_other && self.transfer().has_segments() {
-            let replaced = "another download has replaced this one".to_owned();
-            let replaced = TransferState::Failed(PullError::Unavailable(replaced));
-            Ok(DownloadStep::Ended(replaced))
+            Ok(DownloadStep::unavailable(
+                "another download has replaced this one",
+            ))
         } else {
             upload.clone_from(&claim.upload);
             match &claim.upload {
@@ -104,18 +102,15 @@ impl Download {
         session: &ClaimedUpload,
         upload: &mut Option<ClaimedUpload>,
     ) -> Result<DownloadStep, RegistryError> {
-        let progress = self
-            .uploads()
-            .progress(&session.repository, &session.session);
-        let step = match progress.await {
+        let (repository, id) = (&session.repository, &session.session);
+        let step = match self.uploads().progress(repository, id).await {
             Ok(progress) => self.store(progress).await,
             Err(RegistryError::UploadUnknown(Missing::UploadFinished)) => {
                 self.finish(session).await?
             }
             // The session was removed, for example since its bytes were wrong.
             Err(RegistryError::UploadUnknown(_)) if self.transfer().has_segments() => {
-                let removed = "the download was removed".to_owned();
-                DownloadStep::Ended(TransferState::Failed(PullError::Unavailable(removed)))
+                DownloadStep::unavailable("the download was removed")
             }
             Err(RegistryError::UploadUnknown(_)) => {
                 *upload = None;
@@ -157,10 +152,9 @@ impl Download {
         session: &ClaimedUpload,
     ) -> Result<DownloadStep, RegistryError> {
         let shared = self.shared();
-        let metadata = &shared.local.backend.metadata;
-        let origin = self
-            .uploads()
-            .origin(&session.repository, &session.session)?;
+        let metadata = &self.repository.content().backend.metadata;
+        let (repository, id) = (&session.repository, &session.session);
+        let origin = self.uploads().origin(repository, id)?;
         let (mut progress_at, mut checked_at) = (Instant::now(), Instant::now());
         let mut is_verified = false;
         while !self.is_abandoned() {
@@ -171,10 +165,7 @@ impl Download {
                 }
                 Some(SessionStatus::Cancelled { .. }) => return Ok(DownloadStep::Overtaken),
                 Some(SessionStatus::Receiving { offset, .. }) if offset > self.stored() => {
-                    let progress = self
-                        .uploads()
-                        .progress(&session.repository, &session.session);
-                    match progress.await {
+                    match self.uploads().progress(repository, id).await {
                         Ok(progress) => {
                             self.advance(progress);
                             progress_at = Instant::now();
@@ -199,13 +190,13 @@ impl Download {
                     return Ok(DownloadStep::Overtaken);
                 }
                 if progress_at.elapsed() > STALLED {
-                    let stalled = "the download of another node does not go on".to_owned();
-                    let stalled = TransferState::Failed(PullError::Unavailable(stalled));
-                    return Ok(DownloadStep::Ended(stalled));
+                    return Ok(DownloadStep::unavailable(
+                        "the download of another node does not go on",
+                    ));
                 }
             }
             sleep(POLL_INTERVAL).await;
         }
-        Ok(DownloadStep::Ended(TransferState::Failed(abandoned())))
+        Ok(DownloadStep::unavailable(ABANDONED))
     }
 }

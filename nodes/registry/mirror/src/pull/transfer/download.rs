@@ -16,6 +16,8 @@ use super::left_upload::LeftUpload;
 use super::segments::SegmentSource;
 use super::{RegisteredTransfer, Transfer, TransferState};
 
+pub(super) const ABANDONED: &str = "no client waits for the blob any more";
+
 pub(super) struct Download {
     pub(super) repository: MirroredRepository,
     registered: RegisteredTransfer,
@@ -38,6 +40,12 @@ pub(super) enum DownloadStep {
     Ended(TransferState),
     /// Another node has continued the session, or ended it.
     Overtaken,
+}
+
+impl DownloadStep {
+    pub(super) fn unavailable(reason: &str) -> Self {
+        Self::Ended(TransferState::unavailable(reason))
+    }
 }
 
 impl Download {
@@ -91,7 +99,7 @@ impl Download {
     }
 
     pub(super) fn uploads(&self) -> &Uploads {
-        &self.shared().local.uploads
+        &self.repository.content().uploads
     }
 
     fn learn(&self, ended: &TransferState) {
@@ -114,10 +122,8 @@ impl Download {
         if self.shared().claims.are_needed() {
             return self.download_in_cluster().await;
         }
-        let opened = self
-            .uploads()
-            .open(&self.repository.name, digest.algorithm());
-        let session = match opened.await {
+        let name = &self.repository.name;
+        let session = match self.uploads().open(name, digest.algorithm()).await {
             Ok(session) => session,
             Err(error) => return self.interrupted(&error),
         };
@@ -129,8 +135,7 @@ impl Download {
         match self.store(begun).await {
             DownloadStep::Ended(state) => state,
             DownloadStep::Overtaken => {
-                let removed = "the upload was removed during the download".to_owned();
-                TransferState::Failed(PullError::Unavailable(removed))
+                TransferState::unavailable("the upload was removed during the download")
             }
         }
     }
@@ -174,7 +179,7 @@ impl Download {
         let read_ahead = self.registered.read_ahead();
         while let Some(body) = source.next().await {
             if self.is_abandoned() {
-                return DownloadStep::Ended(TransferState::Failed(abandoned()));
+                return DownloadStep::unavailable(ABANDONED);
             }
             let chunk = Chunk { range: None, body };
             let appending = self.uploads().append_chunk(upload, chunk);
@@ -222,9 +227,8 @@ impl Download {
             drop(progress);
             self.transfer().set_segments(segments.to_vec());
         };
-        let completed = self
-            .uploads()
-            .complete_verified(upload, digest, chunk, verified);
+        let uploads = self.uploads();
+        let completed = uploads.complete_verified(upload, digest, chunk, verified);
         match (completed.await, source.failure().await) {
             (Ok(()), _) => {
                 self.progress.lock().upload = None;
@@ -275,10 +279,6 @@ impl Download {
         let timeout = self.repository.mirror.settings.cache_write_timeout;
         self.transfer().is_abandoned(timeout)
     }
-}
-
-pub(super) fn abandoned() -> PullError {
-    PullError::Unavailable("no client waits for the blob any more".to_owned())
 }
 
 /// The claim of a download, for all repositories.

@@ -35,23 +35,13 @@ impl Mirrors {
         origin: SessionOrigin,
         status: SessionStatus,
     ) -> Result<(), RegistryError> {
+        let uploads = &self.shared.evictor.content.uploads;
         match status {
             SessionStatus::Sealed { digest, .. } => {
                 let upload = UploadSession::at(0, origin, digest.algorithm());
-                let completed = self
-                    .shared
-                    .local
-                    .uploads
-                    .complete(upload, &digest, Chunk::empty());
-                completed.await
+                uploads.complete(upload, &digest, Chunk::empty()).await
             }
-            _unverified => {
-                self.shared
-                    .local
-                    .uploads
-                    .end(Command::Cancel { origin })
-                    .await
-            }
+            _unverified => uploads.end(Command::Cancel { origin }).await,
         }
     }
 }

@@ -45,13 +45,16 @@ impl LeftUpload {
             }
         }
         let UploadSession { origin, state } = self.upload;
-        shared.local.uploads.abandon(&origin, state.offset).await;
+        self.repository
+            .content()
+            .uploads
+            .abandon(&origin, state.offset)
+            .await;
     }
 
     /// Publishes a verified blob that the storage did not take at first: its bytes need the space anyway.
     pub(super) async fn publish(self) {
-        let shared = &self.repository.mirror.shared;
-        let (uploads, digest) = (&shared.local.uploads, &self.transfer.digest);
+        let (uploads, digest) = (&self.repository.content().uploads, &self.transfer.digest);
         while self.pause(PUBLISH_INTERVAL).await {
             let upload = self.upload.clone();
             match uploads.complete(upload, digest, Chunk::empty()).await {

@@ -12,7 +12,7 @@ use roadstead_upstream::PullError;
 use tokio::time::timeout;
 
 use super::super::MirroredRepository;
-use super::super::unstored::{UnstoredBlob, pull_failed};
+use super::super::unstored::{UnstoredBlob, read_failed};
 use super::{ReaderGuard, Transfer, TransferState};
 
 /// Time in which the first bytes or an error should come: then the client gets a status for an error. Clients wait for
@@ -61,7 +61,7 @@ impl ArrivingBlob {
     /// Opens the part that begins at this byte, once it is stored.
     async fn open_at(&self, offset: u64, end: u64) -> Result<ByteStream, StoreError> {
         let transfer = &self.reader.0;
-        let store = &self.repository.mirror.local().backend.store;
+        let store = self.repository.store();
         let mut state = transfer.state.subscribe();
         let mut attempts = 0;
         loop {
@@ -91,7 +91,7 @@ impl ArrivingBlob {
                     };
                     return Ok(Box::new(rest).read(offset..end));
                 }
-                TransferState::Failed(error) => return Err(pull_failed(&error)),
+                TransferState::Failed(error) => return Err(read_failed(error)),
                 TransferState::Arriving { .. } | TransferState::Interrupted { .. } => {}
             }
             // The sender belongs to the transfer, so this waits for a change.
