@@ -48,7 +48,7 @@ pub struct FoundBlob {
 
 impl FoundBlob {
     /// A blob of a mirror that the repository does not have yet. `content` is absent if no client reads it.
-    pub fn elsewhere(digest: &Digest, size: u64, content: Option<Box<dyn FileContent>>) -> Self {
+    pub fn not_stored(digest: &Digest, size: u64, content: Option<Box<dyn FileContent>>) -> Self {
         let opened = content.map(|object| OpenFile {
             size,
             modified: None,

@@ -1,7 +1,7 @@
 //! The pull-through mirror: images of other registries, which are fetched when a client first asks for them, and kept.
 //!
 //! [`Mirrors`] finds the mirror of a request. A [`MirroredRepository`] gives manifests, blobs and lists, from the store
-//! or from the mirrored registry (*upstream*). `mirror/DESIGN.md` has the decisions.
+//! or from the mirrored registry (*upstream*). The crate's `DESIGN.md` has the decisions.
 
 mod blobs;
 mod claims;
@@ -240,10 +240,10 @@ impl MirroredRepository {
         self.mirror.settings.prefix.is_none()
     }
 
-    /// Learns from a response of the upstream registry whether that works.
-    fn learn<T>(&self, response: &Result<T, PullError>) {
+    /// Records a response of the upstream registry: in its health, the metrics and the log.
+    fn record_result<T>(&self, response: &Result<T, PullError>) {
         let registry = self.mirror.settings.remote_url.to_string();
-        self.mirror.health.learn(&registry, response);
+        self.mirror.health.record_result(&registry, response);
         self.count_request(result(response));
         if let Err(error) = response {
             self.report(error);
@@ -265,7 +265,7 @@ impl MirroredRepository {
     }
 
     /// Counts a pull of cached or new content.
-    pub(crate) fn note_use(&self, digest: &Digest) {
+    pub(crate) fn record_pull(&self, digest: &Digest) {
         self.mirror.shared.evictor.record_pull(&self.name, digest);
     }
 

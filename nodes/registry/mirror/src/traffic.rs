@@ -55,7 +55,7 @@ impl TrafficAccount {
     }
 
     /// Replaces the reports of all other nodes.
-    pub(crate) fn learn(&self, reports: impl Iterator<Item = MirrorTraffic>) {
+    pub(crate) fn merge_reports(&self, reports: impl Iterator<Item = MirrorTraffic>) {
         *self.others.lock() = reports.fold(MirrorTraffic::default(), MirrorTraffic::with);
     }
 

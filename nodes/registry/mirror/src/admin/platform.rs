@@ -75,7 +75,7 @@ impl WantedPlatform {
         }))
     }
 
-    /// An image without a platform runs anywhere, as far as its index tells.
+    /// An image without a platform runs anywhere, according to its index.
     pub(super) fn includes(&self, platform: Option<&ImagePlatform>) -> bool {
         let (Some(platform), Self(Some(wanted))) = (platform, self) else {
             return platform.is_none_or(ImagePlatform::is_known);

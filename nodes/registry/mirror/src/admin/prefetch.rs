@@ -70,7 +70,7 @@ impl MirroredRepository {
         let (mut blobs, mut pending) = (BTreeMap::new(), vec![root]);
         while let Some(digest) = pending.pop() {
             let (found, _) = self.manifest_by_digest(&digest).await?;
-            self.note_use(&digest);
+            self.record_pull(&digest);
             let reference = Reference::Digest(digest);
             if self.cached_manifest(&reference).await.is_none() {
                 return Err(OperatorError::NotStored);
@@ -93,7 +93,7 @@ impl MirroredRepository {
     /// Downloads a blob, if the mirror does not have it.
     async fn prefetch_blob(&self, digest: &Digest) -> Result<(), OperatorError> {
         self.store_blob(digest).await?;
-        self.note_use(digest);
+        self.record_pull(digest);
         if self.cached_blob(digest).await.is_some() {
             Ok(())
         } else {

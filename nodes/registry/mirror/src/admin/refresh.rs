@@ -65,7 +65,7 @@ impl MirrorAdmin {
         {
             return Err(OperatorError::Unmanaged);
         }
-        let digest = repository.ask_for_tag(tag).await?.digest;
+        let digest = repository.refresh_tag(tag).await?.digest;
         let now = self.backend().tagged(&repository.name, tag).await?;
         if now.as_ref() == Some(&digest) {
             Ok((before, digest))

@@ -1,4 +1,4 @@
-//! Decides which content of a mirror goes: first what has expired, then the least recently used, one image at a time.
+//! Decides which content of a mirror is evicted: first what has expired, then the least recently used, one image at a time.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -81,7 +81,7 @@ impl CachedAmount {
     }
 }
 
-/// The links of a repository that go.
+/// The evicted links of a repository.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct EvictedLinks {
     pub(super) repository: Name,
@@ -168,7 +168,7 @@ struct EvictionCandidate {
     content: Content,
 }
 
-/// Everything that may go, the least recently used first.
+/// Everything that may be evicted, the least recently used first.
 fn candidates(images: &[ImageGraph<'_>]) -> Vec<EvictionCandidate> {
     let mut all = Vec::new();
     for (repository, images) in images.iter().enumerate() {

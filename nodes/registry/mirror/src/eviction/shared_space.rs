@@ -125,8 +125,10 @@ impl MirrorCaches {
         for mirror in &self.mirrors {
             let others = reports.get(&mirror.prefix).map_or(&[][..], Vec::as_slice);
             let spaces: Vec<SpaceReport> = others.iter().map(|it| it.space).collect();
-            mirror.space.learn(&spaces);
-            mirror.traffic.learn(others.iter().map(|it| it.traffic));
+            mirror.space.merge_reports(&spaces);
+            mirror
+                .traffic
+                .merge_reports(others.iter().map(|it| it.traffic));
         }
         Ok(())
     }

@@ -17,7 +17,7 @@ pub(super) struct SpaceAccount {
 struct KnownSpace {
     report: SpaceReport,
     /// Stored by other nodes since the measurement.
-    elsewhere: u64,
+    stored_by_others: u64,
     /// The part of `report.stored` since this node began to measure, and since it last reported.
     since_begin: u64,
     since_report: u64,
@@ -43,7 +43,7 @@ fn is_zero(number: &u64) -> bool {
 
 impl KnownSpace {
     fn size(&self) -> u64 {
-        let stored = self.report.stored.saturating_add(self.elsewhere);
+        let stored = self.report.stored.saturating_add(self.stored_by_others);
         self.report.measured.saturating_add(stored)
     }
 }
@@ -72,7 +72,7 @@ impl SpaceAccount {
     /// Whether anything was stored since the last measurement.
     pub(super) fn has_grown(&self) -> bool {
         let known = self.known.lock();
-        known.report.stored > 0 || known.elsewhere > 0
+        known.report.stored > 0 || known.stored_by_others > 0
     }
 
     pub(super) fn is_exceeded(&self) -> bool {
@@ -107,7 +107,7 @@ impl SpaceAccount {
     /// Content that was stored during the measurement may be counted twice, until the next one.
     pub(super) fn end_measurement(&self, size: CachedAmount, at: Timestamp) {
         let mut known = self.known.lock();
-        known.elsewhere = 0;
+        known.stored_by_others = 0;
         known.report = SpaceReport {
             measured_at: at.0,
             measured: size.bytes,
@@ -122,9 +122,9 @@ impl SpaceAccount {
         known.report
     }
 
-    /// Learns from the reports of all other nodes. Of a newer measurement, this node may have stored something before it
-    /// learns of it: it counts what it has stored since its last report.
-    pub(super) fn learn(&self, others: &[SpaceReport]) {
+    /// Merges the reports of all other nodes. Of a newer measurement, this node may have stored something before it
+    /// reads it: it counts what it has stored since its last report.
+    pub(super) fn merge_reports(&self, others: &[SpaceReport]) {
         let mut known = self.known.lock();
         let newest = others.iter().max_by_key(|report| report.measured_at);
         if let Some(newest) = newest.filter(|it| it.measured_at > known.report.measured_at) {
@@ -135,7 +135,7 @@ impl SpaceAccount {
         }
         let measured_at = known.report.measured_at;
         let same = others.iter().filter(|it| it.measured_at == measured_at);
-        known.elsewhere = same.map(|report| report.stored).sum();
+        known.stored_by_others = same.map(|report| report.stored).sum();
     }
 }
 
@@ -166,14 +166,14 @@ mod tests {
         let [evicting, other] = [(); 2].map(|()| SpaceAccount::new(Some(100)));
         evicting.stored(60);
         other.stored(60);
-        other.learn(&[evicting.report()]);
-        evicting.learn(&[other.report()]);
+        other.merge_reports(&[evicting.report()]);
+        evicting.merge_reports(&[other.report()]);
         assert!(evicting.is_exceeded() && !other.has_room(1));
         evicting.begin_measurement();
         evicting.end_measurement(bytes(50), Timestamp(1));
         other.stored(5);
-        other.learn(&[evicting.report()]);
-        evicting.learn(&[other.report()]);
+        other.merge_reports(&[evicting.report()]);
+        evicting.merge_reports(&[other.report()]);
         assert_eq!([evicting.amount(), other.amount()], [bytes(55); 2]);
     }
 }

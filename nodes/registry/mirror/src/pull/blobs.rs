@@ -28,7 +28,7 @@ impl MirroredRepository {
             None => self.pull_blob(digest).await,
         };
         let found = found.map_err(|error| self.blob_error(digest, error))?;
-        self.note_use(digest);
+        self.record_pull(digest);
         self.count_served(ProxiedContent::Blob, found.size, is_hit);
         Ok(found)
     }
@@ -40,7 +40,7 @@ impl MirroredRepository {
         }
         let size = self.confirm_blob(digest).await;
         let size = size.map_err(|error| self.blob_error(digest, error))?;
-        Ok(FoundBlob::elsewhere(digest, size, None))
+        Ok(FoundBlob::not_stored(digest, size, None))
     }
 
     /// The blob, if the store has it. If the storage fails, the upstream registry may still have it.
@@ -79,7 +79,11 @@ impl MirroredRepository {
             }
             if let Some(arriving) = ArrivingBlob::open(self, transfer).await? {
                 let size = arriving.size;
-                return Ok(FoundBlob::elsewhere(digest, size, Some(Box::new(arriving))));
+                return Ok(FoundBlob::not_stored(
+                    digest,
+                    size,
+                    Some(Box::new(arriving)),
+                ));
             }
             if let Some(found) = self.cached_blob(digest).await {
                 return Ok(found);
@@ -138,14 +142,14 @@ impl MirroredRepository {
                 return Ok(Some(found));
             }
         }
-        let found = FoundBlob::elsewhere(digest, opened.size, Some(opened.object));
+        let found = FoundBlob::not_stored(digest, opened.size, Some(opened.object));
         Ok(Some(found))
     }
 
     pub(super) async fn link_blob(&self, digest: &Digest) {
         let blobs = &self.content().blobs;
         if let Err(error) = blobs.mount(&self.name, digest, None).await {
-            self.mirror.shared.gate.learn(&error);
+            self.mirror.shared.gate.record_failure(&error);
         }
     }
 
@@ -153,7 +157,7 @@ impl MirroredRepository {
     pub(super) async fn confirm_blob(&self, digest: &Digest) -> Result<u64, PullError> {
         let (upstream, identity) = (&self.mirror.upstream, PullIdentity::Configured);
         let size = upstream.find_blob(identity, &self.upstream, digest).await;
-        self.learn(&size);
+        self.record_result(&size);
         size
     }
 
@@ -171,6 +175,6 @@ impl MirroredRepository {
             hasher: Hasher::new(digest.algorithm()),
             download: Mutex::new(Some(download)),
         };
-        Ok(FoundBlob::elsewhere(digest, size, Some(Box::new(blob))))
+        Ok(FoundBlob::not_stored(digest, size, Some(Box::new(blob))))
     }
 }

@@ -21,11 +21,11 @@ const LIMIT: usize = 1024;
 /// Attempts to replace a claim that other nodes replace as well.
 const ATTEMPTS: usize = 8;
 
-/// Interval of the question whether another node has done the work.
+/// Interval of the check whether another node has done the work.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(500));
 
 /// Time after which a node does the work itself. A request to the mirrored registry takes less, and clients wait for 30 s.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug)]
 pub(super) struct FetchClaims {
@@ -87,7 +87,7 @@ impl FetchClaims {
         F: Future<Output = Option<T>>,
         W: Future<Output = T>,
     {
-        let (deadline, mut backoff) = (Instant::now() + PATIENCE, BACKOFF);
+        let (deadline, mut backoff) = (Instant::now() + TIMEOUT, BACKOFF);
         loop {
             if let Some(found) = find().await {
                 return found;

@@ -24,7 +24,7 @@ impl MirroredRepository {
         self.change_traffic(|traffic| traffic.fetched_bytes += bytes);
     }
 
-    /// Counts a request to the upstream registry, and notes the pulls that it still allows.
+    /// Counts a request to the upstream registry, and records the pulls that it still allows.
     pub(super) fn count_request(&self, result: UpstreamResult) {
         let metrics = &self.mirror.upstream_metrics;
         metrics.requested(result);

@@ -1,5 +1,5 @@
-//! Content whose pull from the upstream registry failed again and again. Impatient clients get the last error for some
-//! time, so that they do not use up the registry's patience for all others.
+//! Content whose pull from the upstream registry failed again and again. Clients that retry at once get the last error for some
+//! time, so that they do not use up the registry's rate limit for all others.
 
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ impl FailedPulls {
         (Instant::now() < failed.retry_at).then_some(failed.error)
     }
 
-    pub(super) fn learn<T>(
+    pub(super) fn record_result<T>(
         &self,
         repository: &Name,
         digest: &Digest,
@@ -72,14 +72,14 @@ mod tests {
         let digest = Digest::of(Algorithm::Sha256, b"");
         let error = PullError::Invalid("wrong digest".to_owned());
         for pause in [0, 1, 2, 4, 8, 16, 30, 30] {
-            failed.learn(&name, &digest, &Err::<(), _>(error.clone()));
+            failed.record_result(&name, &digest, &Err::<(), _>(error.clone()));
             let recent = failed.recent(&name, &digest);
             assert_eq!(recent, (pause > 0).then(|| error.clone()), "{pause}");
             tokio::time::advance(Duration::from_secs(pause)).await;
             assert_eq!(failed.recent(&name, &digest), None, "{pause}");
         }
-        failed.learn(&name, &digest, &Ok(()));
-        failed.learn(&name, &digest, &Err::<(), _>(error));
+        failed.record_result(&name, &digest, &Ok(()));
+        failed.record_result(&name, &digest, &Err::<(), _>(error));
         assert_eq!(failed.recent(&name, &digest), None);
     }
 }

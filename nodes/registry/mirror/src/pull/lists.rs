@@ -29,11 +29,11 @@ impl MirroredRepository {
     pub async fn tags(&self, last: Option<&str>, limit: usize) -> Result<Page<Tag>, MirrorError> {
         let stored = || self.content().tags.list(&self.name, last, limit);
         let after: Option<Tag> = last.and_then(|last| last.parse().ok());
-        // A text that is no tag has a place in the order of the store only.
+        // A text that is no tag has a position in the order of the store only.
         if last.is_some() && after.is_none() {
             return Ok(stored().await?);
         }
-        match self.ask_for_list(self.upstream_tags(after, limit)).await {
+        match self.request_list(self.upstream_tags(after, limit)).await {
             Ok(page) => Ok(page),
             Err(error) => stored().await.map_err(|_none| match error {
                 PullError::NotFound | PullError::Denied(_) => {
@@ -79,7 +79,7 @@ impl MirroredRepository {
             .referrers(&self.upstream, query.subject);
         let (stored, listed) = tokio::join!(
             self.content().referrers.list(&self.name, query),
-            self.ask_for_list(listing)
+            self.request_list(listing)
         );
         let has_referrers = &self.mirror.has_referrers;
         let key = (self.name.clone(), query.subject.clone());
@@ -102,7 +102,7 @@ impl MirroredRepository {
     }
 
     /// While the registry fails, one request after each pause asks it.
-    async fn ask_for_list<T>(
+    async fn request_list<T>(
         &self,
         listing: impl Future<Output = Result<T, PullError>>,
     ) -> Result<T, PullError> {
@@ -113,7 +113,7 @@ impl MirroredRepository {
             return Err(PullError::Unavailable("it failed a moment ago".to_owned()));
         }
         let listed = within(TIMEOUT, listing).await;
-        self.learn(&listed);
+        self.record_result(&listed);
         listed
     }
 }

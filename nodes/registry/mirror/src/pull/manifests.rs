@@ -29,7 +29,7 @@ impl MirroredRepository {
             Reference::Digest(digest) => self.manifest_by_digest(digest).await?,
             Reference::Tag(tag) => self.manifest_by_tag(tag).await?,
         };
-        self.note_use(&found.digest);
+        self.record_pull(&found.digest);
         let length = found.content.len() as u64;
         self.count_served(ProxiedContent::Manifest, length, is_hit);
         Ok(found)
@@ -110,7 +110,9 @@ impl MirroredRepository {
                 Some(cached) => self.confirm_manifest(reference, cached.bytes).await,
                 None => self.request_manifest(reference).await,
             };
-            self.mirror.failed.learn(&self.name, digest, &fetched);
+            self.mirror
+                .failed
+                .record_result(&self.name, digest, &fetched);
             Ok(self.keep_manifest(fetched?).await)
         };
         let key = format!("manifest {} {digest}", self.name);
@@ -126,7 +128,7 @@ impl MirroredRepository {
     ) -> Result<FetchedManifest, PullError> {
         let (upstream, identity) = (&self.mirror.upstream, PullIdentity::Configured);
         let confirmed = upstream.resolve(identity, &self.upstream, reference).await;
-        self.learn(&confirmed);
+        self.record_result(&confirmed);
         confirmed.map(|confirmed| FetchedManifest {
             bytes,
             media_type: confirmed.media_type,
@@ -143,7 +145,7 @@ impl MirroredRepository {
         let _slot = mirror.manifest_slots.acquire().await;
         let fetched = mirror.upstream.manifest(&self.upstream, reference, limit);
         let fetched = fetched.await;
-        self.learn(&fetched);
+        self.record_result(&fetched);
         if let Ok(fetched) = &fetched {
             let length = fetched.bytes.len() as u64;
             self.count_fetched(length);
@@ -194,7 +196,7 @@ impl MirroredRepository {
         };
         let stored = self.content().manifests.push_fetched(push, moves).await;
         if let Err(error) = &stored {
-            gate.learn(error);
+            gate.record_failure(error);
         }
         stored.is_ok()
     }

@@ -75,7 +75,7 @@ impl MirroredRepository {
             remember(true, left);
             return Ok(true);
         }
-        match within(TIMEOUT, self.ask_without_login(content)).await {
+        match within(TIMEOUT, self.request_without_login(content)).await {
             Ok(()) => {
                 remember(true, valid_for);
                 self.record(true).await;
@@ -91,7 +91,7 @@ impl MirroredRepository {
                 Err(content.unknown(&self.name, Missing::NotUpstream).into())
             }
             Err(error) => {
-                self.learn::<()>(&Err(error.clone()));
+                self.record_result::<()>(&Err(error.clone()));
                 if recorded.is_none() {
                     return Err(error.into());
                 }
@@ -101,7 +101,7 @@ impl MirroredRepository {
         }
     }
 
-    async fn ask_without_login(&self, content: &RequestedContent) -> Result<(), PullError> {
+    async fn request_without_login(&self, content: &RequestedContent) -> Result<(), PullError> {
         let (upstream, identity) = (&self.mirror.upstream, PullIdentity::Anonymous);
         let name = &self.upstream;
         match content {
@@ -141,7 +141,7 @@ impl MirroredRepository {
             self.store().remove_if_exists(&path).await
         };
         if let Err(error) = written {
-            gate.learn(&error.into());
+            gate.record_failure(&error.into());
         }
     }
 }

@@ -31,7 +31,7 @@ impl StoreGate {
     }
 
     /// Logs why content could not be stored, and pauses if the storage refuses writes.
-    pub(super) fn learn(&self, error: &RegistryError) {
+    pub(super) fn record_failure(&self, error: &RegistryError) {
         tracing::warn!(%error, "mirrored content could not be stored: clients get it directly");
         if matches!(error, RegistryError::Store(error) if error.is_write_refused()) {
             let until = Instant::now() + PAUSE;

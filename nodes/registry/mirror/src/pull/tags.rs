@@ -104,7 +104,7 @@ impl MirroredRepository {
     async fn compare_tag(&self, tag: &Tag) -> Result<PulledManifest, PullError> {
         // No other node's response is recent enough.
         if self.mirror.settings.freshness.is_zero() {
-            return self.ask_for_tag(tag).await;
+            return self.refresh_tag(tag).await;
         }
         let reference = &Reference::Tag(tag.clone());
         let find = || async {
@@ -114,11 +114,11 @@ impl MirroredRepository {
         };
         let key = format!("tag {} {tag}", self.name);
         let claims = &self.mirror.shared.claims;
-        claims.once(&key, find, || self.ask_for_tag(tag)).await
+        claims.once(&key, find, || self.refresh_tag(tag)).await
     }
 
     /// Compares a tag with the upstream registry now.
-    pub(crate) async fn ask_for_tag(&self, tag: &Tag) -> Result<PulledManifest, PullError> {
+    pub(crate) async fn refresh_tag(&self, tag: &Tag) -> Result<PulledManifest, PullError> {
         // Before the request: a node that is paused after it does not undo a later comparison.
         let tags = &self.content().tags;
         let moves = tags.begin_moves(&self.name, std::slice::from_ref(tag), None);
@@ -196,7 +196,7 @@ impl MirroredRepository {
         let resolved = upstream.resolve(identity, &self.upstream, tag).await;
         match resolved {
             Ok(resolved) => {
-                self.learn(&Ok(()));
+                self.record_result(&Ok(()));
                 let reference = Reference::Digest(resolved.digest.clone());
                 if let Some(cached) = self.cached_manifest(&reference).await {
                     return Ok(PulledManifest::cached(&cached));
@@ -210,7 +210,7 @@ impl MirroredRepository {
             // Some registries leave out the digest.
             Err(PullError::Invalid(_)) => self.fetch_tagged(tag).await,
             Err(error) => {
-                self.learn::<()>(&Err(error.clone()));
+                self.record_result::<()>(&Err(error.clone()));
                 Err(error)
             }
         }
@@ -221,7 +221,7 @@ impl MirroredRepository {
         let fetched = self.request_manifest(tag).await?;
         if let Err(error) = Manifest::parse(&fetched.bytes, None) {
             let error = PullError::Invalid(error.to_string());
-            self.learn::<()>(&Err(error.clone()));
+            self.record_result::<()>(&Err(error.clone()));
             return Err(error);
         }
         Ok(self.keep_manifest(fetched).await)

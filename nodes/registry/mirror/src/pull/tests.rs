@@ -31,13 +31,13 @@ fn index(which: &str) -> String {
 }
 
 /// A registry that mirrors others.
-struct Bench {
+struct TestMirror {
     upstream: Arc<FakeUpstream>,
     registry: Arc<Content>,
     mirrors: Mirrors,
 }
 
-impl Bench {
+impl TestMirror {
     /// With this map of `proxy` or `mirrors`. All of them mirror one registry.
     async fn new(yaml: &str) -> Self {
         let text = format!("version: 0.1\nstorage: inmemory\n{yaml}\n");

@@ -113,14 +113,14 @@ pub(super) struct Transfer {
     pub(super) digest: Digest,
     /// The repository from which it is downloaded, and to which it is linked.
     pub(super) repository: Name,
-    /// Set before the first byte, if the upstream registry tells the size.
+    /// Set before the first byte, if the upstream registry reports the size.
     size: OnceLock<u64>,
     segments: Mutex<Vec<StoredSegment>>,
     state: watch::Sender<TransferState>,
     readers: Mutex<Readers>,
 }
 
-/// Bytes of the blob in a place of the store.
+/// Bytes of the blob under one staging key.
 #[derive(Debug, Clone)]
 struct StoredSegment {
     from: u64,

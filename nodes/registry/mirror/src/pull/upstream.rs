@@ -12,7 +12,7 @@ use roadstead_upstream::{
 /// Another registry; its own documentation describes the calls.
 #[async_trait]
 pub(crate) trait Upstream: fmt::Debug + Send + Sync {
-    /// The pulls that the registry still allows, if it has told a limit.
+    /// The pulls that the registry still allows, if it has reported a limit.
     fn remaining_pulls(&self) -> Option<u64>;
 
     async fn resolve(

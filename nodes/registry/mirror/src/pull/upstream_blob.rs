@@ -47,7 +47,7 @@ impl UpstreamBlob {
     ) -> Result<Self, PullError> {
         let upstream = &repository.mirror.upstream;
         let opened = upstream.blob(&repository.upstream, digest, from).await;
-        repository.learn(&opened);
+        repository.record_result(&opened);
         let opened = opened?;
         Ok(Self {
             repository: repository.clone(),
@@ -62,7 +62,7 @@ impl UpstreamBlob {
         })
     }
 
-    /// The size of the whole blob, if the registry has told it.
+    /// The size of the whole blob, if the registry has reported it.
     pub(super) fn size(&self) -> Option<u64> {
         self.size
     }
@@ -118,12 +118,12 @@ impl UpstreamBlob {
         }
     }
 
-    /// Learns that the content is wrong.
+    /// Records that the content is wrong.
     pub(super) fn refuse(&self, error: &PullError) {
         let repository = &self.repository;
         repository.report(error);
         let failed = &repository.mirror.failed;
-        failed.learn::<()>(&repository.name, &self.digest, &Err(error.clone()));
+        failed.record_result::<()>(&repository.name, &self.digest, &Err(error.clone()));
     }
 
     /// Returns the error if it is the last one.
@@ -147,7 +147,7 @@ impl UpstreamBlob {
         let upstream = &repository.mirror.upstream;
         let opened = upstream.blob(&repository.upstream, &self.digest, self.received);
         let opened = opened.await;
-        repository.learn(&opened);
+        repository.record_result(&opened);
         match opened {
             Ok(opened) => {
                 let sizes = self.size.zip(opened.size);

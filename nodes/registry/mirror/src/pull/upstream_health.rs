@@ -55,8 +55,8 @@ impl UpstreamHealth {
         UpstreamState::Fails { is_attempt_due }
     }
 
-    /// Learns from a response. `registry` is its URL, for the log.
-    pub(super) fn learn<T>(&self, registry: &str, response: &Result<T, PullError>) {
+    /// Records a response. `registry` is its URL, for the log.
+    pub(super) fn record_result<T>(&self, registry: &str, response: &Result<T, PullError>) {
         let mut outage = self.0.lock();
         match response {
             // It works, but lacks the content, or refuses it.
@@ -79,7 +79,7 @@ impl UpstreamHealth {
                         1
                     }
                 };
-                let pause = pause_after(failures).max(asked_pause(error));
+                let pause = pause_after(failures).max(retry_after(error));
                 *outage = Some(Outage {
                     failures,
                     next_attempt: now + pause.min(LONGEST_PAUSE),
@@ -95,7 +95,7 @@ fn pause_after(failures: u32) -> Duration {
 }
 
 /// The pause that the registry asks for.
-fn asked_pause(error: &PullError) -> Duration {
+fn retry_after(error: &PullError) -> Duration {
     match error {
         PullError::RateLimited { retry_after } => retry_after.unwrap_or_default(),
         _other => Duration::ZERO,
@@ -113,15 +113,15 @@ mod tests {
         let failure = Err::<(), _>(PullError::Unavailable("gone".to_owned()));
         assert_eq!(health.state(), UpstreamState::Works);
         for pause in [2, 4, 8, 16, 30, 30] {
-            health.learn("r", &failure);
-            health.learn("r", &failure);
+            health.record_result("r", &failure);
+            health.record_result("r", &failure);
             assert_eq!(health.state(), fails(false), "{pause}");
             tokio::time::advance(Duration::from_secs(pause)).await;
             assert_eq!(health.state(), fails(true), "{pause}");
             assert_eq!(health.state(), fails(false), "{pause}");
             tokio::time::advance(LONGEST_PAUSE).await;
         }
-        health.learn("r", &Err::<(), _>(PullError::NotFound));
+        health.record_result("r", &Err::<(), _>(PullError::NotFound));
         assert_eq!(health.state(), UpstreamState::Works);
     }
 }

@@ -8,35 +8,35 @@ const MIB: usize = 1 << 20;
 
 #[tokio::test]
 async fn clients_read_one_download_while_it_arrives() {
-    let (bench, content) = (Bench::proxy().await, content(5 * MIB));
-    let digest = bench.upstream.add("a/b", content.clone());
-    bench.upstream.hold_blobs_at(MIB);
+    let (mirror, content) = (TestMirror::proxy().await, content(5 * MIB));
+    let digest = mirror.upstream.add("a/b", content.clone());
+    mirror.upstream.hold_blobs_at(MIB);
     let (mut clients, mut seen) = (Vec::new(), Vec::new());
     for _ in 0..8 {
-        let mut client = bench.blob("a/b", &digest).await.unwrap();
+        let mut client = mirror.blob("a/b", &digest).await.unwrap();
         // All that has arrived.
         seen.push(read(&mut client, MIB).await.unwrap());
         clients.push(client);
     }
-    bench.upstream.hold_blobs_at(usize::MAX);
+    mirror.upstream.hold_blobs_at(usize::MAX);
     for (mut client, mut seen) in clients.into_iter().zip(seen) {
         seen.extend(read(&mut client, usize::MAX).await.unwrap());
         assert!(seen == content);
     }
-    assert_eq!(bench.upstream.requests(), ["GET blob from 0"]);
-    assert!(bench.stores_blob("a/b", &digest).await);
+    assert_eq!(mirror.upstream.requests(), ["GET blob from 0"]);
+    assert!(mirror.stores_blob("a/b", &digest).await);
 }
 
 #[tokio::test]
 async fn a_range_waits_until_its_bytes_arrive() {
-    let (bench, content) = (Bench::proxy().await, content(5 * MIB));
-    let digest = bench.upstream.add("a/b", content.clone());
-    bench.upstream.hold_blobs_at(MIB);
-    let repository = bench.repository("a/b");
+    let (mirror, content) = (TestMirror::proxy().await, content(5 * MIB));
+    let digest = mirror.upstream.add("a/b", content.clone());
+    mirror.upstream.hold_blobs_at(MIB);
+    let repository = mirror.repository("a/b");
     let mut ranges = Vec::new();
     for range in [1000..2000, 4 * MIB..4 * MIB + 100, 5 * MIB - 10..5 * MIB] {
         let found = repository.blob(&digest).await.unwrap();
-        let opened = bench
+        let opened = mirror
             .registry
             .blobs
             .open(&repository.name, found)
@@ -47,7 +47,7 @@ async fn a_range_waits_until_its_bytes_arrive() {
     }
     let (range, early) = &mut ranges[0];
     assert!(read(early, usize::MAX).await.unwrap() == content[range.clone()]);
-    bench.upstream.hold_blobs_at(usize::MAX);
+    mirror.upstream.hold_blobs_at(usize::MAX);
     for (range, late) in &mut ranges[1..] {
         assert!(read(late, usize::MAX).await.unwrap() == content[range.clone()]);
     }
@@ -55,41 +55,41 @@ async fn a_range_waits_until_its_bytes_arrive() {
 
 #[tokio::test]
 async fn small_and_empty_blobs_arrive_at_once() {
-    let bench = Bench::proxy().await;
+    let mirror = TestMirror::proxy().await;
     for length in [0, 1, 100, 32 * 1024, MIB, MIB + 1, 2 * MIB + 7] {
         let content = content(length);
-        let digest = bench.upstream.add("a/b", content.clone());
+        let digest = mirror.upstream.add("a/b", content.clone());
         for _ in 0..2 {
-            let mut client = bench.blob("a/b", &digest).await.unwrap();
+            let mut client = mirror.blob("a/b", &digest).await.unwrap();
             assert!(
                 read(&mut client, usize::MAX).await.unwrap() == content,
                 "{length}"
             );
         }
-        assert_eq!(bench.upstream.requests(), ["GET blob from 0"], "{length}");
+        assert_eq!(mirror.upstream.requests(), ["GET blob from 0"], "{length}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_broken_download_continues() {
-    let (bench, content) = (Bench::proxy().await, content(4 * MIB));
-    let digest = bench.upstream.add("a/b", content.clone());
-    bench.upstream.break_next_at(2 * MIB);
-    let mut client = bench.blob("a/b", &digest).await.unwrap();
+    let (mirror, content) = (TestMirror::proxy().await, content(4 * MIB));
+    let digest = mirror.upstream.add("a/b", content.clone());
+    mirror.upstream.break_next_at(2 * MIB);
+    let mut client = mirror.blob("a/b", &digest).await.unwrap();
     assert!(read(&mut client, usize::MAX).await.unwrap() == content);
     let requests = [
         "GET blob from 0".to_owned(),
         format!("GET blob from {}", 2 * MIB),
     ];
-    assert_eq!(bench.upstream.requests(), requests);
+    assert_eq!(mirror.upstream.requests(), requests);
 }
 
 #[tokio::test(start_paused = true)]
 async fn wrong_bytes_are_not_stored_and_end_early() {
-    let (bench, content) = (Bench::proxy().await, content(4 * MIB));
-    let digest = bench.upstream.add("a/b", content.clone());
-    bench.upstream.send_wrong_bytes(true);
-    let mut client = bench.blob("a/b", &digest).await.unwrap();
+    let (mirror, content) = (TestMirror::proxy().await, content(4 * MIB));
+    let digest = mirror.upstream.add("a/b", content.clone());
+    mirror.upstream.send_wrong_bytes(true);
+    let mut client = mirror.blob("a/b", &digest).await.unwrap();
     let (mut seen, mut failed) = (0, false);
     while !failed {
         match client.try_next().await {
@@ -99,71 +99,71 @@ async fn wrong_bytes_are_not_stored_and_end_early() {
         }
     }
     assert!(seen <= 4 * MIB - 32 * 1024, "{seen}");
-    assert!(!bench.stores_blob("a/b", &digest).await);
-    bench.upstream.send_wrong_bytes(false);
-    let mut client = bench.blob("a/b", &digest).await.unwrap();
+    assert!(!mirror.stores_blob("a/b", &digest).await);
+    mirror.upstream.send_wrong_bytes(false);
+    let mut client = mirror.blob("a/b", &digest).await.unwrap();
     assert!(read(&mut client, usize::MAX).await.unwrap() == content);
 }
 
 #[tokio::test]
 async fn a_small_blob_with_wrong_bytes_is_an_error_and_not_hammered() {
-    let bench = Bench::proxy().await;
-    let digest = bench.upstream.add("a/b", content(100));
-    bench.upstream.send_wrong_bytes(true);
+    let mirror = TestMirror::proxy().await;
+    let digest = mirror.upstream.add("a/b", content(100));
+    mirror.upstream.send_wrong_bytes(true);
     for _ in 0..10 {
-        let refused = bench.blob("a/b", &digest).await;
+        let refused = mirror.blob("a/b", &digest).await;
         assert!(matches!(
             refused,
             Err(MirrorError::Upstream(PullError::Invalid(_)))
         ));
     }
-    assert_eq!(bench.upstream.requests().len(), 2);
+    assert_eq!(mirror.upstream.requests().len(), 2);
 }
 
 #[tokio::test(start_paused = true)]
 async fn two_repositories_share_a_download_that_both_have() {
-    let (bench, content) = (Bench::proxy().await, content(3 * MIB));
-    let digest = bench.upstream.add("a/b", content.clone());
-    bench.upstream.hold_blobs_at(MIB);
-    let mut first = bench.blob("a/b", &digest).await.unwrap();
-    let refused = bench.blob("a/c", &digest).await;
+    let (mirror, content) = (TestMirror::proxy().await, content(3 * MIB));
+    let digest = mirror.upstream.add("a/b", content.clone());
+    mirror.upstream.hold_blobs_at(MIB);
+    let mut first = mirror.blob("a/b", &digest).await.unwrap();
+    let refused = mirror.blob("a/c", &digest).await;
     assert!(matches!(
         refused,
         Err(MirrorError::Registry(RegistryError::BlobUnknown { .. }))
     ));
-    bench.upstream.add("a/d", content.clone());
-    let mut second = bench.blob("a/d", &digest).await.unwrap();
-    bench.upstream.hold_blobs_at(usize::MAX);
+    mirror.upstream.add("a/d", content.clone());
+    let mut second = mirror.blob("a/d", &digest).await.unwrap();
+    mirror.upstream.hold_blobs_at(usize::MAX);
     for client in [&mut first, &mut second] {
         assert!(read(client, usize::MAX).await.unwrap() == content);
     }
     let expected = ["GET blob from 0", "HEAD blob", "HEAD blob"];
-    assert_eq!(bench.upstream.requests(), expected);
+    assert_eq!(mirror.upstream.requests(), expected);
     tokio::time::sleep(MINUTE).await;
     for name in ["a/b", "a/d"] {
-        assert!(bench.stores_blob(name, &digest).await, "{name}");
+        assert!(mirror.stores_blob(name, &digest).await, "{name}");
     }
     // Bytes in the store are confirmed, not fetched.
-    bench.upstream.add("a/e", content.clone());
-    let mut third = bench.blob("a/e", &digest).await.unwrap();
+    mirror.upstream.add("a/e", content.clone());
+    let mut third = mirror.blob("a/e", &digest).await.unwrap();
     assert!(read(&mut third, usize::MAX).await.unwrap() == content);
-    assert_eq!(bench.upstream.requests(), ["HEAD blob"]);
+    assert_eq!(mirror.upstream.requests(), ["HEAD blob"]);
 }
 
 #[tokio::test]
 async fn a_download_goes_on_without_its_client_for_some_time() {
     let yaml = "proxy: {remoteurl: 'https://upstream.example', cachewritetimeout: 50ms}";
     for (timeout, is_stored) in [("5m", true), ("50ms", false)] {
-        let bench = Bench::new(&yaml.replace("50ms", timeout)).await;
-        let digest = bench.upstream.add("a/b", content(8 * MIB));
-        bench.upstream.hold_blobs_at(MIB);
-        let mut client = bench.blob("a/b", &digest).await.unwrap();
+        let mirror = TestMirror::new(&yaml.replace("50ms", timeout)).await;
+        let digest = mirror.upstream.add("a/b", content(8 * MIB));
+        mirror.upstream.hold_blobs_at(MIB);
+        let mut client = mirror.blob("a/b", &digest).await.unwrap();
         read(&mut client, 1).await.unwrap();
         drop(client);
         tokio::time::sleep(Duration::from_millis(100)).await;
-        bench.upstream.hold_blobs_at(usize::MAX);
+        mirror.upstream.hold_blobs_at(usize::MAX);
         assert_eq!(
-            bench.stores_blob("a/b", &digest).await,
+            mirror.stores_blob("a/b", &digest).await,
             is_stored,
             "{timeout}"
         );
@@ -172,16 +172,16 @@ async fn a_download_goes_on_without_its_client_for_some_time() {
 
 #[tokio::test(start_paused = true)]
 async fn a_read_only_registry_passes_verified_blobs_on() {
-    let (bench, content) = (Bench::proxy().await, content(3 * MIB));
-    bench.registry.backend.set_read_only(true);
-    let digest = bench.upstream.add("a/b", content.clone());
-    bench.upstream.break_next_at(MIB);
-    let mut client = bench.blob("a/b", &digest).await.unwrap();
+    let (mirror, content) = (TestMirror::proxy().await, content(3 * MIB));
+    mirror.registry.backend.set_read_only(true);
+    let digest = mirror.upstream.add("a/b", content.clone());
+    mirror.upstream.break_next_at(MIB);
+    let mut client = mirror.blob("a/b", &digest).await.unwrap();
     assert!(read(&mut client, usize::MAX).await.unwrap() == content);
-    assert!(!bench.stores_blob("a/b", &digest).await);
+    assert!(!mirror.stores_blob("a/b", &digest).await);
 
-    bench.upstream.send_wrong_bytes(true);
-    let mut client = bench.blob("a/b", &digest).await.unwrap();
+    mirror.upstream.send_wrong_bytes(true);
+    let mut client = mirror.blob("a/b", &digest).await.unwrap();
     let seen = read(&mut client, 3 * MIB - 32 * 1024).await.unwrap();
     assert!(seen == content[..seen.len()] && seen.len() == 3 * MIB - 32 * 1024);
     assert!(read(&mut client, usize::MAX).await.is_err());
@@ -211,31 +211,31 @@ async fn a_download_goes_on_when_the_store_is_full() {
     let (is_full, upstream) = (Arc::<AtomicBool>::default(), Arc::new(FakeUpstream::new()));
     let full = FullStore(Arc::clone(&is_full));
     let store: Arc<dyn Driver> = Arc::new(Intercepted::with(store(), full));
-    let bench = Bench::over(store, upstream, proxy()).await;
+    let mirror = TestMirror::over(store, upstream, proxy()).await;
     let content = content(5 * MIB);
-    let digest = bench.upstream.add("a/b", content.clone());
-    bench.upstream.hold_blobs_at(MIB);
+    let digest = mirror.upstream.add("a/b", content.clone());
+    mirror.upstream.hold_blobs_at(MIB);
     let mut clients = Vec::new();
     for _ in 0..3 {
-        let mut client = bench.blob("a/b", &digest).await.unwrap();
+        let mut client = mirror.blob("a/b", &digest).await.unwrap();
         let seen = read(&mut client, MIB / 2).await.unwrap();
         clients.push((client, seen));
     }
     is_full.store(true, Ordering::Relaxed);
-    bench.upstream.hold_blobs_at(usize::MAX);
+    mirror.upstream.hold_blobs_at(usize::MAX);
     for (client, seen) in &mut clients {
         seen.extend(read(client, usize::MAX).await.unwrap());
         assert!(*seen == content);
     }
-    assert!(!bench.stores_blob("a/b", &digest).await);
-    let mut late = bench.blob("a/b", &digest).await.unwrap();
+    assert!(!mirror.stores_blob("a/b", &digest).await);
+    let mut late = mirror.blob("a/b", &digest).await.unwrap();
     assert!(read(&mut late, usize::MAX).await.unwrap() == content);
 }
 
 #[tokio::test]
 async fn a_full_mirror_passes_blobs_on_without_storing_them() {
     let limited = "proxy: {remoteurl: 'https://upstream.example', maxsize: 4MiB}";
-    let bench = Bench::new(limited).await;
+    let mirror = TestMirror::new(limited).await;
     for (length, is_stored) in [
         (4 * MIB + 1, false),
         (3 * MIB, true),
@@ -243,11 +243,11 @@ async fn a_full_mirror_passes_blobs_on_without_storing_them() {
         (MIB, false),
     ] {
         let content = content(length);
-        let digest = bench.upstream.add("a/b", content.clone());
-        let mut client = bench.blob("a/b", &digest).await.unwrap();
+        let digest = mirror.upstream.add("a/b", content.clone());
+        let mut client = mirror.blob("a/b", &digest).await.unwrap();
         assert!(read(&mut client, usize::MAX).await.unwrap() == content);
         assert_eq!(
-            bench.stores_blob("a/b", &digest).await,
+            mirror.stores_blob("a/b", &digest).await,
             is_stored,
             "{length}"
         );
@@ -273,18 +273,18 @@ async fn clients_do_not_wait_for_the_publication_of_a_large_blob() {
     let (release, released) = tokio::sync::watch::channel(false);
     let store = Intercepted::with(store(), SlowStore(released));
     let upstream = Arc::new(FakeUpstream::new());
-    let bench = Bench::over(Arc::new(store), upstream, proxy()).await;
+    let mirror = TestMirror::over(Arc::new(store), upstream, proxy()).await;
     let mut digests = Vec::new();
     for length in [100, 5 * MIB] {
         let content = content(length);
-        let digest = bench.upstream.add("a/b", content.clone());
-        let mut client = bench.blob("a/b", &digest).await.unwrap();
+        let digest = mirror.upstream.add("a/b", content.clone());
+        let mut client = mirror.blob("a/b", &digest).await.unwrap();
         assert!(read(&mut client, usize::MAX).await.unwrap() == content);
         digests.push(digest);
     }
-    assert!(bench.repository("a/b").mirror.shared.transfers.is_busy());
+    assert!(mirror.repository("a/b").mirror.shared.transfers.is_busy());
     release.send_replace(true);
     for digest in digests {
-        assert!(bench.stores_blob("a/b", &digest).await);
+        assert!(mirror.stores_blob("a/b", &digest).await);
     }
 }

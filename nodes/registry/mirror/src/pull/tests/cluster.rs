@@ -16,7 +16,7 @@ struct TestCluster {
 }
 
 struct Node {
-    bench: Bench,
+    mirror: TestMirror,
     id: NodeId,
     _member: LeaseKeeper,
 }
@@ -69,7 +69,7 @@ impl TestCluster {
         let member = member.unwrap();
         let registry = Content::new(registry.backend.clone().with_lease(member.lease()));
         Node {
-            bench: Bench::of(registry, upstream).await,
+            mirror: TestMirror::of(registry, upstream).await,
             id,
             _member: member,
         }
@@ -100,7 +100,7 @@ async fn nodes_share_the_requests_for_a_tag() {
         cluster.join(1, &upstream).await,
         cluster.join(2, &upstream).await,
     );
-    let pulls = (0..10).flat_map(|_| [&one, &two].map(|node| node.bench.manifest("a/b", "v1")));
+    let pulls = (0..10).flat_map(|_| [&one, &two].map(|node| node.mirror.manifest("a/b", "v1")));
     for pulled in futures::future::join_all(pulls).await {
         assert_eq!(pulled.unwrap(), digest);
     }
@@ -118,14 +118,14 @@ async fn nodes_share_a_download_and_continue_that_of_a_stopped_one() {
     for n in 1..=3 {
         let node = cluster.join(n, &upstream).await;
         for _ in 0..2 {
-            let mut client = node.bench.blob("a/b", &digest).await.unwrap();
+            let mut client = node.mirror.blob("a/b", &digest).await.unwrap();
             let seen = read(&mut client, MIB / 2).await.unwrap();
             clients.push((n, client, seen));
         }
         nodes.push(node);
     }
     assert_eq!(downloads(&upstream), ["GET blob from 0"]);
-    nodes[0].bench.mirrors.stop();
+    nodes[0].mirror.mirrors.stop();
     cluster.expire(&nodes[0]).await;
     upstream.hold_blobs_at(usize::MAX);
     for (n, mut client, mut seen) in clients {
@@ -142,7 +142,7 @@ async fn nodes_share_a_download_and_continue_that_of_a_stopped_one() {
         matches!(continued.as_slice(), [one] if one != "GET blob from 0"),
         "{continued:?}"
     );
-    assert!(nodes[2].bench.stores_blob("a/b", &digest).await);
+    assert!(nodes[2].mirror.stores_blob("a/b", &digest).await);
 }
 
 /// The first node hangs for longer than its lease, and goes on as if nothing had happened.
@@ -156,10 +156,10 @@ async fn a_paused_node_does_not_disturb_the_one_that_continues() {
         .map(|one| one.add("a/b", content.clone()));
     upstreams[0].hold_blobs_at(MIB);
     let paused = cluster.join(1, &upstreams[0]).await;
-    let mut first = paused.bench.blob("a/b", &digests[0]).await.unwrap();
+    let mut first = paused.mirror.blob("a/b", &digests[0]).await.unwrap();
     let mut seen = read(&mut first, MIB / 2).await.unwrap();
     let other = cluster.join(2, &upstreams[1]).await;
-    let mut second = other.bench.blob("a/b", &digests[0]).await.unwrap();
+    let mut second = other.mirror.blob("a/b", &digests[0]).await.unwrap();
     cluster.expire(&paused).await;
     assert!(read(&mut second, usize::MAX).await.unwrap() == content);
     upstreams[0].hold_blobs_at(usize::MAX);
@@ -183,7 +183,7 @@ async fn a_node_that_loses_answers_of_the_metadata_service_asks_again() {
     let other = cluster.join(2, &upstream).await;
     let mut clients = Vec::new();
     for node in [&node, &other] {
-        let mut client = node.bench.blob("a/b", &digest).await.unwrap();
+        let mut client = node.mirror.blob("a/b", &digest).await.unwrap();
         let seen = read(&mut client, MIB / 2).await.unwrap();
         clients.push((client, seen));
     }
@@ -193,7 +193,7 @@ async fn a_node_that_loses_answers_of_the_metadata_service_asks_again() {
         assert!(*seen == content);
     }
     assert_eq!(downloads(&upstream), ["GET blob from 0"]);
-    assert!(other.bench.stores_blob("a/b", &digest).await);
+    assert!(other.mirror.stores_blob("a/b", &digest).await);
 }
 
 /// Bytes that no digest proves are not joined with those of another download.
@@ -209,7 +209,7 @@ async fn wrong_bytes_end_the_responses_of_all_nodes() {
     );
     let mut clients = Vec::new();
     for node in [&one, &two] {
-        let mut client = node.bench.blob("a/b", &digest).await.unwrap();
+        let mut client = node.mirror.blob("a/b", &digest).await.unwrap();
         read(&mut client, MIB / 2).await.unwrap();
         clients.push(client);
     }
@@ -218,6 +218,6 @@ async fn wrong_bytes_end_the_responses_of_all_nodes() {
         assert!(read(client, usize::MAX).await.is_err());
     }
     upstream.send_wrong_bytes(false);
-    let mut client = two.bench.blob("a/b", &digest).await.unwrap();
+    let mut client = two.mirror.blob("a/b", &digest).await.unwrap();
     assert!(read(&mut client, usize::MAX).await.unwrap() == content(5 * MIB));
 }

@@ -6,37 +6,43 @@ fn failure() -> PullError {
 
 #[tokio::test(start_paused = true)]
 async fn a_cached_digest_costs_no_request_and_a_cached_tag_one_head() {
-    let bench = Bench::proxy().await;
-    let digest = bench.upstream.tag("a/b", "v1", &index("one"));
-    assert_eq!(bench.manifest("a/b", "v1").await.unwrap(), digest);
-    assert_eq!(bench.upstream.requests(), ["HEAD manifest", "GET manifest"]);
+    let mirror = TestMirror::proxy().await;
+    let digest = mirror.upstream.tag("a/b", "v1", &index("one"));
+    assert_eq!(mirror.manifest("a/b", "v1").await.unwrap(), digest);
     assert_eq!(
-        bench.manifest("a/b", &digest.to_string()).await.unwrap(),
+        mirror.upstream.requests(),
+        ["HEAD manifest", "GET manifest"]
+    );
+    assert_eq!(
+        mirror.manifest("a/b", &digest.to_string()).await.unwrap(),
         digest
     );
-    assert_eq!(bench.upstream.requests(), [""; 0]);
-    assert_eq!(bench.manifest("a/b", "v1").await.unwrap(), digest);
-    assert_eq!(bench.upstream.requests(), ["HEAD manifest"]);
+    assert_eq!(mirror.upstream.requests(), [""; 0]);
+    assert_eq!(mirror.manifest("a/b", "v1").await.unwrap(), digest);
+    assert_eq!(mirror.upstream.requests(), ["HEAD manifest"]);
 
-    let moved = bench.upstream.tag("a/b", "v1", &index("two"));
-    assert_eq!(bench.manifest("a/b", "v1").await.unwrap(), moved);
+    let moved = mirror.upstream.tag("a/b", "v1", &index("two"));
+    assert_eq!(mirror.manifest("a/b", "v1").await.unwrap(), moved);
     assert_eq!(
-        bench.manifest("a/b", &digest.to_string()).await.unwrap(),
+        mirror.manifest("a/b", &digest.to_string()).await.unwrap(),
         digest
     );
-    bench.upstream.fail(Some(failure()));
-    assert_eq!(bench.manifest("a/b", "v1").await.unwrap(), moved);
+    mirror.upstream.fail(Some(failure()));
+    assert_eq!(mirror.manifest("a/b", "v1").await.unwrap(), moved);
 }
 
 #[tokio::test]
 async fn concurrent_pulls_share_their_requests() {
-    let bench = Bench::proxy().await;
-    let digest = bench.upstream.tag("a/b", "v1", &index("one"));
-    let pulls = (0..20).map(|_| bench.manifest("a/b", "v1"));
+    let mirror = TestMirror::proxy().await;
+    let digest = mirror.upstream.tag("a/b", "v1", &index("one"));
+    let pulls = (0..20).map(|_| mirror.manifest("a/b", "v1"));
     for pulled in futures::future::join_all(pulls).await {
         assert_eq!(pulled.unwrap(), digest);
     }
-    assert_eq!(bench.upstream.requests(), ["HEAD manifest", "GET manifest"]);
+    assert_eq!(
+        mirror.upstream.requests(),
+        ["HEAD manifest", "GET manifest"]
+    );
 }
 
 #[tokio::test]
@@ -48,50 +54,50 @@ async fn a_fresh_tag_costs_no_request_also_for_another_process() {
     let digest = upstream.tag("a/b", "v1", &index("one"));
     for requests in [vec!["HEAD manifest", "GET manifest"], Vec::new()] {
         let (store, upstream) = (Arc::clone(&store), Arc::clone(&upstream));
-        let bench = Bench::over(store, upstream, config.clone()).await;
+        let mirror = TestMirror::over(store, upstream, config.clone()).await;
         for _ in 0..3 {
-            assert_eq!(bench.manifest("a/b", "v1").await.unwrap(), digest);
+            assert_eq!(mirror.manifest("a/b", "v1").await.unwrap(), digest);
         }
-        assert_eq!(bench.upstream.requests(), requests);
+        assert_eq!(mirror.upstream.requests(), requests);
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn cached_tags_do_not_wait_for_a_failing_registry() {
-    let bench = Bench::proxy().await;
-    let digest = bench.upstream.tag("a/b", "v1", &index("one"));
-    bench.manifest("a/b", "v1").await.unwrap();
-    bench
+    let mirror = TestMirror::proxy().await;
+    let digest = mirror.upstream.tag("a/b", "v1", &index("one"));
+    mirror.manifest("a/b", "v1").await.unwrap();
+    mirror
         .upstream
         .fail(Some(PullError::RateLimited { retry_after: None }));
-    bench.upstream.requests();
+    mirror.upstream.requests();
     for _ in 0..5 {
-        assert_eq!(bench.manifest("a/b", "v1").await.unwrap(), digest);
+        assert_eq!(mirror.manifest("a/b", "v1").await.unwrap(), digest);
     }
-    assert_eq!(bench.upstream.requests(), ["HEAD manifest"]);
+    assert_eq!(mirror.upstream.requests(), ["HEAD manifest"]);
     // Other content has no other source.
-    let missing = bench.manifest("a/b", "v2").await;
+    let missing = mirror.manifest("a/b", "v2").await;
     let limited = Err(PullError::RateLimited { retry_after: None });
     assert!(
         matches!(missing, Err(MirrorError::Upstream(error)) if Err::<(), _>(error.clone()) == limited)
     );
 
-    bench.upstream.fail(None);
-    let moved = bench.upstream.tag("a/b", "v1", &index("two"));
+    mirror.upstream.fail(None);
+    let moved = mirror.upstream.tag("a/b", "v1", &index("two"));
     tokio::time::advance(MINUTE).await;
     assert_eq!(
-        bench.manifest("a/b", "v1").await.unwrap(),
+        mirror.manifest("a/b", "v1").await.unwrap(),
         digest,
         "the check began"
     );
     tokio::time::sleep(Duration::from_secs(1)).await;
-    assert_eq!(bench.manifest("a/b", "v1").await.unwrap(), moved);
+    assert_eq!(mirror.manifest("a/b", "v1").await.unwrap(), moved);
 }
 
 #[tokio::test(start_paused = true)]
 async fn missing_manifests_are_no_failure() {
-    let bench = Bench::proxy().await;
-    let missing = bench.manifest("a/b", "v1").await;
+    let mirror = TestMirror::proxy().await;
+    let missing = mirror.manifest("a/b", "v1").await;
     assert!(matches!(
         missing,
         Err(MirrorError::Registry(RegistryError::ManifestUnknown {
@@ -99,63 +105,63 @@ async fn missing_manifests_are_no_failure() {
             ..
         }))
     ));
-    bench.upstream.tag("a/b", "v1", &index("one"));
-    bench.manifest("a/b", "v1").await.unwrap();
+    mirror.upstream.tag("a/b", "v1", &index("one"));
+    mirror.manifest("a/b", "v1").await.unwrap();
 }
 
 /// A manifest of another repository is shown only after the mirrored registry has confirmed it.
 #[tokio::test]
 async fn stored_manifests_belong_to_their_repositories() {
-    let bench = Bench::proxy().await;
-    let digest = bench.upstream.tag("a/b", "v1", &index("one"));
-    bench.manifest("a/b", "v1").await.unwrap();
-    let elsewhere = bench.manifest("a/c", &digest.to_string()).await;
+    let mirror = TestMirror::proxy().await;
+    let digest = mirror.upstream.tag("a/b", "v1", &index("one"));
+    mirror.manifest("a/b", "v1").await.unwrap();
+    let not_stored = mirror.manifest("a/c", &digest.to_string()).await;
     assert!(matches!(
-        elsewhere,
+        not_stored,
         Err(MirrorError::Registry(RegistryError::ManifestUnknown { .. }))
     ));
-    bench.upstream.add("a/c", index("one"));
-    bench.upstream.requests();
+    mirror.upstream.add("a/c", index("one"));
+    mirror.upstream.requests();
     assert_eq!(
-        bench.manifest("a/c", &digest.to_string()).await.unwrap(),
+        mirror.manifest("a/c", &digest.to_string()).await.unwrap(),
         digest
     );
-    assert_eq!(bench.upstream.requests(), ["HEAD manifest"]);
+    assert_eq!(mirror.upstream.requests(), ["HEAD manifest"]);
 }
 
 #[tokio::test]
 async fn a_read_only_registry_passes_manifests_on() {
-    let bench = Bench::proxy().await;
-    bench.registry.backend.set_read_only(true);
-    let digest = bench.upstream.tag("a/b", "v1", &index("one"));
-    bench.manifest("a/b", "v1").await.unwrap();
-    assert_eq!(bench.manifest("a/b", "v1").await.unwrap(), digest);
+    let mirror = TestMirror::proxy().await;
+    mirror.registry.backend.set_read_only(true);
+    let digest = mirror.upstream.tag("a/b", "v1", &index("one"));
+    mirror.manifest("a/b", "v1").await.unwrap();
+    assert_eq!(mirror.manifest("a/b", "v1").await.unwrap(), digest);
     let heads = [
         "HEAD manifest",
         "GET manifest",
         "HEAD manifest",
         "HEAD manifest",
     ];
-    assert_eq!(bench.upstream.requests(), heads, "one pull");
+    assert_eq!(mirror.upstream.requests(), heads, "one pull");
     let (name, reference) = ("a/b".parse().unwrap(), Reference::Digest(digest));
-    let found = bench.registry.manifests.find(&name, &reference);
+    let found = mirror.registry.manifests.find(&name, &reference);
     assert!(found.await.is_err(), "nothing is stored");
 }
 
 #[tokio::test(start_paused = true)]
 async fn tags_are_listed_without_the_registry_as_far_as_they_are_cached() {
-    let bench = Bench::proxy().await;
+    let mirror = TestMirror::proxy().await;
     for tag in ["v1", "v2", "v3"] {
-        bench.upstream.tag("a/b", tag, &index("one"));
+        mirror.upstream.tag("a/b", tag, &index("one"));
     }
-    bench.manifest("a/b", "v2").await.unwrap();
+    mirror.manifest("a/b", "v2").await.unwrap();
     let tags = async |last, limit| {
-        let page = bench.repository("a/b").tags(last, limit).await.unwrap();
+        let page = mirror.repository("a/b").tags(last, limit).await.unwrap();
         let tags: Vec<String> = page.items.iter().map(ToString::to_string).collect();
         (tags.join(" "), page.more)
     };
     assert_eq!(tags(None, 9).await, ("v1 v2 v3".to_owned(), false));
     assert_eq!(tags(Some("v1"), 1).await, ("v2".to_owned(), true));
-    bench.upstream.fail(Some(failure()));
+    mirror.upstream.fail(Some(failure()));
     assert_eq!(tags(None, 9).await, ("v2".to_owned(), false));
 }

@@ -1,8 +1,8 @@
 use super::*;
 
 /// The name here and in the mirrored registry, or why there is none.
-fn route(bench: &Bench, name: &str, namespace: Option<&str>) -> String {
-    let route = bench.mirrors.route(&name.parse().unwrap(), namespace);
+fn route(mirror: &TestMirror, name: &str, namespace: Option<&str>) -> String {
+    let route = mirror.mirrors.route(&name.parse().unwrap(), namespace);
     match route {
         RepositoryRoute::Own => "own".to_owned(),
         RepositoryRoute::UnknownNamespace => "unknown".to_owned(),
@@ -14,7 +14,7 @@ fn route(bench: &Bench, name: &str, namespace: Option<&str>) -> String {
 
 #[tokio::test]
 async fn the_prefix_or_the_namespace_chooses_the_mirror() {
-    let bench = Bench::new(
+    let mirror = TestMirror::new(
         "mirrors:\n  docker.io: {}\n  quay: {remoteurl: 'https://quay.io', ns: [quay.io, 'q.example:8443']}\n  \
          quay/inner: {remoteurl: 'https://inner.example'}",
     )
@@ -50,36 +50,36 @@ async fn the_prefix_or_the_namespace_chooses_the_mirror() {
         ("a", Some("ghcr.io"), "unknown"),
     ] {
         assert_eq!(
-            route(&bench, name, namespace),
+            route(&mirror, name, namespace),
             expected,
             "{name} {namespace:?}"
         );
     }
     let long = "a".repeat(250);
-    assert_eq!(route(&bench, &long, Some("docker.io")), "unknown");
+    assert_eq!(route(&mirror, &long, Some("docker.io")), "unknown");
 }
 
 #[tokio::test]
 async fn proxy_mirrors_all_names() {
-    let bench = Bench::proxy().await;
-    assert_eq!(route(&bench, "a/b", Some("any.example")), "a/b a/b");
-    let hub = Bench::new("proxy: {remoteurl: 'https://registry-1.docker.io'}").await;
+    let mirror = TestMirror::proxy().await;
+    assert_eq!(route(&mirror, "a/b", Some("any.example")), "a/b a/b");
+    let hub = TestMirror::new("proxy: {remoteurl: 'https://registry-1.docker.io'}").await;
     assert_eq!(route(&hub, "nginx", None), "library/nginx library/nginx");
-    let without = Bench::new("").await;
+    let without = TestMirror::new("").await;
     assert_eq!(route(&without, "nginx", Some("docker.io")), "own");
 }
 
 #[tokio::test]
 async fn only_allowed_repositories_are_mirrored() {
-    let bench = Bench::new("mirrors: {docker.io: {repositories: ['library/*']}}").await;
-    assert!(bench.repository("docker.io/nginx").is_allowed());
-    assert!(!bench.repository("docker.io/else/where").is_allowed());
+    let mirror = TestMirror::new("mirrors: {docker.io: {repositories: ['library/*']}}").await;
+    assert!(mirror.repository("docker.io/nginx").is_allowed());
+    assert!(!mirror.repository("docker.io/else/where").is_allowed());
 }
 
 /// Whether a client without a login may pull a manifest.
-async fn is_public(bench: &Bench, name: &str, digest: &Digest) -> bool {
+async fn is_public(mirror: &TestMirror, name: &str, digest: &Digest) -> bool {
     let content = RequestedContent::Manifest(Reference::Digest(digest.clone()));
-    bench.repository(name).is_public(&content).await.unwrap()
+    mirror.repository(name).is_public(&content).await.unwrap()
 }
 
 #[tokio::test(start_paused = true)]
@@ -93,14 +93,14 @@ async fn clients_without_a_login_get_what_is_public_upstream() {
     let (store, upstream) = (store(), Arc::new(FakeUpstream::new()));
     let [open, secret] = ["open", "secret"].map(|name| upstream.tag(name, "v1", &index(name)));
     upstream.make_private("secret");
-    let bench = Bench::over(Arc::clone(&store), Arc::clone(&upstream), config.clone()).await;
+    let mirror = TestMirror::over(Arc::clone(&store), Arc::clone(&upstream), config.clone()).await;
     for _ in 0..3 {
-        assert!(is_public(&bench, "m/open", &open).await);
-        assert!(!is_public(&bench, "m/secret", &secret).await);
+        assert!(is_public(&mirror, "m/open", &open).await);
+        assert!(!is_public(&mirror, "m/secret", &secret).await);
     }
     assert_eq!(upstream.requests(), ["anonymous HEAD manifest"; 2]);
-    // Another process learns it from the store, also while the registry fails.
-    let other = Bench::over(store, Arc::clone(&upstream), config).await;
+    // Another process reads it from the store, also while the registry fails.
+    let other = TestMirror::over(store, Arc::clone(&upstream), config).await;
     upstream.fail(Some(PullError::Unavailable("gone".to_owned())));
     tokio::time::advance(10 * MINUTE).await;
     assert!(is_public(&other, "m/open", &open).await);

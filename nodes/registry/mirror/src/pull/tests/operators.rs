@@ -43,7 +43,7 @@ fn names(images: &[&str]) -> Vec<ImageName> {
     images.iter().map(|image| image.parse().unwrap()).collect()
 }
 
-impl Bench {
+impl TestMirror {
     async fn replies(&self, command: MirrorCommand) -> Vec<MirrorReply> {
         let (sender, mut replies) = mpsc::channel(64);
         MirrorAdmin::new(&self.mirrors)
@@ -80,37 +80,37 @@ impl Bench {
 
 #[tokio::test]
 async fn a_refresh_compares_a_tag_that_is_fresh() {
-    let bench = Bench::new(HUB).await;
-    bench.upstream.tag("a/b", "v1", &index("one"));
-    bench.manifest("hub/a/b", "v1").await.unwrap();
+    let mirror = TestMirror::new(HUB).await;
+    mirror.upstream.tag("a/b", "v1", &index("one"));
+    mirror.manifest("hub/a/b", "v1").await.unwrap();
     let refresh = |image: &str| {
         let images = names(&[image]);
-        bench.manage(MirrorCommand::Refresh { images })
+        mirror.manage(MirrorCommand::Refresh { images })
     };
     assert_eq!(refresh("hub/a/b:v1").await[0].0, ImageOutcome::Unchanged);
-    let moved = bench.upstream.tag("a/b", "v1", &index("two"));
+    let moved = mirror.upstream.tag("a/b", "v1", &index("two"));
     assert_eq!(refresh("hub/a/b").await[0].0, ImageOutcome::Updated);
-    bench.upstream.requests();
-    assert_eq!(bench.manifest("hub/a/b", "v1").await.unwrap(), moved);
-    assert!(bench.upstream.requests().is_empty());
+    mirror.upstream.requests();
+    assert_eq!(mirror.manifest("hub/a/b", "v1").await.unwrap(), moved);
+    assert!(mirror.upstream.requests().is_empty());
     for wrong in ["hub/a/b:gone", "a/b:v1", "hub/a/c"] {
         assert_eq!(refresh(wrong).await[0].0, ImageOutcome::Failed, "{wrong}");
     }
-    bench.upstream.fail(Some(PullError::NotFound));
+    mirror.upstream.fail(Some(PullError::NotFound));
     assert_eq!(refresh("hub/a/b:v1").await[0].0, ImageOutcome::Failed);
-    assert_eq!(bench.manifest("hub/a/b", "v1").await.unwrap(), moved);
+    assert_eq!(mirror.manifest("hub/a/b", "v1").await.unwrap(), moved);
 }
 
 #[tokio::test]
 async fn a_prefetched_image_needs_no_upstream() {
-    let bench = Bench::new(HUB).await;
-    let (arm, blobs) = image(&bench.upstream, "a/b", "arm layer");
-    let arm = bench.upstream.add("a/b", arm);
+    let mirror = TestMirror::new(HUB).await;
+    let (arm, blobs) = image(&mirror.upstream, "a/b", "arm layer");
+    let arm = mirror.upstream.add("a/b", arm);
     let absent = Digest::of(Algorithm::Sha256, b"absent");
     let platforms = index_of(&[(&arm, "linux/arm64"), (&absent, "linux/s390x")]);
-    let index = bench.upstream.tag("a/b", "v1", &platforms);
+    let index = mirror.upstream.tag("a/b", "v1", &platforms);
     let prefetch = |platform: &str| {
-        bench.manage(MirrorCommand::Prefetch {
+        mirror.manage(MirrorCommand::Prefetch {
             images: names(&["hub/a/b:v1"]),
             platforms: vec![platform.parse().unwrap()],
         })
@@ -120,38 +120,38 @@ async fn a_prefetched_image_needs_no_upstream() {
     assert!(text.contains("linux/arm64, linux/s390x"), "{text}");
     assert_eq!(prefetch("all").await[0].0, ImageOutcome::Failed);
     assert_eq!(prefetch("linux/arm64").await[0].0, ImageOutcome::Prefetched);
-    bench.upstream.requests();
-    assert_eq!(bench.manifest("hub/a/b", "v1").await.unwrap(), index);
-    bench.manifest("hub/a/b", &arm.to_string()).await.unwrap();
+    mirror.upstream.requests();
+    assert_eq!(mirror.manifest("hub/a/b", "v1").await.unwrap(), index);
+    mirror.manifest("hub/a/b", &arm.to_string()).await.unwrap();
     for blob in &blobs {
-        assert!(bench.stores_blob("hub/a/b", blob).await);
+        assert!(mirror.stores_blob("hub/a/b", blob).await);
     }
-    assert!(bench.upstream.requests().is_empty());
-    let bytes = platforms.len() + bench.upstream.size("a/b", &arm) + "configarm layer".len();
+    assert!(mirror.upstream.requests().is_empty());
+    let bytes = platforms.len() + mirror.upstream.size("a/b", &arm) + "configarm layer".len();
     let listed = ("hub/a/b:v1".to_owned(), bytes as u64, false);
-    assert_eq!(bench.cached().await, [listed]);
+    assert_eq!(mirror.cached().await, [listed]);
 }
 
 #[tokio::test]
 async fn an_evicted_image_is_fetched_again_and_a_pinned_one_stays() {
-    let bench = Bench::new(HUB).await;
+    let mirror = TestMirror::new(HUB).await;
     let mut images = Vec::new();
     for tag in ["v1", "v2"] {
-        let (manifest, blobs) = image(&bench.upstream, "a/b", tag);
-        images.push((bench.upstream.tag("a/b", tag, &manifest), blobs));
+        let (manifest, blobs) = image(&mirror.upstream, "a/b", tag);
+        images.push((mirror.upstream.tag("a/b", tag, &manifest), blobs));
     }
     let both = names(&["hub/a/b:v1", "hub/a/b:v2"]);
     let command = MirrorCommand::Prefetch {
         images: both,
         platforms: Vec::new(),
     };
-    bench.replies(command).await;
+    mirror.replies(command).await;
     let one = |image| names(&[image]);
-    let pin = |images| bench.manage(MirrorCommand::Pin { images });
-    let evict = |images| bench.manage(MirrorCommand::Evict { images });
+    let pin = |images| mirror.manage(MirrorCommand::Pin { images });
+    let evict = |images| mirror.manage(MirrorCommand::Evict { images });
     assert_eq!(pin(one("hub/a/b:v2")).await[0].0, ImageOutcome::Pinned);
     assert_eq!(pin(one("hub/a/c")).await[0].0, ImageOutcome::Pinned);
-    let pins: Vec<_> = bench.cached().await;
+    let pins: Vec<_> = mirror.cached().await;
     let pins = pins
         .iter()
         .map(|(name, _, pinned)| (name.as_str(), *pinned));
@@ -166,7 +166,7 @@ async fn an_evicted_image_is_fetched_again_and_a_pinned_one_stays() {
     assert_eq!(evict(one("hub/a/b:v2")).await[0].0, ImageOutcome::Failed);
     assert_eq!(evict(one("hub/a/b")).await[0].0, ImageOutcome::Evicted);
     assert_eq!(evict(one("hub/a/b:v1")).await[0].0, ImageOutcome::Failed);
-    let store = &*bench.registry.backend.store;
+    let store = &*mirror.registry.backend.store;
     let lists = evicted_data::lists(store).await.unwrap();
     let evicted = evicted_data::read(store, &lists[0]).await.unwrap();
     let [(first, [config, layer]), (second, _)] = images.as_slice() else {
@@ -174,12 +174,12 @@ async fn an_evicted_image_is_fetched_again_and_a_pinned_one_stays() {
     };
     assert!(evicted.contains(first) && evicted.contains(layer));
     assert!(!evicted.contains(config) && !evicted.contains(second));
-    bench.upstream.requests();
-    bench.manifest("hub/a/b", "v2").await.unwrap();
-    assert!(bench.upstream.requests().is_empty());
-    bench.manifest("hub/a/b", "v1").await.unwrap();
-    assert!(!bench.upstream.requests().is_empty());
-    let unpin = |images| bench.manage(MirrorCommand::Unpin { images });
+    mirror.upstream.requests();
+    mirror.manifest("hub/a/b", "v2").await.unwrap();
+    assert!(mirror.upstream.requests().is_empty());
+    mirror.manifest("hub/a/b", "v1").await.unwrap();
+    assert!(!mirror.upstream.requests().is_empty());
+    let unpin = |images| mirror.manage(MirrorCommand::Unpin { images });
     assert_eq!(unpin(one("hub/a/b:v2")).await[0].0, ImageOutcome::Unpinned);
     assert_eq!(unpin(one("hub/a/b:v2")).await[0].0, ImageOutcome::Unchanged);
     assert_eq!(evict(one("hub/a/b:v2")).await[0].0, ImageOutcome::Evicted);
@@ -188,11 +188,11 @@ async fn an_evicted_image_is_fetched_again_and_a_pinned_one_stays() {
 /// Under `proxy`, names may begin with that of the mirrored registry.
 #[tokio::test]
 async fn the_mirrored_registry_may_be_named() {
-    let bench = Bench::new("proxy: {remoteurl: 'https://registry-1.docker.io'}").await;
-    bench.upstream.tag("library/nginx", "1", &index("one"));
+    let mirror = TestMirror::new("proxy: {remoteurl: 'https://registry-1.docker.io'}").await;
+    mirror.upstream.tag("library/nginx", "1", &index("one"));
     for name in ["docker.io/library/nginx:1", "docker.io/nginx:1", "nginx:1"] {
         let images = names(&[name]);
-        let replies = bench.replies(MirrorCommand::Refresh { images }).await;
+        let replies = mirror.replies(MirrorCommand::Refresh { images }).await;
         let [MirrorReply::Result(result)] = replies.as_slice() else {
             panic!("one result: {replies:?}");
         };
@@ -203,11 +203,11 @@ async fn the_mirrored_registry_may_be_named() {
 
 #[tokio::test(start_paused = true)]
 async fn commands_come_through_the_store() {
-    let bench = Bench::new(HUB).await;
-    bench.upstream.tag("a/b", "v1", &index("one"));
-    let registry = bench.registry;
+    let mirror = TestMirror::new(HUB).await;
+    mirror.upstream.tag("a/b", "v1", &index("one"));
+    let registry = mirror.registry;
     let ended = CancellationToken::new();
-    let answering = MirrorAdmin::new(&bench.mirrors).answer_mirror_requests(ended.clone());
+    let answering = MirrorAdmin::new(&mirror.mirrors).answer_mirror_requests(ended.clone());
     let answering = tokio::spawn(answering);
     let store = Arc::clone(&registry.backend.store);
     for command in [

@@ -1,6 +1,6 @@
 //! One download for all nodes of a cluster.
 //!
-//! The node with the claim downloads. The others read its segments from the store, and learn of them from the metadata
+//! The node with the claim downloads. The others read its segments from the store, and find them through the metadata
 //! service. When the node loses its lease, another one takes the claim, and continues the upload session from its offset.
 //! A node that was paused meanwhile cannot append, since the offset has changed; it follows the others.
 //!
@@ -16,7 +16,7 @@ use super::super::claims::{ClaimOutcome, ClaimedUpload, FetchClaim};
 use super::TransferState;
 use super::download::{ABANDONED, Download, DownloadStep, claim_key};
 
-/// Interval at which a node learns of new segments.
+/// Interval at which a node polls for new segments.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Interval at which it checks that the downloading node still has its claim.
@@ -31,10 +31,10 @@ const ATTEMPTS: usize = 20;
 impl Download {
     pub(super) async fn download_in_cluster(&self) -> TransferState {
         let transfer = self.transfer();
-        // The other nodes do not tell the size. This also decides whether this repository has the blob.
+        // The other nodes do not report the size. This also decides whether this repository has the blob.
         match self.repository.confirm_blob(&transfer.digest).await {
             Ok(size) => {
-                let _told_once = transfer.size.set(size);
+                let _already_set = transfer.size.set(size);
             }
             Err(error) => return TransferState::Failed(error),
         }

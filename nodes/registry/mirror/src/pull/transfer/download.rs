@@ -68,7 +68,7 @@ impl Download {
         let ended = stopping.run_until_cancelled(downloading).await;
         let is_stopping = ended.is_none();
         let ended = ended.unwrap_or_else(|| TransferState::Failed(super::super::stopping()));
-        self.learn(&ended);
+        self.record_result(&ended);
         let is_interrupted = matches!(ended, TransferState::Interrupted { .. });
         let transfer = Arc::clone(&self.registered.transfer);
         transfer.state.send_replace(ended);
@@ -102,21 +102,21 @@ impl Download {
         &self.repository.content().uploads
     }
 
-    fn learn(&self, ended: &TransferState) {
+    fn record_result(&self, ended: &TransferState) {
         let pulled = match ended {
             TransferState::Failed(error) => Err(error.clone()),
             _stored_or_not => Ok(()),
         };
         let (repository, digest) = (&self.repository, &self.transfer().digest);
         let failed = &repository.mirror.failed;
-        failed.learn(&repository.name, digest, &pulled);
+        failed.record_result(&repository.name, digest, &pulled);
     }
 
     async fn download(&self) -> TransferState {
         let digest = &self.transfer().digest;
         // Another download may have just ended.
         if let Some(found) = self.repository.cached_blob(digest).await {
-            let _told_once = self.transfer().size.set(found.size);
+            let _already_set = self.transfer().size.set(found.size);
             return TransferState::Complete;
         }
         if self.shared().claims.are_needed() {
@@ -169,7 +169,7 @@ impl Download {
             Err(error) => return DownloadStep::Ended(TransferState::Failed(error)),
         };
         if let Some(size) = blob.size() {
-            let _told_once = transfer.size.set(size);
+            let _already_set = transfer.size.set(size);
             if !self.shared().evictor.has_room(&self.repository.name, size) {
                 return DownloadStep::Ended(self.passed_on());
             }
@@ -261,7 +261,7 @@ impl Download {
     }
 
     pub(super) fn interrupted(&self, error: &RegistryError) -> TransferState {
-        self.shared().gate.learn(error);
+        self.shared().gate.record_failure(error);
         self.passed_on()
     }
 

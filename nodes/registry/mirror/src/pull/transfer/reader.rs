@@ -32,7 +32,7 @@ pub(in super::super) struct ArrivingBlob {
 }
 
 impl ArrivingBlob {
-    /// Waits for the first bytes. `None` if only the end of the download tells the size, and it has ended.
+    /// Waits for the first bytes. `None` if only the end of the download reveals the size, and it has ended.
     pub(in super::super) async fn open(
         repository: &MirroredRepository,
         transfer: Arc<Transfer>,

@@ -119,7 +119,7 @@ impl SegmentSource {
     async fn receive(&self) -> std::convert::Infallible {
         loop {
             let mut source = self.state.lock().await;
-            // The next body learns of a failure.
+            // The next body reports a failure.
             let has_room = source.blob.queued() < READ_AHEAD && source.failure.is_none();
             let is_received = tokio::select! {
                 biased;
