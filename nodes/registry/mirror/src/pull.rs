@@ -27,7 +27,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use roadstead_config::{Config, MirrorSettings};
-use roadstead_content::{Content, MemoryBudget, Missing, RegistryError};
+use roadstead_content::{Content, MemoryBudget, Missing};
 use roadstead_oci::{Digest, GlobKind, Globs, Name};
 use roadstead_storage_driver::Driver;
 use roadstead_telemetry::metrics::{Metrics, UpstreamMetrics, UpstreamResult};
@@ -58,7 +58,7 @@ const MANIFESTS_AT_ONCE: usize = 16;
 const UNSTORED_MANIFESTS: u32 = 16 * 1024;
 
 /// The registries to mirror.
-#[derive(Clone, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Upstreams {
     registries: Vec<(MirrorSettings, Arc<dyn Upstream>, Metrics)>,
 }
@@ -73,12 +73,6 @@ impl Upstreams {
         });
         let registries = registries.collect::<Result<_, InvalidUpstream>>()?;
         Ok(Self { registries })
-    }
-}
-
-impl fmt::Debug for Upstreams {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Upstreams").finish_non_exhaustive()
     }
 }
 
@@ -103,12 +97,8 @@ impl Mirrors {
         });
         let mirrors = upstreams.registries.iter().cloned();
         let all = mirrors.map(|(settings, upstream, metrics)| {
-            Arc::new(Mirror::new(
-                settings,
-                upstream,
-                metrics,
-                Arc::clone(&shared),
-            ))
+            let shared = Arc::clone(&shared);
+            Arc::new(Mirror::new(settings, upstream, metrics, shared))
         });
         let all = all.collect();
         Self { all, shared }
@@ -269,18 +259,17 @@ impl MirroredRepository {
         self.mirror.shared.evictor.record_pull(&self.name, digest);
     }
 
-    fn blob_error(&self, digest: &Digest, error: PullError) -> MirrorError {
-        match missing(&error) {
-            Some(why) => RegistryError::blob_unknown(&self.name, digest, why).into(),
-            None => error.into(),
-        }
-    }
-
-    fn manifest_error(&self, reference: &impl ToString, error: PullError) -> MirrorError {
-        match missing(&error) {
-            Some(why) => RegistryError::manifest_unknown(&self.name, reference, why).into(),
-            None => error.into(),
-        }
+    /// Content that the upstream registry lacks or denies is unknown here. After other errors, it may exist.
+    fn pull_error(&self, content: &RequestedContent, error: PullError) -> MirrorError {
+        let why = match error {
+            PullError::NotFound => Missing::NotUpstream,
+            PullError::Denied(_) => Missing::DeniedUpstream,
+            PullError::LoginRefused(_)
+            | PullError::RateLimited { .. }
+            | PullError::Unavailable(_)
+            | PullError::Invalid(_) => return error.into(),
+        };
+        content.unknown(&self.name, why).into()
     }
 }
 
@@ -291,18 +280,6 @@ fn result<T>(response: &Result<T, PullError>) -> UpstreamResult {
         Err(PullError::LoginRefused(_)) => UpstreamResult::LoginRefused,
         Err(PullError::RateLimited { .. }) => UpstreamResult::RateLimited,
         Err(PullError::Unavailable(_) | PullError::Invalid(_)) => UpstreamResult::Failed,
-    }
-}
-
-/// `None` if the registry may have the content.
-fn missing(error: &PullError) -> Option<Missing> {
-    match error {
-        PullError::NotFound => Some(Missing::NotUpstream),
-        PullError::Denied(_) => Some(Missing::DeniedUpstream),
-        PullError::LoginRefused(_)
-        | PullError::RateLimited { .. }
-        | PullError::Unavailable(_)
-        | PullError::Invalid(_) => None,
     }
 }
 

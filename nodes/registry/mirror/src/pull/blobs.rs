@@ -10,6 +10,7 @@ use roadstead_telemetry::metrics::ProxiedContent;
 use roadstead_upstream::{PullError, PullIdentity};
 
 use super::MirroredRepository;
+use super::RequestedContent::Blob;
 use super::transfer::ArrivingBlob;
 use super::unstored::UnstoredBlob;
 use super::upstream_blob::UpstreamBlob;
@@ -27,7 +28,7 @@ impl MirroredRepository {
             Some(found) => Ok(found),
             None => self.pull_blob(digest).await,
         };
-        let found = found.map_err(|error| self.blob_error(digest, error))?;
+        let found = found.map_err(|error| self.pull_error(&Blob(digest.clone()), error))?;
         self.record_pull(digest);
         self.count_served(ProxiedContent::Blob, found.size, is_hit);
         Ok(found)
@@ -39,7 +40,7 @@ impl MirroredRepository {
             return Ok(found);
         }
         let size = self.confirm_blob(digest).await;
-        let size = size.map_err(|error| self.blob_error(digest, error))?;
+        let size = size.map_err(|error| self.pull_error(&Blob(digest.clone()), error))?;
         Ok(FoundBlob::not_stored(digest, size, None))
     }
 
@@ -78,12 +79,8 @@ impl MirroredRepository {
                 });
             }
             if let Some(arriving) = ArrivingBlob::open(self, transfer).await? {
-                let size = arriving.size;
-                return Ok(FoundBlob::not_stored(
-                    digest,
-                    size,
-                    Some(Box::new(arriving)),
-                ));
+                let found = FoundBlob::not_stored(digest, arriving.size, Some(Box::new(arriving)));
+                return Ok(found);
             }
             if let Some(found) = self.cached_blob(digest).await {
                 return Ok(found);

@@ -1,7 +1,6 @@
 //! Facts about an upstream registry that this process believes for some time.
 
 use std::collections::HashMap;
-use std::fmt;
 use std::hash::Hash;
 use std::time::Duration;
 
@@ -49,12 +48,6 @@ impl<K: Eq + Hash, V: Clone> ExpiringMap<K, V> {
 impl<K, V> Default for ExpiringMap<K, V> {
     fn default() -> Self {
         Self(Mutex::new(HashMap::new()))
-    }
-}
-
-impl<K, V> fmt::Debug for ExpiringMap<K, V> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("ExpiringMap")
     }
 }
 

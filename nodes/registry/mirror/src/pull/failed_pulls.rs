@@ -17,7 +17,7 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_sec
 const REMEMBERED: Duration = Duration::from_mins(5);
 
 /// By repository and digest.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct FailedPulls(ExpiringMap<(Name, Digest), FailedPull>);
 
 #[derive(Debug, Clone)]

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use roadstead_content::{Page, ReferrersQuery, RegistryError};
+use roadstead_content::{Page, ReferrersQuery};
 use roadstead_oci::{Descriptor, Tag};
 use roadstead_upstream::{PullError, PullIdentity, within};
 use tokio::time::Instant;
 
-use super::MirroredRepository;
 use super::upstream_health::UpstreamState;
+use super::{MirroredRepository, RequestedContent};
 use crate::error::MirrorError;
 
 /// Clients wait for 30 s.
@@ -35,12 +35,9 @@ impl MirroredRepository {
         }
         match self.request_list(self.upstream_tags(after, limit)).await {
             Ok(page) => Ok(page),
-            Err(error) => stored().await.map_err(|_none| match error {
-                PullError::NotFound | PullError::Denied(_) => {
-                    RegistryError::NameUnknown(self.name.clone()).into()
-                }
-                error => error.into(),
-            }),
+            Err(error) => stored()
+                .await
+                .map_err(|_none| self.pull_error(&RequestedContent::Tags, error)),
         }
     }
 

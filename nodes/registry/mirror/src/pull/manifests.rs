@@ -7,7 +7,7 @@ use roadstead_telemetry::metrics::ProxiedContent;
 use roadstead_upstream::{FetchedManifest, PullError, PullIdentity};
 use roadstead_util::SingleFlight;
 
-use super::{MirroredRepository, stopping};
+use super::{MirroredRepository, RequestedContent, stopping};
 use crate::error::MirrorError;
 
 /// Calls that fetch a manifest, by repository and digest.
@@ -45,7 +45,8 @@ impl MirroredRepository {
             return Ok((cached, true));
         }
         let pulled = self.pull_manifest(digest).await;
-        let pulled = pulled.map_err(|error| self.manifest_error(digest, error))?;
+        let content = RequestedContent::Manifest(reference);
+        let pulled = pulled.map_err(|error| self.pull_error(&content, error))?;
         Ok((self.pulled_content(pulled)?, false))
     }
 
@@ -110,9 +111,8 @@ impl MirroredRepository {
                 Some(cached) => self.confirm_manifest(reference, cached.bytes).await,
                 None => self.request_manifest(reference).await,
             };
-            self.mirror
-                .failed
-                .record_result(&self.name, digest, &fetched);
+            let failed = &self.mirror.failed;
+            failed.record_result(&self.name, digest, &fetched);
             Ok(self.keep_manifest(fetched?).await)
         };
         let key = format!("manifest {} {digest}", self.name);

@@ -66,11 +66,8 @@ impl MirroredRepository {
         let recorded = self.recorded_age().await;
         let valid_for = self.mirror.settings.freshness.max(VALID_FOR);
         let left = recorded.and_then(|age| valid_for.checked_sub(age));
-        let remember = |is_public: bool, time: Duration| {
-            self.mirror
-                .public
-                .insert(self.name.clone(), is_public, time);
-        };
+        let public = &self.mirror.public;
+        let remember = |is_public, time| public.insert(self.name.clone(), is_public, time);
         if let Some(left) = left.filter(|left| !left.is_zero()) {
             remember(true, left);
             return Ok(true);
@@ -87,9 +84,7 @@ impl MirroredRepository {
                 Ok(false)
             }
             // Says nothing about the repository's other content. Some registries hide private repositories so.
-            Err(PullError::NotFound) => {
-                Err(content.unknown(&self.name, Missing::NotUpstream).into())
-            }
+            Err(error @ PullError::NotFound) => Err(self.pull_error(content, error)),
             Err(error) => {
                 self.record_result::<()>(&Err(error.clone()));
                 if recorded.is_none() {

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use super::expiring_map::ExpiringMap;
 use super::manifests::PulledManifest;
 use super::upstream_health::UpstreamState;
-use super::{MirroredRepository, stopping};
+use super::{MirroredRepository, RequestedContent, stopping};
 use crate::error::MirrorError;
 
 /// Time that a client waits if the store has an image for the tag. It gets an answer within 5 s.
@@ -44,7 +44,8 @@ impl MirroredRepository {
         let cached = self.cached_manifest(&Reference::Tag(tag.clone())).await;
         let Some(cached) = cached else {
             let pulled = self.check_tag(tag).await;
-            let pulled = pulled.map_err(|error| self.manifest_error(tag, error))?;
+            let content = RequestedContent::Manifest(Reference::Tag(tag.clone()));
+            let pulled = pulled.map_err(|error| self.pull_error(&content, error))?;
             return Ok((self.pulled_content(pulled)?, false));
         };
         if self.is_fresh(tag, &cached.digest).await {

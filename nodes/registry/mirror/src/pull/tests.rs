@@ -13,7 +13,7 @@ use std::time::{Duration, SystemTime};
 
 use futures::TryStreamExt as _;
 use roadstead_config::{Config, MirrorSettings};
-use roadstead_content::FoundBlob;
+use roadstead_content::{FoundBlob, RegistryError};
 use roadstead_metadata_client::{LocalMetadata, LogLocation, Metadata};
 use roadstead_oci::{Digest, Reference};
 use roadstead_storage_driver::{ByteStream, Driver, MemoryDriver, StoreError};

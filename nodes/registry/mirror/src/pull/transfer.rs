@@ -12,7 +12,6 @@ mod reader;
 mod segments;
 
 use std::collections::HashMap;
-use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -92,10 +91,8 @@ impl RegisteredTransfer {
 
 impl Drop for RegisteredTransfer {
     fn drop(&mut self) {
-        self.transfers
-            .by_digest
-            .lock()
-            .remove(&self.transfer.digest);
+        let by_digest = &self.transfers.by_digest;
+        by_digest.lock().remove(&self.transfer.digest);
         let state = &self.transfer.state;
         // The process stops.
         state.send_if_modified(|state| {
@@ -109,6 +106,7 @@ impl Drop for RegisteredTransfer {
 }
 
 /// The download of one blob.
+#[derive(Debug)]
 pub(super) struct Transfer {
     pub(super) digest: Digest,
     /// The repository from which it is downloaded, and to which it is linked.
@@ -241,12 +239,6 @@ impl Transfer {
     pub(super) async fn ends_stored(&self) -> bool {
         let ended = self.wait_for(TransferState::is_final).await;
         matches!(ended, TransferState::Complete)
-    }
-}
-
-impl fmt::Debug for Transfer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Transfer").field(&self.digest).finish()
     }
 }
 

@@ -45,11 +45,8 @@ impl LeftUpload {
             }
         }
         let UploadSession { origin, state } = self.upload;
-        self.repository
-            .content()
-            .uploads
-            .abandon(&origin, state.offset)
-            .await;
+        let uploads = &self.repository.content().uploads;
+        uploads.abandon(&origin, state.offset).await;
     }
 
     /// Publishes a verified blob that the storage did not take at first: its bytes need the space anyway.
