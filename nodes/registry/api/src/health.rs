@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt as _, join_all};
 use parking_lot::Mutex;
-use roadstead_storage_driver::{Driver, StoreError, StorePath};
+use roadstead_storage_driver::{Driver, StorePath};
 use tokio_util::sync::CancellationToken;
 
 /// Returns the reason of a failure.
@@ -108,11 +108,9 @@ pub fn storage(store: Arc<dyn Driver>) -> (String, HealthProbe) {
     let probe: HealthProbe = Box::new(move || {
         let store = Arc::clone(&store);
         within(PROBE_WITHIN, async move {
-            match store.stat(&StorePath::root()).await {
-                // An empty bucket has no root.
-                Ok(_) | Err(StoreError::NotFound(_)) => Ok(()),
-                Err(error) => Err(error.to_string()),
-            }
+            // An empty bucket has no root.
+            let root = store.stat_optional(&StorePath::root()).await;
+            root.map(drop).map_err(|error| error.to_string())
         })
     });
     (name, probe)

@@ -9,7 +9,7 @@ use std::time::Duration;
 use roadstead_cache::{CacheKey, CachedDescriptor, Ticket};
 use roadstead_oci::{Digest, Name};
 use roadstead_storage_driver::{
-    Driver, FileContent, OpenFile, StoreError, StorePath, UrlMethod, layout,
+    Driver, FileContent, OpenFile, Optional as _, StoreError, StorePath, UrlMethod, layout,
 };
 
 use crate::backend::Backend;
@@ -193,10 +193,10 @@ impl Blobs {
         let unknown = |why| RegistryError::blob_unknown(name, digest, why);
         let linked = self.backend.linked_blob(name, digest).await?;
         let linked = linked.ok_or_else(|| unknown(Missing::NotInRepository))?;
-        let opened = match self.backend.store.open(&layout::blob_data(&linked)).await {
-            Err(StoreError::NotFound(_)) => return Err(unknown(Missing::NoBytes)),
-            opened => opened?,
-        };
+        let opened = self.backend.store.open(&layout::blob_data(&linked)).await;
+        let opened = opened
+            .optional()?
+            .ok_or_else(|| unknown(Missing::NoBytes))?;
         if self.backend.is_damaged(&linked, opened.size, None).await? {
             return Err(unknown(Missing::Damaged));
         }

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use futures::future::{BoxFuture, FutureExt as _};
 use roadstead_auth::VisibleRepositories;
 use roadstead_oci::Name;
-use roadstead_storage_driver::{DirectoryEntry, Driver, StoreError, StorePath, layout};
+use roadstead_storage_driver::{DirectoryEntry, Driver, Optional as _, StorePath, layout};
 
 use crate::backend::Backend;
 use crate::backend::links::exists;
@@ -174,10 +174,8 @@ impl CatalogWalk<'_, '_> {
                 waiting.push(child);
             }
             loop {
-                let entries = match self.store.list(&path, after.as_deref(), PAGE).await {
-                    Err(StoreError::NotFound(_)) => Vec::new(),
-                    entries => entries?,
-                };
+                let entries = self.store.list(&path, after.as_deref(), PAGE).await;
+                let entries = entries.optional()?.unwrap_or_default();
                 let Some(end) = entries.last() else { break };
                 after = Some(end.name.clone());
                 let names = entries.into_iter().filter_map(repository_part);

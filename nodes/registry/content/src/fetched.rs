@@ -69,14 +69,7 @@ pub async fn linked_at(
     name: &Name,
     digest: &Digest,
 ) -> Result<Option<Timestamp>, StoreError> {
-    match backend
-        .store
-        .stat(&layout::revision_link(name, digest))
-        .await
-    {
-        Err(StoreError::NotFound(_)) => Ok(None),
-        stat => Ok(Some(
-            stat?.modified.map(Timestamp::from).unwrap_or_default(),
-        )),
-    }
+    let link = layout::revision_link(name, digest);
+    let stat = backend.store.stat_optional(&link).await?;
+    Ok(stat.map(|stat| stat.modified.map(Timestamp::from).unwrap_or_default()))
 }

@@ -43,8 +43,7 @@ pub async fn revisions(
 ) -> Result<Vec<(Digest, Option<SystemTime>)>, StoreError> {
     let mut found = Vec::new();
     for algorithm in Algorithm::ALL {
-        let directory = layout::revisions(name).join(algorithm.as_str());
-        let directory = directory.map_err(|_invalid| StoreError::Damaged)?;
+        let directory = layout::revisions(name).join(algorithm.as_str())?;
         let entries = store.scan(&directory, "link", ScanContent::Nothing).await?;
         found.extend(entries.into_iter().filter_map(|entry| {
             let digest = Digest::from_parts(algorithm, &entry.name).ok()?;

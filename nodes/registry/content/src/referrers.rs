@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use roadstead_oci::{Algorithm, Descriptor, Digest, Manifest, Name, Shape, Tag};
-use roadstead_storage_driver::{StoreError, StorePath, layout};
+use roadstead_storage_driver::{Optional as _, StorePath, layout};
 use tokio::time::Instant;
 
 use crate::backend::Backend;
@@ -187,10 +187,8 @@ impl Referrers {
             let Ok(directory) = layout::revisions(name).join(algorithm.as_str()) else {
                 continue;
             };
-            match self.backend.store.stat(&directory).await {
-                Ok(stat) => revisions.push((algorithm, directory, stat.modified)),
-                Err(StoreError::NotFound(_)) => {}
-                Err(error) => return Err(error.into()),
+            if let Some(stat) = self.backend.store.stat_optional(&directory).await? {
+                revisions.push((algorithm, directory, stat.modified));
             }
         }
         if revisions.is_empty() {
@@ -232,15 +230,8 @@ impl Referrers {
         }
         let (mut after, mut all_read) = (None, true);
         loop {
-            let entries = match self
-                .backend
-                .store
-                .list(directory, after.as_deref(), STEP)
-                .await
-            {
-                Err(StoreError::NotFound(_)) => break,
-                entries => entries?,
-            };
+            let entries = self.backend.store.list(directory, after.as_deref(), STEP);
+            let entries = entries.await.optional()?.unwrap_or_default();
             let Some(end) = entries.last() else { break };
             let is_last = entries.len() < STEP;
             after = Some(end.name.clone());

@@ -10,7 +10,7 @@ mod undeletable;
 use bytes::Bytes;
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_storage_driver::{
-    DirectoryEntry, Expected, FileVersion, StoreError, StorePath, layout,
+    DirectoryEntry, Expected, FileVersion, Optional as _, StoreError, StorePath, layout,
 };
 
 use crate::backend::Backend;
@@ -82,15 +82,9 @@ impl Tags {
         let (mut tags, mut after) = (Vec::new(), last.map(str::to_owned));
         let (mut step, slot) = (wanted.min(STEP), self.backend.slots.long_list());
         while tags.len() < wanted {
-            let entries = match self
-                .backend
-                .store
-                .list(&layout::tags(name), after.as_deref(), step)
-                .await
-            {
-                Err(StoreError::NotFound(_)) => break,
-                entries => entries?,
-            };
+            let directory = layout::tags(name);
+            let entries = self.backend.store.list(&directory, after.as_deref(), step);
+            let entries = entries.await.optional()?.unwrap_or_default();
             let Some(end) = entries.last() else { break };
             let is_long = entries.len() >= step;
             after = Some(end.name.clone());
@@ -191,15 +185,8 @@ impl Tags {
     /// Removes the history that the CNCF registry keeps of each tag. Without the tag it is unused; a concurrent push of
     /// the tag may lose a part of it.
     pub async fn remove_history(&self, name: &Name, tag: &Tag) -> Result<(), RegistryError> {
-        match self
-            .backend
-            .store
-            .remove(&layout::tag_indexes(name, tag))
-            .await
-        {
-            Ok(()) | Err(StoreError::NotFound(_)) => {}
-            Err(error) => return Err(error.into()),
-        }
+        let history = layout::tag_indexes(name, tag);
+        self.backend.store.remove_if_exists(&history).await?;
         Ok(self.backend.store.prune(&layout::tag(name, tag)).await?)
     }
 

@@ -13,9 +13,9 @@ use std::time::Duration;
 
 use roadstead_machine::Timestamp;
 use roadstead_oci::{Algorithm, Digest, Name, Tag};
-use roadstead_storage_driver::{Driver, Put, ScanContent, StoreError, StorePath, layout};
+use roadstead_storage_driver::layout::{self, own};
+use roadstead_storage_driver::{Driver, Put, ScanContent, StoreError, StorePath};
 
-const DIRECTORY: &str = "/roadstead/mirror/fetched";
 const FILE: &str = "record";
 const HEADER: &str = "roadstead fetched 1\n";
 const FILE_LIMIT: usize = 64;
@@ -62,7 +62,7 @@ impl FetchRecord {
         for (record, linked) in records {
             let linked = linked.map(|Timestamp(at)| format!("{at}\n"));
             let put = Put {
-                path: path(repository, &format!("/{}/{FILE}", record.id()))?,
+                path: file_of(repository, &record.id())?,
                 content: format!("{HEADER}{}", linked.unwrap_or_default()).into(),
             };
             match record {
@@ -77,7 +77,8 @@ impl FetchRecord {
     }
 
     pub async fn remove(&self, store: &dyn Driver, repository: &Name) -> Result<(), StoreError> {
-        remove(store, repository, &self.id()).await
+        let directory = directory_of(repository)?.join(&self.id())?;
+        store.remove_if_exists(&directory).await
     }
 
     /// Whether the record exists, and its manifest has not been pushed since. `linked` is the time of that link.
@@ -95,7 +96,7 @@ impl FetchRecord {
     }
 }
 
-/// The records of a repository, with their times. Those that were asked for are taken out.
+/// The records of a repository, with their times. [`take`](Self::take) takes them out.
 #[derive(Debug)]
 pub(crate) struct FetchRecords {
     repository: Name,
@@ -105,7 +106,7 @@ pub(crate) struct FetchRecords {
 impl FetchRecords {
     /// To be called after the links were listed: a record is written before its link.
     pub(crate) async fn read(store: &dyn Driver, repository: &Name) -> Result<Self, StoreError> {
-        let directory = path(repository, "")?;
+        let directory = directory_of(repository)?;
         let entries = store.scan(&directory, FILE, ScanContent::Nothing).await?;
         let written = entries.into_iter().filter_map(|entry| {
             let written = Timestamp::from(entry.file?.modified?);
@@ -138,16 +139,11 @@ impl FetchRecords {
         (tag, digest): (&Tag, &Digest),
         linked: Timestamp,
     ) -> Result<bool, StoreError> {
-        let tagged = match store
-            .stat(&layout::tag_current(&self.repository, tag))
-            .await
-        {
-            Err(StoreError::NotFound(_)) => None,
-            stat => stat?.modified.map(Timestamp::from),
-        };
+        let link = layout::tag_current(&self.repository, tag);
+        let tagged = store.modified(&link).await?.map(Timestamp::from);
         let id = FetchRecord::Manifest(digest.clone()).id();
         Ok(tagged.is_some_and(|tagged| tagged < linked)
-            && noted(store, &self.repository, &id).await? == Some(linked.0.to_string()))
+            && recorded_time(store, &self.repository, &id).await? == Some(linked.0.to_string()))
     }
 
     /// Removes the old ones among the remaining records: their tags have moved, or a client has deleted their content.
@@ -164,7 +160,8 @@ impl FetchRecords {
                     .await?
                     .is_some_and(is_old)
             {
-                remove(store, &self.repository, id).await?;
+                let directory = directory_of(&self.repository)?.join(id)?;
+                store.remove_if_exists(&directory).await?;
             }
         }
         Ok(())
@@ -181,26 +178,25 @@ async fn covers(
         return Ok(true);
     };
     // The link may lie on a disk with another clock.
-    Ok(match noted(store, repository, id).await?.as_deref() {
-        Some("") => linked <= written.plus(LINKED_WITHIN),
-        noted => noted == Some(linked.0.to_string().as_str()),
-    })
+    Ok(
+        match recorded_time(store, repository, id).await?.as_deref() {
+            Some("") => linked <= written.plus(LINKED_WITHIN),
+            recorded => recorded == Some(linked.0.to_string().as_str()),
+        },
+    )
 }
 
 /// The time in a record, which may be empty.
-async fn noted(
+async fn recorded_time(
     store: &dyn Driver,
     repository: &Name,
     id: &str,
 ) -> Result<Option<String>, StoreError> {
-    let file = path(repository, &format!("/{id}/{FILE}"))?;
-    let content = match store.get(&file, FILE_LIMIT).await {
-        Err(StoreError::NotFound(_) | StoreError::TooLarge { .. }) => return Ok(None),
-        content => content?,
-    };
-    let content = String::from_utf8_lossy(&content);
-    let noted = content.strip_prefix(HEADER);
-    Ok(noted.map(|noted| noted.trim_end().to_owned()))
+    let file = file_of(repository, id)?;
+    let content = store.get_lenient(&file, FILE_LIMIT).await?;
+    let content = String::from_utf8_lossy(content.as_deref().unwrap_or_default());
+    let time = content.strip_prefix(HEADER);
+    Ok(time.map(|time| time.trim_end().to_owned()))
 }
 
 async fn written(
@@ -208,24 +204,17 @@ async fn written(
     repository: &Name,
     id: &str,
 ) -> Result<Option<Timestamp>, StoreError> {
-    let file = path(repository, &format!("/{id}/{FILE}"))?;
-    match store.stat(&file).await {
-        Err(StoreError::NotFound(_)) => Ok(None),
-        stat => Ok(stat?.modified.map(Timestamp::from)),
-    }
-}
-
-async fn remove(store: &dyn Driver, repository: &Name, id: &str) -> Result<(), StoreError> {
-    match store.remove(&path(repository, &format!("/{id}"))?).await {
-        Err(StoreError::NotFound(_)) => Ok(()),
-        removed => removed,
-    }
+    let modified = store.modified(&file_of(repository, id)?).await?;
+    Ok(modified.map(Timestamp::from))
 }
 
 /// No component of a repository's name begins with an underscore.
-fn path(repository: &Name, rest: &str) -> Result<StorePath, StoreError> {
-    let path = format!("{DIRECTORY}/{repository}/_records{rest}").parse();
-    path.map_err(|_invalid| StoreError::Damaged)
+fn directory_of(repository: &Name) -> Result<StorePath, StoreError> {
+    Ok(own::MIRROR_FETCHED.join(&format!("{repository}/_records"))?)
+}
+
+fn file_of(repository: &Name, id: &str) -> Result<StorePath, StoreError> {
+    Ok(directory_of(repository)?.join(&format!("{id}/{FILE}"))?)
 }
 
 #[cfg(test)]
@@ -249,7 +238,7 @@ mod tests {
         FetchRecord::write(&store, &hub, &records).await.unwrap();
         let mut files = Vec::new();
         for (record, _) in &records {
-            let file = path(&hub, &format!("/{}/{FILE}", record.id())).unwrap();
+            let file = file_of(&hub, &record.id()).unwrap();
             files.extend(format!("{file}\n").bytes());
             files.extend(store.get(&file, FILE_LIMIT).await.unwrap());
         }

@@ -13,6 +13,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::node_files::{is_of_earlier_release, is_superseded, new_node_file};
 use crate::refusal::{CollectError, CollectRefusal};
+use crate::removed_tags::files_in;
 
 const HEADER: &[u8] = b"roadstead pull times 1\n";
 const MIRROR_HEADER: &[u8] = b"roadstead mirror uses 1\n";
@@ -156,7 +157,7 @@ impl PullTimes {
         };
         let (mut attempt, mut has_new) = (1, false);
         'listing: loop {
-            let mut paths = store.list_paths(&directory).await?;
+            let mut paths = files_in(store, &directory).await?;
             self.node_files.retain(|it| paths.contains(it));
             let is_merged =
                 |it: &StorePath| self.files.contains(it) || self.node_files.contains(it);

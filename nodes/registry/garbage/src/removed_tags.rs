@@ -14,6 +14,7 @@ use std::time::SystemTime;
 
 use roadstead_machine::Timestamp;
 use roadstead_oci::{Digest, Name, Tag};
+use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{Driver, FileVersion, Put, StoreError, StorePath};
 
 use crate::inventory::Inventory;
@@ -22,7 +23,6 @@ use crate::refusal::{CollectError, CollectRefusal};
 use crate::retention::Repository;
 use crate::store_copy::StoreCopy;
 
-const DIRECTORY: &str = "/roadstead/retention/removed";
 const HEADER: &str = "roadstead removed tags 1\n";
 
 /// Bytes after which another list begins, and the limit of a list: one line has all manifests of an index.
@@ -85,7 +85,7 @@ impl RemovedTag {
     }
 }
 
-/// A file with removed tags.
+/// A file with removed tags. It never gains a tag.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RemovedTagList {
     path: StorePath,
@@ -93,20 +93,21 @@ pub struct RemovedTagList {
 }
 
 impl RemovedTagList {
-    /// The paths of all lists. A list never gains a tag.
+    /// The paths of all lists.
     pub async fn paths(store: &dyn Driver) -> Result<Vec<StorePath>, StoreError> {
-        files_in(store, DIRECTORY).await
+        files_in(store, &own::REMOVED_TAGS).await
     }
 
     /// `None` if another node has removed it.
     pub async fn read(store: &dyn Driver, path: StorePath) -> Result<Option<Self>, CollectError> {
-        let content = match store.get(&path, LIST_LIMIT).await {
-            Err(StoreError::NotFound(_)) => return Ok(None),
-            Err(StoreError::TooLarge { .. }) => None,
-            content => Some(content?),
-        };
         let damaged = || CollectRefusal::DamagedList.at(&path);
-        let content = content.ok_or_else(damaged)?;
+        let content = match store.get_optional(&path, LIST_LIMIT).await {
+            Err(StoreError::TooLarge { .. }) => return Err(damaged()),
+            content => content?,
+        };
+        let Some(content) = content else {
+            return Ok(None);
+        };
         let lines = std::str::from_utf8(&content).ok();
         let lines = lines.and_then(|text| text.strip_prefix(HEADER));
         let tags = lines.ok_or_else(damaged)?.lines().map(RemovedTag::decode);
@@ -117,36 +118,25 @@ impl RemovedTagList {
     /// Replaces the file by these tags; without any, removes it.
     pub async fn save(&self, store: &dyn Driver) -> Result<(), StoreError> {
         if self.tags.is_empty() {
-            return match store.remove(&self.path).await {
-                Err(StoreError::NotFound(_)) => Ok(()),
-                removed => removed,
-            };
+            return store.remove_if_exists(&self.path).await;
         }
         let mut content = HEADER.to_owned();
         content.extend(self.tags.iter().map(RemovedTag::encode));
-        let path = self.path.clone();
-        let content = content.into();
-        store.put(vec![Put { path, content }]).await
+        store.put_one(&self.path, content.into()).await
     }
 }
 
 /// Lists tags durably, before they are removed.
 pub async fn note_removed_tags(store: &dyn Driver, tags: &[RemovedTag]) -> Result<(), StoreError> {
-    let mut lists = vec![HEADER.to_owned()];
-    for tag in tags {
-        if lists.last().is_none_or(|list| list.len() > LIST_SIZE) {
-            lists.push(HEADER.to_owned());
-        }
-        if let Some(list) = lists.last_mut() {
+    let (mut tags, mut puts) = (tags.iter().peekable(), Vec::new());
+    while tags.peek().is_some() {
+        let mut list = HEADER.to_owned();
+        while let Some(tag) = tags.next_if(|_| list.len() <= LIST_SIZE) {
             list.push_str(&tag.encode());
         }
+        let (path, content) = (new_file_in(&own::REMOVED_TAGS)?, list.into());
+        puts.push(Put { path, content });
     }
-    let puts = lists.into_iter().filter(|list| list != HEADER).map(|list| {
-        let path = new_file_in(DIRECTORY)?;
-        let content = list.into();
-        Ok(Put { path, content })
-    });
-    let puts = puts.collect::<Result<Vec<Put>, StoreError>>()?;
     if puts.is_empty() {
         return Ok(());
     }
@@ -163,37 +153,29 @@ pub async fn removed_tags(store: &dyn Driver) -> Result<Vec<RemovedTagList>, Col
 }
 
 pub(crate) async fn are_listed(store: &dyn Driver) -> Result<bool, StoreError> {
-    Ok(!files_in(store, DIRECTORY).await?.is_empty())
+    Ok(!RemovedTagList::paths(store).await?.is_empty())
 }
 
+/// A name that no path can hold is an error: its file may keep images.
 pub(crate) async fn files_in(
     store: &dyn Driver,
-    directory: &str,
+    directory: &StorePath,
 ) -> Result<Vec<StorePath>, StoreError> {
-    let directory = path(directory)?;
-    let entries = match store.list(&directory, None, usize::MAX).await {
-        Err(StoreError::NotFound(_)) => return Ok(Vec::new()),
-        entries => entries?,
-    };
+    let entries = store.list_or_empty(directory).await?;
     let paths = entries.iter().map(|entry| directory.join(&entry.name));
-    let paths = paths.collect::<Result<_, _>>();
-    paths.map_err(|_invalid| StoreError::Damaged)
+    Ok(paths.collect::<Result<_, _>>()?)
 }
 
 /// A name that no other writer chooses.
-pub(crate) fn new_file_in(directory: &str) -> Result<StorePath, StoreError> {
-    path(&format!("{directory}/{}", uuid::Uuid::new_v4().simple()))
-}
-
-fn path(text: &str) -> Result<StorePath, StoreError> {
-    text.parse().map_err(|_invalid| StoreError::Damaged)
+pub(crate) fn new_file_in(directory: &StorePath) -> Result<StorePath, StoreError> {
+    Ok(directory.join(&uuid::Uuid::new_v4().simple().to_string())?)
 }
 
 /// The present time, by the clock of the store.
 pub async fn store_time(store: &dyn Driver) -> Result<SystemTime, StoreError> {
-    let anywhere = path(&format!("{DIRECTORY}/time"))?;
-    let seen = store.versions(&[anywhere]).await?;
-    seen.first().map(FileVersion::at).ok_or(StoreError::Damaged)
+    let seen = store.versions(&[own::REMOVED_TAGS.join("time")?]).await?;
+    let no_time = || StoreError::other("reading the storage's clock".to_owned(), "no answer");
+    seen.first().map(FileVersion::at).ok_or_else(no_time)
 }
 
 impl Inventory {
@@ -222,10 +204,10 @@ impl Inventory {
             let in_use = manifests.filter(|id| is_in_use(&self.digests.digest(*id)));
             repository.in_use.extend(in_use);
             let from = tags.partition_point(|tag| tag.repository < *name);
-            let own = tags[from..]
+            let listed = tags[from..]
                 .iter()
                 .take_while(|tag| tag.repository == *name);
-            for tag in own {
+            for tag in listed {
                 // One platform that runs keeps its index, and so the signatures of the index.
                 if now < tag.until || tag.released.iter().any(is_in_use) {
                     repository.tagged.push(self.digests.id(&tag.digest));

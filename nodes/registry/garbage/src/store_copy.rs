@@ -10,13 +10,12 @@
 use std::time::Duration;
 
 use roadstead_machine::Timestamp;
-use roadstead_storage_driver::{Driver, Put, StoreError, StorePath};
+use roadstead_storage_driver::layout::own;
+use roadstead_storage_driver::{Driver, StoreError, StorePath};
 
 use crate::removed_tags::{new_file_in, store_time};
 use crate::retention::Repository;
 
-const RECORD: &str = "/roadstead/retention/copy";
-const WITNESSES: &str = "/roadstead/retention/witness";
 const HEADER: &str = "roadstead copy 1 ";
 const LIMIT: usize = 1024;
 
@@ -60,12 +59,9 @@ impl StoreCopy {
         if !begin {
             return Ok(());
         }
-        let witness = new_file_in(WITNESSES)?;
-        let (path, content) = (
-            witness.clone(),
-            "the time of this file shows copies\n".into(),
-        );
-        store.put(vec![Put { path, content }]).await?;
+        let witness = new_file_in(&own::COPY_WITNESSES)?;
+        let content = "the time of this file shows copies\n".into();
+        store.put_one(&witness, content).await?;
         let Some(written) = store.stat(&witness).await?.modified else {
             return store.remove(&witness).await;
         };
@@ -85,19 +81,13 @@ impl StoreCopy {
 impl CopyRecord {
     /// Content that cannot be read counts as absent: then no image is released that was not before.
     async fn load(store: &dyn Driver) -> Result<Option<Self>, StoreError> {
-        match store.get(&path()?, LIMIT).await {
-            Err(StoreError::NotFound(_) | StoreError::TooLarge { .. }) => Ok(None),
-            content => Ok(Self::decode(&String::from_utf8_lossy(&content?))),
-        }
+        let content = store.get_lenient(&own::STORE_COPY, LIMIT).await?;
+        Ok(content.and_then(|it| Self::decode(&String::from_utf8_lossy(&it))))
     }
 
     /// The record as it should be now. `None` without the witness.
     async fn present(&self, store: &dyn Driver) -> Result<Option<Self>, StoreError> {
-        let written = match store.stat(&self.witness).await {
-            Err(StoreError::NotFound(_)) => None,
-            stat => stat?.modified.map(Timestamp::from),
-        };
-        let Some(written) = written else {
+        let Some(written) = store.modified(&self.witness).await?.map(Timestamp::from) else {
             return Ok(None);
         };
         // An archive that keeps whole seconds makes it older.
@@ -117,8 +107,7 @@ impl CopyRecord {
     }
 
     async fn save(&self, store: &dyn Driver) -> Result<(), StoreError> {
-        let (path, content) = (path()?, self.encode().into());
-        store.put(vec![Put { path, content }]).await
+        store.put_one(&own::STORE_COPY, self.encode().into()).await
     }
 
     fn encode(&self) -> String {
@@ -137,10 +126,6 @@ impl CopyRecord {
             last: StoreCopy { from, to },
         })
     }
-}
-
-fn path() -> Result<StorePath, StoreError> {
-    RECORD.parse().map_err(|_invalid| StoreError::Damaged)
 }
 
 impl Repository {
@@ -163,7 +148,7 @@ mod tests {
     #[test]
     fn the_record_has_a_frozen_format() {
         let record = CopyRecord {
-            witness: format!("{WITNESSES}/0f").parse().unwrap(),
+            witness: own::COPY_WITNESSES.join("0f").unwrap(),
             written: Timestamp(1_800_000_000_500),
             last: StoreCopy {
                 from: Timestamp(1_700_000_000_000),

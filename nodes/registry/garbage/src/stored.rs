@@ -101,7 +101,7 @@ impl BlobDirectory {
     /// Its blobs with their sizes, sorted.
     pub async fn blobs(&self, store: &dyn Driver) -> Result<Vec<(Digest, u64)>, CollectError> {
         let entries = store.scan(&self.path, "data", ScanContent::Nothing).await?;
-        let first_digits = self.path.as_str().rsplit('/').next();
+        let first_digits = Some(self.path.name());
         let blobs = entries.into_iter().filter_map(|entry| {
             let digest = Digest::from_parts(self.algorithm, &entry.name).ok()?;
             (entry.name.get(..2) == first_digits).then_some((digest, entry.file?.size))

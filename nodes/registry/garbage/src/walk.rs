@@ -6,7 +6,9 @@
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_oci::Digest;
-use roadstead_storage_driver::{DirectoryEntry, Driver, StoreError, StorePath, layout};
+use roadstead_storage_driver::{
+    DirectoryEntry, Driver, Optional as _, StoreError, StorePath, layout,
+};
 
 use crate::refusal::{CollectError, CollectRefusal};
 
@@ -97,10 +99,7 @@ pub(crate) async fn misnamed(
 ) -> Result<Option<StorePath>, CollectError> {
     let mut directory = directory.clone();
     for expected in rest.split('/') {
-        let entries = match store.list(&directory, None, usize::MAX).await {
-            Err(StoreError::NotFound(_)) => return Ok(None),
-            entries => entries?,
-        };
+        let entries = store.list_or_empty(&directory).await?;
         if entries.iter().all(|entry| entry.name != expected) {
             let is_similar = |name: &&str| {
                 let differing = name.bytes().zip(expected.bytes()).filter(|(a, b)| a != b);
@@ -118,11 +117,7 @@ pub(crate) async fn directory_exists(
     store: &dyn Driver,
     directory: &StorePath,
 ) -> Result<bool, CollectError> {
-    match store.list(directory, None, 1).await {
-        Ok(_) => Ok(true),
-        Err(StoreError::NotFound(_)) => Ok(false),
-        Err(error) => Err(error.into()),
-    }
+    Ok(store.list(directory, None, 1).await.optional()?.is_some())
 }
 
 /// A path below a directory, made of digests, of names that this walk found, and of literals.
@@ -139,11 +134,10 @@ pub(crate) async fn entries(
     directory: &StorePath,
 ) -> Result<Vec<DirectoryEntry>, CollectError> {
     // Without pages: a file system reads the whole directory for each.
-    match store.list(directory, None, usize::MAX).await {
-        Ok(entries) => Ok(entries),
-        Err(StoreError::NotFound(_)) if is_absent(store, directory).await? => Ok(Vec::new()),
-        Err(StoreError::NotFound(_)) => Err(CollectRefusal::DanglingPath.at(directory)),
-        Err(error) => Err(error.into()),
+    match store.list(directory, None, usize::MAX).await.optional()? {
+        Some(entries) => Ok(entries),
+        None if is_absent(store, directory).await? => Ok(Vec::new()),
+        None => Err(CollectRefusal::DanglingPath.at(directory)),
     }
 }
 
@@ -153,24 +147,18 @@ pub(crate) async fn entries(
 async fn is_absent(store: &dyn Driver, missing: &StorePath) -> Result<bool, CollectError> {
     let mut path = missing.clone();
     while let Some(parent) = path.parent() {
-        let name = path.as_str().rsplit('/').next().unwrap_or_default();
-        match store.list(&parent, None, usize::MAX).await {
-            Err(StoreError::NotFound(_)) => path = parent,
-            Err(error) => return Err(error.into()),
-            Ok(entries) => {
-                let entry = entries.iter().find(|entry| entry.name == name);
-                return Ok(entry.is_none_or(|entry| entry.is_directory && path != *missing));
-            }
+        if let Some(entries) = store.list(&parent, None, usize::MAX).await.optional()? {
+            let entry = entries.iter().find(|entry| entry.name == path.name());
+            return Ok(entry.is_none_or(|entry| entry.is_directory && path != *missing));
         }
+        path = parent;
     }
     Ok(true)
 }
 
 /// Refuses a symbolic link without a target: a directory may be mounted there tomorrow.
 pub(crate) async fn check_file(store: &dyn Driver, path: &StorePath) -> Result<(), CollectError> {
-    match store.stat(path).await {
-        Ok(_) => Ok(()),
-        Err(StoreError::NotFound(_)) => Err(CollectRefusal::DanglingPath.at(path)),
-        Err(error) => Err(error.into()),
-    }
+    let stat = store.stat_optional(path).await?;
+    stat.map(drop)
+        .ok_or_else(|| CollectRefusal::DanglingPath.at(path))
 }

@@ -8,7 +8,6 @@
 
 mod command;
 mod doubts;
-mod files;
 mod fingerprint;
 mod in_use;
 mod leftovers;

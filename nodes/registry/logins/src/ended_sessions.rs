@@ -12,14 +12,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_auth::{Granted, SESSION_LIFETIME, SessionStamp};
-use roadstead_storage_driver::{Driver, Expected, FileStore as _, MemoryDriver, Put, StoreError};
+use roadstead_storage_driver::layout::own;
+use roadstead_storage_driver::{
+    Driver, Expected, FileStore as _, MemoryDriver, Put, StoreError, StorePath,
+};
 use roadstead_util::{Clock, unix_seconds};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use crate::own_files;
-
-const LOGOUTS: &str = "/roadstead/logouts";
 const ALL: &str = "all";
 const GROUPS: &str = "groups";
 
@@ -64,13 +64,13 @@ impl EndedSessions {
         granted: &Granted,
         session: SessionStamp,
     ) -> Result<bool, StoreError> {
-        let directory = directory_of(granted);
+        let directory = directory_of(granted)?;
         for store in [&self.unsaved as &dyn Driver, &*self.store] {
-            let names = own_files::names(store, &directory).await?;
-            if names.iter().any(|name| ends(name, session)) {
+            let records = store.list_paths(&directory).await?;
+            if records.iter().any(|it| ends(it.name(), session)) {
                 return Ok(true);
             }
-            if names.iter().any(|name| name == GROUPS)
+            if records.iter().any(|it| it.name() == GROUPS)
                 && let Some((login, _)) = login_groups(store, &directory).await?
                 && session.expires <= login.until
                 && granted
@@ -85,32 +85,32 @@ impl EndedSessions {
     }
 
     pub async fn end(&self, granted: &Granted, session: SessionStamp) -> Result<(), StoreError> {
-        let directory = directory_of(granted);
-        self.write(own_files::flag(&directory, &name_of(session))?, &directory)
-            .await
+        let directory = directory_of(granted)?;
+        let record = Put::flag(directory.join(&name_of(session))?);
+        self.write(record, &directory).await
     }
 
     /// Ends the sessions that this user has begun by password or single sign-on.
     pub async fn end_all(&self, user: &str) -> Result<(), StoreError> {
-        let directory = directory(user, "");
+        let directory = directory(user, "")?;
         let name = format!("{}-{ALL}", self.latest_expiry());
-        self.write(own_files::flag(&directory, &name)?, &directory)
-            .await
+        let record = Put::flag(directory.join(&name)?);
+        self.write(record, &directory).await
     }
 
     /// Ends the user's sessions that have a group which is not among these any more.
     pub async fn end_outside(&self, user: &str, groups: &[String]) -> Result<(), StoreError> {
-        let directory = directory(user, "");
+        let directory = directory(user, "")?;
         let login = LoginGroups {
             until: self.latest_expiry(),
             groups: groups.to_vec(),
         };
         let content = serde_json::to_vec(&login).unwrap_or_default().into();
-        let path = own_files::path(&directory, GROUPS)?;
+        let path = directory.join(GROUPS)?;
         self.write(Put { path, content }, &directory).await
     }
 
-    async fn write(&self, record: Put, directory: &str) -> Result<(), StoreError> {
+    async fn write(&self, record: Put, directory: &StorePath) -> Result<(), StoreError> {
         let mut written = Ok(());
         if self.is_writable {
             written = self.store.put(vec![record.clone()]).await;
@@ -124,13 +124,13 @@ impl EndedSessions {
     }
 
     /// Removes the expired records of a user, and replaces the oldest by one if there are too many.
-    async fn trim(&self, store: &dyn Driver, directory: &str) -> Result<(), StoreError> {
+    async fn trim(&self, store: &dyn Driver, directory: &StorePath) -> Result<(), StoreError> {
         let expired = self.now().saturating_sub(MARGIN.as_secs());
-        let names = own_files::names(store, directory).await?;
-        let mut records: Vec<(u64, &String)> = names
+        let paths = store.list_paths(directory).await?;
+        let records = paths
             .iter()
-            .filter_map(|name| Some((parse(name)?.0, name)))
-            .collect();
+            .filter_map(|it| Some((parse(it.name())?.0, it)));
+        let mut records: Vec<(u64, &StorePath)> = records.collect();
         records.sort_unstable();
         let mut removed = expired;
         let mut summary = String::new();
@@ -138,12 +138,12 @@ impl EndedSessions {
             removed = removed.max(records[PER_USER / 2].0);
             summary = format!("{removed}-{ALL}");
             store
-                .put(vec![own_files::flag(directory, &summary)?])
+                .put(vec![Put::flag(directory.join(&summary)?)])
                 .await?;
         }
-        for (expires, name) in records {
-            if expires <= removed && *name != summary {
-                own_files::remove(store, directory, name).await?;
+        for (expires, path) in records {
+            if expires <= removed && path.name() != summary {
+                store.remove_if_exists(path).await?;
             }
         }
         Ok(())
@@ -165,16 +165,15 @@ impl EndedSessions {
     }
 
     async fn sweep(&self, store: &dyn Driver) -> Result<(), StoreError> {
-        for user in own_files::names(store, LOGOUTS).await? {
-            let directory = format!("{LOGOUTS}/{user}");
+        for directory in store.list_paths(&own::LOGOUTS).await? {
             self.trim(store, &directory).await?;
             if let Some((login, content)) = login_groups(store, &directory).await?
                 && login.until.saturating_add(MARGIN.as_secs()) < self.now()
             {
-                let path = own_files::path(&directory, GROUPS)?;
+                let path = directory.join(GROUPS)?;
                 store.remove_if(&path, Expected::Content(&content)).await?;
             }
-            store.prune(&own_files::path(LOGOUTS, &user)?).await?;
+            store.prune(&directory).await?;
         }
         Ok(())
     }
@@ -191,37 +190,32 @@ impl EndedSessions {
 /// With the content of the file. A damaged one counts as a login without groups, until the next login replaces it.
 async fn login_groups(
     store: &dyn Driver,
-    directory: &str,
+    directory: &StorePath,
 ) -> Result<Option<(LoginGroups, bytes::Bytes)>, StoreError> {
-    let content = match store
-        .get(&own_files::path(directory, GROUPS)?, GROUPS_BYTES)
-        .await
-    {
-        Err(StoreError::NotFound(_)) => return Ok(None),
-        content => content?,
+    let path = directory.join(GROUPS)?;
+    let Some(content) = store.get_optional(&path, GROUPS_BYTES).await? else {
+        return Ok(None);
     };
     let damaged = LoginGroups {
         until: u64::MAX,
         groups: Vec::new(),
     };
-    Ok(Some((
-        serde_json::from_slice(&content).unwrap_or(damaged),
-        content,
-    )))
+    let login = serde_json::from_slice(&content).unwrap_or(damaged);
+    Ok(Some((login, content)))
 }
 
 /// Sessions of an access token have records of their own, so that its holder cannot end the owner's sessions.
-fn directory_of(granted: &Granted) -> String {
+fn directory_of(granted: &Granted) -> Result<StorePath, StoreError> {
     directory(
         granted.user().unwrap_or_default(),
         granted.token().unwrap_or_default(),
     )
 }
 
-fn directory(user: &str, token: &str) -> String {
+fn directory(user: &str, token: &str) -> Result<StorePath, StoreError> {
     let digest = Sha256::digest(format!("{user}\n{token}"));
     let first = digest.first_chunk().copied().unwrap_or_default();
-    format!("{LOGOUTS}/{:032x}", u128::from_be_bytes(first))
+    Ok(own::LOGOUTS.join(&format!("{:032x}", u128::from_be_bytes(first)))?)
 }
 
 fn name_of(session: SessionStamp) -> String {
@@ -254,7 +248,17 @@ mod tests {
     use super::*;
 
     const NOW: u64 = 1_790_000_000;
-    const ANN: &str = "/roadstead/logouts/2a3bc05d07d63f60e88df1f854af3142";
+
+    fn ann() -> StorePath {
+        "/roadstead/logouts/2a3bc05d07d63f60e88df1f854af3142"
+            .parse()
+            .unwrap()
+    }
+
+    async fn names_of_ann(records: &EndedSessions) -> Vec<String> {
+        let entries = records.store.list_or_empty(&ann()).await.unwrap();
+        entries.into_iter().map(|entry| entry.name).collect()
+    }
 
     fn records() -> (EndedSessions, Arc<AtomicU64>) {
         let now = Arc::new(AtomicU64::new(NOW));
@@ -275,9 +279,12 @@ mod tests {
             .end_outside("ann", &["oidc:shop".to_owned()])
             .await
             .unwrap();
-        let names = own_files::names(&*records.store, ANN).await.unwrap();
+        let names = names_of_ann(&records).await;
         assert_eq!(names, ["1790043200-all", "groups"]);
-        let (_, content) = login_groups(&*records.store, ANN).await.unwrap().unwrap();
+        let (_, content) = login_groups(&*records.store, &ann())
+            .await
+            .unwrap()
+            .unwrap();
         assert_eq!(content, r#"{"until":1790043200,"groups":["oidc:shop"]}"#);
         let session = SessionStamp {
             id: 255,
@@ -297,19 +304,19 @@ mod tests {
             expires: NOW + 1000 + n,
         };
         for n in 0..300 {
-            let record = own_files::flag(ANN, &name_of(session(n))).unwrap();
-            records.write(record, ANN).await.unwrap();
+            let record = Put::flag(ann().join(&name_of(session(n))).unwrap());
+            records.write(record, &ann()).await.unwrap();
         }
         records.end_outside("ann", &[]).await.unwrap();
         records.sweep(&*records.store).await.unwrap();
-        let names = own_files::names(&*records.store, ANN).await.unwrap();
+        let names = names_of_ann(&records).await;
         assert!(names.len() <= PER_USER + 1, "{names:?}");
         let has_ended = |n| names.iter().any(|name| ends(name, session(n)));
         assert!((0..300).all(has_ended) && !has_ended(300), "{names:?}");
 
         now.store(NOW + 14 * 3600, Ordering::Relaxed);
         records.sweep(&*records.store).await.unwrap();
-        let left = own_files::names(&*records.store, ANN).await.unwrap();
+        let left = names_of_ann(&records).await;
         assert!(left.is_empty(), "{left:?}");
     }
 }

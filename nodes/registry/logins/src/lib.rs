@@ -3,7 +3,6 @@
 mod access_tokens;
 mod ended_sessions;
 mod logins;
-mod own_files;
 
 pub use access_tokens::{
     AccessTokenAdmin, AccessTokenCache, AccessTokenError, AccessTokenLog, CreatedAccessToken,

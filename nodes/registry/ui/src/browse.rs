@@ -13,7 +13,7 @@ use std::time::{Duration, SystemTime};
 
 use roadstead_content::{Backend, Content, RegistryError, UsageCounter, UsageReport, UsageTracker};
 use roadstead_oci::Name;
-use roadstead_storage_driver::{StoreError, StorePath, layout};
+use roadstead_storage_driver::{StorePath, layout};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
@@ -114,11 +114,7 @@ impl Browser {
         let mut newest = None;
         let manifests = layout::revisions(name).join("sha256").ok();
         for directory in std::iter::once(layout::tags(name)).chain(manifests) {
-            match self.backend.store.stat(&directory).await {
-                Ok(stat) => newest = newest.max(stat.modified),
-                Err(StoreError::NotFound(_)) => {}
-                Err(error) => return Err(error.into()),
-            }
+            newest = newest.max(self.backend.store.modified(&directory).await?);
         }
         Ok(newest)
     }

@@ -1,11 +1,10 @@
 //! Reading the bytes of a blob: to hash them, and to keep a copy of damaged ones.
 
-use std::io;
-
 use futures::TryStreamExt as _;
 use roadstead_oci::{Digest, Hasher};
 use roadstead_storage_driver::{
-    Driver, OpenFile, PublishAttempt, RateBudget, StoreError, drop_cached_pages, layout,
+    Driver, OpenFile, Optional as _, PublishAttempt, RateBudget, StoreError, drop_cached_pages,
+    layout,
 };
 use roadstead_util::unix_seconds;
 use serde::{Deserialize, Serialize};
@@ -24,16 +23,6 @@ pub(crate) struct HashedFile {
     pub(crate) found: Digest,
 }
 
-pub(crate) fn failure(
-    digest: &Digest,
-    why: impl Into<Box<dyn std::error::Error + Send + Sync>>,
-) -> StoreError {
-    StoreError::Io {
-        what: format!("reading {digest}"),
-        source: io::Error::other(why),
-    }
-}
-
 /// Hashes what the disk holds. `None` if there is no file. A read with a budget is one of very many, and leaves nothing
 /// in the page cache.
 pub(crate) async fn hash(
@@ -41,14 +30,10 @@ pub(crate) async fn hash(
     digest: &Digest,
     budget: Option<&RateBudget>,
 ) -> Result<Option<HashedFile>, StoreError> {
-    let OpenFile {
-        size,
-        modified,
-        object,
-    } = match store.open(&layout::blob_data(digest)).await {
-        Err(StoreError::NotFound(_)) => return Ok(None),
-        opened => opened?,
+    let Some(opened) = store.open(&layout::blob_data(digest)).await.optional()? else {
+        return Ok(None);
     };
+    let (size, modified, object) = (opened.size, opened.modified, opened.object);
     let file = object.file();
     if let Some(file) = file.clone() {
         drop_cached_pages(file).await;
@@ -65,7 +50,8 @@ pub(crate) async fn hash(
             hasher.update(&piece);
             hasher
         });
-        hasher = hashing.await.map_err(|cut_off| failure(digest, cut_off))?;
+        let failed = |cause| StoreError::other(format!("reading {digest}"), cause);
+        hasher = hashing.await.map_err(failed)?;
     }
     if let (Some(file), Some(_)) = (file, budget) {
         drop_cached_pages(file).await;
@@ -84,10 +70,9 @@ pub(crate) async fn keep_copy(
     damaged: &HashedFile,
 ) -> Result<(), StoreError> {
     let digits = damaged.found.hex().get(..COPY_DIGITS).unwrap_or_default();
-    let copy = files::path(&format!("{}.{digits}", files::record_of(digest)))?;
-    match store.stat(&copy).await {
-        Err(StoreError::NotFound(_)) => {}
-        kept => return kept.map(drop),
+    let copy = format!("{}.{digits}", files::record_of(digest)?.path).parse()?;
+    if store.stat_optional(&copy).await?.is_some() {
+        return Ok(());
     }
     let OpenFile { size, object, .. } = store.open(&layout::blob_data(digest)).await?;
     let (mut stage, mut pieces) = (store.stage("damaged").await?, object.read(0..size));

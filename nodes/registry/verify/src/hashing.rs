@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::{StreamExt as _, stream};
 use roadstead_garbage::{BlobDirectory, store_time};
 use roadstead_oci::Digest;
-use roadstead_storage_driver::StoreError;
+use roadstead_storage_driver::{JsonRecord, StoreError};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -45,7 +45,7 @@ impl HashProgress {
 pub(crate) struct HashPass<'a> {
     verifier: &'a StoreVerifier,
     /// The file with the position.
-    file: &'static str,
+    file: JsonRecord<HashProgress>,
     progress: HashProgress,
     damaged: u64,
     began: Instant,
@@ -64,9 +64,9 @@ impl<'a> HashPass<'a> {
         let (store, mut progress) = (&*verifier.store, HashProgress::default());
         if check != ContentCheck::Restarted
             && verifier.may_write
-            && let Some(position) = files::load::<HashProgress>(store, file).await?
+            && let Some(position) = file.load_lenient(store).await?
         {
-            let saved = store.stat(&files::path(file)?).await?.modified;
+            let saved = store.stat(&file.path).await?.modified;
             let now = store_time(store).await?;
             if saved.is_some_and(|saved| now < saved + POSITION_LIFETIME) {
                 progress = position;
@@ -103,7 +103,7 @@ impl<'a> HashPass<'a> {
         };
         ended?;
         if self.verifier.may_write
-            && let Err(error) = files::remove(&*self.verifier.store, self.file).await
+            && let Err(error) = self.verifier.store.remove_if_exists(&self.file.path).await
         {
             tracing::warn!(%error, "could not remove the position of a finished verification");
         }
@@ -177,7 +177,7 @@ impl<'a> HashPass<'a> {
     async fn save(&mut self) {
         self.saved = Instant::now();
         if self.verifier.may_write
-            && let Err(error) = files::save(&*self.verifier.store, self.file, &self.progress).await
+            && let Err(error) = self.file.save(&*self.verifier.store, &self.progress).await
         {
             tracing::warn!(%error, "could not save the position of the verification; after an interruption, it begins earlier");
         }

@@ -9,9 +9,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use roadstead_oci::{Digest, Manifest};
-use roadstead_storage_driver::{Driver, RateBudget, StoreError, layout};
+use roadstead_storage_driver::layout::{self, own};
+use roadstead_storage_driver::{Driver, Optional as _, RateBudget, StoreError};
 use roadstead_util::unix_seconds;
 
 use crate::content::{self, HashedFile};
@@ -49,20 +50,13 @@ pub struct DamageRecords {
     count: AtomicUsize,
     broken: AtomicUsize,
     /// Held while the records are read, so that an older listing does not replace a newer record.
-    loaded: tokio::sync::Mutex<LoadedChange>,
+    loaded: tokio::sync::Mutex<Option<LoadedChange>>,
     stated: StatedSizes,
     proven: Mutex<HashMap<Digest, u64>>,
 }
 
-#[derive(Default)]
-struct LoadedChange {
-    is_loaded: bool,
-    change: Option<String>,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
-}
+/// The content of [`own::DAMAGE_CHANGE`] when the records were read.
+type LoadedChange = Option<String>;
 
 impl DamageRecords {
     pub fn new(
@@ -86,37 +80,29 @@ impl DamageRecords {
     /// Reads the records, if they have changed.
     pub async fn refresh(&self) -> Result<(), StoreError> {
         let store = &*self.store;
-        let change: Option<String> = files::load(store, files::CHANGE).await?;
+        let change = files::CHANGE.load_lenient(store).await?;
         let mut loaded = self.loaded.lock().await;
-        if loaded.is_loaded && loaded.change == change {
+        if loaded.as_ref() == Some(&change) {
             return Ok(());
         }
-        let entries = match store
-            .list(&files::path(files::RECORDS)?, None, MOST_FILES)
-            .await
-        {
-            Err(StoreError::NotFound(_)) => Vec::new(),
-            entries => entries?,
-        };
-        let broken: Option<usize> = files::load(store, files::BROKEN).await?;
+        let entries = store.list(&own::DAMAGED, None, MOST_FILES).await;
+        let entries = entries.optional()?.unwrap_or_default();
+        let broken = files::BROKEN.load_lenient(store).await?;
         self.broken
             .store(broken.unwrap_or_default(), Ordering::Relaxed);
-        if loaded.is_loaded {
+        if loaded.is_some() {
             (self.on_change)();
         }
         let digests = entries
             .iter()
             .filter_map(|entry| files::recorded_digest(&entry.name));
         self.update(|recorded| *recorded = digests.collect());
-        *loaded = LoadedChange {
-            is_loaded: true,
-            change,
-        };
+        *loaded = Some(change);
         Ok(())
     }
 
     fn update(&self, change: impl FnOnce(&mut HashSet<Digest>)) {
-        let mut recorded = lock(&self.recorded);
+        let mut recorded = self.recorded.lock();
         change(&mut recorded);
         self.count.store(recorded.len(), Ordering::SeqCst);
     }
@@ -132,12 +118,12 @@ impl DamageRecords {
     }
 
     pub(crate) fn digests(&self) -> Vec<Digest> {
-        lock(&self.recorded).iter().cloned().collect()
+        self.recorded.lock().iter().cloned().collect()
     }
 
     /// Whether this process knows a record, which may be out of date.
     pub fn is_recorded(&self, digest: &Digest) -> bool {
-        self.count() > 0 && lock(&self.recorded).contains(digest)
+        self.count() > 0 && self.recorded.lock().contains(digest)
     }
 
     /// Whether the content is known to be damaged. Call it before a cache is asked for the content.
@@ -150,23 +136,16 @@ impl DamageRecords {
 
     /// An earlier release, another registry or an operator may have replaced the file, and left the record.
     async fn is_still_damaged(&self, digest: &Digest) -> Result<bool, StoreError> {
-        let Some(record) =
-            files::load::<HashedFile>(&*self.store, &files::record_of(digest)).await?
-        else {
+        let Some(record) = files::record_of(digest)?.load_lenient(&*self.store).await? else {
             self.forget(digest);
             return Ok(false);
         };
-        if record.size > ALWAYS_HASHED {
-            match self.store.stat(&layout::blob_data(digest)).await {
-                Ok(now)
-                    if now.size == record.size
-                        && now.modified.map(unix_seconds) == record.modified =>
-                {
-                    return Ok(true);
-                }
-                Ok(_) | Err(StoreError::NotFound(_)) => {}
-                Err(error) => return Err(error),
-            }
+        if record.size > ALWAYS_HASHED
+            && let Some(now) = self.store.stat_optional(&layout::blob_data(digest)).await?
+            && now.size == record.size
+            && now.modified.map(unix_seconds) == record.modified
+        {
+            return Ok(true);
         }
         Ok(self.examine(digest).await? == ContentState::Damaged)
     }
@@ -175,7 +154,7 @@ impl DamageRecords {
     pub fn note_sizes(&self, manifest: &Manifest) {
         for child in manifest.children() {
             self.stated
-                .note(&child.descriptor().digest, child.descriptor().size);
+                .insert(&child.descriptor().digest, child.descriptor().size);
         }
     }
 
@@ -188,7 +167,7 @@ impl DamageRecords {
             || self.stated.contradicts(digest, stored),
             |it| it != stored,
         );
-        differs && lock(&self.proven).get(digest) != Some(&stored)
+        differs && self.proven.lock().get(digest) != Some(&stored)
     }
 
     /// Whether content with a suspect size is damaged. Its bytes decide, since the manifest may be wrong.
@@ -203,7 +182,7 @@ impl DamageRecords {
         }
         let (state, size) = Box::pin(self.examine_within(digest, None)).await?;
         if state == ContentState::Sound {
-            let mut proven = lock(&self.proven);
+            let mut proven = self.proven.lock();
             if proven.len() >= PROVEN_SIZES {
                 proven.clear();
             }
@@ -239,7 +218,10 @@ impl DamageRecords {
                 self.record(digest, &last).await;
                 return Ok((ContentState::Damaged, size));
             }
-            Some(_) => return Err(content::failure(digest, "two reads gave different results")),
+            Some(_) => {
+                let cause = "two reads gave different results";
+                return Err(StoreError::other(format!("reading {digest}"), cause));
+            }
         };
         self.remove_record(digest).await;
         Ok((state, size))
@@ -261,14 +243,14 @@ impl DamageRecords {
     }
 
     async fn write_record(&self, digest: &Digest, damaged: &HashedFile) -> Result<(), StoreError> {
-        let (store, file) = (&*self.store, files::record_of(digest));
-        if files::load::<HashedFile>(store, &file).await?.as_ref() == Some(damaged) {
+        let (store, file) = (&*self.store, files::record_of(digest)?);
+        if file.load_lenient(store).await?.as_ref() == Some(damaged) {
             return Ok(());
         }
         if let Err(error) = content::keep_copy(store, digest, damaged).await {
             tracing::warn!(%error, %digest, "could not keep a copy of damaged content");
         }
-        files::save(store, &file, damaged).await?;
+        file.save(store, damaged).await?;
         tracing::error!(
             %digest,
             "stored content does not match its digest, and is no longer served: push the image again; `roadstead verify` lists the affected tags"
@@ -291,7 +273,12 @@ impl DamageRecords {
         }
         self.forget(digest);
         if self.may_write {
-            match Box::pin(files::remove(&*self.store, &files::record_of(digest))).await {
+            let removal = async {
+                self.store
+                    .remove_if_exists(&files::record_of(digest)?.path)
+                    .await
+            };
+            match Box::pin(removal).await {
                 Ok(()) => tracing::info!(%digest, "damaged content has been replaced or removed"),
                 Err(error) => {
                     tracing::warn!(%error, %digest, "could not remove the record of content that is no longer damaged");
@@ -308,7 +295,7 @@ impl DamageRecords {
             return false;
         }
         let change = uuid::Uuid::new_v4().to_string();
-        let saved = files::save(&*self.store, files::CHANGE, &change).await;
+        let saved = files::CHANGE.save(&*self.store, &change).await;
         if let Err(error) = &saved {
             tracing::warn!(%error, "could not tell other processes about damaged content; `roadstead verify` repeats that");
         }

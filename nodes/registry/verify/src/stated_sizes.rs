@@ -21,15 +21,15 @@ impl Default for StatedSizes {
 }
 
 impl StatedSizes {
-    pub(crate) fn note(&self, digest: &Digest, size: u64) {
+    pub(crate) fn insert(&self, digest: &Digest, size: u64) {
         let (slot, entry) = self.entry(digest, size);
         slot.store(entry, Ordering::Relaxed);
     }
 
     pub(crate) fn contradicts(&self, digest: &Digest, size: u64) -> bool {
         let (slot, entry) = self.entry(digest, size);
-        let noted = slot.load(Ordering::Relaxed);
-        noted != 0 && noted != entry && noted >> SIZE_BITS == entry >> SIZE_BITS
+        let stated = slot.load(Ordering::Relaxed);
+        stated != 0 && stated != entry && stated >> SIZE_BITS == entry >> SIZE_BITS
     }
 
     fn entry(&self, digest: &Digest, size: u64) -> (&AtomicU64, u64) {

@@ -1,4 +1,4 @@
-//! One look at a repository: from its tags to its manifests, and from those to their blobs.
+//! One check of a repository: from its tags to its manifests, and from those to their blobs.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
@@ -221,7 +221,7 @@ impl<'a> RepositoryCheck<'a> {
         let needs_layers = !validation.disabled && !self.is_mirror;
         for child in manifest.children() {
             let (digest, size) = (&child.descriptor().digest, Some(child.descriptor().size));
-            let is_elsewhere = child
+            let is_foreign = child
                 .descriptor()
                 .urls
                 .as_ref()
@@ -239,7 +239,7 @@ impl<'a> RepositoryCheck<'a> {
                     self.need_manifest(digest);
                 }
             } else {
-                self.check_blob(parent, digest, size, needs_layers && !is_elsewhere)
+                self.check_blob(parent, digest, size, needs_layers && !is_foreign)
                     .await?;
             }
         }

@@ -28,32 +28,21 @@ pub async fn intended_target(
     }
     let history = history(store, name, tag).await?;
     let is_near = |other: &&Digest| current.is_some_and(|current| is_near(current, other));
-    Ok(
-        match (
-            history.iter().chain(pushed).find(is_near),
-            history.as_slice(),
-        ) {
-            (Some(near), _) | (None, [near]) => Some(near.clone()),
-            (None, _) => None,
-        },
-    )
+    let near = history.iter().chain(pushed).find(is_near);
+    Ok(match (near, history.as_slice()) {
+        (Some(near), _) | (None, [near]) => Some(near.clone()),
+        (None, _) => None,
+    })
 }
 
 /// The manifests that the tag ever pointed to.
 async fn history(store: &dyn Driver, name: &Name, tag: &Tag) -> Result<Vec<Digest>, StoreError> {
     let mut found = Vec::new();
     for algorithm in Algorithm::ALL {
-        let directory = layout::tag_indexes(name, tag).join(algorithm.as_str());
-        let directory = directory.map_err(|_invalid| StoreError::Damaged)?;
-        let entries = match store.list(&directory, None, usize::MAX).await {
-            Err(StoreError::NotFound(_)) => continue,
-            entries => entries?,
-        };
-        found.extend(
-            entries
-                .iter()
-                .filter_map(|it| Digest::from_parts(algorithm, &it.name).ok()),
-        );
+        let directory = layout::tag_indexes(name, tag).join(algorithm.as_str())?;
+        for entry in store.list_or_empty(&directory).await? {
+            found.extend(Digest::from_parts(algorithm, &entry.name).ok());
+        }
     }
     Ok(found)
 }

@@ -251,7 +251,8 @@ fn stored_and_sent_formats_are_frozen() {
     let lines: Vec<&str> = include_str!("../tests/golden/files-1.txt")
         .lines()
         .collect();
-    assert_eq!(files::record_of(&digest(b"")), lines[0]);
+    let record = files::record_of(&digest(b"")).unwrap();
+    assert_eq!(record.path.as_str(), lines[0]);
     same::<HashedFile>(lines[1]);
     same::<HashProgress>(lines[2]);
     same::<ScheduledRun>(lines[3]);

@@ -10,7 +10,7 @@ use roadstead_config::{Config, DriverKind, ValidationSettings};
 use roadstead_garbage::{CollectError, MirrorScope, StoredRepository};
 use roadstead_oci::Digest;
 use roadstead_storage_driver::{
-    Driver, RateBudget, RateLimit, RateLimitedDriver, StoreError, StorePath, layout,
+    Driver, Optional as _, RateBudget, RateLimit, RateLimitedDriver, StoreError, StorePath, layout,
 };
 use tokio_util::sync::CancellationToken;
 
@@ -24,8 +24,8 @@ use crate::structure::RepositoryCheck;
 /// Repositories checked at a time, of as many that are prepared together.
 const CONCURRENT_CHECKS: usize = 8;
 const CHUNK: usize = 256;
-/// The pause before the second look at a repository, in which pushes and deletions end that the first look saw half done.
-const SECOND_LOOK_AFTER: Duration = Duration::from_secs(1);
+/// The pause before the second check of a repository, in which pushes and deletions end that the first one saw half done.
+const RECHECK_AFTER: Duration = Duration::from_secs(1);
 /// From so many cases on, damage to most of the content is taken for a failure of the storage as a whole.
 pub(crate) const MASS_DAMAGE: usize = 100;
 /// Affected images after which no further repository is checked, which bounds the memory.
@@ -82,7 +82,7 @@ pub struct VerifyReport {
     pub findings: Vec<Finding>,
     /// What could not be checked, and why.
     pub unchecked: Vec<String>,
-    /// Whether registries have been told of the findings.
+    /// Whether registries have been notified of the findings.
     pub is_announced: bool,
 }
 
@@ -244,10 +244,8 @@ impl StoreVerifier {
 
     /// Deleted repositories leave their directories; a disk that is not mounted leaves none.
     async fn has_no_directories(&self) -> Result<bool, StoreError> {
-        match self.store.list(&layout::repositories(), None, 1).await {
-            Err(StoreError::NotFound(_)) => Ok(true),
-            entries => Ok(entries?.is_empty()),
-        }
+        let entries = self.store.list(&layout::repositories(), None, 1).await;
+        Ok(entries.optional()?.unwrap_or_default().is_empty())
     }
 
     pub(crate) fn refuse_mass_loss(missing: usize, sizes: &BlobSizes) -> Result<(), VerifyError> {
@@ -257,7 +255,7 @@ impl StoreVerifier {
         Ok(())
     }
 
-    /// A reference is broken if two looks find it so: pushes, deletions and collections go on meanwhile.
+    /// A reference is broken if two checks find it so: pushes, deletions and collections go on meanwhile.
     async fn check_twice(
         &self,
         directory: &StorePath,
@@ -267,7 +265,7 @@ impl StoreVerifier {
         if first.findings.iter().all(|it| it.kind.is_recorded()) {
             return Ok(first);
         }
-        tokio::time::sleep(SECOND_LOOK_AFTER).await;
+        tokio::time::sleep(RECHECK_AFTER).await;
         let mut second = self.check_once(directory, sizes).await?;
         let before: BTreeSet<_> = first.findings.iter().map(Finding::key).collect();
         second
@@ -317,10 +315,9 @@ impl StoreVerifier {
         let stored = match listed {
             Some(size) => size,
             // It may have been pushed since the listing.
-            None => match self.store.stat(&layout::blob_data(digest)).await {
-                Ok(stat) if !stat.is_directory => stat.size,
-                Ok(_) | Err(StoreError::NotFound(_)) => return Ok(ContentState::Missing),
-                Err(error) => return Err(error),
+            None => match self.store.stat_optional(&layout::blob_data(digest)).await? {
+                Some(stat) if !stat.is_directory => stat.size,
+                _ => return Ok(ContentState::Missing),
             },
         };
         if !self.records.has_wrong_size(digest, stored, stated).await? {
@@ -330,7 +327,7 @@ impl StoreVerifier {
         Ok(ContentState::Damaged)
     }
 
-    /// Notes something that could not be checked. Fails if that happens all the time.
+    /// Records something that could not be checked. Fails if that happens all the time.
     pub(crate) fn unchecked(&self, what: String) -> Result<(), VerifyError> {
         let mut found = self.found.lock();
         if found.unchecked.len() >= MASS_DAMAGE {
@@ -347,7 +344,7 @@ impl StoreVerifier {
         if !self.may_write || (findings.is_empty() && !has_changed) {
             return false;
         }
-        if has_changed && let Err(error) = files::save(&*self.store, files::BROKEN, &broken).await {
+        if has_changed && let Err(error) = files::BROKEN.save(&*self.store, &broken).await {
             tracing::warn!(%error, "could not save the result of the verification for the metrics");
         }
         self.records.announce().await

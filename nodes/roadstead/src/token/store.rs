@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use roadstead_config::{Config, DriverKind};
 use roadstead_storage_driver::Driver;
+use roadstead_storage_driver::layout::own;
 
 use super::log::is_cluster;
 use crate::wiring::storage;
@@ -23,7 +24,7 @@ pub(super) async fn open(config: &Config, writes: bool) -> Result<Arc<dyn Driver
         .context("the storage does not answer")??
         .context(NONE)?;
     if is_cluster(config) {
-        let found = store.stat(&"/roadstead/store".parse()?).await;
+        let found = store.stat(&own::STORE_ID).await;
         found.context("the configured storage is not that of a cluster")?;
     }
     match &config.storage.driver {

@@ -14,6 +14,7 @@ use roadstead_metadata_client::{
     RemoteOptions, SecretsHook, boot_clock,
 };
 use roadstead_storage_driver::claim::{Claim, Claimant, ClaimedDriver, Liveness};
+use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{Driver, Put, StoreError, StorePath};
 use roadstead_telemetry::metrics::LeaseStatus;
 use uuid::Uuid;
@@ -29,12 +30,8 @@ mod storage_marks;
 mod storage_proof;
 mod user_comparison;
 
-/// The object that identifies the storage. Like the claim, it is outside the CNCF registry's layout.
-const MARK: &str = "/roadstead/store";
+/// The limit for the ids of the storage and of the cluster.
 const MARK_BYTES: usize = 64;
-
-/// The object with the id of the cluster that serves the storage.
-const CLUSTER: &str = "/roadstead/cluster";
 
 /// Of several nodes that write an object at the same time, one succeeds. In a bucket that ignores conditions all do,
 /// and the last write stays: after this time, all have written.
@@ -86,7 +83,7 @@ pub(crate) async fn open(config: &Config) -> Result<OpenStorage> {
     };
     let mut proof = StorageProof::new(node_id::new()?, &driver, &metadata, setting.clone());
     // Any other storage is refused at once, for its ids.
-    let found = driver.get(&CLUSTER.parse()?, MARK_BYTES).await;
+    let found = driver.get(&own::CLUSTER_ID, MARK_BYTES).await;
     if found.is_ok_and(|found| found == name) {
         proof.before_joining().await?;
     }
@@ -100,7 +97,7 @@ pub(crate) async fn open(config: &Config) -> Result<OpenStorage> {
     let store = format!("{} {mark}", driver.name());
     let driver: Arc<dyn Driver> = Arc::new(ClaimedDriver::new(driver, claim.lease()));
     if matches!(config.storage.driver, DriverKind::Filesystem { .. }) {
-        storage_marks::keep(Arc::clone(&driver), [(MARK, mark), (CLUSTER, name)]);
+        storage_marks::keep(Arc::clone(&driver), mark, name);
     }
     Ok(OpenStorage {
         driver: Arc::clone(&driver),
@@ -161,7 +158,7 @@ async fn identify(metadata: &dyn Metadata) -> Result<ClusterId> {
 
 /// Refuses a metadata service with another id than before: it has lost its state, and an operator has to know.
 async fn check_cluster(store: &dyn Driver, name: &str) -> Result<()> {
-    let found = read_or_create(store, CLUSTER, name).await;
+    let found = read_or_create(store, &own::CLUSTER_ID, name).await;
     let found = found.context("could not read the id of the cluster from the storage")?;
     if found == name {
         return Ok(());
@@ -175,18 +172,17 @@ async fn check_cluster(store: &dyn Driver, name: &str) -> Result<()> {
 /// The id of the storage. The first node creates it.
 async fn mark(store: &dyn Driver) -> Result<String, StoreError> {
     let proposed = Uuid::new_v4().simple().to_string();
-    let mark = read_or_create(store, MARK, &proposed).await?;
+    let mark = read_or_create(store, &own::STORE_ID, &proposed).await?;
     Ok(String::from_utf8_lossy(&mark).escape_debug().collect())
 }
 
 /// The content of an object, created with `proposed` if it does not exist.
 async fn read_or_create(
     store: &dyn Driver,
-    path: &str,
+    path: &StorePath,
     proposed: &str,
 ) -> Result<Bytes, StoreError> {
-    let path: StorePath = path.parse().map_err(|_malformed| StoreError::Damaged)?;
-    if let Err(StoreError::NotFound(_)) = store.get(&path, MARK_BYTES).await {
+    if let Err(StoreError::NotFound(_)) = store.get(path, MARK_BYTES).await {
         let (path, content) = (path.clone(), Bytes::from(proposed.to_owned()));
         if store.put_new(Put { path, content }).await? {
             // For stores that ignore conditions.
@@ -194,7 +190,7 @@ async fn read_or_create(
         }
     }
     // Another node may have written it.
-    store.get_settled(&path, MARK_BYTES).await
+    store.get_settled(path, MARK_BYTES).await
 }
 
 impl JoiningNode {

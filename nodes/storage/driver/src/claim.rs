@@ -19,7 +19,7 @@ mod question;
 mod record;
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -30,7 +30,8 @@ pub use probe::OwnerProbe;
 use question::LivenessQuestion;
 use record::ClaimRecord;
 
-use crate::{Driver, Put, StoreError, StorePath};
+use crate::layout::own;
+use crate::{Driver, StoreError, StorePath};
 
 /// From one beat to the next.
 const BEAT: Duration = Duration::from_secs(10);
@@ -257,10 +258,7 @@ impl Claim {
         self.lease.set(None);
         match record::read(&*self.store).await? {
             Some(found) if found.instance == self.record.instance => {
-                match self.store.remove(&record::path()).await {
-                    Err(StoreError::NotFound(_)) => Ok(()),
-                    removed => Ok(removed?),
-                }
+                Ok(self.store.remove_if_exists(&own::SERVER).await?)
             }
             _ => Ok(()),
         }
@@ -315,28 +313,14 @@ async fn wait_out(
 
 /// The age of the present claim by the store's clock, which the modification time of a new file tells.
 async fn age(store: &dyn Driver) -> Result<Duration, StoreError> {
-    let clock = Put {
-        path: record::clock(),
-        content: "now".into(),
-    };
-    store.put(vec![clock]).await?;
-    let present = modified(store, &record::clock()).await?;
-    match store.remove(&record::clock()).await {
-        // Another waiting server checked the clock at the same time.
-        Err(StoreError::NotFound(_)) => {}
-        removed => removed?,
-    }
-    let written = modified(store, &record::path()).await?;
+    store.put_one(&own::CLOCK, "now".into()).await?;
+    let present = store.modified(&own::CLOCK).await?;
+    // Another waiting server may check the clock at the same time.
+    store.remove_if_exists(&own::CLOCK).await?;
+    let written = store.modified(&own::SERVER).await?;
     let age = written.zip(present);
     let age = age.and_then(|(written, present)| present.duration_since(written).ok());
     Ok(age.unwrap_or_default())
-}
-
-async fn modified(store: &dyn Driver, path: &StorePath) -> Result<Option<SystemTime>, StoreError> {
-    match store.stat(path).await {
-        Err(StoreError::NotFound(_)) => Ok(None),
-        stat => Ok(stat?.modified),
-    }
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use roadstead_garbage::FetchRecord;
 use roadstead_metadata_client::{Timestamp, Unavailable};
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_storage_driver::{
-    Driver, Existing, FencedPut, FencingToken, Put, StoreError, StorePath, layout,
+    Driver, Existing, FencedPut, FencingToken, Optional as _, Put, StoreError, StorePath, layout,
 };
 
 use crate::backend::Backend;
@@ -144,11 +144,8 @@ impl Backend {
 
     /// The size of content, if it exists. It is durable afterwards.
     pub(crate) async fn settled_size(&self, digest: &Digest) -> Result<Option<u64>, RegistryError> {
-        match self.store.settle(&[layout::blob_data(digest)]).await {
-            Ok(sizes) => Ok(sizes.first().copied()),
-            Err(StoreError::NotFound(_)) => Ok(None),
-            Err(error) => Err(error.into()),
-        }
+        let sizes = self.store.settle(&[layout::blob_data(digest)]).await;
+        Ok(sizes.optional()?.and_then(|sizes| sizes.first().copied()))
     }
 }
 
@@ -189,11 +186,7 @@ pub fn link_digest(
 }
 
 pub async fn exists(store: &dyn Driver, path: &StorePath) -> Result<bool, RegistryError> {
-    match store.stat(path).await {
-        Ok(_) => Ok(true),
-        Err(StoreError::NotFound(_)) => Ok(false),
-        Err(error) => Err(error.into()),
-    }
+    Ok(store.stat(path).await.optional()?.is_some())
 }
 
 pub fn link_to(path: StorePath, digest: &Digest) -> Put {

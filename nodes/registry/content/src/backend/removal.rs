@@ -2,7 +2,7 @@
 
 use roadstead_cache::CacheKey;
 use roadstead_metadata_client::GcObject;
-use roadstead_storage_driver::{StoreError, StorePath, layout};
+use roadstead_storage_driver::{Optional as _, StorePath, layout};
 
 use crate::backend::Backend;
 use crate::cache_invalidation::AnnouncedRemoval;
@@ -58,10 +58,7 @@ impl Backend {
     ) -> Result<Option<()>, RegistryError> {
         let link = layout::link_in(directory);
         let Some(announced) = announced else {
-            return match self.store.remove(&link).await {
-                Err(StoreError::NotFound(_)) => Ok(None),
-                removed => Ok(Some(removed?)),
-            };
+            return Ok(self.store.remove(&link).await.optional()?);
         };
         if !self.exists(&link).await? {
             return Ok(None);

@@ -7,7 +7,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::{Mutex, MutexGuard};
 use roadstead_cache::CacheKey;
 use roadstead_oci::{Digest, Name, Tag};
-use roadstead_storage_driver::{Expected, StoreError, StorePath, layout};
+use roadstead_storage_driver::{Expected, Optional as _, StorePath, layout};
 use tokio::sync::{RwLock, RwLockReadGuard};
 
 use super::Manifests;
@@ -187,15 +187,8 @@ impl Manifests {
         let Deletion { name, digest, .. } = deletion;
         let (directory, mut after) = (layout::tags(name), None);
         loop {
-            let page = match self
-                .backend
-                .store
-                .list(&directory, after.as_deref(), PAGE)
-                .await
-            {
-                Err(StoreError::NotFound(_)) => return Ok(()),
-                page => page?,
-            };
+            let page = self.backend.store.list(&directory, after.as_deref(), PAGE);
+            let page = page.await.optional()?.unwrap_or_default();
             let Some(last) = page.last() else {
                 return Ok(());
             };

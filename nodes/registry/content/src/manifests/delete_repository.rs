@@ -2,7 +2,7 @@
 
 use futures::{StreamExt as _, stream};
 use roadstead_oci::{Algorithm, Digest, Name, Tag};
-use roadstead_storage_driver::{ScanContent, StoreError, layout};
+use roadstead_storage_driver::{Optional as _, ScanContent, layout};
 
 use super::Manifests;
 use crate::error::RegistryError;
@@ -109,10 +109,8 @@ impl Manifests {
         let mut after: Option<String> = None;
         loop {
             let store = &self.backend.store;
-            let page = match store.list(&directory, after.as_deref(), PAGE).await {
-                Err(StoreError::NotFound(_)) => return Ok(()),
-                page => page?,
-            };
+            let page = store.list(&directory, after.as_deref(), PAGE).await;
+            let page = page.optional()?.unwrap_or_default();
             let Some(last) = page.last() else {
                 return Ok(());
             };

@@ -9,18 +9,16 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use roadstead_oci::{Algorithm, Digest, Name};
-use roadstead_storage_driver::{Put, StoreError, StorePath};
+use roadstead_storage_driver::layout::own;
+use roadstead_storage_driver::{StoreError, StorePath};
 use roadstead_util::{Backoff, jitter};
 use tokio::time::{Instant, sleep};
 
 use crate::backend::Backend;
 use crate::error::RegistryError;
 
-const DIRECTORY: &str = "/roadstead/immutable";
-
-/// Then the client is told to try again.
+/// Then the client has to try again.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The pause between two attempts at most. It is random, so that one node comes first.
@@ -42,18 +40,18 @@ impl CreationLock {
         epoch: u64,
     ) -> Result<Self, RegistryError> {
         let hash = Digest::of(Algorithm::Sha256, name.as_str().as_bytes());
-        let directory = path(&format!("{DIRECTORY}/{}", hash.hex()))?;
+        let directory = own::TAG_LOCKS.join(hash.hex()).map_err(StoreError::from)?;
         let epoch = backend.collection.store_epoch(epoch);
         let (deadline, mut backoff) = (Instant::now() + TIMEOUT, BACKOFF);
         while Instant::now() < deadline {
             let own = format!("{epoch}-{}", uuid::Uuid::new_v4().simple());
-            let path = path(&format!("{directory}/{own}"))?;
+            let path = directory.join(&own).map_err(StoreError::from)?;
             let lock = Self {
                 backend: backend.clone(),
                 file: Some(path.clone()),
             };
-            let content = Bytes::from(name.to_string());
-            backend.store.put(vec![Put { path, content }]).await?;
+            let content = name.to_string().into();
+            backend.store.put_one(&path, content).await?;
             let listed = backend.store.list(&directory, None, usize::MAX).await?;
             let files: Vec<String> = listed.into_iter().map(|entry| entry.name).collect();
             if files == [own] {
@@ -71,7 +69,7 @@ impl CreationLock {
     /// For a holder that has no write under way. After a failed write, drop the lock instead.
     pub(super) async fn release(mut self) {
         if let Some(file) = &self.file
-            && remove(&self.backend, file).await.is_ok()
+            && self.backend.store.remove_if_exists(file).await.is_ok()
         {
             self.file = None;
         }
@@ -87,7 +85,7 @@ impl Drop for CreationLock {
         let backend = self.backend.clone();
         tokio::spawn(async move {
             while backend.collection.end_epochs().await.is_err()
-                || remove(&backend, &file).await.is_err()
+                || backend.store.remove_if_exists(&file).await.is_err()
             {
                 sleep(RETRY_AFTER).await;
             }
@@ -109,20 +107,10 @@ async fn remove_abandoned(
         backend.collection.end_epochs().await?;
     }
     for file in files {
-        remove(backend, &path(&format!("{directory}/{file}"))?).await?;
+        let path = directory.join(&file).map_err(StoreError::from)?;
+        backend.store.remove_if_exists(&path).await?;
     }
     Ok(())
-}
-
-async fn remove(backend: &Backend, file: &StorePath) -> Result<(), StoreError> {
-    match backend.store.remove(file).await {
-        Err(StoreError::NotFound(_)) => Ok(()),
-        removed => removed,
-    }
-}
-
-fn path(text: &str) -> Result<StorePath, StoreError> {
-    text.parse().map_err(|_invalid| StoreError::Damaged)
 }
 
 #[cfg(test)]

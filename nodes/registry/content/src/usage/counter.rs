@@ -231,8 +231,6 @@ async fn stored_size(
     if let Some(bytes) = known.get(&id) {
         return Ok(Some((id, *bytes)));
     }
-    match store.stat(&layout::blob_data(digest)).await {
-        Err(StoreError::NotFound(_)) => Ok(None),
-        stat => Ok(Some((id, stat?.size))),
-    }
+    let stat = store.stat_optional(&layout::blob_data(digest)).await?;
+    Ok(stat.map(|stat| (id, stat.size)))
 }

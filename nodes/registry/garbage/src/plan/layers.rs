@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use futures::{StreamExt as _, stream};
 use roadstead_oci::Digest;
-use roadstead_storage_driver::{Put, StoreError, layout};
+use roadstead_storage_driver::{Put, layout};
 
 use super::{Candidate, Planner, RemovalKind};
 use crate::digest_ids::DigestId;
@@ -202,10 +202,7 @@ impl Planner<'_> {
     }
 
     async fn blob_exists(&self, digest: &Digest) -> Result<bool, CollectError> {
-        match self.store.stat(&layout::blob_data(digest)).await {
-            Ok(_) => Ok(true),
-            Err(StoreError::NotFound(_)) => Ok(false),
-            Err(error) => Err(error.into()),
-        }
+        let stat = self.store.stat_optional(&layout::blob_data(digest)).await?;
+        Ok(stat.is_some())
     }
 }

@@ -34,7 +34,10 @@ async fn the_format_is_frozen_and_a_cut_file_is_refused() {
     times.add([(key, used)]);
     times.save(&store, Timestamp(NOW.0 + 1)).await.unwrap();
     assert_eq!(PullTimes::load(&store).await.unwrap(), times);
-    let path = files_in(&store, DIRECTORY).await.unwrap().remove(0);
+    let path = files_in(&store, &DIRECTORY.parse().unwrap())
+        .await
+        .unwrap()
+        .remove(0);
     let (stored, mut hex) = (store.get(&path, 1000).await.unwrap(), String::new());
     for byte in &stored {
         write!(hex, "{byte:02x}").unwrap();
@@ -65,7 +68,13 @@ async fn a_paused_node_loses_no_pull_of_another() {
         assert_eq!(all.find(key), used);
     }
     all.save(&store, NOW).await.unwrap();
-    assert_eq!(files_in(&store, DIRECTORY).await.unwrap().len(), 1);
+    assert_eq!(
+        files_in(&store, &DIRECTORY.parse().unwrap())
+            .await
+            .unwrap()
+            .len(),
+        1
+    );
 }
 
 #[tokio::test]

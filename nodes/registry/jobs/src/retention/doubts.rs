@@ -8,14 +8,13 @@ use std::time::{Duration, SystemTime};
 use roadstead_garbage::StoreCopy;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name};
-use roadstead_storage_driver::{Driver, ScanContent, StoreError, layout};
+use roadstead_storage_driver::layout::{self, own};
+use roadstead_storage_driver::{Driver, JsonRecord, ScanContent, StoreError};
 use roadstead_tag_rules::{DoubtCause, TaggedImage, TimeDoubt, find_doubts};
 use serde::{Deserialize, Serialize};
 
-use super::files::{self, parsed};
-
-const FILE: &str = "/roadstead/retention/doubts";
 const LIMIT: usize = 64 << 20;
+const RECORD: JsonRecord<DoubtRecord> = JsonRecord::new(own::RETENTION_DOUBTS, LIMIT);
 
 /// The rest of a millisecond.
 const REST: Duration = Duration::from_nanos(999_999);
@@ -51,14 +50,14 @@ fn span(from: Timestamp, to: Timestamp, cause: DoubtCause) -> TimeDoubt {
 }
 
 impl DoubtRecord {
-    /// Content that cannot be read counts as absent: then the doubts are found again, and runs wait.
+    /// Malformed content counts as absent: then the doubts are found again, and runs wait.
     pub(super) async fn load(store: &dyn Driver) -> Result<Self, StoreError> {
-        let content = files::read(store, &parsed(FILE)?, LIMIT).await?;
+        let content = store.get_optional(&RECORD.path, LIMIT).await?;
         Ok(serde_json::from_slice(&content.unwrap_or_default()).unwrap_or_default())
     }
 
     pub(super) async fn save(&self, store: &dyn Driver) -> Result<(), StoreError> {
-        files::write_json(store, parsed(FILE)?, self).await
+        RECORD.save(store, self).await
     }
 
     /// Replaces the doubts of a repository. With `confirm`, an operator has confirmed the open ones.
@@ -126,7 +125,7 @@ async fn link_times(
     let algorithms: HashSet<_> = images.iter().map(|it| it.digest.algorithm()).collect();
     let mut times = Vec::new();
     for algorithm in algorithms {
-        let directory = parsed(&format!("{}/{algorithm}", layout::revisions(name)))?;
+        let directory = layout::revisions(name).join(algorithm.as_str())?;
         let links = store.scan(&directory, "link", ScanContent::Nothing).await?;
         times.extend(links.into_iter().filter_map(|link| {
             let digest = Digest::from_parts(algorithm, &link.name).ok()?;

@@ -7,17 +7,16 @@
 
 use roadstead_content::RegistryError;
 use roadstead_metadata_client::{Node, Nodes};
-use roadstead_storage_driver::{Driver, Put, StoreError, StorePath};
+use roadstead_storage_driver::layout::own;
+use roadstead_storage_driver::{Driver, StoreError, StorePath};
 
 use super::Retention;
-use super::files::{self, parsed};
 use super::fingerprint::RetentionFingerprint;
 
-const DIRECTORY: &str = "/roadstead/retention/nodes";
 const LIMIT: usize = 4096;
 
 fn file_of(node: &Node) -> Result<StorePath, StoreError> {
-    parsed(&format!("{DIRECTORY}/{}-{}", node.epoch, node.joined.0))
+    Ok(own::RETENTION_NODES.join(&format!("{}-{}", node.epoch, node.joined.0))?)
 }
 
 /// A sentence for each node whose settings for retention differ from those of the oldest one.
@@ -29,7 +28,7 @@ pub async fn retention_differences(
     nodes.sort_unstable_by_key(|node| node.epoch);
     let mut known: Vec<(&str, RetentionFingerprint)> = Vec::new();
     for node in nodes {
-        let content = files::read(store, &file_of(node)?, LIMIT).await?;
+        let content = store.get_optional(&file_of(node)?, LIMIT).await?;
         let read = content.and_then(|it| std::str::from_utf8(&it).ok()?.parse().ok());
         known.extend(read.map(|settings| (node.address.as_str(), settings)));
     }
@@ -49,7 +48,7 @@ impl Retention {
     pub(super) async fn publish_settings(&self, epoch: u64) -> Result<(), RegistryError> {
         let store = &*self.backend.store;
         // Before the nodes are read: a file's node is among them, or has left.
-        let published = files::list(store, &parsed(DIRECTORY)?).await?;
+        let published = store.list_paths(&own::RETENTION_NODES).await?;
         if published.is_empty() && self.settings().is_none() {
             return Ok(());
         }
@@ -61,11 +60,11 @@ impl Retention {
         if let Some(own) = nodes.values().find(|node| node.epoch == epoch)
             && (self.settings().is_some() || !others.is_empty())
         {
-            let (path, content) = (file_of(own)?, self.fingerprint().to_string().into());
-            store.put(vec![Put { path, content }]).await?;
+            let content = self.fingerprint().to_string().into();
+            store.put_one(&file_of(own)?, content).await?;
         }
         for path in left {
-            files::remove(store, &path).await?;
+            store.remove_if_exists(&path).await?;
         }
         Ok(())
     }

@@ -57,12 +57,9 @@ impl ImagePresence {
         if self.present.binary_search(&key(image)).is_ok() {
             return Ok(Presence::Present);
         }
-        let stored = match store.stat(&layout::blob_data(image)).await {
-            Err(StoreError::NotFound(_)) => None,
-            stat => Some(stat?.modified),
-        };
+        let stored = store.stat_optional(&layout::blob_data(image)).await?;
         let listed = SystemTime::from(holds.now);
-        Ok(match stored {
+        Ok(match stored.map(|stat| stat.modified) {
             Some(Some(written)) if written < listed => Presence::Gone,
             // It may have been pushed since the listing.
             Some(_) => Presence::Present,

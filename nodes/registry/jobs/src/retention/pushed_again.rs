@@ -63,10 +63,12 @@ impl Retention {
         let mut released = Vec::new();
         for digest in &tag.released {
             let link = layout::revision_link(&tag.repository, digest);
-            let written = match self.backend.store.stat(&link).await {
-                Err(StoreError::NotFound(_)) => None,
-                stat => stat?.modified.map(Timestamp::from),
-            };
+            let written = self
+                .backend
+                .store
+                .modified(&link)
+                .await?
+                .map(Timestamp::from);
             if written.is_none_or(|it| it <= tag.removed || copy.contains(it)) {
                 released.push(digest.clone());
             }

@@ -9,7 +9,7 @@ use roadstead_content::{RegistryError, RepositoryGraph};
 use roadstead_garbage::{RemovedTag, note_removed_tags, store_time};
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name};
-use roadstead_storage_driver::{Expected, StoreError, layout};
+use roadstead_storage_driver::{Expected, layout};
 use roadstead_tag_rules::{Decision, TaggedImage};
 
 use super::planner::{GoingTag, RepositoryDecisions};
@@ -120,12 +120,10 @@ impl Retention {
         let Some((seen, content)) = self.content.tags.read_version(&link).await? else {
             return Ok(false);
         };
-        let pushed = match self.backend.store.stat(&link).await {
-            Err(StoreError::NotFound(_)) => return Ok(false),
-            stat => stat?.modified,
-        };
+        let pushed = self.backend.store.modified(&link).await?;
         let is_newer = match (pushed, image.pushed) {
             (Some(now), Some(before)) => now > before + TIME_STEP,
+            // Gone, or of unknown age.
             _ => true,
         };
         if is_newer || layout::link_target(&content).as_ref() != Some(&image.digest) {

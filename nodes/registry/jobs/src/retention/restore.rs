@@ -12,7 +12,6 @@ use roadstead_tag_rules::Age;
 
 use super::Retention;
 use super::command::{RetentionCommand, TagSelection};
-use super::files;
 use super::restored::{Restoration, TAGS_IN_RECORD};
 use super::run::RetentionOutput;
 
@@ -130,8 +129,8 @@ impl Retention {
         let stay = self.settings().map(|it| it.in_use);
         let stay = stay.filter(|it| !it.is_zero()).unwrap_or(STAY);
         let mut record = Restoration::new(removed, store_time(store).await?.into(), stay);
-        let path = record.new_path(repository)?;
-        files::write_json(store, path.clone(), &record).await?;
+        let file = record.new_file(repository)?;
+        file.save(store, &record).await?;
         let mut restored = 0;
         for (at, RemovedTag { tag, digest, .. }) in removed.iter().enumerate() {
             if let Err(error) = self
@@ -148,13 +147,13 @@ impl Retention {
             self.metrics.restored();
             tracing::info!(audit = "restore", %repository, %tag, %digest, "retention: restored a tag");
             print(format!("{repository}:{tag} restored: {digest}"));
-            // Without this time, the tag takes no place either.
+            // Without this time, the tag has no rank either.
             let written = store.stat(&layout::tag_current(repository, tag)).await;
             if let Some(written) = written.ok().and_then(|it| it.modified) {
                 record.set_written(at, written);
             }
         }
-        files::write_json(store, path, &record).await?;
+        file.save(store, &record).await?;
         Ok(restored)
     }
 }

@@ -12,13 +12,10 @@ use roadstead_content::RegistryError;
 use roadstead_garbage::{RemovedTag, store_time};
 use roadstead_metadata_client::{Timestamp, Unavailable};
 use roadstead_oci::{Algorithm, Digest, Name, Tag};
-use roadstead_storage_driver::{Driver, StoreError, StorePath, layout};
+use roadstead_storage_driver::layout::{self, own};
+use roadstead_storage_driver::{Driver, JsonRecord, StoreError, StorePath};
 use roadstead_tag_rules::{PushTime, TaggedImage};
 use serde::{Deserialize, Serialize};
-
-use super::files::{self, parsed};
-
-const DIRECTORY: &str = "/roadstead/retention/restored";
 
 /// Tags in a file, and its limit in bytes.
 pub(super) const TAGS_IN_RECORD: usize = 1000;
@@ -45,9 +42,9 @@ pub(super) struct Restoration {
     tags: Vec<RestoredTag>,
 }
 
-fn directory(repository: &Name) -> String {
+fn directory(repository: &Name) -> Result<StorePath, StoreError> {
     let hash = Digest::of(Algorithm::Sha256, repository.as_str().as_bytes());
-    format!("{DIRECTORY}/{}", hash.hex())
+    Ok(own::RESTORED_TAGS.join(hash.hex())?)
 }
 
 impl Restoration {
@@ -66,12 +63,12 @@ impl Restoration {
     }
 
     /// Names sort by their time.
-    pub(super) fn new_path(&self, repository: &Name) -> Result<StorePath, StoreError> {
-        let (directory, id) = (directory(repository), uuid::Uuid::new_v4().simple());
-        parsed(&format!("{directory}/{:016}-{id}", self.began.0))
+    pub(super) fn new_file(&self, repository: &Name) -> Result<JsonRecord<Self>, StoreError> {
+        let name = format!("{:016}-{}", self.began.0, uuid::Uuid::new_v4().simple());
+        Ok(JsonRecord::new(directory(repository)?.join(&name)?, LIMIT))
     }
 
-    /// Notes the time of a tag's file. Some stores tell whole seconds here, and milliseconds in a listing.
+    /// Sets the time of a tag's file. Some stores report whole seconds here, and milliseconds in a listing.
     pub(super) fn set_written(&mut self, at: usize, written: SystemTime) {
         let Timestamp(written) = written.into();
         let rest = if written.is_multiple_of(1000) { 999 } else { 0 };
@@ -120,12 +117,12 @@ pub(crate) async fn keeping_push_time<T>(
         pushed: pushed.map_or(began, Timestamp::from),
         written: None,
     });
-    let path = record.new_path(repository)?;
-    files::write_json(store, path.clone(), &record).await?;
+    let file = record.new_file(repository)?;
+    file.save(store, &record).await?;
     let rewritten = rewrite.await?;
     if let Some(written) = store.stat(&link).await?.modified {
         record.set_written(0, written);
-        files::write_json(store, path, &record).await?;
+        file.save(store, &record).await?;
     }
     Ok(rewritten)
 }
@@ -138,8 +135,8 @@ pub(super) async fn apply_restorations(
     now: Timestamp,
 ) -> Result<Vec<StorePath>, RegistryError> {
     let mut obsolete = Vec::new();
-    for path in files::list(store, &parsed(&directory(repository))?).await? {
-        let Some(content) = files::read(store, &path, LIMIT).await? else {
+    for path in store.list_paths(&directory(repository)?).await? {
+        let Some(content) = store.get_optional(&path, LIMIT).await? else {
             continue;
         };
         let record: Restoration = serde_json::from_slice(&content).map_err(|_damaged| {

@@ -7,7 +7,6 @@ use roadstead_tag_rules::Age;
 
 use super::Retention;
 use super::doubts::DoubtRecord;
-use super::files;
 use super::planner::{RepositoryDecisions, RetentionPlanner};
 use super::state::{RetentionState, identity};
 use super::waiting::WaitReason;
@@ -157,7 +156,7 @@ impl Retention {
             self.release_untagged(&decided.name, &untagged, print)
                 .await?;
             for record in &decided.obsolete_records {
-                files::remove(store, record).await?;
+                store.remove_if_exists(record).await?;
             }
         }
         if doubts != walk.doubts {

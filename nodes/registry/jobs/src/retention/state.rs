@@ -1,17 +1,18 @@
 //! The state of the runs, in `/roadstead/retention/state`: which rules have run, and how much the last runs removed.
 //!
-//! Nodes of a cluster may write it at the same time. Then a run is repeated, or only looks once more.
+//! Nodes of a cluster may write it at the same time. Then a run is repeated, or is a dry run once more.
 
 use std::time::Duration;
 
 use roadstead_config::{ImmutableRule, RetentionRule, RetentionSettings};
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Algorithm, Digest};
-use roadstead_storage_driver::{Driver, Put, StoreError, StorePath};
+use roadstead_storage_driver::layout::own;
+use roadstead_storage_driver::{Driver, JsonRecord, StoreError};
 use serde::{Deserialize, Serialize};
 
-const FILE: &str = "/roadstead/retention/state";
 const LIMIT: usize = 1 << 16;
+const RECORD: JsonRecord<RetentionState> = JsonRecord::new(own::RETENTION_STATE, LIMIT);
 
 /// Runs that are remembered.
 const RUNS: usize = 10;
@@ -30,18 +31,13 @@ pub(super) struct RetentionState {
 }
 
 impl RetentionState {
-    /// Content that cannot be read counts as absent: then the next run only looks.
+    /// Content that cannot be read counts as absent: then the next run is a dry run.
     pub(super) async fn load(store: &dyn Driver) -> Result<Self, StoreError> {
-        match store.get(&path()?, LIMIT).await {
-            Err(StoreError::NotFound(_) | StoreError::TooLarge { .. }) => Ok(Self::default()),
-            content => Ok(serde_json::from_slice(&content?).unwrap_or_default()),
-        }
+        Ok(RECORD.load_lenient(store).await?.unwrap_or_default())
     }
 
     pub(super) async fn save(&self, store: &dyn Driver) -> Result<(), StoreError> {
-        let content = serde_json::to_vec(self).map_err(|_impossible| StoreError::Damaged)?;
-        let (path, content) = (path()?, content.into());
-        store.put(vec![Put { path, content }]).await
+        RECORD.save(store, self).await
     }
 
     pub(super) fn add_run(&mut self, removed: usize) {
@@ -54,10 +50,6 @@ impl RetentionState {
         let most = self.removed.iter().max().copied().unwrap_or_default();
         USUAL.max(most.saturating_mul(2))
     }
-}
-
-fn path() -> Result<StorePath, StoreError> {
-    FILE.parse().map_err(|_invalid| StoreError::Damaged)
 }
 
 /// Changes with the rules, and with those for immutable tags, which keep tags, too.
@@ -104,7 +96,7 @@ mod tests {
         state.add_run(7);
         state.add_run(0);
         state.save(&store).await.unwrap();
-        let stored = store.get(&path().unwrap(), LIMIT).await.unwrap();
+        let stored = store.get(&RECORD.path, LIMIT).await.unwrap();
         let golden = include_str!("../../tests/golden/retention-state-1.json");
         assert_eq!(stored, golden.trim_end());
         assert_eq!(RetentionState::load(&store).await.unwrap(), state);

@@ -18,15 +18,14 @@ use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::RwLock;
 use roadstead_metadata_client::{AccessTokenId, AccessTokenRecord, Revocation, Timestamp};
-use roadstead_storage_driver::{Driver, Put, StoreError};
+use roadstead_storage_driver::layout::own;
+use roadstead_storage_driver::{Driver, Put, StoreError, StorePath};
 use roadstead_util::Clock;
 use tokio::sync::Mutex;
 
 use super::list::TokenList;
 use super::{origin, record};
-use crate::own_files;
 
-const TOKENS: &str = "/roadstead/tokens";
 const RECORD: &str = "json";
 const REVOKED: &str = "revoked";
 const RESTORED: &str = "restored-";
@@ -55,7 +54,7 @@ struct TokenFilesState {
 /// The content of the files at one time.
 #[derive(Debug, Default)]
 pub(super) struct StoredTokens {
-    names: Vec<String>,
+    paths: Vec<StorePath>,
     pub(super) tokens: BTreeMap<AccessTokenId, TokenEntry>,
     /// When the files were last found to be a restored copy, until an operator has reviewed the tokens.
     pub(super) restored: Option<Timestamp>,
@@ -113,12 +112,12 @@ impl TokenFiles {
     /// Lists the files, and reads the new ones.
     pub(super) async fn load(&self) -> Result<Arc<StoredTokens>, StoreError> {
         let _loading = self.0.loading.lock().await;
-        let names = own_files::names(&*self.0.store, TOKENS).await?;
+        let paths = self.0.store.list_paths(&own::TOKENS).await?;
         let last = match self.last() {
-            Some(last) if last.names == names && last.failure.is_none() => return Ok(last),
+            Some(last) if last.paths == paths && last.failure.is_none() => return Ok(last),
             last => last.unwrap_or_default(),
         };
-        let mut stored = StoredTokens::named(names);
+        let mut stored = StoredTokens::listed(paths);
         let listed = std::mem::take(&mut stored.tokens).into_iter();
         let reads = listed.map(|(id, entry)| self.read_entry(id, entry, last.tokens.get(&id)));
         let reads: Vec<_> = reads.collect();
@@ -164,11 +163,9 @@ impl TokenFiles {
     }
 
     async fn content(&self, id: AccessTokenId, fact: &str) -> Result<Bytes, StoreError> {
-        let path = own_files::path(TOKENS, &format!("{id}.{fact}"))?;
-        match self.0.store.get(&path, FILE_BYTES).await {
-            Err(StoreError::NotFound(_) | StoreError::TooLarge { .. }) => Ok(Bytes::new()),
-            content => content,
-        }
+        let path = path_of(id, fact)?;
+        let content = self.0.store.get_lenient(&path, FILE_BYTES).await?;
+        Ok(content.unwrap_or_default())
     }
 
     /// Writes the tokens and revocations that the storage lacks.
@@ -183,17 +180,14 @@ impl TokenFiles {
             if let Some(revoked) = &token.revoked
                 && !entry.is_some_and(|entry| entry.has(REVOKED))
             {
-                revocations.push(file(
-                    id,
-                    REVOKED,
-                    serde_json::to_vec(revoked).unwrap_or_default(),
-                )?);
+                let content = serde_json::to_vec(revoked).unwrap_or_default();
+                revocations.push((path_of(id, REVOKED)?, content));
             }
             let found = entry.and_then(|entry| entry.record.as_ref());
             if !is_over(token.end(), now)
                 && !found.is_some_and(|found| record::is_same(id, found, token))
             {
-                records.push(file(id, RECORD, record::encode(id, token))?);
+                records.push((path_of(id, RECORD)?, record::encode(id, token)));
             }
         }
         if revocations.is_empty() && records.is_empty() && !stored.is_copy {
@@ -201,7 +195,7 @@ impl TokenFiles {
         }
         if !origin::is_original(store).await? {
             if stored.has_records() {
-                let notice = own_files::flag(TOKENS, &format!("{RESTORED}{}", now.0))?;
+                let notice = Put::flag(own::TOKENS.join(&format!("{RESTORED}{}", now.0))?);
                 store.put(vec![notice]).await?;
             }
             origin::renew(store).await?;
@@ -214,20 +208,18 @@ impl TokenFiles {
         self.put(records).await
     }
 
-    async fn put(&self, files: Vec<Put>) -> Result<(), StoreError> {
-        let writes: Vec<_> = files
-            .into_iter()
-            .map(|file| self.0.store.put(vec![file]))
-            .collect();
-        stream::iter(writes)
-            .buffer_unordered(AT_ONCE)
-            .try_collect()
-            .await
+    async fn put(&self, files: Vec<(StorePath, Vec<u8>)>) -> Result<(), StoreError> {
+        let writes = files.into_iter().map(|(path, content)| {
+            let content = content.into();
+            self.0.store.put(vec![Put { path, content }])
+        });
+        let writes: Vec<_> = writes.collect();
+        let writes = stream::iter(writes);
+        writes.buffer_unordered(AT_ONCE).try_collect().await
     }
 
     pub(super) async fn add_fact(&self, id: AccessTokenId, fact: &str) -> Result<(), StoreError> {
-        self.put(vec![own_files::flag(TOKENS, &format!("{id}.{fact}"))?])
-            .await
+        self.0.store.put(vec![Put::flag(path_of(id, fact)?)]).await
     }
 
     pub(super) async fn remove_fact(
@@ -235,7 +227,7 @@ impl TokenFiles {
         id: AccessTokenId,
         fact: &str,
     ) -> Result<(), StoreError> {
-        own_files::remove(&*self.0.store, TOKENS, &format!("{id}.{fact}")).await
+        self.0.store.remove_if_exists(&path_of(id, fact)?).await
     }
 
     /// Removes the files of tokens that ended long ago. The revocation of a token that has not expired by then stays,
@@ -262,21 +254,19 @@ impl TokenFiles {
         if stored.is_copy {
             origin::renew(store).await?;
         }
-        for name in stored
-            .names
-            .iter()
-            .filter(|name| name.starts_with(RESTORED))
-        {
-            own_files::remove(store, TOKENS, name).await?;
+        for path in &stored.paths {
+            if path.name().starts_with(RESTORED) {
+                store.remove_if_exists(path).await?;
+            }
         }
         Ok(())
     }
 }
 
 impl StoredTokens {
-    fn named(names: Vec<String>) -> Self {
+    fn listed(paths: Vec<StorePath>) -> Self {
         let mut stored = Self::default();
-        for name in &names {
+        for name in paths.iter().map(StorePath::name) {
             if let Some(at) = name.strip_prefix(RESTORED) {
                 stored.restored = stored.restored.max(at.parse().ok().map(Timestamp));
             } else if let Some((id, fact)) = name.split_once('.')
@@ -286,7 +276,7 @@ impl StoredTokens {
                 entry.or_default().facts.push(fact.to_owned());
             }
         }
-        Self { names, ..stored }
+        Self { paths, ..stored }
     }
 
     fn has_records(&self) -> bool {
@@ -298,12 +288,8 @@ fn is_over(end: Option<Timestamp>, now: Timestamp) -> bool {
     end.is_some_and(|end| end.plus(KEPT_FOR) <= now)
 }
 
-fn file(id: AccessTokenId, fact: &str, content: Vec<u8>) -> Result<Put, StoreError> {
-    let path = own_files::path(TOKENS, &format!("{id}.{fact}"))?;
-    Ok(Put {
-        path,
-        content: content.into(),
-    })
+fn path_of(id: AccessTokenId, fact: &str) -> Result<StorePath, StoreError> {
+    Ok(own::TOKENS.join(&format!("{id}.{fact}"))?)
 }
 
 impl fmt::Debug for TokenFiles {

@@ -8,15 +8,12 @@ use std::os::unix::fs::MetadataExt as _;
 use std::time::SystemTime;
 
 use roadstead_metadata_client::Timestamp;
-use roadstead_storage_driver::{Driver, StoreError};
+use roadstead_storage_driver::layout::own;
+use roadstead_storage_driver::{Driver, Optional as _, Put, StoreError};
 use uuid::Uuid;
 
-use crate::own_files;
-
-const MARKS: &str = "/roadstead/tokens/marks";
-
 /// Listings at most, while other nodes replace the mark.
-const LOOKS: usize = 5;
+const LISTINGS: usize = 5;
 
 /// Milliseconds and the inode; 0 where the store has none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,9 +25,9 @@ struct FileIdentity {
 
 impl FileIdentity {
     async fn of(store: &dyn Driver, mark: &str) -> Result<Option<Self>, StoreError> {
-        let open = match store.open(&own_files::path(MARKS, mark)?).await {
-            Err(StoreError::NotFound(_)) => return Ok(None),
-            open => open?,
+        let path = own::TOKEN_MARKS.join(mark)?;
+        let Some(open) = store.open(&path).await.optional()? else {
+            return Ok(None);
         };
         let millis = |time: Option<SystemTime>| time.map_or(0, |time| Timestamp::from(time).0);
         let local = open.object.file().and_then(|file| file.metadata().ok());
@@ -57,7 +54,7 @@ impl FileIdentity {
         Some((mark, identity))
     }
 
-    /// Some mounts number their inodes anew, and not every client of a share is told times of creation. Clients that
+    /// Some mounts number their inodes anew, and not every client of a share gets times of creation. Clients that
     /// cache see other fractions of a second than the server.
     fn is_same(self, other: Self) -> bool {
         let is_same_file = match (self.created, other.created) {
@@ -71,18 +68,18 @@ impl FileIdentity {
 /// Whether a mark is still the file that a registry wrote here.
 pub(super) async fn is_original(store: &dyn Driver) -> Result<bool, StoreError> {
     let mut before = None;
-    for _look in 0..LOOKS {
-        let names = own_files::names(store, MARKS).await?;
-        for (mark, noted) in names.iter().filter_map(|name| FileIdentity::parse(name)) {
+    for _listing in 0..LISTINGS {
+        let paths = store.list_paths(&own::TOKEN_MARKS).await?;
+        for (mark, recorded) in paths.iter().filter_map(|it| FileIdentity::parse(it.name())) {
             let found = FileIdentity::of(store, mark).await?;
-            if found.is_some_and(|found| found.is_same(noted)) {
+            if found.is_some_and(|found| found.is_same(recorded)) {
                 return Ok(true);
             }
         }
-        if before.as_ref() == Some(&names) {
+        if before.as_ref() == Some(&paths) {
             return Ok(false);
         }
-        before = Some(names);
+        before = Some(paths);
     }
     // Only a registry that writes here changes the marks.
     Ok(true)
@@ -90,16 +87,16 @@ pub(super) async fn is_original(store: &dyn Driver) -> Result<bool, StoreError> 
 
 /// Writes a new mark, and removes those that existed before. Of concurrent callers, the last one's mark stays.
 pub(super) async fn renew(store: &dyn Driver) -> Result<(), StoreError> {
-    let earlier = own_files::names(store, MARKS).await?;
+    let earlier = store.list_paths(&own::TOKEN_MARKS).await?;
     let mark = Uuid::new_v4().simple().to_string();
-    store.put(vec![own_files::flag(MARKS, &mark)?]).await?;
+    let path = own::TOKEN_MARKS.join(&mark)?;
+    store.put(vec![Put::flag(path)]).await?;
     if let Some(identity) = FileIdentity::of(store, &mark).await? {
-        store
-            .put(vec![own_files::flag(MARKS, &identity.name(&mark))?])
-            .await?;
+        let path = own::TOKEN_MARKS.join(&identity.name(&mark))?;
+        store.put(vec![Put::flag(path)]).await?;
     }
-    for name in earlier {
-        own_files::remove(store, MARKS, &name).await?;
+    for path in earlier {
+        store.remove_if_exists(&path).await?;
     }
     Ok(())
 }

@@ -213,8 +213,9 @@ async fn a_revocation_outlasts_the_record_of_its_token() {
 
     let (users, _file) = users();
     node(&metadata, 31).keep_once(&users).await.unwrap();
-    let names = crate::own_files::names(&*store, "/roadstead/tokens").await;
-    let mut names = names.unwrap();
+    let directory = "/roadstead/tokens".parse().unwrap();
+    let paths = <dyn Driver>::list_paths(&*store, &directory).await.unwrap();
+    let mut names: Vec<_> = paths.iter().map(|it| it.name().to_owned()).collect();
     names.retain(|name| name != "marks");
     assert_eq!(names, [format!("{id}.revoked")]);
 

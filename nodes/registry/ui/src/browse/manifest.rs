@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_content::{Missing, ReferrersQuery, RegistryError};
 use roadstead_oci::{Digest, Manifest, Name, Reference};
-use roadstead_storage_driver::{StoreError, layout};
+use roadstead_storage_driver::layout;
 use tokio::time::timeout;
 
 use super::Browser;
@@ -53,12 +53,7 @@ impl Browser {
                 let link = layout::tag_current(name, tag);
                 let digest = self.backend.read_link(&link).await?;
                 let digest = digest.ok_or_else(|| unknown(Missing::TagUnknown))?;
-                let pushed = match self.backend.store.stat(&link).await {
-                    Ok(stat) => stat.modified,
-                    Err(StoreError::NotFound(_)) => None,
-                    Err(error) => return Err(error.into()),
-                };
-                (digest, pushed)
+                (digest, self.backend.store.modified(&link).await?)
             }
         };
         let bytes = self.manifest_bytes(name, &digest).await?;
@@ -121,11 +116,8 @@ impl Browser {
             return Ok(None);
         };
         let data = layout::blob_data(&stored);
-        match self.backend.store.get(&data, CONFIG_BYTES).await {
-            Ok(bytes) => Ok(ImageConfig::parse(&bytes)),
-            Err(StoreError::NotFound(_) | StoreError::TooLarge { .. }) => Ok(None),
-            Err(error) => Err(error.into()),
-        }
+        let bytes = self.backend.store.get_lenient(&data, CONFIG_BYTES).await?;
+        Ok(bytes.and_then(|bytes| ImageConfig::parse(&bytes)))
     }
 
     async fn image_sizes(

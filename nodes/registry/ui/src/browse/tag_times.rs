@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 use parking_lot::Mutex;
 use roadstead_content::{Backend, RegistryError};
 use roadstead_oci::{Name, Tag};
-use roadstead_storage_driver::{Driver, ScanContent, StoreError, layout};
+use roadstead_storage_driver::{Driver, Optional as _, ScanContent, layout};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 
@@ -110,10 +110,9 @@ impl TagTimes {
             return Ok(Some(fresh));
         }
         let (began, directory) = (Instant::now(), layout::tags(&name));
-        match self.store.list(&directory, None, LONGEST + 1).await {
-            Ok(names) if names.len() > LONGEST => return Ok(None),
-            Ok(_) | Err(StoreError::NotFound(_)) => {}
-            Err(error) => return Err(error.into()),
+        let names = self.store.list(&directory, None, LONGEST + 1).await;
+        if names.optional()?.is_some_and(|names| names.len() > LONGEST) {
+            return Ok(None);
         }
         let scanned = self
             .store

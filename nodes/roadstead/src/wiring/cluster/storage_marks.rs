@@ -4,21 +4,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use roadstead_storage_driver::{Driver, Put, StoreError, StorePath};
+use roadstead_storage_driver::layout::own;
+use roadstead_storage_driver::{Driver, StoreError, StorePath};
 
 use super::MARK_BYTES;
 
 const EVERY: Duration = Duration::from_secs(5);
 
 /// Rewrites missing files until the process ends.
-pub(super) fn keep(store: Arc<dyn Driver>, marks: [(&'static str, String); 2]) {
+pub(super) fn keep(store: Arc<dyn Driver>, store_id: String, cluster_id: String) {
+    let marks = [(own::STORE_ID, store_id), (own::CLUSTER_ID, cluster_id)];
     drop(tokio::spawn(async move {
         loop {
             tokio::time::sleep(EVERY).await;
             for (path, mark) in &marks {
                 if let Err(error) = rewrite(&*store, path, mark).await {
-                    tracing::debug!(%error, path, "could not rewrite the id of the storage");
+                    tracing::debug!(%error, path = path.as_str(), "could not rewrite the id of the storage");
                 }
             }
         }
@@ -26,14 +27,11 @@ pub(super) fn keep(store: Arc<dyn Driver>, marks: [(&'static str, String); 2]) {
 }
 
 /// All nodes with a lease have the same marks.
-async fn rewrite(store: &dyn Driver, path: &str, mark: &str) -> Result<(), StoreError> {
-    let path: StorePath = path.parse().map_err(|_malformed| StoreError::Damaged)?;
-    match store.get(&path, MARK_BYTES).await {
-        Ok(found) if found == mark => return Ok(()),
-        Ok(_) | Err(StoreError::NotFound(_)) => {}
-        Err(error) => return Err(error),
+async fn rewrite(store: &dyn Driver, path: &StorePath, mark: &str) -> Result<(), StoreError> {
+    let found = store.get_optional(path, MARK_BYTES).await?;
+    if found.is_some_and(|found| found == mark) {
+        return Ok(());
     }
     tracing::warn!(%path, "the storage was emptied while this cluster serves it: writing its id again");
-    let content = Bytes::from(mark.to_owned());
-    store.put(vec![Put { path, content }]).await
+    store.put_one(path, mark.to_owned().into()).await
 }

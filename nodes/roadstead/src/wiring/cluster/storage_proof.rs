@@ -13,15 +13,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use bytes::Bytes;
 use roadstead_metadata_client::{Metadata, NodeId, Nodes};
 use roadstead_storage_driver::claim::OwnerProbe;
-use roadstead_storage_driver::{Driver, Put, StoreError, StorePath};
+use roadstead_storage_driver::layout::own;
+use roadstead_storage_driver::{Driver, Put, StoreError};
 use tokio::time::{Instant, sleep};
 
 use super::{ASK_AGAIN_AFTER, node_id};
 
-const DIRECTORY: &str = "/roadstead/joins";
 const ASKS: &str = "asks";
 const SEEN: &str = "seen";
 const ANSWERS: &str = "answers";
@@ -206,27 +205,16 @@ impl StorageProof {
     }
 
     async fn files(&self) -> Result<BTreeSet<String>, StoreError> {
-        match self.store.list(&path("")?, None, usize::MAX).await {
-            Err(StoreError::NotFound(_)) => Ok(BTreeSet::new()),
-            entries => Ok(entries?.into_iter().map(|entry| entry.name).collect()),
-        }
+        let entries = self.store.list_or_empty(&own::JOINS).await?;
+        Ok(entries.into_iter().map(|entry| entry.name).collect())
     }
 
     async fn write(&self, file: &str) -> Result<(), StoreError> {
-        let (path, content) = (path(file)?, Bytes::from_static(b"\n"));
-        self.store.put(vec![Put { path, content }]).await
+        let path = own::JOINS.join(file)?;
+        self.store.put(vec![Put::flag(path)]).await
     }
 
     async fn remove(&self, file: &str) -> Result<(), StoreError> {
-        match self.store.remove(&path(file)?).await {
-            Err(StoreError::NotFound(_)) => Ok(()),
-            removed => removed,
-        }
+        self.store.remove_if_exists(&own::JOINS.join(file)?).await
     }
-}
-
-fn path(file: &str) -> Result<StorePath, StoreError> {
-    let path = format!("{DIRECTORY}/{file}");
-    let path = path.trim_end_matches('/').parse();
-    path.map_err(|_malformed| StoreError::Damaged)
 }

@@ -8,14 +8,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Result, anyhow};
-use bytes::Bytes;
+use anyhow::Result;
 use roadstead_auth::HtpasswdFile;
 use roadstead_metadata_client::Metadata;
-use roadstead_storage_driver::{Driver, Put, StoreError, StorePath};
+use roadstead_storage_driver::Driver;
+use roadstead_storage_driver::layout::own;
 
-/// Beside the id of the storage.
-const PLACE: &str = "/roadstead/users";
 const LONGEST: usize = 1024;
 
 const EVERY: Duration = Duration::from_secs(10);
@@ -80,22 +78,16 @@ impl UserComparison {
             HtpasswdFile::open(&file).map(|users| users.fingerprint(salt.as_bytes()))
         });
         let own = own.await??;
-        let path: StorePath = PLACE
-            .parse()
-            .map_err(|_malformed| anyhow!("{PLACE} is not a path"))?;
-        let found = match self.store.get(&path, LONGEST).await {
-            Ok(found) => String::from_utf8_lossy(&found).into_owned(),
-            Err(StoreError::NotFound(_)) => String::new(),
-            Err(error) => return Err(error.into()),
-        };
+        let found = self.store.get_optional(&own::USERS, LONGEST).await?;
+        let found = String::from_utf8_lossy(found.as_deref().unwrap_or_default());
         let fleet = self.metadata.cluster_view().await?;
         let is_there = |address: &str| fleet.nodes.values().any(|node| node.address == address);
         match compared(&found, &own, &self.address, is_there) {
             Compared::Same => Ok(None),
             Compared::Differs(other) => Ok(Some(other)),
             Compared::Outdated => {
-                let content = Bytes::from(format!("{own} {}", self.address));
-                self.store.put(vec![Put { path, content }]).await?;
+                let content = format!("{own} {}", self.address).into();
+                self.store.put_one(&own::USERS, content).await?;
                 Ok(None)
             }
         }

@@ -1,9 +1,8 @@
 //! The claim as a file: one line per field, readable for operators.
 
-use bytes::Bytes;
-
 use super::{ClaimError, LIMIT};
-use crate::{Driver, Put, StoreError, StorePath};
+use crate::layout::own;
+use crate::{Driver, StoreError};
 
 /// The first line: kind and version of the file.
 const TITLE: &str = "roadstead server 1";
@@ -53,17 +52,8 @@ impl ClaimRecord {
     }
 }
 
-pub(super) fn path() -> StorePath {
-    StorePath::of(format_args!("/roadstead/server"))
-}
-
-/// A file that is written to read the store's clock.
-pub(super) fn clock() -> StorePath {
-    StorePath::of(format_args!("/roadstead/clock"))
-}
-
 pub(super) async fn read(store: &dyn Driver) -> Result<Option<ClaimRecord>, ClaimError> {
-    let path = path();
+    let path = own::SERVER;
     let content = match store.get(&path, LIMIT).await {
         Err(StoreError::NotFound(_)) => return Ok(None),
         Err(StoreError::TooLarge { .. }) => return Err(ClaimError::Unreadable { path }),
@@ -74,9 +64,7 @@ pub(super) async fn read(store: &dyn Driver) -> Result<Option<ClaimRecord>, Clai
 }
 
 pub(super) async fn write(store: &dyn Driver, record: &ClaimRecord) -> Result<(), StoreError> {
-    let content = Bytes::from(record.text());
-    let path = path();
-    store.put(vec![Put { path, content }]).await
+    store.put_one(&own::SERVER, record.text().into()).await
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 //! old.
 
 use super::*;
-use crate::{FileStore as _, MemoryDriver, UploadStore as _};
+use crate::{FileStore as _, MemoryDriver, Put, UploadStore as _};
 
 fn claimant(owner: Option<&str>, instance: &str) -> Claimant {
     Claimant {
@@ -161,7 +161,7 @@ async fn of_two_concurrent_claims_one_stays() {
 async fn a_deleted_claim_is_written_again() {
     let store = store();
     let claim = take(&store, None, "1").await.unwrap();
-    store.remove(&record::path()).await.unwrap();
+    store.remove(&own::SERVER).await.unwrap();
     let kept = timeout(BEAT * 2, claim.keep()).await;
     assert!(kept.is_err());
     assert!(record::read(&*store).await.unwrap().is_some());
@@ -280,7 +280,7 @@ async fn nodes_of_two_releases_keep_one_claim() {
 async fn an_unknown_claim_file_is_an_error() {
     let store = store();
     let strange = Put {
-        path: record::path(),
+        path: own::SERVER,
         content: "something else".into(),
     };
     store.put(vec![strange]).await.unwrap();

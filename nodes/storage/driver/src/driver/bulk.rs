@@ -9,7 +9,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::files::DirectoryEntry;
 use super::{FileStore, scan};
-use crate::{StoreError, StorePath};
+use crate::{Optional as _, StoreError, StorePath};
 
 /// Requests to a store at a time.
 const CONCURRENCY: usize = 16;
@@ -33,11 +33,7 @@ pub trait BulkReads: FileStore {
     /// Which of these files and directories exist.
     async fn which_exist(&self, paths: &[StorePath]) -> Result<Vec<bool>, StoreError> {
         each(paths, |path| async move {
-            match self.stat(path).await {
-                Ok(_) => Ok(true),
-                Err(StoreError::NotFound(_)) => Ok(false),
-                Err(error) => Err(error),
-            }
+            Ok(self.stat(path).await.optional()?.is_some())
         })
         .await
     }
@@ -72,10 +68,8 @@ pub trait BulkReads: FileStore {
         limit: usize,
     ) -> Result<Vec<Vec<DirectoryEntry>>, StoreError> {
         each(directories, |directory| async move {
-            match self.list(directory, None, limit).await {
-                Err(StoreError::NotFound(_)) => Ok(Vec::new()),
-                listed => listed,
-            }
+            let entries = self.list(directory, None, limit).await;
+            Ok(entries.optional()?.unwrap_or_default())
         })
         .await
     }

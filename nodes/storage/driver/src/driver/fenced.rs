@@ -13,7 +13,7 @@ use futures::future::BoxFuture;
 
 use super::FileStore;
 use super::files::Put;
-use crate::{StoreError, StorePath};
+use crate::{Optional as _, StoreError, StorePath};
 
 /// Conditional and fenced writes.
 #[async_trait]
@@ -44,10 +44,7 @@ pub trait FencedWrites: FileStore {
             };
             let removed = self.remove_if(&file, Expected::Content(content)).await?;
             if removed {
-                match self.remove(&beside).await {
-                    Ok(()) | Err(StoreError::NotFound(_)) => {}
-                    Err(error) => return Err(error),
-                }
+                self.remove(&beside).await.optional()?;
                 self.prune(directory).await?;
             }
             Ok(removed)

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use crate::driver::{DirectoryEntry, FileStore, ScanContent, ScannedEntry, ScannedFile};
-use crate::{StoreError, StorePath};
+use crate::{Optional as _, StoreError, StorePath};
 
 const PAGE: usize = 1000;
 
@@ -20,10 +20,8 @@ pub(super) async fn one_by_one<D: FileStore + ?Sized>(
 ) -> Result<Vec<ScannedEntry>, StoreError> {
     let (mut found, mut after) = (Vec::new(), None::<String>);
     loop {
-        let page = match driver.list(directory, after.as_deref(), PAGE).await {
-            Err(StoreError::NotFound(_)) => return Ok(found),
-            page => page?,
-        };
+        let page = driver.list(directory, after.as_deref(), PAGE).await;
+        let page = page.optional()?.unwrap_or_default();
         let Some(last) = page.last() else {
             return Ok(found);
         };
@@ -66,10 +64,9 @@ async fn find_file<D: FileStore + ?Sized>(
     path: &StorePath,
     read: ScanContent<'_>,
 ) -> Result<Option<ScannedFile>, StoreError> {
-    let stat = match driver.stat(path).await {
-        Ok(stat) if !stat.is_directory => stat,
-        Ok(_) | Err(StoreError::NotFound(_)) => return Ok(None),
-        Err(error) => return Err(error),
+    let stat = driver.stat(path).await.optional()?;
+    let Some(stat) = stat.filter(|stat| !stat.is_directory) else {
+        return Ok(None);
     };
     let content = match read {
         ScanContent::Nothing => None,

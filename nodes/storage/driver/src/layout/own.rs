@@ -29,9 +29,9 @@ pub const TAG_LOCKS: StorePath = StorePath::literal("/roadstead/immutable");
 
 // Logins
 
-/// Access tokens, their revocations and their last uses.
+/// Access tokens, their revocations, and facts about their owners.
 pub const TOKENS: StorePath = StorePath::literal("/roadstead/tokens");
-/// Marks that tie access tokens to this storage.
+/// Marks that reveal a restored copy of the access tokens.
 pub const TOKEN_MARKS: StorePath = StorePath::literal("/roadstead/tokens/marks");
 /// Ended sessions of the web UI.
 pub const LOGOUTS: StorePath = StorePath::literal("/roadstead/logouts");

@@ -12,7 +12,7 @@ use super::volumes::{Staging, is_apart};
 use super::write::{ATTEMPTS, Trash};
 use super::{Tree, parent, relative, write_error};
 use crate::driver::Put;
-use crate::{StoreError, StorePath};
+use crate::{Optional as _, StoreError, StorePath};
 
 impl Tree {
     /// Creates a file, durable; false if one exists.
@@ -63,11 +63,10 @@ impl Tree {
             return Ok(false);
         }
         self.check_root()?;
-        let aside = match self.set_aside(path) {
-            Ok(aside) => StorePath::of(format_args!("/{aside}")),
-            Err(StoreError::NotFound(_)) => return Ok(false),
-            Err(error) => return Err(error),
+        let Some(aside) = self.set_aside(path).optional()? else {
+            return Ok(false);
         };
+        let aside = StorePath::of(format_args!("/{aside}"));
         self.listings.forget_files();
         let is_it = is_it(&aside);
         // Also if the check failed.
@@ -168,11 +167,8 @@ impl Tree {
         match renameat_with(root, from, root, target, RenameFlags::NOREPLACE) {
             Ok(()) => Ok(true),
             Err(Errno::EXIST) => Ok(false),
-            Err(_not_supported) => match self.stat(to) {
-                Ok(_) => Ok(false),
-                Err(StoreError::NotFound(_)) => self.rename(from, to).map(|()| true),
-                Err(error) => Err(error),
-            },
+            Err(_not_supported) if self.stat(to).optional()?.is_some() => Ok(false),
+            Err(_not_supported) => self.rename(from, to).map(|()| true),
         }
     }
 
@@ -191,10 +187,8 @@ impl Tree {
 
     /// Removes directories without files, innermost first.
     pub(in super::super) fn prune(&self, directory: &StorePath) -> Result<(), StoreError> {
-        let entries = match self.list(directory, None, usize::MAX) {
-            Ok(entries) => entries,
-            Err(StoreError::NotFound(_)) => return Ok(()),
-            Err(error) => return Err(error),
+        let Some(entries) = self.list(directory, None, usize::MAX).optional()? else {
+            return Ok(());
         };
         for entry in entries.iter().filter(|entry| entry.is_directory) {
             self.prune(&StorePath::of(format_args!("{directory}/{}", entry.name)))?;

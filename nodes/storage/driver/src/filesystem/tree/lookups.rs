@@ -7,7 +7,7 @@ use rustix::io::Errno;
 
 use super::{Tree, relative};
 use crate::driver::DirectoryEntry;
-use crate::{StoreError, StorePath};
+use crate::{Optional as _, StoreError, StorePath};
 
 impl Tree {
     /// Which of these exist. Starts at their common directory, so that the kernel resolves that once: this halves the time
@@ -95,10 +95,8 @@ impl Tree {
         directory: &StorePath,
         limit: usize,
     ) -> Result<Vec<DirectoryEntry>, StoreError> {
-        match self.list(directory, None, limit) {
-            Err(StoreError::NotFound(_)) => Ok(Vec::new()),
-            listed => listed,
-        }
+        let entries = self.list(directory, None, limit);
+        Ok(entries.optional()?.unwrap_or_default())
     }
 }
 

@@ -27,7 +27,7 @@ use super::super::directory;
 use super::volumes::Staging;
 use super::{Tree, modified, parent, relative, write_error};
 use crate::driver::{DirectoryEntry, Existing, FencedPut, FileVersion, Put};
-use crate::{StoreError, StorePath};
+use crate::{Optional as _, StoreError, StorePath};
 
 /// Attempts while other writers claim the same path. From claim to rename takes some 50 µs.
 const ATTEMPTS: u32 = 24;
@@ -46,11 +46,10 @@ impl Tree {
     /// Keeps the file open, so that its inode number is not reused.
     pub(in super::super) fn seen(&self, path: &StorePath) -> Result<FileVersion, StoreError> {
         let at = self.time(path)?;
-        match self.open_file(path) {
-            Ok(file) => Ok(FileVersion::file(file, at)),
-            Err(StoreError::NotFound(_)) => Ok(FileVersion::nothing(at)),
-            Err(error) => Err(error),
-        }
+        Ok(match self.open_file(path).optional()? {
+            Some(file) => FileVersion::file(file, at),
+            None => FileVersion::nothing(at),
+        })
     }
 
     /// The file system's clock, which may be a server's: the time of a directory that was just touched. This machine's clock
@@ -195,10 +194,8 @@ impl Tree {
     /// Whether the path has a different file than the one seen, from a writer with a later lookup. A removed file is not
     /// newer.
     fn is_newer(&self, path: &StorePath, seen: &FileVersion) -> Result<bool, StoreError> {
-        let now = match self.open_file(path) {
-            Ok(now) => now,
-            Err(StoreError::NotFound(_)) => return Ok(false),
-            Err(error) => return Err(error),
+        let Some(now) = self.open_file(path).optional()? else {
+            return Ok(false);
         };
         let failed = |error| write_error("comparing a file", error);
         let modified = now.metadata().and_then(|now| now.modified());
@@ -231,10 +228,9 @@ impl Tree {
         path: &StorePath,
         seen: &FileVersion,
     ) -> Result<bool, StoreError> {
-        self.remove_where(path, |path| match self.open_file(path) {
-            Ok(now) => is_seen(&now, seen),
-            Err(StoreError::NotFound(_)) => Ok(false),
-            Err(error) => Err(error),
+        self.remove_where(path, |path| match self.open_file(path).optional()? {
+            Some(now) => is_seen(&now, seen),
+            None => Ok(false),
         })
     }
 }

@@ -10,7 +10,7 @@ use rustix::io::Errno;
 use super::volumes::{Staging, is_apart};
 use super::{Tree, modified, relative, write_error};
 use crate::driver::{PublishAttempt, PublishOutcome, StagedUpload};
-use crate::{StoreError, StorePath, layout};
+use crate::{Optional as _, StoreError, StorePath, layout};
 
 /// Names per page of a listing.
 const PAGE: usize = 1000;
@@ -95,19 +95,13 @@ impl Tree {
     }
 
     fn length(&self, target: &StorePath) -> Result<Option<u64>, StoreError> {
-        match self.stat(target) {
-            Ok(stat) => Ok((!stat.is_directory).then_some(stat.size)),
-            Err(StoreError::NotFound(_)) => Ok(None),
-            Err(error) => Err(error),
-        }
+        let stat = self.stat(target).optional()?;
+        Ok(stat.filter(|it| !it.is_directory).map(|it| it.size))
     }
 
     /// Whether the target has this length; if so, it is durable.
     fn is_settled(&self, target: &StorePath, length: u64) -> Result<bool, StoreError> {
-        match self.settle(target) {
-            Err(StoreError::NotFound(_)) => Ok(false),
-            settled => Ok(settled? == length),
-        }
+        Ok(self.settle(target).optional()? == Some(length))
     }
 
     /// Checks the length, and returns the path.
@@ -186,10 +180,8 @@ impl Tree {
             let listed = StorePath::of(format_args!("/{directory}"));
             let is_own = self.is_own_directory(&directory);
             while all.len() < end {
-                let page = match self.list(&listed, after.as_deref(), PAGE) {
-                    Err(StoreError::NotFound(_)) => break,
-                    page => page?,
-                };
+                let page = self.list(&listed, after.as_deref(), PAGE);
+                let page = page.optional()?.unwrap_or_default();
                 let Some(last) = page.last() else { break };
                 after = Some(last.name.clone());
                 let files = page.into_iter().filter(|entry| !entry.is_directory);
