@@ -14,9 +14,9 @@ use crate::inventory::{Inventory, Scope, revision_link};
 use crate::links::{self, LinkTarget};
 use crate::mark::Marker;
 use crate::mirrored::{CachedLink, CachedManifest, CachedRepository, MirrorScope};
+use crate::reachable::{Repository, Revision};
 use crate::references::ManifestRefs;
 use crate::refusal::CollectError;
-use crate::retention::{Repository, Revision};
 use crate::walk::below;
 
 /// Repositories whose links and records are read at a time.

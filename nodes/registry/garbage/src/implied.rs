@@ -10,10 +10,10 @@ use crate::TAGS;
 use crate::digest_ids::DigestId;
 use crate::inventory::{Inventory, revision_link};
 use crate::mark::DamagedEntry;
+use crate::reachable::Repository;
 use crate::references::ManifestRefs;
 use crate::refusal::{CollectError, CollectRefusal};
 use crate::remove::read_index;
-use crate::retention::Repository;
 use crate::walk::{self, below};
 
 /// The manifests of a repository that have no link.

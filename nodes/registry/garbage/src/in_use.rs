@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 
 use crate::digest_ids::DigestId;
+use crate::reachable::Repository;
 use crate::references::{ManifestRefs, RefsByManifest};
-use crate::retention::Repository;
 
 impl Repository {
     /// Makes the manifests in use, and each index that leads to one, count as tagged.

@@ -13,9 +13,9 @@ use crate::implied::ImpliedManifests;
 use crate::links::{self, KnownLinks, LinkListing, LinkTarget};
 use crate::manifests::{self, UnreadManifest};
 use crate::mirrored::MirrorScope;
+use crate::reachable::{Repository, Revision, UnreadableEntry};
 use crate::references::{ManifestRefs, RefsByManifest};
 use crate::refusal::{CollectError, CollectRefusal};
-use crate::retention::{Repository, Revision, UnreadableEntry};
 use crate::walk::{self, below};
 use crate::{REVISIONS, TAGS, digest_path, repository_name};
 

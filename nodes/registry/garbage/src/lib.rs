@@ -3,7 +3,7 @@
 //! - [`Marker`] finds it while clients push, run after run; [`remove_objects`] removes it.
 //! - [`collect`] does both at once, for a store that no registry serves.
 //!
-//! `walk`, `links`, `manifests` and `blobs` read the store, `inventory` remembers the content that cannot change, `retention`
+//! `walk`, `links`, `manifests` and `blobs` read the store, `inventory` remembers the content that cannot change, `reachable`
 //! and `plan` decide. This crate knows no requests and no nodes: `nodes/registry/server/src/collect` coordinates a
 //! collection with them.
 
@@ -22,11 +22,11 @@ mod node_files;
 mod offline;
 mod plan;
 mod pull_times;
+mod reachable;
 mod references;
 mod refusal;
 mod remove;
 mod removed_tags;
-mod retention;
 mod store_copy;
 mod stored;
 mod walk;

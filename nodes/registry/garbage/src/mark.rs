@@ -13,8 +13,8 @@ use roadstead_storage_driver::{Driver, Put};
 use crate::inventory::Inventory;
 use crate::mirrored::MirrorScope;
 use crate::plan::{RemovalPlan, Selection};
+use crate::reachable::{Depth, MarkRules, UnreadableEntry};
 use crate::refusal::{CollectError, CollectRefusal};
-use crate::retention::{Depth, MarkRules, UnreadableEntry};
 
 /// Which objects a mark finds.
 #[derive(Debug, Clone)]

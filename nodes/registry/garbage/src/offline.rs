@@ -10,10 +10,10 @@ use roadstead_storage_driver::{Driver, StorePath, layout};
 use crate::inventory::Inventory;
 use crate::mirrored::MirrorScope;
 use crate::plan::{Candidate, RemovalPlan, Selection};
+use crate::reachable::{Depth, MarkRules};
 use crate::references::ManifestRefs;
 use crate::refusal::CollectError;
 use crate::remove::{ManifestsByRepository, TagIndexEntries};
-use crate::retention::{Depth, MarkRules};
 use crate::walk::below;
 use crate::{LAYERS, REVISIONS, digest_path, repository_name};
 

@@ -15,9 +15,9 @@ use crate::digest_ids::DigestSet;
 use crate::inventory::{Inventory, RepositoryListing, Scope};
 use crate::mark::DamagedEntry;
 use crate::mirrored::MirrorScope;
+use crate::reachable::{self, Depth, MarkRules, Repository};
 use crate::refusal::CollectError;
 use crate::removed_tags;
-use crate::retention::{self, Depth, MarkRules, Repository};
 use incomplete::FoundParts;
 
 /// The objects that a caller asks for.
@@ -84,7 +84,7 @@ impl RemovalPlan {
         let damaged = repositories.iter().flat_map(|it| &it.unreadable);
         let damaged = damaged.filter(|it| !it.may_be_a_push(&rules));
         let damaged = damaged.map(DamagedEntry::new).chain(dangling).collect();
-        let kept = retention::kept_manifests(&repositories, &inventory.manifests, &rules);
+        let kept = reachable::kept_manifests(&repositories, &inventory.manifests, &rules);
         let mut planner = Planner {
             store,
             inventory,

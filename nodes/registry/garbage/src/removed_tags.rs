@@ -19,8 +19,8 @@ use roadstead_storage_driver::{Driver, FileVersion, Put, StoreError, StorePath};
 
 use crate::inventory::Inventory;
 use crate::pull_times::{ManifestKey, PullTimes};
+use crate::reachable::Repository;
 use crate::refusal::{CollectError, CollectRefusal};
-use crate::retention::Repository;
 use crate::store_copy::StoreCopy;
 
 const HEADER: &str = "roadstead removed tags 1\n";

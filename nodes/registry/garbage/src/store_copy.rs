@@ -13,8 +13,8 @@ use roadstead_machine::Timestamp;
 use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{Driver, StoreError, StorePath};
 
+use crate::reachable::Repository;
 use crate::removed_tags::{new_file_in, store_time};
-use crate::retention::Repository;
 
 const HEADER: &str = "roadstead copy 1 ";
 const LIMIT: usize = 1024;

@@ -4,8 +4,8 @@ use roadstead_oci::{Algorithm, Digest};
 use roadstead_storage_driver::{ScannedEntry, layout};
 
 use super::{Candidate, Planner, RemovalKind};
+use crate::reachable::UnreadableEntry;
 use crate::refusal::{CollectError, CollectRefusal};
-use crate::retention::UnreadableEntry;
 use crate::{blobs, walk};
 
 impl Planner<'_> {

@@ -6,9 +6,9 @@ use super::Planner;
 use crate::digest_ids::{DigestId, DigestSet};
 use crate::implied::halves;
 use crate::mark::DamagedEntry;
+use crate::reachable::{Repository, Revision};
 use crate::references::ManifestRefs;
 use crate::refusal::CollectRefusal;
-use crate::retention::{Repository, Revision};
 use crate::{LAYERS, REVISIONS, digest_path};
 
 /// What the listings of layers and blobs have found.
