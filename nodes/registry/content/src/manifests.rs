@@ -178,7 +178,7 @@ impl Manifests {
                 if content.len() <= SMALL
                     && let Ok(manifest) = Manifest::parse(&content, None)
                 {
-                    self.backend.damage.note_sizes(&manifest);
+                    self.backend.damage.remember_sizes(&manifest);
                 }
                 Ok(Ok(content))
             }

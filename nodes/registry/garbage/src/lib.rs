@@ -4,7 +4,7 @@
 //! - [`collect`] does both at once, for a store that no registry serves.
 //!
 //! `walk`, `links`, `manifests` and `blobs` read the store, `inventory` remembers the content that cannot change, `reachable`
-//! and `plan` decide. This crate knows no requests and no nodes: `nodes/registry/server/src/collect` coordinates a
+//! and `plan` decide. This crate knows no requests and no nodes: `nodes/registry/jobs/src/collect` coordinates a
 //! collection with them.
 
 mod blobs;
@@ -44,7 +44,7 @@ pub use offline::{CollectOptions, CollectSummary, collect};
 pub use pull_times::{ManifestKey, ManifestUse, PullFormat, PullTimes};
 pub use refusal::{CollectError, CollectRefusal};
 pub use remove::{TagIndexEntries, remove_objects};
-pub use removed_tags::{RemovedTag, RemovedTagList, note_removed_tags, removed_tags, store_time};
+pub use removed_tags::{RemovedTag, RemovedTagList, record_removed_tags, removed_tags, store_time};
 pub use store_copy::StoreCopy;
 pub use stored::{BlobDirectory, StoredLink, StoredRepository};
 

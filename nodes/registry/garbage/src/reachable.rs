@@ -211,10 +211,10 @@ impl<'a> ManifestGraph<'a> {
 }
 
 fn all_but_tops(graphs: &[ManifestGraph<'_>], rules: &MarkRules) -> Vec<Vec<bool>> {
-    let mut needed_elsewhere = HashSet::new();
+    let mut needed_by_others = HashSet::new();
     for graph in graphs {
         let refs = graph.refs.iter().flatten();
-        needed_elsewhere.extend(refs.flat_map(|refs| graph.missing_children(refs)));
+        needed_by_others.extend(refs.flat_map(|refs| graph.missing_children(refs)));
     }
     let kept = |graph: &ManifestGraph<'_>| {
         let refs = || graph.refs.iter().flatten();
@@ -226,7 +226,7 @@ fn all_but_tops(graphs: &[ManifestGraph<'_>], rules: &MarkRules) -> Vec<Vec<bool
             let subjects = graph.refs[at].map_or(&[][..], ManifestRefs::subjects);
             graph.repository.stays_whole()
                 || referenced.contains(name)
-                || needed_elsewhere.contains(name)
+                || needed_by_others.contains(name)
                 || subjects
                     .iter()
                     .any(|subject| graph.index.contains_key(subject))
@@ -239,21 +239,21 @@ fn all_but_tops(graphs: &[ManifestGraph<'_>], rules: &MarkRules) -> Vec<Vec<bool
 }
 
 fn reachable(graphs: &[ManifestGraph<'_>], rules: &MarkRules) -> Vec<Vec<bool>> {
-    let mut needed_elsewhere = HashSet::new();
+    let mut needed_by_others = HashSet::new();
     loop {
         let kept: Vec<Vec<bool>> = graphs
             .iter()
-            .map(|graph| reachable_in(graph, &needed_elsewhere, rules))
+            .map(|graph| reachable_in(graph, &needed_by_others, rules))
             .collect();
         // A manifest that stays may need another repository's manifests, and those need more: until no new ones are
         // found.
-        let before = needed_elsewhere.len();
+        let before = needed_by_others.len();
         for (graph, kept) in graphs.iter().zip(&kept) {
             let staying = graph.refs.iter().zip(kept).filter(|(_, stays)| **stays);
             let staying = staying.filter_map(|(refs, _)| *refs);
-            needed_elsewhere.extend(staying.flat_map(|refs| graph.missing_children(refs)));
+            needed_by_others.extend(staying.flat_map(|refs| graph.missing_children(refs)));
         }
-        if needed_elsewhere.len() == before {
+        if needed_by_others.len() == before {
             return kept;
         }
     }
@@ -262,7 +262,7 @@ fn reachable(graphs: &[ManifestGraph<'_>], rules: &MarkRules) -> Vec<Vec<bool>> 
 /// Tagged manifests, their children, and the referrers of all of these.
 fn reachable_in(
     graph: &ManifestGraph<'_>,
-    needed_elsewhere: &HashSet<DigestId>,
+    needed_by_others: &HashSet<DigestId>,
     rules: &MarkRules,
 ) -> Vec<bool> {
     let mut referrers: HashMap<DigestId, Vec<usize>> = HashMap::new();
@@ -279,7 +279,7 @@ fn reachable_in(
     let other_roots = revisions.iter().enumerate().filter(|(at, it)| {
         graph.repository.is_mirror
             || graph.repository.has_unreadable()
-            || needed_elsewhere.contains(&it.name)
+            || needed_by_others.contains(&it.name)
             || graph.is_young(*at, rules)
             || graph.stays_untagged(*at, rules)
     });

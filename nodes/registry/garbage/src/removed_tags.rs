@@ -127,7 +127,10 @@ impl RemovedTagList {
 }
 
 /// Lists tags durably, before they are removed.
-pub async fn note_removed_tags(store: &dyn Driver, tags: &[RemovedTag]) -> Result<(), StoreError> {
+pub async fn record_removed_tags(
+    store: &dyn Driver,
+    tags: &[RemovedTag],
+) -> Result<(), StoreError> {
     let (mut tags, mut puts) = (tags.iter().peekable(), Vec::new());
     while tags.peek().is_some() {
         let mut list = HEADER.to_owned();

@@ -37,7 +37,7 @@ struct CopyRecord {
 }
 
 impl StoreCopy {
-    /// The last copy; it contains no time if there was none. Until it is [noted](Self::note), it ends now.
+    /// The last copy; it contains no time if there was none. Until it is [recorded](Self::record), it ends now.
     pub async fn find(store: &dyn Driver) -> Result<Self, StoreError> {
         let Some(record) = CopyRecord::load(store).await? else {
             return Ok(Self::default());
@@ -47,7 +47,7 @@ impl StoreCopy {
     }
 
     /// Records the end of a copy, before clients can push. With `begin`, it begins to watch a store that has no witness.
-    pub async fn note(store: &dyn Driver, begin: bool) -> Result<(), StoreError> {
+    pub async fn record(store: &dyn Driver, begin: bool) -> Result<(), StoreError> {
         if let Some(record) = CopyRecord::load(store).await?
             && let Some(present) = record.present(store).await?
         {

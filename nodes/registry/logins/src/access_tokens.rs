@@ -1,5 +1,5 @@
 //! Access tokens: each node has all of them in memory. They last in the storage; the metadata service orders their changes
-//! and tells the nodes. `DESIGN.md` of the crate `roadstead-auth` has the reasons.
+//! and notifies the nodes. `DESIGN.md` of the crate `roadstead-auth` has the reasons.
 //!
 //! A node that does not know a token asks the metadata service before it refuses it, so a new token is valid at all
 //! nodes at once. A revocation reaches the nodes in a fraction of a second. A node that has lost the metadata service
@@ -183,7 +183,7 @@ impl AccessTokenCache {
 
     async fn read(&self, wait: Duration) -> Result<Arc<AccessTokens>, Unavailable> {
         let version = self.known().logged.as_ref().map(|logged| logged.version());
-        let asked = Instant::now();
+        let requested = Instant::now();
         let changed = self.0.metadata.access_tokens(version, wait).await?;
         let mut known = self.0.known.write();
         let current = known.logged.as_ref().map(|logged| logged.version());
@@ -195,7 +195,7 @@ impl AccessTokenCache {
             self.merge(&mut known);
             self.0.changed.notify_one();
         }
-        known.confirmed = known.confirmed.max(Some(asked));
+        known.confirmed = known.confirmed.max(Some(requested));
         Ok(known.logged.clone().unwrap_or_default())
     }
 
@@ -239,9 +239,9 @@ impl AccessTokenCache {
     }
 
     async fn refresh_now(&self) -> Result<(), TokensUnavailable> {
-        let asked = Instant::now();
+        let requested = Instant::now();
         let mut last = self.0.refreshing.lock().await;
-        if let Some((_, outcome)) = last.filter(|(begun, _)| *begun > asked) {
+        if let Some((_, outcome)) = last.filter(|(begun, _)| *begun > requested) {
             return outcome;
         }
         let begun = Instant::now();

@@ -151,7 +151,7 @@ impl DamageRecords {
     }
 
     /// Remembers for a while which sizes a manifest states.
-    pub fn note_sizes(&self, manifest: &Manifest) {
+    pub fn remember_sizes(&self, manifest: &Manifest) {
         for child in manifest.children() {
             self.stated
                 .insert(&child.descriptor().digest, child.descriptor().size);

@@ -74,7 +74,7 @@ impl GcTasks {
                     MirrorAdmin::new(&registry.mirrors).answer_mirror_requests(drain.clone());
                 others.push(tokio::spawn(answering));
             }
-            registry.retention.note_copy().await;
+            registry.retention.record_copy().await;
             let (reading, ended) = (collector.clone(), drain.clone());
             others.push(tokio::spawn(async move {
                 reading

@@ -129,19 +129,19 @@ pub(super) async fn answer(
     check_settings(&retention, form.field("settings")).await?;
     let planner = retention.planner.as_ref().filter(|_| may_run(api));
     let counted = planner.ok_or_else(PageError::not_found)?.count().await?;
-    let (all, going) = (counted.all, counted.going);
+    let (all, to_remove) = (counted.all, counted.to_remove);
     // The visitor is asked again if more tags would go than the page named.
     if !form
         .field("sure")
         .parse()
-        .is_ok_and(|named: usize| going <= named)
+        .is_ok_and(|named: usize| to_remove <= named)
     {
         let settings = api.registry.config().retention.as_ref();
         let undo = settings.map(|it| it.undo).unwrap_or_default();
         let question = RetentionQuestion {
             frame,
             all,
-            going,
+            to_remove,
             undo,
             settings: retention.fingerprint().to_string(),
             warnings: [counted.warnings, counted.unmatched].concat(),

@@ -335,7 +335,7 @@ impl Manifests {
         };
         tokio::try_join!(data, link)?;
         self.backend.damage.remove_record(digest).await;
-        self.backend.damage.note_sizes(pushed.manifest);
+        self.backend.damage.remember_sizes(pushed.manifest);
         Ok(())
     }
 

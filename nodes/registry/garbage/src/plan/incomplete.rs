@@ -30,7 +30,7 @@ fn staying<'a>(repository: &'a Repository, kept: &'a [bool]) -> impl Iterator<It
 
 impl Planner<'_> {
     /// Compares the links to layers with the manifests. `own` are the links that hold the digest in their path.
-    pub(super) fn note_links(&mut self, at: usize, links: &HashSet<DigestId>, own: &[DigestId]) {
+    pub(super) fn compare_links(&mut self, at: usize, links: &HashSet<DigestId>, own: &[DigestId]) {
         let repository = &self.plan.repositories[at];
         if repository.is_mirror {
             return;

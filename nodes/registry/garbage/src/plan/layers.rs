@@ -57,7 +57,7 @@ impl Planner<'_> {
         let own = links.clone().filter(|link| link.target == LinkTarget::Name);
         let own: Vec<_> = own.filter_map(|link| digests.find(&link.name)).collect();
         let links = links.filter_map(|link| digests.find(&link.name)).collect();
-        self.note_links(repository, &links, &own);
+        self.compare_links(repository, &links, &own);
         for digest in &listing.unsupported_targets {
             self.need(digest);
         }

@@ -36,9 +36,9 @@ async fn removed(
 
 impl TestStore {
     /// Removes the tag as retention does.
-    async fn remove_tag(&self, noted: RemovedTag) {
-        let tag = layout::tag(&noted.repository, &noted.tag);
-        note_removed_tags(&*self.driver, &[noted]).await.unwrap();
+    async fn remove_tag(&self, listed: RemovedTag) {
+        let tag = layout::tag(&listed.repository, &listed.tag);
+        record_removed_tags(&*self.driver, &[listed]).await.unwrap();
         self.driver.remove(&tag).await.unwrap();
     }
 
@@ -69,8 +69,8 @@ async fn an_image_stays_while_its_tag_can_be_restored() {
         let index = store.index("a", Some("t"), &child).await;
         let signature = store.image("a", None, &layer, &refers(&index)).await;
         let untagged = store.image("a", None, &layer, " ").await;
-        let noted = removed(&store, &index, 1, &[&index, &child]).await;
-        store.remove_tag(noted).await;
+        let listed = removed(&store, &index, 1, &[&index, &child]).await;
+        store.remove_tag(listed).await;
         assert_eq!(store.removable(false).await, []);
         assert_eq!(store.removable(true).await, [revision("a", &untagged)]);
         assert_eq!(store.collect_offline(true).await.manifests, 1);
@@ -94,8 +94,8 @@ async fn afterwards_the_image_goes_with_all_that_belongs_to_it_and_nothing_else(
         let index = store.two("a", Some("t"), [&child, &shared]).await;
         let signature = store.image("a", None, &layer, &refers(&index)).await;
         let pinned = store.index("a", None, &shared).await;
-        let noted = removed(&store, &index, -1, &[&index, &child, &shared]).await;
-        store.remove_tag(noted).await;
+        let listed = removed(&store, &index, -1, &[&index, &child, &shared]).await;
+        store.remove_tag(listed).await;
         for expected in [vec![&index], vec![&child, &signature], vec![]] {
             let mut expected: Vec<_> = expected.into_iter().map(|it| revision("a", it)).collect();
             expected.sort();
@@ -121,8 +121,8 @@ async fn a_stopped_registry_collects_the_same() {
         let index = store.two("a", Some("t"), [&child, &shared]).await;
         store.image("a", None, &layer, &refers(&index)).await;
         store.index("a", None, &shared).await;
-        let noted = removed(&store, &index, -1, &[&index, &child, &shared]).await;
-        store.remove_tag(noted).await;
+        let listed = removed(&store, &index, -1, &[&index, &child, &shared]).await;
+        store.remove_tag(listed).await;
         assert_eq!(store.collect_offline(false).await.manifests, 3);
         assert_eq!(store.collect_offline(false).await.manifests, 0);
         assert!(store.has(&layout::revision_link(&name("a"), &shared)).await);
@@ -135,13 +135,15 @@ async fn an_image_that_was_pushed_again_is_not_released() {
     for mut store in TestStore::each_driver() {
         let layer = store.blob("a", "layer").await;
         let image = store.image("a", Some("t"), &layer, "").await;
-        let mut noted = removed(&store, &image, -1, &[&image]).await;
-        noted.removed = noted.removed.minus(HOUR);
-        store.remove_tag(noted).await;
+        let mut listed = removed(&store, &image, -1, &[&image]).await;
+        listed.removed = listed.removed.minus(HOUR);
+        store.remove_tag(listed).await;
         assert_eq!(store.removable(false).await, []);
         let other = store.image("a", Some("u"), &layer, " ").await;
-        let noted = removed(&store, &other, -1, &[&other]).await;
-        note_removed_tags(&*store.driver, &[noted]).await.unwrap();
+        let listed = removed(&store, &other, -1, &[&other]).await;
+        record_removed_tags(&*store.driver, &[listed])
+            .await
+            .unwrap();
         assert_eq!(store.removable(false).await, [], "another tag has it");
     }
 }
@@ -178,7 +180,7 @@ async fn lists_have_a_frozen_format() {
         released: released.iter().map(|text| digest_of(text)).collect(),
     };
     let tags = vec![tag("v1", &["one", "two"]), tag("v1.0", &[])];
-    note_removed_tags(&store, &tags).await.unwrap();
+    record_removed_tags(&store, &tags).await.unwrap();
     let mut lists = removed_tags(&store).await.unwrap();
     let [list] = lists.as_mut_slice() else {
         panic!("one list: {lists:?}");
@@ -203,9 +205,9 @@ async fn an_image_stays_while_one_of_its_platforms_is_in_use() {
         let layer = store.blob("a", "layer").await;
         let child = store.image("a", None, &layer, "").await;
         let index = store.index("a", Some("t"), &child).await;
-        let noted = removed(&store, &index, -1, &[&index, &child]).await;
-        let now = noted.removed;
-        store.remove_tag(noted).await;
+        let listed = removed(&store, &index, -1, &[&index, &child]).await;
+        let now = listed.removed;
+        store.remove_tag(listed).await;
         for (until, removable) in [(now.minus(HOUR), 1), (now.plus(HOUR), 0)] {
             let used = ManifestUse {
                 pinned_until: Some(until),

@@ -65,10 +65,10 @@ pub struct RepositoryDecisions {
 }
 
 /// A tag that no rule keeps.
-pub(super) type GoingTag<'a> = (&'a TaggedImage, &'a RemoveReason);
+pub(super) type TagToRemove<'a> = (&'a TaggedImage, &'a RemoveReason);
 
 impl RepositoryDecisions {
-    pub(super) fn removed(&self) -> impl Iterator<Item = GoingTag<'_>> {
+    pub(super) fn removed(&self) -> impl Iterator<Item = TagToRemove<'_>> {
         self.images
             .iter()
             .filter_map(|(image, decision)| match decision {
@@ -241,8 +241,8 @@ impl RepositoryWalk {
         self.leftovers.untagged(name, true).await
     }
 
-    /// Those of them that go. To be asked before tags of the repository are removed.
-    pub(super) async fn going_untagged(
+    /// Those of them that go. To be called before tags of the repository are removed.
+    pub(super) async fn untagged_to_remove(
         &self,
         name: &Name,
     ) -> Result<Vec<UntaggedDecision>, RegistryError> {
@@ -262,9 +262,10 @@ impl RepositoryWalk {
                 Decision::Remove(_) | Decision::Keep(KeepReason::UnknownPulls { .. })
             )
         };
-        let going = (0..decisions.len()).filter(looks_unused);
-        let going: Vec<(usize, Digest)> = going.map(|at| (at, images[at].digest.clone())).collect();
-        let trees = stream::iter(going).map(|(at, digest)| async move {
+        let unused = (0..decisions.len()).filter(looks_unused);
+        let unused: Vec<(usize, Digest)> =
+            unused.map(|at| (at, images[at].digest.clone())).collect();
+        let trees = stream::iter(unused).map(|(at, digest)| async move {
             Ok::<_, RegistryError>((at, self.planner.reader.tree(&digest).await?))
         });
         let mut trees = trees.buffer_unordered(AT_ONCE);

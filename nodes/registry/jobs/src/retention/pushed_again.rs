@@ -1,4 +1,4 @@
-//! Tells images that were pushed again after the removal of their tag from those whose files were copied.
+//! Distinguishes images that were pushed again after the removal of their tag from those whose files were copied.
 //!
 //! Both have a link that is younger than the removal. So a copy is noticed before clients can push, and a push is written
 //! into the lists, where the next copy cannot lose it.
@@ -16,13 +16,13 @@ use tokio::time::timeout;
 use super::{AT_ONCE, Retention};
 
 /// A store that hangs must not delay the start of the process.
-const NOTED_WITHIN: Duration = Duration::from_secs(5);
+const COPY_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Retention {
     /// Notices whether the store was copied without its file times. To be called before requests are served.
-    pub async fn note_copy(&self) {
-        let noting = StoreCopy::note(&*self.backend.store, self.settings().is_some());
-        let error = match timeout(NOTED_WITHIN, noting).await {
+    pub async fn record_copy(&self) {
+        let check = StoreCopy::record(&*self.backend.store, self.settings().is_some());
+        let error = match timeout(COPY_CHECK_TIMEOUT, check).await {
             Ok(Ok(())) => return,
             Ok(Err(error)) => error.to_string(),
             Err(_elapsed) => "the storage does not answer".to_owned(),

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use roadstead_content::RegistryError;
-use roadstead_garbage::{RemovedTag, note_removed_tags, store_time};
+use roadstead_garbage::{RemovedTag, record_removed_tags, store_time};
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::Name;
 
@@ -19,17 +19,17 @@ impl Retention {
         decided: &[UntaggedDecision],
         print: RetentionOutput<'_>,
     ) -> Result<(), RegistryError> {
-        let going = decided
+        let to_remove = decided
             .iter()
             .filter_map(|it| Some((it, it.tag()?, it.removal.as_ref()?)));
-        let going: Vec<_> = going.collect();
-        if going.is_empty() {
+        let to_remove: Vec<_> = to_remove.collect();
+        if to_remove.is_empty() {
             return Ok(());
         }
         let store = &*self.backend.store;
         let removed = Timestamp::from(store_time(store).await?);
         let undo = self.settings().map_or(Duration::ZERO, |it| it.undo);
-        let noted = going.iter().map(|(it, tag, _)| RemovedTag {
+        let entries = to_remove.iter().map(|(it, tag, _)| RemovedTag {
             repository: name.clone(),
             tag: tag.clone(),
             digest: it.image.digest.clone(),
@@ -38,9 +38,9 @@ impl Retention {
             until: removed.plus(undo),
             released: it.manifests.clone(),
         });
-        let noted: Vec<RemovedTag> = noted.collect();
-        note_removed_tags(store, &noted).await?;
-        for (it, tag, reason) in going {
+        let entries: Vec<RemovedTag> = entries.collect();
+        record_removed_tags(store, &entries).await?;
+        for (it, tag, reason) in to_remove {
             let digest = &it.image.digest;
             tracing::info!(audit = "retention", repository = %name, %tag, %digest, %reason, "retention: removed an untagged image");
             print(format!(

@@ -6,20 +6,20 @@ use std::time::{Duration, SystemTime};
 use futures::future::{join_all, try_join_all};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_content::{RegistryError, RepositoryGraph};
-use roadstead_garbage::{RemovedTag, note_removed_tags, store_time};
+use roadstead_garbage::{RemovedTag, record_removed_tags, store_time};
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name};
 use roadstead_storage_driver::{Expected, layout};
 use roadstead_tag_rules::{Decision, TaggedImage};
 
-use super::planner::{GoingTag, RepositoryDecisions};
+use super::planner::{RepositoryDecisions, TagToRemove};
 use super::run::RetentionOutput;
 use super::{AT_ONCE, Retention};
 
 /// Tags that are listed, and then removed, together.
 const BATCH: usize = 1000;
 
-/// Some stores tell the time of a file in whole seconds in one answer and in milliseconds in another.
+/// Some stores report the time of a file in whole seconds in one answer and in milliseconds in another.
 const TIME_STEP: Duration = Duration::from_secs(1);
 
 impl Retention {
@@ -33,17 +33,17 @@ impl Retention {
         let kept = decided.images.iter();
         let kept = kept.filter(|(_, decision)| matches!(decision, Decision::Keep(_)));
         let kept: HashSet<&Digest> = kept.map(|(image, _)| &image.digest).collect();
-        let going: Vec<GoingTag<'_>> = decided.removed().collect();
-        if going.is_empty() {
+        let to_remove: Vec<TagToRemove<'_>> = decided.removed().collect();
+        if to_remove.is_empty() {
             return Ok(0);
         }
         let graph =
             RepositoryGraph::read(&*self.backend.store, &self.content.manifests.reader, name)
                 .await?;
         let mut removed = 0;
-        for batch in going.chunks(BATCH) {
-            let noted = self.noted(name, batch, &kept, &graph).await?;
-            note_removed_tags(&*self.backend.store, &noted).await?;
+        for batch in to_remove.chunks(BATCH) {
+            let entries = self.list_entries(name, batch, &kept, &graph).await?;
+            record_removed_tags(&*self.backend.store, &entries).await?;
             for together in batch.chunks(AT_ONCE) {
                 removed += self.remove_reported(name, together, print).await?;
             }
@@ -55,13 +55,15 @@ impl Retention {
     async fn remove_reported(
         &self,
         name: &Name,
-        going: &[GoingTag<'_>],
+        to_remove: &[TagToRemove<'_>],
         print: RetentionOutput<'_>,
     ) -> Result<usize, RegistryError> {
-        let removals = going.iter().map(|(image, _)| self.remove_tag(name, image));
+        let removals = to_remove
+            .iter()
+            .map(|(image, _)| self.remove_tag(name, image));
         let removals = join_all(removals).await;
         let mut gone = Vec::new();
-        for ((image, reason), removal) in going.iter().zip(&removals) {
+        for ((image, reason), removal) in to_remove.iter().zip(&removals) {
             if matches!(removal, Ok(true)) {
                 let (tag, digest) = (&image.tag, &image.digest);
                 tracing::info!(audit = "retention", repository = %name, %tag, %digest, %reason, "retention: removed a tag");
@@ -84,16 +86,16 @@ impl Retention {
         Ok(gone.len())
     }
 
-    async fn noted(
+    async fn list_entries(
         &self,
         repository: &Name,
-        going: &[GoingTag<'_>],
+        to_remove: &[TagToRemove<'_>],
         kept: &HashSet<&Digest>,
         graph: &RepositoryGraph,
     ) -> Result<Vec<RemovedTag>, RegistryError> {
         let removed = Timestamp::from(store_time(&*self.backend.store).await?);
         let undo = self.settings().map_or(Duration::ZERO, |it| it.undo);
-        let noted = going.iter().map(|(image, _)| async move {
+        let entries = to_remove.iter().map(|(image, _)| async move {
             let released = if kept.contains(&image.digest) {
                 Vec::new()
             } else {
@@ -110,8 +112,8 @@ impl Retention {
                 released,
             })
         });
-        let noted: Vec<_> = noted.collect();
-        stream::iter(noted).buffered(AT_ONCE).try_collect().await
+        let entries: Vec<_> = entries.collect();
+        stream::iter(entries).buffered(AT_ONCE).try_collect().await
     }
 
     /// Removes a tag, unless it was pushed since it was read. The store compares it again when it removes it.

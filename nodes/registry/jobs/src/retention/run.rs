@@ -22,8 +22,8 @@ pub type RetentionOutput<'a> = &'a (dyn Fn(String) + Send + Sync);
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct TagCount {
     pub all: usize,
-    pub going: usize,
-    /// Those of `going` that need no confirmation of their repository.
+    pub to_remove: usize,
+    /// Those of `to_remove` that need no confirmation of their repository.
     unattended: usize,
     /// Sentences about the first repositories that wait for one.
     pub warnings: Vec<String>,
@@ -34,7 +34,7 @@ pub struct TagCount {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum RunMode {
     /// Removes nothing.
-    Look,
+    DryRun,
     /// Skips the repositories that wait, and ends early above the limit: the tags were counted a moment ago, and a clock
     /// may have jumped since.
     Scheduled { limit: usize },
@@ -59,7 +59,7 @@ impl Retention {
         };
         let metrics = &self.metrics;
         if let Some(difference) = self.differences().await?.first() {
-            metrics.set_waiting(planner.count().await?.going);
+            metrics.set_waiting(planner.count().await?.to_remove);
             tracing::warn!(
                 "retention: removing nothing, since {difference}; restart the nodes with the same settings"
             );
@@ -71,11 +71,11 @@ impl Retention {
             state.limit(),
         );
         let counted = planner.count().await?;
-        let (mut mode, mut waiting) = (RunMode::Look, 0);
+        let (mut mode, mut waiting) = (RunMode::DryRun, 0);
         if state.rules != rules {
             tracing::info!(
                 tags = counted.all,
-                going = counted.going,
+                going = counted.to_remove,
                 "retention: the rules are new, so nothing is removed this time; `roadstead retention preview` lists the tags that the next run removes"
             );
             for pattern in &counted.unmatched {
@@ -89,7 +89,7 @@ impl Retention {
             mode = RunMode::Scheduled { limit };
         }
         let result = self.pass(planner, mode, &|_line| {}).await?;
-        if mode != RunMode::Look {
+        if mode != RunMode::DryRun {
             state.add_run(result.removed);
         }
         metrics.set_waiting(waiting + result.waiting);
@@ -133,8 +133,8 @@ impl Retention {
         let mut doubts: DoubtRecord = walk.doubts.clone();
         while let Some(decided) = walk.next().await? {
             doubts.set(&decided.name, &decided.doubts, mode == RunMode::Requested);
-            let untagged = walk.going_untagged(&decided.name).await?;
-            let going = result.removed + decided.removed().count() + untagged.len();
+            let untagged = walk.untagged_to_remove(&decided.name).await?;
+            let to_remove = result.removed + decided.removed().count() + untagged.len();
             match (mode, decided.wait_reason()) {
                 (RunMode::Requested, Some(reason)) => {
                     print(format!("{}: {reason}. This run confirms it", decided.name));
@@ -144,10 +144,10 @@ impl Retention {
                     result.waiting += reason.tags();
                     continue;
                 }
-                (RunMode::Look, None) => continue,
-                (RunMode::Scheduled { limit }, None) if going > limit => {
-                    report_waiting(going, limit);
-                    result.waiting += going;
+                (RunMode::DryRun, None) => continue,
+                (RunMode::Scheduled { limit }, None) if to_remove > limit => {
+                    report_waiting(to_remove, limit);
+                    result.waiting += to_remove;
                     break;
                 }
                 (_, None) => {}
@@ -173,7 +173,7 @@ impl Retention {
     async fn begin_run(&self) -> Result<RetentionState, RegistryError> {
         let store = &*self.backend.store;
         self.content.pulls.save(&[]).await?;
-        StoreCopy::note(store, true).await?;
+        StoreCopy::record(store, true).await?;
         self.keep_pushed_again().await?;
         let mut state = RetentionState::load(store).await?;
         state.began = Timestamp::from(store_time(store).await?);
@@ -188,9 +188,9 @@ impl Retention {
     }
 }
 
-fn report_waiting(going: usize, limit: usize) {
+fn report_waiting(to_remove: usize, limit: usize) {
     tracing::warn!(
-        going,
+        going = to_remove,
         limit,
         "retention: waiting for a confirmation, since a run would remove unusually many tags; `roadstead retention preview` lists them, `roadstead retention run` removes them"
     );
@@ -207,11 +207,11 @@ impl RetentionPlanner {
     pub async fn count(&self) -> Result<TagCount, RegistryError> {
         let (mut walk, mut counted) = (self.walk().await?, TagCount::default());
         while let Some(decided) = walk.next().await? {
-            let going = decided.removed().count();
+            let to_remove = decided.removed().count();
             counted.all += decided.images.len();
-            counted.going += going;
+            counted.to_remove += to_remove;
             match decided.warning() {
-                None => counted.unattended += going,
+                None => counted.unattended += to_remove,
                 Some(warning) if counted.warnings.len() < WARNINGS => {
                     counted.warnings.push(warning);
                 }

@@ -10,7 +10,7 @@ use roadstead_storage_driver::{StorePath, layout};
 use super::Retention;
 
 impl Retention {
-    /// Forgets images that are gone, or are tagged again. To be called after a run, which learns from the lists that
+    /// Forgets images that are gone, or are tagged again. To be called after a run, which sees in the lists that
     /// the image of a signature was in the registry.
     pub(super) async fn clean_up(&self) -> Result<(), RegistryError> {
         let store = &*self.backend.store;

@@ -55,7 +55,7 @@ impl AccessTokenLog for Arc<dyn Metadata> {
     ) -> Result<AccessTokenOutcome, Unavailable> {
         match (**self).propose(Command::AccessTokens(command)).await? {
             Outcome::AccessTokens(outcome) => Ok(outcome),
-            other => Err(Unavailable::because(format!("it answered {other:?}"))),
+            other => Err(Unavailable::because(format!("unexpected reply: {other:?}"))),
         }
     }
 
@@ -361,7 +361,7 @@ fn not_stored(error: &StoreError) -> AccessTokenError {
 }
 
 fn unexpected(outcome: AccessTokenOutcome) -> AccessTokenError {
-    Unavailable::because(format!("it answered {outcome:?}")).into()
+    Unavailable::because(format!("unexpected reply: {outcome:?}")).into()
 }
 
 /// Checks the properties, and sets the defaults.

@@ -18,13 +18,13 @@ use super::owners::{ABSENT_AFTER, OwnerChanges};
 use super::{AccessTokenCache, receipt};
 
 /// Changes arrive through the log. This finds files that were lost or restored meanwhile.
-const LOOK_EVERY: Duration = Duration::from_secs(30);
+const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 /// After a failure, and in a read-only registry, which learns of revocations by the storage alone.
-const LOOK_SOON: Duration = Duration::from_secs(2);
+const SHORT_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The interval of looks at the htpasswd file, while users own tokens.
-const USERS_EVERY: Duration = Duration::from_millis(250);
+/// The interval of checks of the htpasswd file, while users own tokens.
+const USERS_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Concurrent proposals, which share a sync of the log.
 const AT_ONCE: usize = 32;
@@ -43,8 +43,8 @@ impl AccessTokenCache {
             drop(begun.take());
             let pause = match &kept {
                 Ok(true) => ABSENT_AFTER,
-                Ok(false) if self.0.is_writable => LOOK_EVERY,
-                Ok(false) | Err(_) => LOOK_SOON,
+                Ok(false) if self.0.is_writable => CHECK_INTERVAL,
+                Ok(false) | Err(_) => SHORT_CHECK_INTERVAL,
             };
             if let Err(error) = &kept
                 && !is_failing
@@ -60,7 +60,7 @@ impl AccessTokenCache {
     pub(super) async fn watch_users(&self, users: &AccountSource) {
         let mut last: Option<UserAccounts> = None;
         loop {
-            sleep(USERS_EVERY).await;
+            sleep(USERS_INTERVAL).await;
             if self.owners().is_idle() {
                 continue;
             }
@@ -73,7 +73,7 @@ impl AccessTokenCache {
         }
     }
 
-    /// Returns whether an owner's absence needs another look.
+    /// Returns whether an owner's absence needs another check.
     pub(super) async fn keep_once(&self, users: &AccountSource) -> Result<bool, AccessTokenError> {
         let known = self.known().logged.clone();
         let logged = match known {

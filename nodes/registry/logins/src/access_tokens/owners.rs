@@ -1,6 +1,6 @@
 //! Decides whether the owner of a token is still the user who had the name when the token was created.
 //!
-//! A new password keeps the tokens. They end for good if `roadstead htpasswd -D` has noted a removal, or if the name was
+//! A new password keeps the tokens. They end for good if `roadstead htpasswd -D` has recorded a removal, or if the name was
 //! absent from the file and is back with another password hash. With the same hash it is the same user, so a file that
 //! was incomplete for a time ends nothing. Facts in the storage carry this over restarts and to other nodes:
 //!
@@ -85,7 +85,7 @@ fn local_owner(record: &AccessTokenRecord) -> Option<&str> {
     owner.filter(|owner| !owner.starts_with(OIDC_PREFIX))
 }
 
-/// As far as the file and the storage tell.
+/// As far as the file and the storage show.
 pub(super) fn is_orphaned(list: &TokenList, id: AccessTokenId, accounts: &UserAccounts) -> bool {
     OwnerWatch::default().observe(list, id, accounts) != Ownership::Holds
 }
@@ -153,12 +153,12 @@ impl OwnerWatch {
                     .file
                     .as_ref()
                     .is_some_and(|file| accounts.is_rebuild_of(file));
-                let patience = if is_rebuilt {
+                let grace = if is_rebuilt {
                     REBUILT_WITHIN
                 } else {
                     ABSENT_AFTER
                 };
-                seen.removed_from = Some(Instant::now() + patience);
+                seen.removed_from = Some(Instant::now() + grace);
             }
             return Ownership::Absent;
         };

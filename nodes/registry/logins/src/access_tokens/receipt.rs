@@ -24,7 +24,7 @@ const STORED: &str = "stored";
 
 /// Nodes of earlier releases never answer.
 const WAIT: Duration = Duration::from_secs(10);
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Characters of a reason at most: the log limits texts.
 const REASON: usize = 500;
@@ -59,7 +59,7 @@ pub(super) async fn wait(log: &dyn AccessTokenLog) -> Result<bool, AccessTokenEr
     let (deadline, mut failure) = (Instant::now() + WAIT, None);
     let mut open = request(log).await?;
     while let Some(id) = open.filter(|_| Instant::now() < deadline) {
-        sleep(LOOK_EVERY).await;
+        sleep(CHECK_INTERVAL).await;
         match log.read().await?.get(id).map(|receipt| &receipt.revoked) {
             Some(None) => continue,
             Some(Some(answer)) if answer.by == STORED => return Ok(true),

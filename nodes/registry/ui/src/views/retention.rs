@@ -58,7 +58,7 @@ impl RetentionView<'_> {
 pub struct RetentionQuestion<'a> {
     pub frame: &'a Frame,
     pub all: usize,
-    pub going: usize,
+    pub to_remove: usize,
     pub undo: Duration,
     pub settings: String,
     pub warnings: Vec<String>,
