@@ -148,11 +148,9 @@ impl Marker {
         mirrors: &MirrorScope,
     ) -> Result<Vec<MirrorHoldings>, CollectError> {
         let inventory = &mut self.inventory;
-        let mut listing = inventory
-            .read_repositories(store, Scope::OnlyMirrors(mirrors))
-            .await?;
-        let repositories = &mut listing.repositories;
-        inventory.read_manifests(store, repositories).await?;
+        let listing = inventory.read_repositories(store, Scope::OnlyMirrors(mirrors));
+        let (mut repositories, _links_read) = listing.await?;
+        inventory.read_manifests(store, &mut repositories).await?;
         let mut all = Vec::with_capacity(repositories.len());
         for repositories in repositories.chunks(CONCURRENT_READS) {
             let mut reads = Vec::with_capacity(repositories.len());

@@ -132,10 +132,7 @@ impl Inventory {
             && walk::read_link(store, &link)
                 .await
                 .is_ok_and(|now| now.as_ref() == Some(&digest));
-        Ok(is_dangling.then(|| DamagedEntry {
-            path: link.to_string(),
-            refusal: CollectRefusal::TagWithoutManifest(digest),
-            repair: None,
-        }))
+        let refusal = CollectRefusal::TagWithoutManifest(digest);
+        Ok(is_dangling.then(|| DamagedEntry::without_repair(link.to_string(), refusal)))
     }
 }

@@ -11,7 +11,7 @@ use roadstead_storage_driver::{Driver, ScanContent, ScannedEntry, StorePath, lay
 use crate::digest_ids::{DigestId, DigestIds, DigestSet};
 use crate::implied::ImpliedManifests;
 use crate::links::{self, KnownLinks, LinkListing, LinkTarget};
-use crate::manifests::{self, UnreadManifest};
+use crate::manifests;
 use crate::mirrored::MirrorScope;
 use crate::reachable::{Repository, Revision, UnreadableEntry};
 use crate::references::{ManifestRefs, RefsByManifest};
@@ -49,13 +49,6 @@ pub(crate) enum Scope<'a> {
     OnlyMirrors(&'a MirrorScope),
 }
 
-/// All repositories, without their layers.
-pub(crate) struct RepositoryListing {
-    pub(crate) repositories: Vec<Repository>,
-    /// Links whose content was read.
-    pub(crate) read: u64,
-}
-
 /// The manifests and tags of a repository, as read from the store.
 struct RepositoryContent {
     path: StorePath,
@@ -75,11 +68,12 @@ struct TagListing {
 }
 
 impl Inventory {
+    /// The repositories without their layers, and the number of links whose content was read.
     pub(crate) async fn read_repositories(
         &mut self,
         store: &dyn Driver,
         scope: Scope<'_>,
-    ) -> Result<RepositoryListing, CollectError> {
+    ) -> Result<(Vec<Repository>, u64), CollectError> {
         let (Scope::All(mirrors) | Scope::OnlyMirrors(mirrors)) = scope;
         let found = match scope {
             Scope::OnlyMirrors(MirrorScope::One(name)) => vec![layout::repository(name)],
@@ -110,7 +104,7 @@ impl Inventory {
                 repositories.push(self.add(content)?);
             }
         }
-        Ok(RepositoryListing { repositories, read })
+        Ok((repositories, read))
     }
 
     fn add(&mut self, content: RepositoryContent) -> Result<Repository, CollectError> {
@@ -193,10 +187,7 @@ impl Inventory {
         let mut seen = HashSet::new();
         ids.retain(|id| !self.manifests.contains_key(id) && seen.insert(*id));
         drop(seen);
-        let unread = ids.into_iter().map(|id| {
-            let digest = self.digests.digest(id);
-            UnreadManifest { id, digest }
-        });
+        let unread = ids.into_iter().map(|id| (id, self.digests.digest(id)));
         let unread: Vec<_> = unread.collect();
         for unread in unread.chunks(BATCH * CONCURRENT_READS) {
             let batches = unread.chunks(BATCH);
@@ -308,8 +299,10 @@ pub(crate) fn revision_link(
     repository: &StorePath,
     digest: &Digest,
 ) -> Result<StorePath, CollectError> {
-    let link = format!("{REVISIONS}/{}/link", digest_path(digest));
-    below(repository, &link)
+    Ok(layout::link_in(&below(
+        repository,
+        &digest_path(REVISIONS, digest),
+    )?))
 }
 
 async fn read_repository(

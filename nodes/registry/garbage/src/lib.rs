@@ -34,6 +34,7 @@ mod walk;
 use roadstead_oci::Digest;
 use roadstead_storage_driver::{StorePath, layout};
 
+pub use blobs::BlobDirectory;
 pub use digest_ids::{DigestId, DigestIds};
 pub use fetched::FetchRecord;
 pub use holdings::{MirrorHoldings, UnmanagedContent};
@@ -46,7 +47,7 @@ pub use refusal::{CollectError, CollectRefusal};
 pub use remove::{TagIndexEntries, remove_objects};
 pub use removed_tags::{RemovedTag, RemovedTagList, record_removed_tags, removed_tags, store_time};
 pub use store_copy::StoreCopy;
-pub use stored::{BlobDirectory, StoredLink, StoredRepository};
+pub use stored::{StoredLink, StoredRepository};
 
 /// Directories of a repository.
 const LAYERS: &str = "_layers";
@@ -60,9 +61,9 @@ fn repository_name(repository: &StorePath) -> &str {
     below.map_or(repository.as_str(), |name| name.trim_start_matches('/'))
 }
 
-/// The directories that a digest has in a repository: `sha256/<hex>`.
-fn digest_path(digest: &Digest) -> String {
-    format!("{}/{}", digest.algorithm(), digest.hex())
+/// The directory of a digest below `parent`: `<parent>/sha256/<hex>`.
+fn digest_path(parent: &str, digest: &Digest) -> String {
+    format!("{parent}/{}/{}", digest.algorithm(), digest.hex())
 }
 
 #[cfg(test)]

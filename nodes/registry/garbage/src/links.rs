@@ -74,17 +74,15 @@ pub(crate) async fn revisions(
     directory: &StorePath,
     known: &KnownLinks,
 ) -> Result<LinkListing, CollectError> {
-    let mut listing = ListingBuilder::default();
+    let mut links = LinkReader::new(store, known);
     for (algorithm, path) in walk::directories(store, directory).await? {
         let algorithm = algorithm.parse::<Algorithm>();
         let algorithm = algorithm.map_err(|_unknown| CollectRefusal::UnknownName.at(&path))?;
-        let mut links = LinkDirectory::new(store, path, algorithm, known);
-        for leaf in links.leaves().await? {
-            links.add_revision(leaf).await?;
+        for leaf in links.leaves(&path, algorithm).await? {
+            links.add_revision(&path, algorithm, leaf).await?;
         }
-        listing.add(links);
     }
-    Ok(listing.build())
+    Ok(links.finish())
 }
 
 /// The links to layers. No manifest references an entry whose name is no digest.
@@ -93,12 +91,12 @@ pub(crate) async fn layers(
     directory: &StorePath,
     known: &KnownLinks,
 ) -> Result<LinkListing, CollectError> {
-    let mut listing = ListingBuilder::default();
+    let mut links = LinkReader::new(store, known);
     for entry in walk::entries(store, directory).await? {
         let Ok(algorithm) = entry.name.parse::<Algorithm>() else {
             if let (true, Ok(path)) = (entry.is_directory, directory.join(&entry.name)) {
                 let targets = targets_in(store, &path).await?;
-                listing.listing.unsupported_targets.extend(targets);
+                links.listing.unsupported_targets.extend(targets);
             }
             continue;
         };
@@ -107,15 +105,13 @@ pub(crate) async fn layers(
             walk::check_file(store, &path).await?;
             continue;
         }
-        let mut links = LinkDirectory::new(store, path, algorithm, known);
-        for leaf in links.leaves().await? {
+        for leaf in links.leaves(&path, algorithm).await? {
             if let Ok(name) = Digest::from_parts(algorithm, &leaf.name) {
                 links.add(&leaf.name, name, leaf.file);
             }
         }
-        listing.add(links);
     }
-    Ok(listing.build())
+    Ok(links.finish())
 }
 
 /// The targets of all links in a directory.
@@ -131,39 +127,13 @@ async fn targets_in(
         .collect())
 }
 
-#[derive(Default)]
-struct ListingBuilder {
-    listing: LinkListing,
-    fingerprints: Vec<u64>,
-}
-
-impl ListingBuilder {
-    fn add(&mut self, mut directory: LinkDirectory<'_>) {
-        self.listing.links.append(&mut directory.links);
-        self.listing.read += directory.read;
-        self.fingerprints.append(&mut directory.fingerprints);
-    }
-
-    fn build(mut self) -> LinkListing {
-        self.fingerprints.sort_unstable();
-        self.listing.known = KnownLinks(self.fingerprints.into());
-        self.listing
-            .links
-            .sort_unstable_by(|one, other| one.name.cmp(&other.name));
-        self.listing
-    }
-}
-
-/// The links of one directory, whose names are digests of one algorithm.
-struct LinkDirectory<'a> {
+/// Reads the links of one kind, directory after directory.
+struct LinkReader<'a> {
     store: &'a dyn Driver,
-    path: StorePath,
-    algorithm: Algorithm,
     known: &'a KnownLinks,
-    links: Vec<RepositoryLink>,
+    listing: LinkListing,
     /// Of the links that hold the digest in their path.
     fingerprints: Vec<u64>,
-    read: u64,
 }
 
 /// A link's position in a listing, and its path.
@@ -178,55 +148,63 @@ async fn contents<'a>(
     Ok((batch, contents))
 }
 
-impl<'a> LinkDirectory<'a> {
-    fn new(
-        store: &'a dyn Driver,
-        path: StorePath,
-        algorithm: Algorithm,
-        known: &'a KnownLinks,
-    ) -> Self {
+impl<'a> LinkReader<'a> {
+    fn new(store: &'a dyn Driver, known: &'a KnownLinks) -> Self {
         Self {
             store,
-            path,
-            algorithm,
             known,
-            links: Vec::new(),
+            listing: LinkListing::default(),
             fingerprints: Vec::new(),
-            read: 0,
         }
     }
 
-    /// The entries with their content, which is read unless the link is known.
-    async fn leaves(&mut self) -> Result<Vec<ScannedEntry>, CollectError> {
-        let algorithm = self.algorithm;
+    fn finish(mut self) -> LinkListing {
+        self.fingerprints.sort_unstable();
+        self.listing.known = KnownLinks(self.fingerprints.into());
+        let links = &mut self.listing.links;
+        links.sort_unstable_by(|one, other| one.name.cmp(&other.name));
+        self.listing
+    }
+
+    /// The entries of the directory of an algorithm, with their content, which is read unless the link is known.
+    async fn leaves(
+        &mut self,
+        path: &StorePath,
+        algorithm: Algorithm,
+    ) -> Result<Vec<ScannedEntry>, CollectError> {
         let name = move |hex: &str| Some(Bytes::from(format!("{algorithm}:{hex}")));
         let read = if self.known.0.is_empty() {
             ScanContent::Unless(layout::LINK_LIMIT, &name)
         } else {
             ScanContent::Nothing
         };
-        let mut leaves = self.store.scan(&self.path, "link", read).await?;
+        let mut leaves = self.store.scan(path, "link", read).await?;
         if matches!(read, ScanContent::Nothing) {
-            self.read_unknown(&mut leaves).await?;
+            self.read_unknown(path, algorithm, &mut leaves).await?;
         } else {
-            self.read += leaves.iter().filter(|leaf| leaf.file.is_some()).count() as u64;
+            self.listing.read += leaves.iter().filter(|leaf| leaf.file.is_some()).count() as u64;
         }
         Ok(leaves)
     }
 
-    async fn read_unknown(&mut self, leaves: &mut [ScannedEntry]) -> Result<(), CollectError> {
+    async fn read_unknown(
+        &mut self,
+        path: &StorePath,
+        algorithm: Algorithm,
+        leaves: &mut [ScannedEntry],
+    ) -> Result<(), CollectError> {
         let mut unknown = Vec::new();
         for (at, leaf) in leaves.iter_mut().enumerate() {
             match &mut leaf.file {
                 Some(file) if self.known.contains(&leaf.name, file) => {
-                    let name = format!("{}:{}", self.algorithm, leaf.name);
+                    let name = format!("{algorithm}:{}", leaf.name);
                     file.content = Some(name.into());
                 }
-                Some(_) => unknown.push((at, below(&self.path, &format!("{}/link", leaf.name))?)),
+                Some(_) => unknown.push((at, below(path, &format!("{}/link", leaf.name))?)),
                 None => {}
             }
         }
-        self.read += unknown.len() as u64;
+        self.listing.read += unknown.len() as u64;
         let reads: Vec<_> = unknown
             .chunks(BATCH)
             .map(|batch| contents(self.store, batch))
@@ -250,17 +228,21 @@ impl<'a> LinkDirectory<'a> {
         Ok(())
     }
 
-    async fn add_revision(&mut self, leaf: ScannedEntry) -> Result<(), CollectError> {
+    async fn add_revision(
+        &mut self,
+        path: &StorePath,
+        algorithm: Algorithm,
+        leaf: ScannedEntry,
+    ) -> Result<(), CollectError> {
         let ScannedEntry {
             name,
             is_directory,
             file,
         } = leaf;
-        let digest = match Digest::from_parts(self.algorithm, &name) {
+        let digest = match Digest::from_parts(algorithm, &name) {
             Ok(digest) if is_directory => digest,
             _ => {
-                let directory =
-                    walk::directory(self.store, &self.path, &name, is_directory).await?;
+                let directory = walk::directory(self.store, path, &name, is_directory).await?;
                 return match directory {
                     Some(path) => Err(CollectRefusal::UnknownName.at(&path)),
                     None => Ok(()),
@@ -273,12 +255,12 @@ impl<'a> LinkDirectory<'a> {
         }
         // Usually a deleted manifest. Any other entry in place of the file counts as a torn link, which can be
         // repaired.
-        let link = below(&self.path, &format!("{name}/link"))?;
+        let link = below(path, &format!("{name}/link"))?;
         match walk::read_link(self.store, &link).await {
             Err(CollectError::Refused {
                 refusal: CollectRefusal::TornLink,
                 ..
-            }) => self.links.push(RepositoryLink {
+            }) => self.listing.links.push(RepositoryLink {
                 name: digest,
                 target: LinkTarget::Torn,
                 modified: None,
@@ -305,7 +287,7 @@ impl<'a> LinkDirectory<'a> {
                 (target, file.modified)
             }
         };
-        self.links.push(RepositoryLink {
+        self.listing.links.push(RepositoryLink {
             name,
             target,
             modified,

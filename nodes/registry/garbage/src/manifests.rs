@@ -13,11 +13,6 @@ const READ_LIMIT: usize = 64 << 20;
 /// Larger manifests are read one by one, which bounds the memory, and parsed outside the threads that answer requests.
 const SMALL: usize = 64 << 10;
 
-pub(crate) struct UnreadManifest {
-    pub(crate) id: DigestId,
-    pub(crate) digest: Digest,
-}
-
 /// A manifest's references, as far as its content is readable.
 pub(crate) struct ParsedManifest {
     pub(crate) id: DigestId,
@@ -27,13 +22,13 @@ pub(crate) struct ParsedManifest {
 
 pub(crate) async fn read(
     store: &dyn Driver,
-    batch: &[UnreadManifest],
+    batch: &[(DigestId, Digest)],
 ) -> Result<Vec<ParsedManifest>, CollectError> {
-    let paths = batch.iter().map(|it| layout::blob_data(&it.digest));
+    let paths = batch.iter().map(|(_, digest)| layout::blob_data(digest));
     let paths: Vec<_> = paths.collect();
     let contents = store.get_each(&paths, SMALL).await?;
     let mut manifests = Vec::with_capacity(batch.len());
-    for ((UnreadManifest { id, digest }, path), content) in batch.iter().zip(&paths).zip(contents) {
+    for (((id, digest), path), content) in batch.iter().zip(&paths).zip(contents) {
         let content = match content {
             Err(StoreError::TooLarge { .. }) => store.get(path, READ_LIMIT).await,
             content => content,

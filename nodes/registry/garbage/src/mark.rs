@@ -12,8 +12,8 @@ use roadstead_storage_driver::{Driver, Put};
 
 use crate::inventory::Inventory;
 use crate::mirrored::MirrorScope;
-use crate::plan::{RemovalPlan, Selection};
-use crate::reachable::{Depth, MarkRules, UnreadableEntry};
+use crate::plan::RemovalPlan;
+use crate::reachable::Depth;
 use crate::refusal::{CollectError, CollectRefusal};
 
 /// Which objects a mark finds.
@@ -88,10 +88,10 @@ pub struct DamagedEntry {
 }
 
 impl DamagedEntry {
-    pub(crate) fn new(entry: &UnreadableEntry) -> Self {
+    pub(crate) fn without_repair(path: String, refusal: CollectRefusal) -> Self {
         Self {
-            path: entry.path.clone(),
-            refusal: entry.refusal.clone(),
+            path,
+            refusal,
             repair: None,
         }
     }
@@ -129,19 +129,7 @@ impl Marker {
         store: &dyn Driver,
         policy: &MarkPolicy<'_>,
     ) -> Result<MarkResult, CollectError> {
-        let rules = MarkRules {
-            depth: Depth::TopOnly,
-            untagged: policy.untagged,
-            grace: policy.grace,
-            now: policy.now,
-        };
-        let selection = Selection {
-            only: policy.only,
-            limit: policy.limit,
-            may_be_empty: policy.may_be_empty,
-        };
-        let inventory = &mut self.inventory;
-        let plan = RemovalPlan::new(store, inventory, rules, selection, policy.mirrors).await?;
+        let plan = RemovalPlan::new(store, &mut self.inventory, policy, Depth::TopOnly).await?;
         let kinds = [
             (&plan.revisions, GarbageReason::Untagged),
             (&plan.layers, GarbageReason::UnreferencedInRepository),

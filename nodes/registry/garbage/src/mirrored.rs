@@ -7,7 +7,7 @@ use roadstead_machine::Timestamp;
 use roadstead_oci::{Digest, Name};
 use roadstead_storage_driver::Driver;
 
-use crate::blobs;
+use crate::blobs::{self, BlobDirectory};
 use crate::digest_ids::{DigestId, DigestSet};
 use crate::mark::Marker;
 use crate::refusal::CollectError;
@@ -92,7 +92,7 @@ impl Marker {
             repositories,
             ..CachedContent::default()
         };
-        let shards = blobs::shards(store).await?;
+        let shards = BlobDirectory::all(store).await?;
         blobs::list(store, &shards, |algorithm, leaf| {
             content.blobs += 1;
             let digest = Digest::from_parts(algorithm, &leaf.name).ok();

@@ -8,9 +8,10 @@ use futures::FutureExt as _;
 use roadstead_storage_driver::{Driver, StorePath, layout};
 
 use crate::inventory::Inventory;
+use crate::mark::MarkPolicy;
 use crate::mirrored::MirrorScope;
-use crate::plan::{Candidate, RemovalPlan, Selection};
-use crate::reachable::{Depth, MarkRules};
+use crate::plan::{Candidate, RemovalPlan};
+use crate::reachable::Depth;
 use crate::references::ManifestRefs;
 use crate::refusal::CollectError;
 use crate::remove::{ManifestsByRepository, TagIndexEntries};
@@ -48,18 +49,16 @@ pub async fn collect(
     print: CollectOutput<'_>,
 ) -> Result<CollectSummary, CollectError> {
     let mut inventory = Inventory::default();
-    let rules = MarkRules {
-        depth: Depth::WholeTrees,
+    let policy = MarkPolicy {
         untagged: options.delete_untagged,
         grace: Duration::ZERO,
         now: SystemTime::UNIX_EPOCH,
-    };
-    let all = Selection {
         only: None,
         limit: usize::MAX,
+        mirrors,
         may_be_empty: false,
     };
-    let plan = RemovalPlan::new(store, &mut inventory, rules, all, mirrors).await?;
+    let plan = RemovalPlan::new(store, &mut inventory, &policy, Depth::WholeTrees).await?;
     let collection = OfflineCollection {
         store,
         options,
@@ -132,10 +131,7 @@ impl OfflineCollection<'_> {
                 print(format!(
                     "{name}: layer link eligible for deletion: {digest}"
                 ));
-                links.push(below(
-                    repository,
-                    &format!("{LAYERS}/{}", digest_path(digest)),
-                )?);
+                links.push(below(repository, &digest_path(LAYERS, digest))?);
             }
             self.remove(&links).await?;
         }
@@ -156,7 +152,7 @@ impl OfflineCollection<'_> {
         let (mut removed, mut revisions) = (ManifestsByRepository::new(), Vec::new());
         for manifest in &self.plan.revisions {
             let repository = &self.plan.repositories[manifest.repository].path;
-            let revision = format!("{REVISIONS}/{}", digest_path(&manifest.digest));
+            let revision = digest_path(REVISIONS, &manifest.digest);
             revisions.push(below(repository, &revision)?);
             let digests = removed.entry(repository.clone()).or_default();
             digests.insert(manifest.digest.clone());

@@ -4,7 +4,6 @@ mod blobs;
 mod incomplete;
 mod layers;
 
-use std::collections::BTreeSet;
 use std::time::SystemTime;
 
 use roadstead_machine::GcObject;
@@ -12,23 +11,12 @@ use roadstead_oci::Digest;
 use roadstead_storage_driver::Driver;
 
 use crate::digest_ids::DigestSet;
-use crate::inventory::{Inventory, RepositoryListing, Scope};
-use crate::mark::DamagedEntry;
-use crate::mirrored::MirrorScope;
+use crate::inventory::{Inventory, Scope};
+use crate::mark::{DamagedEntry, MarkPolicy};
 use crate::reachable::{self, Depth, MarkRules, Repository};
 use crate::refusal::CollectError;
 use crate::removed_tags;
 use incomplete::FoundParts;
-
-/// The objects that a caller asks for.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Selection<'a> {
-    pub(crate) only: Option<&'a BTreeSet<GcObject>>,
-    /// The limit for each kind of object.
-    pub(crate) limit: usize,
-    /// Whether a store without repositories is complete.
-    pub(crate) may_be_empty: bool,
-}
 
 /// An object to remove.
 #[derive(Debug, Clone)]
@@ -56,7 +44,7 @@ pub(crate) struct RemovalPlan {
     pub(crate) revisions: Vec<Candidate>,
     pub(crate) layers: Vec<Candidate>,
     pub(crate) blobs: Vec<Candidate>,
-    /// Whether more objects could go than the selection's limit.
+    /// Whether more objects could go than the policy's limit.
     pub(crate) has_more: bool,
     /// Digests that are needed.
     pub(crate) needed: usize,
@@ -69,12 +57,23 @@ impl RemovalPlan {
     pub(crate) async fn new(
         store: &dyn Driver,
         inventory: &mut Inventory,
-        rules: MarkRules,
-        selection: Selection<'_>,
-        mirrors: &MirrorScope,
+        policy: &MarkPolicy<'_>,
+        depth: Depth,
     ) -> Result<Self, CollectError> {
-        let listing = read_repositories(store, inventory, &rules, mirrors).await?;
-        let (mut repositories, links_read) = (listing.repositories, listing.read);
+        let rules = MarkRules {
+            depth,
+            untagged: policy.untagged,
+            grace: policy.grace,
+            now: policy.now,
+        };
+        let listing = inventory.read_repositories(store, Scope::All(policy.mirrors));
+        let (mut repositories, links_read) = listing.await?;
+        if rules.untagged || removed_tags::are_listed(store).await? {
+            inventory.add_removed_tags(store, &mut repositories).await?;
+            for repository in &mut repositories {
+                repository.consider_unreadable_tags(&rules);
+            }
+        }
         let manifests_read = inventory.read_manifests(store, &mut repositories).await?;
         for repository in &mut repositories {
             repository.keep_images_in_use(&inventory.manifests);
@@ -83,13 +82,15 @@ impl RemovalPlan {
         let dangling = inventory.add_implied(store, &mut repositories).await?;
         let damaged = repositories.iter().flat_map(|it| &it.unreadable);
         let damaged = damaged.filter(|it| !it.may_be_a_push(&rules));
-        let damaged = damaged.map(DamagedEntry::new).chain(dangling).collect();
+        let damaged =
+            damaged.map(|it| DamagedEntry::without_repair(it.path.clone(), it.refusal.clone()));
+        let damaged = damaged.chain(dangling).collect();
         let kept = reachable::kept_manifests(&repositories, &inventory.manifests, &rules);
         let mut planner = Planner {
             store,
             inventory,
             rules,
-            selection,
+            policy,
             needed: DigestSet::default(),
             has_unneeded_links: false,
             parts: FoundParts::default(),
@@ -110,11 +111,8 @@ impl RemovalPlan {
         planner.plan.needed = planner.needed.count();
         planner.plan_blobs().await?;
         planner.report_incomplete();
-        let Planner {
-            inventory, plan, ..
-        } = planner;
-        inventory.retain(&plan.repositories);
-        Ok(plan)
+        planner.inventory.retain(&planner.plan.repositories);
+        Ok(planner.plan)
     }
 
     /// `None` for content of a repository with an invalid name.
@@ -135,31 +133,11 @@ impl RemovalPlan {
     }
 }
 
-/// Reads the repositories, with the removed tags if those matter.
-async fn read_repositories(
-    store: &dyn Driver,
-    inventory: &mut Inventory,
-    rules: &MarkRules,
-    mirrors: &MirrorScope,
-) -> Result<RepositoryListing, CollectError> {
-    let mut listing = inventory
-        .read_repositories(store, Scope::All(mirrors))
-        .await?;
-    if rules.untagged || removed_tags::are_listed(store).await? {
-        let repositories = &mut listing.repositories;
-        inventory.add_removed_tags(store, repositories).await?;
-        for repository in repositories {
-            repository.consider_unreadable_tags(rules);
-        }
-    }
-    Ok(listing)
-}
-
 struct Planner<'a> {
     store: &'a dyn Driver,
     inventory: &'a mut Inventory,
     rules: MarkRules,
-    selection: Selection<'a>,
+    policy: &'a MarkPolicy<'a>,
     needed: DigestSet,
     /// There is a link that no manifest needs.
     has_unneeded_links: bool,
@@ -180,7 +158,7 @@ impl Planner<'_> {
             let Some(object) = self.plan.object(&candidate) else {
                 return false;
             };
-            let only = self.selection.only;
+            let only = self.policy.only;
             if only.is_some_and(|only| !only.contains(&object)) {
                 return false;
             }
@@ -190,7 +168,7 @@ impl Planner<'_> {
             RemovalKind::Layer => &mut self.plan.layers,
             RemovalKind::Data => &mut self.plan.blobs,
         };
-        let has_room = removals.len() < self.selection.limit;
+        let has_room = removals.len() < self.policy.limit;
         if has_room {
             removals.push(candidate);
         } else {

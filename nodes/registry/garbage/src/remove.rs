@@ -7,9 +7,10 @@ use roadstead_machine::GcObject;
 use roadstead_oci::{Algorithm, Digest};
 use roadstead_storage_driver::{Driver, RemovalOutcome, StillAllowed, StorePath, layout};
 
+use crate::inventory::revision_link;
 use crate::refusal::CollectError;
 use crate::walk::{self, below};
-use crate::{REVISIONS, TAGS, digest_path};
+use crate::{TAGS, digest_path};
 
 /// Tags whose entries are checked together, and tags read at a time.
 const CHUNK: usize = 1000;
@@ -175,7 +176,7 @@ pub(crate) async fn read_index(
 }
 
 fn index_entry(tag: &StorePath, digest: &Digest) -> Result<StorePath, CollectError> {
-    below(tag, &format!("{}/{}", layout::INDEXES, digest_path(digest)))
+    below(tag, &digest_path(layout::INDEXES, digest))
 }
 
 /// Of these entries, the ones whose tag and manifest are both missing. A push that is still to write them does not miss
@@ -195,8 +196,7 @@ async fn orphaned(
     for ((tag, digests), _) in untagged {
         for digest in digests {
             entries.push(index_entry(tag, digest)?);
-            let link = format!("{REVISIONS}/{}/link", digest_path(digest));
-            revisions.push(below(repository, &link)?);
+            revisions.push(revision_link(repository, digest)?);
         }
     }
     let manifests_exist = store.which_exist(&revisions).await?;

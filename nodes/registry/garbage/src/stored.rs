@@ -1,12 +1,12 @@
 //! What a store holds, read as strictly as for a collection, for readers that remove nothing.
 
-use roadstead_oci::{Algorithm, Digest};
+use roadstead_oci::Digest;
 use roadstead_storage_driver::{Driver, ScanContent, StorePath, layout};
 
 use crate::links::{self, KnownLinks, LinkListing, LinkTarget};
 use crate::refusal::CollectError;
 use crate::walk::{self, below};
-use crate::{LAYERS, REVISIONS, TAGS, blobs, repository_name};
+use crate::{LAYERS, REVISIONS, TAGS, repository_name};
 
 /// A link to a manifest or a layer.
 #[derive(Debug)]
@@ -73,41 +73,4 @@ fn existing(listing: LinkListing) -> Vec<StoredLink> {
         })
     });
     links.collect()
-}
-
-/// The directory of the blobs whose digests begin with the same two hex digits.
-#[derive(Debug)]
-pub struct BlobDirectory {
-    algorithm: Algorithm,
-    path: StorePath,
-}
-
-impl BlobDirectory {
-    /// All of them, in the order of their digests.
-    pub async fn all(store: &dyn Driver) -> Result<Vec<Self>, CollectError> {
-        let shards = blobs::shards(store).await?.into_iter();
-        Ok(shards
-            .map(|(algorithm, path)| Self { algorithm, path })
-            .collect())
-    }
-
-    /// Whether all of its digests are below this one.
-    pub fn precedes(&self, digest: &Digest) -> bool {
-        layout::blob(digest)
-            .parent()
-            .is_some_and(|its| self.path < its)
-    }
-
-    /// Its blobs with their sizes, sorted.
-    pub async fn blobs(&self, store: &dyn Driver) -> Result<Vec<(Digest, u64)>, CollectError> {
-        let entries = store.scan(&self.path, "data", ScanContent::Nothing).await?;
-        let first_digits = Some(self.path.name());
-        let blobs = entries.into_iter().filter_map(|entry| {
-            let digest = Digest::from_parts(self.algorithm, &entry.name).ok()?;
-            (entry.name.get(..2) == first_digits).then_some((digest, entry.file?.size))
-        });
-        let mut blobs: Vec<_> = blobs.collect();
-        blobs.sort_unstable();
-        Ok(blobs)
-    }
 }

@@ -29,8 +29,9 @@ use std::fmt;
 use std::sync::Arc;
 
 use roadstead_config::{Config, RetentionSettings};
-use roadstead_content::{Backend, Content};
+use roadstead_content::Content;
 use roadstead_events::Notifier;
+use roadstead_storage_driver::Driver;
 use roadstead_telemetry::metrics::RetentionMetrics;
 
 pub use command::{ImageReference, InvalidRetentionCommand, RetentionCommand, TagSelection};
@@ -47,7 +48,6 @@ const AT_ONCE: usize = 16;
 /// Carries out retention. Cheap to clone.
 #[derive(Clone)]
 pub struct Retention {
-    backend: Backend,
     content: Arc<Content>,
     metrics: RetentionMetrics,
     /// `None` without rules: tags can be restored all the same.
@@ -57,10 +57,9 @@ pub struct Retention {
 
 impl Retention {
     pub fn new(content: &Arc<Content>, metrics: RetentionMetrics) -> Self {
-        let backend = content.backend.clone();
+        let backend = &content.backend;
         Self {
             planner: RetentionPlanner::new(Arc::clone(&backend.store), &backend.config),
-            backend,
             content: Arc::clone(content),
             metrics,
             notifier: None,
@@ -73,8 +72,12 @@ impl Retention {
         Self { notifier, ..self }
     }
 
+    fn store(&self) -> &dyn Driver {
+        &*self.content.backend.store
+    }
+
     fn config(&self) -> &Config {
-        &self.backend.config
+        &self.content.backend.config
     }
 
     pub fn fingerprint(&self) -> RetentionFingerprint {

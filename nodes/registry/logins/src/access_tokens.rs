@@ -109,7 +109,7 @@ impl AccessTokenCache {
     }
 
     /// Creates, lists and revokes access tokens.
-    pub fn admin(&self) -> AccessTokenAdmin<Arc<dyn Metadata>> {
+    pub fn admin(&self) -> AccessTokenAdmin {
         let files = self.0.is_writable.then(|| self.0.files.clone());
         AccessTokenAdmin::new(Arc::clone(&self.0.metadata), files)
     }

@@ -17,7 +17,7 @@ use super::socket::{self, SocketLog};
 use crate::metadata;
 use crate::wiring::storage;
 
-pub(super) type TokenAdmin = AccessTokenAdmin<Box<dyn AccessTokenLog>>;
+pub(super) type TokenAdmin = AccessTokenAdmin;
 
 /// The tokens, as far as this process reaches them.
 pub(super) struct TokenLog {
@@ -56,7 +56,6 @@ impl TokenLog {
         files: Option<TokenFiles>,
         has_registry: bool,
     ) -> Self {
-        let log: Box<dyn AccessTokenLog> = Box::new(log);
         let admin = AccessTokenAdmin::new(log, files).beside_registry(has_registry);
         Self {
             admin,

@@ -4,14 +4,15 @@ use roadstead_oci::{Algorithm, Digest};
 use roadstead_storage_driver::{ScannedEntry, layout};
 
 use super::{Candidate, Planner, RemovalKind};
+use crate::blobs::{self, BlobDirectory};
 use crate::reachable::UnreadableEntry;
 use crate::refusal::{CollectError, CollectRefusal};
-use crate::{blobs, walk};
+use crate::walk;
 
 impl Planner<'_> {
     pub(super) async fn plan_blobs(&mut self) -> Result<(), CollectError> {
         self.check_directories().await?;
-        let shards = blobs::shards(self.store).await?;
+        let shards = BlobDirectory::all(self.store).await?;
         if shards.is_empty() {
             self.check_manifest_content()?;
         }
@@ -23,7 +24,7 @@ impl Planner<'_> {
 
     /// Refuses a store of which one half is missing: it may be a disk that is not mounted.
     async fn check_directories(&self) -> Result<(), CollectError> {
-        if self.selection.may_be_empty {
+        if self.policy.may_be_empty {
             return Ok(());
         }
         let missing = CollectRefusal::MissingDirectory;
@@ -54,7 +55,7 @@ impl Planner<'_> {
         let Ok(digest) = Digest::from_parts(algorithm, &leaf.name) else {
             return Ok(());
         };
-        if self.plan.repositories.is_empty() && !self.selection.may_be_empty {
+        if self.plan.repositories.is_empty() && !self.policy.may_be_empty {
             return Err(CollectRefusal::NoRepositories.at(&layout::repositories()));
         }
         let id = self.inventory.digests.find(&digest);

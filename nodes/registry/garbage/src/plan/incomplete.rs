@@ -50,11 +50,10 @@ impl Planner<'_> {
             let blobs = manifests.get(id).map_or(&[][..], ManifestRefs::blobs);
             if blobs.iter().any(|blob| links.contains(blob)) {
                 let digest = self.inventory.digests.digest(*id);
-                self.plan.damaged.push(DamagedEntry {
-                    path: format!("{}/{REVISIONS}/{}", repository.path, digest_path(&digest)),
-                    refusal: CollectRefusal::UnlinkedManifest(digest),
-                    repair: None,
-                });
+                let path = format!("{}/{}", repository.path, digest_path(REVISIONS, &digest));
+                let entry =
+                    DamagedEntry::without_repair(path, CollectRefusal::UnlinkedManifest(digest));
+                self.plan.damaged.push(entry);
             }
         }
     }
@@ -84,11 +83,9 @@ impl Planner<'_> {
         }
         for (at, id) in lacking {
             let (repository, digest) = (&self.plan.repositories[at].path, digests.digest(id));
-            self.plan.damaged.push(DamagedEntry {
-                path: format!("{repository}/{LAYERS}/{}", digest_path(&digest)),
-                refusal: CollectRefusal::MissingLayer(digest),
-                repair: None,
-            });
+            let path = format!("{repository}/{}", digest_path(LAYERS, &digest));
+            let entry = DamagedEntry::without_repair(path, CollectRefusal::MissingLayer(digest));
+            self.plan.damaged.push(entry);
         }
         self.plan.blobs.retain(|blob| {
             let halves = halves(&blob.digest);

@@ -180,7 +180,7 @@ impl Planner<'_> {
             return Ok(());
         }
         let path = &self.plan.repositories[repository].path;
-        let path = below(path, &format!("{LAYERS}/{}/link", digest_path(&link.name)))?;
+        let path = layout::link_in(&below(path, &digest_path(LAYERS, &link.name))?);
         match walk::read_link(self.store, &path).await {
             // The link can only have held the digest in its path, if that blob exists.
             Err(CollectError::Refused { refusal, .. }) if self.blob_exists(&link.name).await? => {

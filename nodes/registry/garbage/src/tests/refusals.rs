@@ -17,6 +17,10 @@ const UNTAGGED: CollectOptions = CollectOptions {
     delete_untagged: true,
 };
 
+fn digest_path(digest: &Digest) -> String {
+    format!("{}/{}", digest.algorithm(), digest.hex())
+}
+
 /// A store on the disk, with content as other registries wrote it.
 struct Store {
     root: tempfile::TempDir,

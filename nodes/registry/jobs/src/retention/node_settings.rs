@@ -46,13 +46,13 @@ pub async fn retention_differences(
 impl Retention {
     /// Publishes the settings of this node, which has the lease of this epoch, and removes those of nodes that have left.
     pub(super) async fn publish_settings(&self, epoch: u64) -> Result<(), RegistryError> {
-        let store = &*self.backend.store;
+        let store = self.store();
         // Before the nodes are read: a file's node is among them, or has left.
         let published = store.list_paths(&own::RETENTION_NODES).await?;
         if published.is_empty() && self.settings().is_none() {
             return Ok(());
         }
-        let nodes = self.backend.metadata.cluster_view().await?.nodes;
+        let nodes = self.content.backend.metadata.cluster_view().await?.nodes;
         let live = nodes.values().map(file_of);
         let live = live.collect::<Result<Vec<_>, _>>()?;
         let (others, left): (Vec<_>, Vec<_>) =
@@ -71,10 +71,10 @@ impl Retention {
 
     /// [`retention_differences`] in the cluster of this node.
     pub async fn differences(&self) -> Result<Vec<String>, RegistryError> {
-        if self.backend.lease.is_unlimited() {
+        if self.content.backend.lease.is_unlimited() {
             return Ok(Vec::new());
         }
-        let nodes = self.backend.metadata.cluster_view().await?.nodes;
-        Ok(retention_differences(&*self.backend.store, &nodes).await?)
+        let nodes = self.content.backend.metadata.cluster_view().await?.nodes;
+        Ok(retention_differences(self.store(), &nodes).await?)
     }
 }

@@ -21,7 +21,7 @@ const COPY_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 impl Retention {
     /// Notices whether the store was copied without its file times. To be called before requests are served.
     pub async fn record_copy(&self) {
-        let check = StoreCopy::record(&*self.backend.store, self.settings().is_some());
+        let check = StoreCopy::record(self.store(), self.settings().is_some());
         let error = match timeout(COPY_CHECK_TIMEOUT, check).await {
             Ok(Ok(())) => return,
             Ok(Err(error)) => error.to_string(),
@@ -32,7 +32,7 @@ impl Retention {
 
     /// Takes the manifests that were pushed again out of those that the garbage collection may remove.
     pub(super) async fn keep_pushed_again(&self) -> Result<(), RegistryError> {
-        let store = &*self.backend.store;
+        let store = self.store();
         let lists = removed_tags(store).await?;
         if lists.is_empty() {
             return Ok(());
@@ -63,12 +63,7 @@ impl Retention {
         let mut released = Vec::new();
         for digest in &tag.released {
             let link = layout::revision_link(&tag.repository, digest);
-            let written = self
-                .backend
-                .store
-                .modified(&link)
-                .await?
-                .map(Timestamp::from);
+            let written = self.store().modified(&link).await?.map(Timestamp::from);
             if written.is_none_or(|it| it <= tag.removed || copy.contains(it)) {
                 released.push(digest.clone());
             }

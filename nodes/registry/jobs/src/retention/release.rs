@@ -26,7 +26,7 @@ impl Retention {
         if to_remove.is_empty() {
             return Ok(());
         }
-        let store = &*self.backend.store;
+        let store = self.store();
         let removed = Timestamp::from(store_time(store).await?);
         let undo = self.settings().map_or(Duration::ZERO, |it| it.undo);
         let entries = to_remove.iter().map(|(it, tag, _)| RemovedTag {

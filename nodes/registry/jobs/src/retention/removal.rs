@@ -38,12 +38,11 @@ impl Retention {
             return Ok(0);
         }
         let graph =
-            RepositoryGraph::read(&*self.backend.store, &self.content.manifests.reader, name)
-                .await?;
+            RepositoryGraph::read(self.store(), &self.content.manifests.reader, name).await?;
         let mut removed = 0;
         for batch in to_remove.chunks(BATCH) {
             let entries = self.list_entries(name, batch, &kept, &graph).await?;
-            record_removed_tags(&*self.backend.store, &entries).await?;
+            record_removed_tags(self.store(), &entries).await?;
             for together in batch.chunks(AT_ONCE) {
                 removed += self.remove_reported(name, together, print).await?;
             }
@@ -93,7 +92,7 @@ impl Retention {
         kept: &HashSet<&Digest>,
         graph: &RepositoryGraph,
     ) -> Result<Vec<RemovedTag>, RegistryError> {
-        let removed = Timestamp::from(store_time(&*self.backend.store).await?);
+        let removed = Timestamp::from(store_time(self.store()).await?);
         let undo = self.settings().map_or(Duration::ZERO, |it| it.undo);
         let entries = to_remove.iter().map(|(image, _)| async move {
             let released = if kept.contains(&image.digest) {
@@ -122,7 +121,7 @@ impl Retention {
         let Some((seen, content)) = self.content.tags.read_version(&link).await? else {
             return Ok(false);
         };
-        let pushed = self.backend.store.modified(&link).await?;
+        let pushed = self.store().modified(&link).await?;
         let is_newer = match (pushed, image.pushed) {
             (Some(now), Some(before)) => now > before + TIME_STEP,
             // Gone, or of unknown age.
@@ -132,6 +131,6 @@ impl Retention {
             return Ok(false);
         }
         let seen = Expected::Version(&seen);
-        Ok(self.backend.store.remove_if(&link, seen).await?)
+        Ok(self.store().remove_if(&link, seen).await?)
     }
 }

@@ -48,7 +48,7 @@ impl Retention {
 
     /// The tags that can be restored, each as it was removed last.
     pub async fn restorable(&self) -> Result<Vec<RemovedTag>, RegistryError> {
-        let store = &*self.backend.store;
+        let store = self.store();
         let lists = removed_tags(store).await?;
         let now = Timestamp::from(store_time(store).await?);
         let mut last: BTreeMap<(Name, Tag), RemovedTag> = BTreeMap::new();
@@ -74,7 +74,7 @@ impl Retention {
 
     async fn list_restorable(&self, print: RetentionOutput<'_>) -> Result<(), RegistryError> {
         let restorable = self.restorable().await?;
-        let now = Timestamp::from(store_time(&*self.backend.store).await?);
+        let now = Timestamp::from(store_time(self.store()).await?);
         for removed in &restorable {
             let RemovedTag {
                 repository,
@@ -125,7 +125,7 @@ impl Retention {
         removed: &[RemovedTag],
         print: RetentionOutput<'_>,
     ) -> Result<usize, RegistryError> {
-        let (store, repository) = (&*self.backend.store, &removed[0].repository);
+        let (store, repository) = (self.store(), &removed[0].repository);
         let stay = self.settings().map(|it| it.in_use);
         let stay = stay.filter(|it| !it.is_zero()).unwrap_or(STAY);
         let mut record = Restoration::new(removed, store_time(store).await?.into(), stay);

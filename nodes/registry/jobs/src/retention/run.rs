@@ -128,7 +128,7 @@ impl Retention {
         mode: RunMode,
         print: RetentionOutput<'_>,
     ) -> Result<RunResult, RegistryError> {
-        let store = &*self.backend.store;
+        let store = self.store();
         let (mut walk, mut result) = (planner.walk().await?, RunResult::default());
         let mut doubts: DoubtRecord = walk.doubts.clone();
         while let Some(decided) = walk.next().await? {
@@ -171,7 +171,7 @@ impl Retention {
 
     /// Saves the pulls of this node, so that they count, and returns the state for a run that begins now.
     async fn begin_run(&self) -> Result<RetentionState, RegistryError> {
-        let store = &*self.backend.store;
+        let store = self.store();
         self.content.pulls.save(&[]).await?;
         StoreCopy::record(store, true).await?;
         self.keep_pushed_again().await?;
@@ -182,7 +182,7 @@ impl Retention {
 
     async fn end_run(&self, state: &RetentionState) -> Result<(), RegistryError> {
         self.clean_up().await?;
-        state.save(&*self.backend.store).await?;
+        state.save(self.store()).await?;
         self.metrics.ran();
         Ok(())
     }

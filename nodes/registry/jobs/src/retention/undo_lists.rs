@@ -13,7 +13,7 @@ impl Retention {
     /// Forgets images that are gone, or are tagged again. To be called after a run, which sees in the lists that
     /// the image of a signature was in the registry.
     pub(super) async fn clean_up(&self) -> Result<(), RegistryError> {
-        let store = &*self.backend.store;
+        let store = self.store();
         let lists = removed_tags(store).await?;
         if lists.is_empty() {
             return Ok(());
@@ -41,13 +41,13 @@ impl Retention {
         let links = tag.released.iter();
         let links = links.map(|digest| layout::revision_link(&tag.repository, digest));
         let links: Vec<StorePath> = links.collect();
-        let exist = self.backend.store.which_exist(&links).await?;
+        let exist = self.store().which_exist(&links).await?;
         Ok(!exist.contains(&true))
     }
 
     /// Whether the tag has the image again, or still.
     async fn is_tagged(&self, tag: &RemovedTag) -> Result<bool, RegistryError> {
         let link = layout::tag_current(&tag.repository, &tag.tag);
-        Ok(self.backend.read_link(&link).await?.as_ref() == Some(&tag.digest))
+        Ok(self.content.backend.read_link(&link).await?.as_ref() == Some(&tag.digest))
     }
 }

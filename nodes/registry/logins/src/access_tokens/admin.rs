@@ -34,20 +34,6 @@ pub trait AccessTokenLog: Send + Sync + fmt::Debug {
 }
 
 #[async_trait]
-impl AccessTokenLog for Box<dyn AccessTokenLog> {
-    async fn propose(
-        &self,
-        command: AccessTokenCommand,
-    ) -> Result<AccessTokenOutcome, Unavailable> {
-        (**self).propose(command).await
-    }
-
-    async fn read(&self) -> Result<AccessTokens, Unavailable> {
-        (**self).read().await
-    }
-}
-
-#[async_trait]
 impl AccessTokenLog for Arc<dyn Metadata> {
     async fn propose(
         &self,
@@ -136,18 +122,18 @@ pub enum AccessTokenError {
 
 /// Creates, lists and revokes access tokens.
 #[derive(Debug)]
-pub struct AccessTokenAdmin<L> {
-    log: L,
+pub struct AccessTokenAdmin {
+    log: Box<dyn AccessTokenLog>,
     files: Option<TokenFiles>,
     /// Whether another process follows the log, and stores what this one cannot.
     has_registry: bool,
 }
 
-impl<L: AccessTokenLog> AccessTokenAdmin<L> {
+impl AccessTokenAdmin {
     /// Without `files`, this process does not reach the storage.
-    pub fn new(log: L, files: Option<TokenFiles>) -> Self {
+    pub fn new(log: impl AccessTokenLog + 'static, files: Option<TokenFiles>) -> Self {
         Self {
-            log,
+            log: Box::new(log),
             files,
             has_registry: false,
         }
@@ -234,14 +220,14 @@ impl<L: AccessTokenLog> AccessTokenAdmin<L> {
     /// Records that an operator has reviewed the tokens of a restored copy of the storage.
     pub async fn end_review(&self) -> Result<(), AccessTokenError> {
         let files = self.files.as_ref().ok_or_else(no_storage)?;
-        files.end_review().await.map_err(|error| not_stored(&error))
+        Ok(files.end_review().await?)
     }
 
     /// Copies the changes of the log to the storage. Returns false if no process can do that now.
     async fn store(&self) -> Result<bool, AccessTokenError> {
         match self.save(&[], None).await {
             Ok(()) => Ok(true),
-            Err(_failed) if self.has_registry => receipt::wait(&self.log).await,
+            Err(_failed) if self.has_registry => receipt::wait(&*self.log).await,
             Err(_failed) if self.files.is_none() => Ok(false),
             Err(error) => Err(error),
         }
@@ -254,14 +240,14 @@ impl<L: AccessTokenLog> AccessTokenAdmin<L> {
         revocation: Option<&Revocation>,
     ) -> Result<(), AccessTokenError> {
         let files = self.files.as_ref().ok_or_else(no_storage)?;
-        let stored = files.load().await.map_err(|error| not_stored(&error))?;
+        let stored = files.load().await?;
         let mut list = TokenList::merged(&self.log.read().await?, stored);
         if let Some(revocation) = revocation {
             for id in ids {
                 list.revoke(*id, revocation);
             }
         }
-        files.save(&list).await.map_err(|error| not_stored(&error))
+        Ok(files.save(&list).await?)
     }
 
     /// Returns whether the storage has the revocations.
@@ -293,7 +279,7 @@ impl<L: AccessTokenLog> AccessTokenAdmin<L> {
                 by: by.to_owned(),
             };
             self.save(ids, Some(&revocation)).await?;
-            receipt::request(&self.log).await.map(|_receipt| true)
+            receipt::request(&*self.log).await.map(|_receipt| true)
         };
         stored.await.map_err(|error| match error {
             AccessTokenError::NotStored(reason) => AccessTokenError::RevocationNotStored(reason),
@@ -356,8 +342,10 @@ fn no_storage() -> AccessTokenError {
     AccessTokenError::NotStored("this process does not reach the storage".to_owned())
 }
 
-fn not_stored(error: &StoreError) -> AccessTokenError {
-    AccessTokenError::NotStored(error.to_string())
+impl From<StoreError> for AccessTokenError {
+    fn from(error: StoreError) -> Self {
+        Self::NotStored(error.to_string())
+    }
 }
 
 fn unexpected(outcome: AccessTokenOutcome) -> AccessTokenError {
