@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
+use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{
     BulkReads, DirectoryEntry, Expected, FencedPut, FencedWrites, FencingToken, FileStore,
     FileVersion, OpenFile, PublishAttempt, PublishOutcome, Put, RemovalOutcome, ScanContent,
@@ -195,7 +196,9 @@ impl FencedWrites for ObjectDriver {
     }
 
     async fn prove_fences(&self) -> Result<(), StoreError> {
-        self.service.prove_fences(&self.keys().probe("fence")).await
+        self.service
+            .prove_fences(&self.keys().probe(&own::FENCE_PROBES))
+            .await
     }
 
     async fn put_fenced(

@@ -82,8 +82,9 @@ impl ObjectKeys {
 
     /// The key of an object that tests the store. A new one each time: tests may run every minute, and a bucket may keep
     /// every version.
-    pub(crate) fn probe(&self, test: &str) -> String {
-        format!("{}roadstead/{test}/{}", self.root, uuid::Uuid::new_v4())
+    pub(crate) fn probe(&self, directory: &StorePath) -> String {
+        let id = uuid::Uuid::new_v4();
+        format!("{}{}/{id}", self.root, directory.relative())
     }
 
     /// The prefix of blobs. The reference's own uploads lie elsewhere.

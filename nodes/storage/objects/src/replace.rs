@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
+use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{Existing, FencedPut, FencingToken, FileVersion, StoreError};
 
 use crate::failure::optional;
@@ -157,7 +158,7 @@ pub(crate) async fn creates_once(service: &dyn ObjectService) -> Result<bool, St
     if service.bucket().profile.has_strict_conditions {
         return Ok(true);
     }
-    let (key, is_held) = (service.bucket().keys.probe("created"), &|| true);
+    let (key, is_held) = (service.bucket().keys.probe(&own::CREATE_PROBES), &|| true);
     let token = FencingToken { epoch: 0, is_held };
     let mut is_kept = false;
     for content in ["first", "second"] {
