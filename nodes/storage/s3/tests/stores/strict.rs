@@ -1,7 +1,7 @@
 //! A strict store in this process: it lists by key, requires equal parts and known entity tags, has the limits of [`rules`],
 //! and can lose answers.
 
-mod door;
+mod request_checks;
 pub(crate) mod rules;
 mod service;
 mod state;
@@ -24,7 +24,7 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 
 use crate::server::{ADMIN, credentials};
-use door::Door;
+use request_checks::CheckedService;
 use rules::Rules;
 pub(crate) use state::Refuse;
 use state::State;
@@ -82,7 +82,7 @@ impl Strict {
             ..Inner::default()
         }));
         strict.state().versions = rules.keeps_versions.then(BTreeMap::new);
-        let door = Door {
+        let checked = CheckedService {
             service: strict.service(),
             ahead: rules.is_ahead,
         };
@@ -90,8 +90,8 @@ impl Strict {
         let address = listener.local_addr().expect("its address");
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let door = door.clone();
-                let service = service_fn(move |request| door.clone().enter(request));
+                let checked = checked.clone();
+                let service = service_fn(move |request| checked.clone().call(request));
                 tokio::spawn(async move {
                     let server = Builder::new(TokioExecutor::new());
                     // Clients may disconnect at any time.
@@ -117,7 +117,7 @@ impl Strict {
     fn service(&self) -> S3Service {
         let mut service = S3ServiceBuilder::new(self.clone());
         service.set_auth(SimpleAuth::from_single(ADMIN.0, ADMIN.1));
-        // The clock of the store is checked in [`door`].
+        // The clock of the store is checked in [`request_checks`].
         let mut config = S3Config::default();
         config.presigned_url_max_skew_time_secs = u32::MAX;
         service.set_config(Arc::new(StaticConfigProvider::new(Arc::new(config))));

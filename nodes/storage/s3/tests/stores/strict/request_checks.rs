@@ -18,14 +18,14 @@ use super::now;
 const TOLERANCE: Duration = Duration::from_mins(15);
 
 #[derive(Clone)]
-pub(crate) struct Door {
+pub(crate) struct CheckedService {
     pub(crate) service: S3Service,
     /// How far the store's clock is ahead.
     pub(crate) ahead: Duration,
 }
 
-impl Door {
-    pub(crate) async fn enter(
+impl CheckedService {
+    pub(crate) async fn call(
         self,
         request: Request<hyper::body::Incoming>,
     ) -> Result<HttpResponse, HttpError> {
