@@ -1,21 +1,20 @@
 //! Authorizes requests: from their credentials to a user, and from the user to permissions.
 
-use std::fmt;
-use std::net::IpAddr;
-use std::time::{Duration, SystemTime};
-
 use roadstead_config::AuthSettings;
 use roadstead_util::{Clock, system_clock};
 
-use crate::access::RequiredAccess;
+use crate::access_rules::AccessRules;
 use crate::challenge;
+use crate::error::AuthBuildError;
 use crate::granted::{Granted, Permissions};
+use crate::htpasswd::AccountSource;
 use crate::login::HtpasswdLogin;
+use crate::oidc::OidcLogin;
 use crate::options::AuthOptions;
-use crate::rules::{AccessRules, RuleMistake};
-use crate::token::{TokenMistake, TokenVerifier};
+use crate::request::{AuthRequest, ChallengeReason, Denied};
+use crate::session::Sessions;
+use crate::token::TokenVerifier;
 use crate::token_service::TokenService;
-use crate::watched::WatchedFileError;
 
 /// Authenticates and authorizes requests.
 #[derive(Debug)]
@@ -27,127 +26,6 @@ enum AuthScheme {
     Silly { realm: String, service: String },
     Htpasswd(Box<HtpasswdLogin>),
     Token(Box<TokenVerifier>),
-}
-
-/// The part of a request that authorization needs.
-#[derive(Clone, Copy)]
-pub struct AuthRequest<'a> {
-    /// The value of its `Authorization` header.
-    pub authorization: Option<&'a [u8]>,
-    /// The access that it needs.
-    pub wanted: &'a RequiredAccess,
-    /// When it arrived, if that was earlier: its token must have been valid then.
-    pub received_at: Option<SystemTime>,
-    /// The last hop that is not a trusted proxy. Limits on wrong passwords apply to it.
-    pub client: IpAddr,
-    /// How the client reached the registry: `http` or `https`.
-    pub scheme: &'a str,
-    /// The `Host` header, with the port if there is one.
-    pub host: Option<&'a str>,
-    /// The URL of this registry's [`TokenService`], if it is known.
-    pub token_service: Option<&'a str>,
-}
-
-/// Why access is denied.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Denied {
-    /// 401 `UNAUTHORIZED`.
-    #[error("{reason}")]
-    Challenge {
-        /// The header of the response.
-        www_authenticate: String,
-        /// For the error's detail.
-        wanted: RequiredAccess,
-        /// For the error's message.
-        reason: ChallengeReason,
-    },
-    /// 403 `DENIED`: no rule allows it to the authenticated user.
-    #[error("the user {user} may not do this")]
-    Forbidden {
-        /// The authenticated user.
-        user: String,
-        /// For the error's detail.
-        wanted: RequiredAccess,
-    },
-    /// 429 `TOOMANYREQUESTS`: too many wrong passwords from the client.
-    #[error("too many wrong passwords; try again later")]
-    Throttled {
-        /// Until it may try again.
-        retry_after: Duration,
-    },
-    /// 503 `UNAVAILABLE`: credentials cannot be verified now.
-    #[error("{0}")]
-    Unavailable(AuthUnavailable),
-}
-
-/// Why a challenge is sent.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum ChallengeReason {
-    /// There are no credentials of the expected scheme.
-    #[error("authentication required")]
-    Missing,
-    /// The header cannot be parsed.
-    #[error("the Authorization header is malformed")]
-    Malformed,
-    /// Unknown user or wrong password.
-    #[error("wrong user or password")]
-    WrongCredentials,
-    /// The token is not valid for this registry, or has expired.
-    #[error("invalid token")]
-    InvalidToken,
-    /// The token does not allow this access.
-    #[error("insufficient scope")]
-    InsufficientScope,
-}
-
-/// Why credentials cannot be verified now.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum AuthUnavailable {
-    /// Too many passwords wait for verification.
-    #[error("too many logins at once; try again later")]
-    Busy,
-    /// The keys of the token server, or of an identity token's issuer, could not be fetched yet.
-    #[error("the keys of the token server are not known yet")]
-    NoKeys,
-    /// The metadata service did not answer, and the access token is not known.
-    #[error("the access tokens of the registry cannot be read now")]
-    NoAccessTokens,
-}
-
-impl AuthUnavailable {
-    /// When trying again makes sense.
-    pub fn retry_after(self) -> Duration {
-        match self {
-            Self::Busy => Duration::from_secs(1),
-            Self::NoKeys | Self::NoAccessTokens => Duration::from_secs(10),
-        }
-    }
-}
-
-/// Why the authenticator cannot be built.
-#[derive(Debug, thiserror::Error)]
-pub enum AuthBuildError {
-    /// The text cannot be sent in a header.
-    #[error("realm and service must not contain control characters")]
-    NotPrintable,
-    /// The system gives no random bytes.
-    #[error("the system gives no random bytes")]
-    NoRandomness,
-    /// The runtime ends.
-    #[error("the process is stopping")]
-    Stopping,
-    /// A file cannot be used.
-    #[error(transparent)]
-    File(#[from] WatchedFileError),
-    /// Rules are invalid.
-    #[error("{}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))]
-    Rules(Vec<RuleMistake>),
-    /// The URL of the OIDC provider is invalid.
-    #[error("ui.oidc.issuer: {0}")]
-    Issuer(&'static str),
-    /// The settings cannot verify any token.
-    #[error(transparent)]
-    Token(#[from] TokenMistake),
 }
 
 impl Authenticator {
@@ -191,11 +69,41 @@ impl Authenticator {
 
     /// The token service of this registry, if rules allow anonymous access.
     pub fn token_service(&self) -> Option<TokenService<'_>> {
-        self.htpasswd()?.token_service()
+        let htpasswd = self.htpasswd()?;
+        Some(TokenService {
+            htpasswd,
+            identities: htpasswd.identities()?,
+        })
+    }
+
+    /// The htpasswd file, if the registry has one.
+    pub fn accounts(&self) -> Option<AccountSource> {
+        Some(self.htpasswd()?.verifier.accounts())
+    }
+
+    /// `None` if the registry has no users with passwords.
+    pub fn sessions(&self) -> Option<Sessions<'_>> {
+        let htpasswd = self.htpasswd()?;
+        Some(Sessions { htpasswd })
+    }
+
+    /// The permissions of a visitor without a login. `None` if everything needs one.
+    pub fn anonymous(&self) -> Option<Granted> {
+        if self.is_open() {
+            return Some(Granted::new(None, Permissions::Everything));
+        }
+        let htpasswd = self.htpasswd()?;
+        let rules = htpasswd.rules.now()?;
+        rules.allows_anonymous().then(|| htpasswd.granted(None))?
+    }
+
+    /// `None` without `ui.oidc`.
+    pub fn oidc(&self) -> Option<OidcLogin<'_>> {
+        self.htpasswd()?.oidc_login()
     }
 
     /// The login of this registry's own users.
-    pub(crate) fn htpasswd(&self) -> Option<&HtpasswdLogin> {
+    fn htpasswd(&self) -> Option<&HtpasswdLogin> {
         match &self.0 {
             AuthScheme::Htpasswd(htpasswd) => Some(htpasswd),
             AuthScheme::None | AuthScheme::Silly { .. } | AuthScheme::Token(_) => None,
@@ -252,36 +160,6 @@ fn silly(realm: &str, service: &str, request: AuthRequest<'_>) -> Result<Granted
     let scope = challenge::silly_scope(request.wanted);
     let www_authenticate = challenge::bearer(realm, service, &scope, ChallengeReason::Missing);
     Err(request.challenge(www_authenticate, ChallengeReason::Missing))
-}
-
-/// Without credentials.
-impl fmt::Debug for AuthRequest<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("AuthRequest")
-            .field("wanted", self.wanted)
-            .field("received_at", &self.received_at)
-            .field("client", &self.client)
-            .field("scheme", &self.scheme)
-            .field("host", &self.host)
-            .field("token_service", &self.token_service)
-            .finish_non_exhaustive()
-    }
-}
-
-impl AuthRequest<'_> {
-    /// The time at which a token must be valid: never later than now.
-    pub(crate) fn as_of(&self, now: SystemTime) -> SystemTime {
-        self.received_at
-            .map_or(now, |received_at| received_at.min(now))
-    }
-
-    pub(crate) fn challenge(&self, www_authenticate: String, reason: ChallengeReason) -> Denied {
-        Denied::Challenge {
-            www_authenticate,
-            wanted: self.wanted.clone(),
-            reason,
-        }
-    }
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! `WWW-Authenticate` (RFC 7235, RFC 6750 section 3, RFC 7617).
 
 use crate::access::RequiredAccess;
-use crate::authenticator::ChallengeReason;
+use crate::request::ChallengeReason;
 
 /// `Basic realm="…"`
 pub(crate) fn basic(realm: &str) -> String {

@@ -1,14 +1,17 @@
 //! The permissions of an authorized request.
 
+mod limited;
+mod token_access;
+
 use std::sync::Arc;
 
 use roadstead_config::AccessAction;
 use roadstead_oci::Name;
 
 use crate::access::{RequiredAccess, Resource};
-use crate::limited::LimitedPermissions;
 use crate::rules::{RuleBook, RuleVisibility, Subject};
-use crate::token::TokenAccess;
+pub(crate) use limited::LimitedPermissions;
+pub(crate) use token_access::{GrantedAccess, TokenAccess};
 
 /// The user of a request, and their permissions.
 #[derive(Debug, Clone)]
@@ -135,13 +138,13 @@ impl Granted {
 /// The repositories that the catalog shows to a user.
 #[derive(Debug, Default)]
 pub struct VisibleRepositories {
-    pub(crate) all: bool,
+    all: bool,
     /// Those that the rules show to the user; with a limited credential, to every client.
-    pub(crate) by_rules: Option<RuleVisibility>,
+    by_rules: Option<RuleVisibility>,
     /// Those in the scope of a limited credential. One of the items is enough.
-    pub(crate) by_scope: Vec<RuleVisibility>,
+    by_scope: Vec<RuleVisibility>,
     /// Limits `by_scope` to those that the credential's owner sees. `None` sets no limit.
-    pub(crate) of_owner: Option<RuleVisibility>,
+    of_owner: Option<RuleVisibility>,
 }
 
 impl VisibleRepositories {

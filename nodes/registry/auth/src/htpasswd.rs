@@ -5,6 +5,7 @@ mod create;
 mod edit;
 mod file;
 mod limiter;
+mod limits;
 mod lines;
 mod password;
 mod users;
@@ -13,6 +14,7 @@ mod verifier;
 pub use accounts::{AccountSource, UserAccounts};
 pub use edit::{EditError, HtpasswdFile};
 pub use file::{FileMistakes, LineMistake};
+pub use limits::{GuessLimits, VerifyLimits};
 pub use password::{PASSWORD_BYTES, PasswordError};
 
 pub(crate) use file::shown as shown_user;

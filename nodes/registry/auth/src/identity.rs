@@ -24,10 +24,12 @@ use sha2::Sha256;
 use crate::access_token::AccessToken;
 use crate::htpasswd::StoredHash;
 use crate::options::{TokenKey, TokenKeys};
-use crate::session;
 
 /// Clients renew expired tokens by themselves. docker treats less than a minute as a minute.
 const LIFETIME: Duration = Duration::from_mins(5);
+
+/// A working day: people log in once a day, and a forgotten browser is logged out by the next morning.
+pub const SESSION_LIFETIME: Duration = Duration::from_hours(12);
 
 /// Largest difference between the clocks of two nodes.
 const LEEWAY: Duration = Duration::from_mins(1);
@@ -117,7 +119,7 @@ impl TokenIssuer {
     pub(crate) fn for_sessions(self) -> Self {
         Self {
             is_unique: true,
-            ..self.lasting(session::LIFETIME)
+            ..self.lasting(SESSION_LIFETIME)
         }
     }
 

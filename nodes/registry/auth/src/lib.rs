@@ -4,18 +4,20 @@
 //! [`Granted`] or why it was [`Denied`]. It uses no HTTP library.
 
 mod access;
+mod access_rules;
 mod access_token;
 mod authenticator;
 mod basic;
 mod challenge;
 mod credentials;
+mod error;
 mod granted;
 mod htpasswd;
 mod identity;
-mod limited;
 mod login;
 mod oidc;
 mod options;
+mod request;
 mod rules;
 mod session;
 mod token;
@@ -23,24 +25,24 @@ mod token_service;
 mod watched;
 
 pub use access::{Detail, RequiredAccess};
+pub use access_rules::AccessRules;
 pub use access_token::{
     AccessToken, AccessTokenSecret, AccessTokenStore, TokenState, TokensUnavailable,
     access_token_id, access_token_verifier,
 };
-pub use authenticator::{
-    AuthBuildError, AuthRequest, AuthUnavailable, Authenticator, ChallengeReason, Denied,
-};
+pub use authenticator::Authenticator;
+pub use error::{AuthBuildError, TokenMistake};
 pub use granted::{Granted, VisibleRepositories};
 pub use htpasswd::{
-    AccountSource, EditError, FileMistakes, HtpasswdFile, LineMistake, PASSWORD_BYTES,
-    PasswordError, UserAccounts,
+    AccountSource, EditError, FileMistakes, GuessLimits, HtpasswdFile, LineMistake, PASSWORD_BYTES,
+    PasswordError, UserAccounts, VerifyLimits,
 };
-pub use identity::IssuedToken;
+pub use identity::{IssuedToken, SESSION_LIFETIME};
 pub use oidc::{OidcCallback, OidcError, OidcLogin, OidcRedirect, OidcUser};
-pub use options::{AuthOptions, GuessLimits, TokenKey, TokenKeys, VerifyLimits};
-pub use rules::{AccessRules, RuleMistake};
-pub use session::{LIFETIME as SESSION_LIFETIME, SessionStamp, Sessions};
-pub use token::TokenMistake;
+pub use options::{AuthOptions, TokenKey, TokenKeys};
+pub use request::{AuthRequest, AuthUnavailable, ChallengeReason, Denied};
+pub use rules::RuleMistake;
+pub use session::{SessionStamp, Sessions};
 pub use token_service::{TokenCredentials, TokenService};
 pub use watched::WatchedFileError;
 

@@ -12,23 +12,25 @@ use std::time::SystemTime;
 use roadstead_util::Clock;
 
 use crate::access::RequiredAccess;
+use crate::access_rules::AccessRules;
 use crate::access_token::{AccessToken, TokenScopes, access_token_id};
-use crate::authenticator::{AuthBuildError, AuthRequest, AuthUnavailable, ChallengeReason, Denied};
 use crate::basic::{self, BasicCredentials, BasicHeader, after_scheme};
 use crate::challenge;
 use crate::credentials::{CredentialVerifier, Principal};
-use crate::granted::{Granted, Permissions};
+use crate::error::AuthBuildError;
+use crate::granted::{Granted, LimitedPermissions, Permissions};
 use crate::htpasswd::{HtpasswdUsers, LoginRefusal, User};
 use crate::identity::{self, TokenIssuer, TokenSubject};
-use crate::limited::LimitedPermissions;
-use crate::oidc::OidcClient;
+use crate::oidc::{OidcClient, OidcLogin};
 use crate::options::{AuthOptions, TokenKey};
-use crate::rules::{AccessRules, RuleBook};
-use crate::session;
-use crate::token_service::TokenService;
+use crate::request::{AuthRequest, AuthUnavailable, ChallengeReason, Denied};
+use crate::rules::RuleBook;
 
 /// The scope of an access token applies to all users, and so to this one.
 const BEARER: &str = "bearer";
+
+/// Separates the keys of sessions from those of clients' tokens. No realm has a control character, so none is equal.
+const SESSION_PURPOSE: &str = "\nsession";
 
 #[derive(Debug)]
 pub(crate) struct HtpasswdLogin {
@@ -38,7 +40,7 @@ pub(crate) struct HtpasswdLogin {
     scopes: TokenScopes,
     /// Signs the sessions of browsers.
     pub(crate) sessions: TokenIssuer,
-    pub(crate) oidc: Option<OidcClient>,
+    oidc: Option<OidcClient>,
     /// Used while rules allow anonymous access.
     identities: TokenIssuer,
 }
@@ -60,14 +62,14 @@ impl HtpasswdLogin {
     ) -> Result<Self, AuthBuildError> {
         let rules = AccessRules::build(options.access.as_ref());
         let rules = rules.map_err(AuthBuildError::Rules)?;
-        let users = HtpasswdUsers::open(path, &options)?;
+        let users = HtpasswdUsers::open(path, options.verify, options.guesses)?;
         let keys = match options.token_keys {
             Some(keys) => keys,
             None => TokenKey::random()
                 .map_err(|_none| AuthBuildError::NoRandomness)?
                 .into(),
         };
-        let sessions = format!("{realm}{}", session::PURPOSE);
+        let sessions = format!("{realm}{SESSION_PURPOSE}");
         let sessions = TokenIssuer::new(keys.clone(), &sessions, Arc::clone(&clock));
         // Without rules, every user of the provider could do everything.
         let oidc = options.oidc.filter(|_| options.access.is_some());
@@ -109,16 +111,15 @@ impl HtpasswdLogin {
         }
     }
 
-    pub(crate) fn token_service(&self) -> Option<TokenService<'_>> {
-        let identities = self.identities()?;
-        Some(TokenService {
-            htpasswd: self,
-            identities,
+    pub(crate) fn oidc_login(&self) -> Option<OidcLogin<'_>> {
+        Some(OidcLogin {
+            client: self.oidc.as_ref()?,
+            rules: &self.rules,
         })
     }
 
     /// Clients get tokens where rules allow anonymous access.
-    fn identities(&self) -> Option<&TokenIssuer> {
+    pub(crate) fn identities(&self) -> Option<&TokenIssuer> {
         let rules = self.rules.now()?;
         rules.allows_anonymous().then_some(&self.identities)
     }

@@ -18,13 +18,11 @@ use roadstead_util::{Clock, random_bytes};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use crate::authenticator::{AuthBuildError, Authenticator};
+use crate::access_rules::AccessRules;
+use crate::error::AuthBuildError;
 use crate::granted::{Granted, Permissions};
-use crate::identity::{IssuedToken, TokenIssuer};
-use crate::login::HtpasswdLogin;
+use crate::identity::{IssuedToken, SESSION_LIFETIME, TokenIssuer};
 use crate::options::TokenKeys;
-use crate::rules::AccessRules;
-use crate::session;
 use crate::token::IdTokenVerifier;
 pub use error::OidcError;
 use provider::Provider;
@@ -48,8 +46,8 @@ pub(crate) struct OidcClient {
 /// The steps of a login at the provider.
 #[derive(Debug, Clone, Copy)]
 pub struct OidcLogin<'a> {
-    client: &'a OidcClient,
-    rules: &'a AccessRules,
+    pub(crate) client: &'a OidcClient,
+    pub(crate) rules: &'a AccessRules,
 }
 
 /// The beginning of a login.
@@ -101,24 +99,8 @@ impl OidcClient {
         Ok(Self {
             id_tokens: IdTokenVerifier::new(issuer, client_id)?,
             pending: signer("oidc login", LOGIN_WITHIN),
-            sessions: signer("oidc session", session::LIFETIME).for_sessions(),
+            sessions: signer("oidc session", SESSION_LIFETIME).for_sessions(),
             provider,
-        })
-    }
-}
-
-impl Authenticator {
-    /// `None` without `ui.oidc`.
-    pub fn oidc(&self) -> Option<OidcLogin<'_>> {
-        self.htpasswd()?.oidc_login()
-    }
-}
-
-impl HtpasswdLogin {
-    pub(crate) fn oidc_login(&self) -> Option<OidcLogin<'_>> {
-        Some(OidcLogin {
-            client: self.oidc.as_ref()?,
-            rules: &self.rules,
         })
     }
 }

@@ -8,11 +8,9 @@ use roadstead_oci::{GlobKind, Globs, Name, is_name_pattern};
 
 use crate::access::Resource;
 
-mod current;
 mod prefixes;
 mod subject;
 
-pub use current::AccessRules;
 use prefixes::Prefixes;
 pub(crate) use subject::Subject;
 

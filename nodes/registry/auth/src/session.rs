@@ -1,7 +1,7 @@
 //! Sessions of browsers: after a login with a password, a token that this registry signs takes the password's place.
 //!
 //! No session is stored, so every node with the same keys accepts it. Like the tokens for clients, it ends with a new
-//! password or the removal of the user. The server crate records the sessions that were ended before they expire.
+//! password or the removal of the user. `roadstead-logins` records the sessions that were ended before they expire.
 
 use std::net::IpAddr;
 use std::time::{Duration, UNIX_EPOCH};
@@ -9,24 +9,17 @@ use std::time::{Duration, UNIX_EPOCH};
 use sha2::{Digest as _, Sha256};
 use zeroize::Zeroizing;
 
-use crate::authenticator::{Authenticator, ChallengeReason, Denied};
 use crate::basic::BasicCredentials;
 use crate::credentials::Principal;
-use crate::granted::{Granted, Permissions};
-use crate::htpasswd::AccountSource;
-use crate::identity::{self, IssuedToken};
+use crate::granted::Granted;
+use crate::identity::{self, IssuedToken, SESSION_LIFETIME};
 use crate::login::{self, HtpasswdLogin};
-
-/// A working day: people log in once a day, and a forgotten browser is logged out by the next morning.
-pub const LIFETIME: Duration = Duration::from_hours(12);
-
-/// Separates the keys of sessions from those of clients' tokens. No realm has a control character, so none is equal.
-pub(crate) const PURPOSE: &str = "\nsession";
+use crate::request::{ChallengeReason, Denied};
 
 /// Sessions for the users of this registry.
 #[derive(Debug, Clone, Copy)]
 pub struct Sessions<'a> {
-    htpasswd: &'a HtpasswdLogin,
+    pub(crate) htpasswd: &'a HtpasswdLogin,
 }
 
 /// Identifies a session without revealing its cookie.
@@ -45,29 +38,6 @@ impl SessionStamp {
             id: u128::from_be_bytes(*Sha256::digest(&token.bytes).first_chunk()?),
             expires: token.expires(),
         })
-    }
-}
-
-impl Authenticator {
-    /// The htpasswd file, if the registry has one.
-    pub fn accounts(&self) -> Option<AccountSource> {
-        Some(self.htpasswd()?.verifier.accounts())
-    }
-
-    /// `None` if the registry has no users with passwords.
-    pub fn sessions(&self) -> Option<Sessions<'_>> {
-        let htpasswd = self.htpasswd()?;
-        Some(Sessions { htpasswd })
-    }
-
-    /// The permissions of a visitor without a login. `None` if everything needs one.
-    pub fn anonymous(&self) -> Option<Granted> {
-        if self.is_open() {
-            return Some(Granted::new(None, Permissions::Everything));
-        }
-        let htpasswd = self.htpasswd()?;
-        let rules = htpasswd.rules.now()?;
-        rules.allows_anonymous().then(|| htpasswd.granted(None))?
     }
 }
 
@@ -117,7 +87,8 @@ impl Sessions<'_> {
             let accounts = self.htpasswd.verifier.accounts().current().await;
             let expires = Duration::from_secs(SessionStamp::of(session)?.expires);
             // The session knows only the second in which it began.
-            let began_by = UNIX_EPOCH + (expires + Duration::from_secs(1)).saturating_sub(LIFETIME);
+            let began_by =
+                UNIX_EPOCH + (expires + Duration::from_secs(1)).saturating_sub(SESSION_LIFETIME);
             if accounts.removed_at(&user.name) >= Some(began_by) {
                 return None;
             }

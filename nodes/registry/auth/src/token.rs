@@ -15,15 +15,15 @@ mod remote_key_set;
 use std::path::PathBuf;
 use std::time::SystemTime;
 
-pub(crate) use claims::TokenAccess;
 pub(crate) use id_token::IdTokenVerifier;
 pub(crate) use identity_rules::{ExternalIdentity, IdentityRules};
 pub(crate) use remote_key_set::{client as provider_client, discovery_url};
 
-use crate::authenticator::{AuthBuildError, AuthRequest, AuthUnavailable, ChallengeReason, Denied};
 use crate::basic::after_scheme;
 use crate::challenge;
+use crate::error::{AuthBuildError, TokenMistake};
 use crate::granted::{Granted, Permissions};
+use crate::request::{AuthRequest, AuthUnavailable, ChallengeReason, Denied};
 use crate::watched::{WatchedFile, WatchedFileError};
 use algorithm::{ALGORITHMS, SignatureAlgorithm};
 use certificates::Bundle;
@@ -33,25 +33,6 @@ use key::{KeySet, VerificationKey};
 use remote_key_set::RemoteKeySet;
 use roadstead_config::{Jwks, TokenSettings};
 use roadstead_util::Clock;
-
-/// Settings that cannot verify any token.
-#[derive(Debug, thiserror::Error)]
-pub enum TokenMistake {
-    /// There is neither a certificate bundle nor a key set.
-    #[error("token authentication needs a key: set rootcertbundle or jwks")]
-    NoKeys,
-    /// An empty value would match tokens without the claim.
-    #[error("token authentication needs {0}")]
-    Empty(&'static str),
-    /// Unknown algorithm.
-    #[error(
-        "the signature algorithm {0:?} is not supported; supported are EdDSA, HS256, HS384, HS512, RS256, RS384, RS512, ES256, ES384, ES512, PS256, PS384, PS512"
-    )]
-    Algorithm(String),
-    /// The URL of the key set is invalid.
-    #[error("jwks: {0}")]
-    Url(&'static str),
-}
 
 /// Verifies tokens.
 #[derive(Debug)]
@@ -79,7 +60,7 @@ impl KeySetSource {
     }
 }
 
-/// Why a token is refused. Only the log has it.
+/// Why a token is refused. Only the log has it, except for an ID token.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TokenRefusal {
     #[error(transparent)]
@@ -92,6 +73,8 @@ pub(crate) enum TokenRefusal {
     Signature,
     #[error(transparent)]
     Claims(#[from] ClaimsMistake),
+    #[error("its nonce is not that of this login")]
+    Nonce,
     #[error("the keys of the token server are not known yet")]
     NoKeys,
     #[error("no rule in access.identities applies to {0}")]

@@ -8,11 +8,11 @@ use roadstead_oci::Name;
 use zeroize::Zeroizing;
 
 use crate::access::Resource;
-use crate::authenticator::{AuthUnavailable, ChallengeReason, Denied};
 use crate::basic::{self, BasicCredentials, BasicHeader, after_scheme};
 use crate::credentials::Principal;
 use crate::identity::{IssuedToken, TokenIssuer};
 use crate::login::{HtpasswdLogin, denied};
+use crate::request::{AuthUnavailable, ChallengeReason, Denied};
 use crate::rules::Subject;
 
 /// Issues tokens to clients of this registry.

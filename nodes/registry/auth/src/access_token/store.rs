@@ -1,4 +1,4 @@
-//! The access tokens that a registry knows. The server crate has them from the storage and the metadata service.
+//! The access tokens that a registry knows. `roadstead-logins` has them from the storage and the metadata service.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use roadstead_config::AccessAction;
 
 use super::{access_token_id, access_token_verifier};
-use crate::htpasswd::UserAccounts;
+use crate::htpasswd::{LoginRefusal, UserAccounts};
 
 /// An access token without its secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -72,6 +72,12 @@ impl AccessToken {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the access tokens cannot be read now")]
 pub struct TokensUnavailable;
+
+impl From<TokensUnavailable> for LoginRefusal {
+    fn from(_unavailable: TokensUnavailable) -> Self {
+        Self::NoAccessTokens
+    }
+}
 
 /// The access tokens of a registry, in the memory of this process.
 pub trait AccessTokenStore: Send + Sync + fmt::Debug {

@@ -1,12 +1,15 @@
 //! The answers of each kind of authentication.
 
 use std::fs;
+use std::net::IpAddr;
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use roadstead_config::{AccessAction, AccessRule, AccessSettings};
 
 use super::*;
+use crate::RequiredAccess;
 
 const CLIENT: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
 

@@ -10,7 +10,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use roadstead_util::random_bytes;
 
 use super::password::Hash;
-use crate::authenticator::AuthBuildError;
+use crate::error::AuthBuildError;
 use crate::watched;
 
 /// The user name, as in the CNCF registry.

@@ -11,7 +11,7 @@ use std::time::Duration;
 use lru::LruCache;
 use tokio::time::Instant;
 
-use crate::options::GuessLimits;
+use super::limits::GuessLimits;
 
 /// A digest of a user name or of credentials.
 pub(crate) type CredentialFingerprint = [u8; 32];

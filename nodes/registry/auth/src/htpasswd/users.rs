@@ -10,12 +10,11 @@ use sha2::{Digest as _, Sha256};
 use super::accounts::AccountSource;
 use super::create;
 use super::limiter::{ClientNetwork, CredentialFingerprint, Limiter};
+use super::limits::{GuessLimits, VerifyLimits};
 use super::password::Hash;
 use super::verifier::{FingerprintKey, PasswordCheck, Verification, VerificationOutcome, Verifier};
-use crate::access_token::TokensUnavailable;
-use crate::authenticator::AuthBuildError;
 use crate::basic::BasicCredentials;
-use crate::options::{AuthOptions, GuessLimits};
+use crate::error::AuthBuildError;
 
 /// The users of an htpasswd file.
 #[derive(Debug)]
@@ -51,12 +50,6 @@ pub(crate) enum LoginRefusal {
     NoKeys,
 }
 
-impl From<TokensUnavailable> for LoginRefusal {
-    fn from(_unavailable: TokensUnavailable) -> Self {
-        Self::NoAccessTokens
-    }
-}
-
 /// An attempt with a credential that may be wrong.
 #[derive(Debug)]
 pub(crate) struct CountedAttempt<'a> {
@@ -73,26 +66,32 @@ impl CountedAttempt<'_> {
 }
 
 impl HtpasswdUsers {
-    pub(crate) fn open(path: PathBuf, options: &AuthOptions) -> Result<Self, AuthBuildError> {
+    pub(crate) fn open(
+        path: PathBuf,
+        verify: VerifyLimits,
+        guesses: GuessLimits,
+    ) -> Result<Self, AuthBuildError> {
         Self::open_with(
             path,
-            options,
+            verify,
+            guesses,
             Arc::new(|password, hash| hash.fits(password)),
         )
     }
 
     pub(crate) fn open_with(
         path: PathBuf,
-        options: &AuthOptions,
+        verify: VerifyLimits,
+        guesses: GuessLimits,
         check: PasswordCheck,
     ) -> Result<Self, AuthBuildError> {
         create::if_missing(&path)?;
         Ok(Self {
             file: AccountSource::watch(path)?,
             secret: FingerprintKey::new().map_err(|_none| AuthBuildError::NoRandomness)?,
-            verifier: Verifier::new(options.verify, check),
-            limiter: Arc::new(Limiter::new(options.guesses)),
-            guesses: options.guesses,
+            verifier: Verifier::new(verify, check),
+            limiter: Arc::new(Limiter::new(guesses)),
+            guesses,
         })
     }
 

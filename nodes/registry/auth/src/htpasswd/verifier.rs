@@ -20,10 +20,10 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::limiter::CredentialFingerprint;
+use super::limits::VerifyLimits;
 use super::password::Hash;
 use super::users::LoginRefusal;
 use crate::basic::BasicCredentials;
-use crate::options::VerifyLimits;
 
 /// Whether a password matches a hash. The time depends on the hash's cost.
 pub(crate) type PasswordCheck = Arc<dyn Fn(&str, &Hash) -> bool + Send + Sync>;

@@ -1,5 +1,7 @@
 //! Failed logins.
 
+use crate::token::TokenRefusal;
+
 /// The error codes of RFC 6749 (sections 4.1.2.1 and 5.2) and OIDC Core 1.0 (section 3.1.2.6) that this flow can cause.
 const CODES: [&str; 13] = [
     "access_denied",
@@ -63,6 +65,18 @@ impl OidcError {
             self,
             Self::Provider { .. } | Self::Busy | Self::NoRandomness
         )
+    }
+}
+
+impl From<TokenRefusal> for OidcError {
+    fn from(refusal: TokenRefusal) -> Self {
+        match refusal {
+            TokenRefusal::NoKeys => Self::Provider {
+                endpoint: "key set",
+                reason: "it could not be fetched yet".to_owned(),
+            },
+            refusal => Self::IdToken(refusal.to_string()),
+        }
     }
 }
 

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use super::error::known_code;
 use super::user::UserClaims;
 use super::{OidcCallback, OidcError, PendingLogin};
-use crate::authenticator::AuthBuildError;
+use crate::error::AuthBuildError;
 use crate::token::{discovery_url, provider_client};
 
 /// A whole request. Those of one login must end before a proxy gives up on it.

@@ -9,7 +9,7 @@ use roadstead_config::{AccessAction, AccessRule, AccessSettings};
 use roadstead_util::Clock;
 
 use super::*;
-use crate::{AuthOptions, HtpasswdFile, RequiredAccess, TokenCredentials, TokenKey};
+use crate::{AuthOptions, Authenticator, HtpasswdFile, RequiredAccess, TokenCredentials, TokenKey};
 
 const CLIENT: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
@@ -64,7 +64,7 @@ async fn every_node_accepts_a_session_until_it_expires_or_the_password_changes()
     let anonymous = first.anonymous().unwrap();
     assert!(!anonymous.may(&delete));
 
-    seconds.fetch_add(LIFETIME.as_secs() - 1, Ordering::Relaxed);
+    seconds.fetch_add(SESSION_LIFETIME.as_secs() - 1, Ordering::Relaxed);
     assert!(there.resume(&session, CLIENT).await.is_some());
     seconds.fetch_add(1, Ordering::Relaxed);
     assert!(there.resume(&session, CLIENT).await.is_none(), "expired");

@@ -2,11 +2,10 @@
 
 use std::time::SystemTime;
 
-use roadstead_config::AccessAction;
 use serde::Deserialize;
 
 use super::header::object;
-use crate::access::Resource;
+use crate::granted::{GrantedAccess, TokenAccess};
 
 /// Largest difference between the clocks of the token server and this machine, in seconds. As in the CNCF registry.
 const LEEWAY: f64 = 60.0;
@@ -45,23 +44,11 @@ enum AudienceClaim {
     Several(Vec<String>),
 }
 
-#[derive(Debug, Deserialize)]
-struct GrantedAccess {
-    #[serde(rename = "type")]
-    kind: String,
-    name: String,
-    actions: Option<Vec<String>>,
-}
-
 /// Verified claims.
 pub(crate) struct Verified {
     pub(crate) user: Option<String>,
     pub(crate) access: TokenAccess,
 }
-
-/// The access that a token grants.
-#[derive(Debug)]
-pub(crate) struct TokenAccess(Vec<GrantedAccess>);
 
 impl Claims {
     pub(crate) fn parse(encoded: &str) -> Result<Self, ClaimsMistake> {
@@ -100,29 +87,6 @@ impl Claims {
     }
 }
 
-impl TokenAccess {
-    pub(crate) fn allows(&self, resource: &Resource, action: AccessAction) -> bool {
-        self.0.iter().any(|entry| {
-            entry.kind() == resource.kind()
-                && entry.name == resource.name()
-                && entry.actions.iter().flatten().any(|allowed| {
-                    // `*` is every action, as in the CNCF registry.
-                    allowed == action.as_str() || allowed == "*"
-                })
-        })
-    }
-}
-
-impl GrantedAccess {
-    /// The type without its class, which older token servers append: `repository(plugin)`.
-    fn kind(&self) -> &str {
-        match self.kind.split_once('(') {
-            Some((kind, class)) if class.ends_with(')') => kind,
-            _ => &self.kind,
-        }
-    }
-}
-
 fn seconds(time: SystemTime) -> f64 {
     match time.duration_since(SystemTime::UNIX_EPOCH) {
         Ok(since) => since.as_secs_f64(),
@@ -137,8 +101,10 @@ mod tests {
     use base64::Engine as _;
     use base64::engine::general_purpose::URL_SAFE_NO_PAD;
     use proptest::prelude::*;
+    use roadstead_config::AccessAction;
 
     use super::*;
+    use crate::access::Resource;
 
     fn check(json: &str, now: u64) -> Result<Verified, ClaimsMistake> {
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(now);

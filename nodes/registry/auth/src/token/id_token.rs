@@ -8,8 +8,8 @@ use super::claims::{Claims, ClaimsMistake};
 use super::header::{Compact, object};
 use super::identity_rules::parsed;
 use super::remote_key_set::RemoteKeySet;
-use super::{KeySetSource, TokenMistake, TokenRefusal};
-use crate::oidc::OidcError;
+use super::{KeySetSource, TokenRefusal};
+use crate::error::TokenMistake;
 
 #[derive(Debug)]
 pub(crate) struct IdTokenVerifier {
@@ -33,26 +33,6 @@ impl IdTokenVerifier {
         token: &str,
         nonce: &str,
         now: SystemTime,
-    ) -> Result<Map<String, Value>, OidcError> {
-        let claims = self.claims(token, now).await;
-        let claims = claims.map_err(|refusal| match refusal {
-            TokenRefusal::NoKeys => OidcError::Provider {
-                endpoint: "key set",
-                reason: "it could not be fetched yet".to_owned(),
-            },
-            refusal => OidcError::IdToken(refusal.to_string()),
-        })?;
-        if claims.get("nonce").is_none_or(|signed| signed != nonce) {
-            let reason = "its nonce is not that of this login";
-            return Err(OidcError::IdToken(reason.to_owned()));
-        }
-        Ok(claims)
-    }
-
-    async fn claims(
-        &self,
-        token: &str,
-        now: SystemTime,
     ) -> Result<Map<String, Value>, TokenRefusal> {
         let compact = Compact::parse(token.as_bytes())?;
         self.keys.check_signature(&compact).await?;
@@ -70,6 +50,9 @@ impl IdTokenVerifier {
         if !is_for_this_client {
             return Err(ClaimsMistake::Audience.into());
         }
+        if claims.get("nonce").is_none_or(|signed| signed != nonce) {
+            return Err(TokenRefusal::Nonce);
+        }
         Ok(claims)
     }
 }
@@ -82,6 +65,7 @@ mod tests {
     use super::super::forge::{NOW, Signer, now};
     use super::super::identity_rules::tests::provider;
     use super::*;
+    use crate::OidcError;
 
     #[tokio::test]
     async fn only_a_token_of_the_provider_for_this_client_and_login_is_valid() {
@@ -93,7 +77,10 @@ mod tests {
             let mut claims = json!({"iss": issuer, "aud": "registry", "sub": "1", "exp": NOW + 60, "nonce": "n"});
             claims[claim] = value;
             let token = signer.sign(&json!({"alg": "ES256", "kid": "k"}), &claims);
-            verifier.verify(&token, "n", now()).await
+            verifier
+                .verify(&token, "n", now())
+                .await
+                .map_err(OidcError::from)
         };
         verify(&signer, "azp", json!("registry")).await.unwrap();
         for (signer, claim, value, reason) in [
@@ -123,7 +110,7 @@ mod tests {
             json!({"iss": issuer, "aud": "registry", "sub": "1", "exp": NOW + 60, "nonce": "n"});
         let token = signer.sign(&json!({"alg": "ES256", "kid": "k"}), &claims);
         let verifier = IdTokenVerifier::new(&issuer, "registry").unwrap();
-        let refused = verifier.verify(&token, "n", now()).await.unwrap_err();
+        let refused = OidcError::from(verifier.verify(&token, "n", now()).await.unwrap_err());
         assert!(refused.is_outage(), "{refused}");
     }
 }

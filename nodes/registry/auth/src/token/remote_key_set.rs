@@ -14,9 +14,9 @@ use roadstead_util::Flight;
 use serde::Deserialize;
 use tokio::time::Instant;
 
-use super::TokenMistake;
 use super::jwks::{self, JwksMistake};
 use super::key::{KeySet, VerificationKey};
+use crate::error::TokenMistake;
 
 /// After this time the set is fetched again, while requests use the present one.
 const REFRESH_AFTER: Duration = Duration::from_mins(5);

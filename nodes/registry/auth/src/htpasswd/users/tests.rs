@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use zeroize::Zeroizing;
 
 use super::*;
-use crate::options::{AuthOptions, VerifyLimits};
+use crate::options::AuthOptions;
 
 /// The lowest cost.
 const COST: u32 = 4;
@@ -48,9 +48,13 @@ fn fixture_with(
     let mut options = options();
     change(&mut options);
     write(&directory, &[("ann", "secret"), ("bob", "secret")]);
-    let users =
-        HtpasswdUsers::open_with(directory.path().join("htpasswd"), &options, Arc::new(check))
-            .unwrap();
+    let users = HtpasswdUsers::open_with(
+        directory.path().join("htpasswd"),
+        options.verify,
+        options.guesses,
+        Arc::new(check),
+    )
+    .unwrap();
     Fixture {
         directory,
         users,

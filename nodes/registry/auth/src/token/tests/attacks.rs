@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::super::algorithm::{ALGORITHMS, SignatureAlgorithm};
 use super::super::forge::{CertificateProperties, Signer, TestCertificate, claims, part, x5c};
 use super::{Fixture, kid, one, push};
-use crate::authenticator::ChallengeReason;
+use crate::request::ChallengeReason;
 
 #[tokio::test]
 async fn unsigned_tokens_are_refused() {

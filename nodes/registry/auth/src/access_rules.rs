@@ -5,7 +5,7 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 use roadstead_config::AccessSettings;
 
-use super::{RuleBook, RuleMistake};
+use crate::rules::{RuleBook, RuleMistake};
 use crate::token::IdentityRules;
 
 /// The access rules of an [`Authenticator`](crate::Authenticator). Cheap to clone; all clones have the same rules.

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use roadstead_config::AccessAction;
 
+use super::VisibleRepositories;
 use crate::access::Resource;
-use crate::granted::VisibleRepositories;
 use crate::rules::{RuleBook, Subject};
 
 /// Allows what every client may do, and what both the scope and the owner's rights allow.

@@ -1,0 +1,49 @@
+//! Errors at the start.
+
+use crate::rules::RuleMistake;
+use crate::watched::WatchedFileError;
+
+/// Why the authenticator cannot be built.
+#[derive(Debug, thiserror::Error)]
+pub enum AuthBuildError {
+    /// The text cannot be sent in a header.
+    #[error("realm and service must not contain control characters")]
+    NotPrintable,
+    /// The system gives no random bytes.
+    #[error("the system gives no random bytes")]
+    NoRandomness,
+    /// The runtime ends.
+    #[error("the process is stopping")]
+    Stopping,
+    /// A file cannot be used.
+    #[error(transparent)]
+    File(#[from] WatchedFileError),
+    /// Rules are invalid.
+    #[error("{}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))]
+    Rules(Vec<RuleMistake>),
+    /// The URL of the OIDC provider is invalid.
+    #[error("ui.oidc.issuer: {0}")]
+    Issuer(&'static str),
+    /// The settings cannot verify any token.
+    #[error(transparent)]
+    Token(#[from] TokenMistake),
+}
+
+/// Settings that cannot verify any token.
+#[derive(Debug, thiserror::Error)]
+pub enum TokenMistake {
+    /// There is neither a certificate bundle nor a key set.
+    #[error("token authentication needs a key: set rootcertbundle or jwks")]
+    NoKeys,
+    /// An empty value would match tokens without the claim.
+    #[error("token authentication needs {0}")]
+    Empty(&'static str),
+    /// Unknown algorithm.
+    #[error(
+        "the signature algorithm {0:?} is not supported; supported are EdDSA, HS256, HS384, HS512, RS256, RS384, RS512, ES256, ES384, ES512, PS256, PS384, PS512"
+    )]
+    Algorithm(String),
+    /// The URL of the key set is invalid.
+    #[error("jwks: {0}")]
+    Url(&'static str),
+}

@@ -1,0 +1,132 @@
+//! A request as authorization sees it, and the ways to deny it.
+
+use std::fmt;
+use std::net::IpAddr;
+use std::time::{Duration, SystemTime};
+
+use crate::access::RequiredAccess;
+
+/// The part of a request that authorization needs.
+#[derive(Clone, Copy)]
+pub struct AuthRequest<'a> {
+    /// The value of its `Authorization` header.
+    pub authorization: Option<&'a [u8]>,
+    /// The access that it needs.
+    pub wanted: &'a RequiredAccess,
+    /// When it arrived, if that was earlier: its token must have been valid then.
+    pub received_at: Option<SystemTime>,
+    /// The last hop that is not a trusted proxy. Limits on wrong passwords apply to it.
+    pub client: IpAddr,
+    /// How the client reached the registry: `http` or `https`.
+    pub scheme: &'a str,
+    /// The `Host` header, with the port if there is one.
+    pub host: Option<&'a str>,
+    /// The URL of this registry's [`TokenService`](crate::TokenService), if it is known.
+    pub token_service: Option<&'a str>,
+}
+
+/// Without credentials.
+impl fmt::Debug for AuthRequest<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("AuthRequest")
+            .field("wanted", self.wanted)
+            .field("received_at", &self.received_at)
+            .field("client", &self.client)
+            .field("scheme", &self.scheme)
+            .field("host", &self.host)
+            .field("token_service", &self.token_service)
+            .finish_non_exhaustive()
+    }
+}
+
+impl AuthRequest<'_> {
+    /// The time at which a token must be valid: never later than now.
+    pub(crate) fn as_of(&self, now: SystemTime) -> SystemTime {
+        self.received_at
+            .map_or(now, |received_at| received_at.min(now))
+    }
+
+    pub(crate) fn challenge(&self, www_authenticate: String, reason: ChallengeReason) -> Denied {
+        Denied::Challenge {
+            www_authenticate,
+            wanted: self.wanted.clone(),
+            reason,
+        }
+    }
+}
+
+/// Why access is denied.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Denied {
+    /// 401 `UNAUTHORIZED`.
+    #[error("{reason}")]
+    Challenge {
+        /// The header of the response.
+        www_authenticate: String,
+        /// For the error's detail.
+        wanted: RequiredAccess,
+        /// For the error's message.
+        reason: ChallengeReason,
+    },
+    /// 403 `DENIED`: no rule allows it to the authenticated user.
+    #[error("the user {user} may not do this")]
+    Forbidden {
+        /// The authenticated user.
+        user: String,
+        /// For the error's detail.
+        wanted: RequiredAccess,
+    },
+    /// 429 `TOOMANYREQUESTS`: too many wrong passwords from the client.
+    #[error("too many wrong passwords; try again later")]
+    Throttled {
+        /// Until it may try again.
+        retry_after: Duration,
+    },
+    /// 503 `UNAVAILABLE`: credentials cannot be verified now.
+    #[error("{0}")]
+    Unavailable(AuthUnavailable),
+}
+
+/// Why a challenge is sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum ChallengeReason {
+    /// There are no credentials of the expected scheme.
+    #[error("authentication required")]
+    Missing,
+    /// The header cannot be parsed.
+    #[error("the Authorization header is malformed")]
+    Malformed,
+    /// Unknown user or wrong password.
+    #[error("wrong user or password")]
+    WrongCredentials,
+    /// The token is not valid for this registry, or has expired.
+    #[error("invalid token")]
+    InvalidToken,
+    /// The token does not allow this access.
+    #[error("insufficient scope")]
+    InsufficientScope,
+}
+
+/// Why credentials cannot be verified now.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum AuthUnavailable {
+    /// Too many passwords wait for verification.
+    #[error("too many logins at once; try again later")]
+    Busy,
+    /// The keys of the token server, or of an identity token's issuer, could not be fetched yet.
+    #[error("the keys of the token server are not known yet")]
+    NoKeys,
+    /// The metadata service did not answer, and the access token is not known.
+    #[error("the access tokens of the registry cannot be read now")]
+    NoAccessTokens,
+}
+
+impl AuthUnavailable {
+    /// When trying again makes sense.
+    pub fn retry_after(self) -> Duration {
+        match self {
+            Self::Busy => Duration::from_secs(1),
+            Self::NoKeys | Self::NoAccessTokens => Duration::from_secs(10),
+        }
+    }
+}
