@@ -15,12 +15,13 @@ use roadstead_config::Config;
 use roadstead_jobs::retention_differences;
 use roadstead_metadata_client::{
     AdminError, BUDGET, ClusterCommand, ClusterOutcome, Command as Proposal, Metadata as _, Nodes,
-    Outcome, RemoteMetadata, RemoteOptions, boot_clock,
+    Outcome, RemoteMetadata,
 };
 use roadstead_mirror::{MirrorSpaceStatus, read_mirror_space};
+use roadstead_storage_driver::Driver;
 
 use crate::wiring::storage;
-use crate::{configuration, metadata};
+use crate::{configuration, metadata, process};
 use view::ClusterReport;
 
 /// Time limit of a call of `status`. Members that are down cost time, and an operator waits for the answer.
@@ -34,7 +35,7 @@ pub(crate) struct ClusterArguments {
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum AdminCommand {
+pub(crate) enum ClusterSubcommand {
     /// Show the members of the metadata service, the nodes with their leases, open uploads and versions.
     ///
     /// With the configuration of a node that has mirrors, it also shows their space and traffic.
@@ -100,26 +101,17 @@ pub(crate) enum AdminCommand {
     },
 }
 
-pub(crate) fn run(options: ClusterArguments, command: AdminCommand) -> Result<ExitCode> {
+pub(crate) fn run(options: ClusterArguments, command: ClusterSubcommand) -> Result<ExitCode> {
     let config = configuration::load(options.config)?.config;
     let budget = match command {
-        AdminCommand::Status { .. } => STATUS_WITHIN,
+        ClusterSubcommand::Status { .. } => STATUS_WITHIN,
         _ => BUDGET,
     };
-    let remote = RemoteOptions {
-        members: metadata::members(&config)?,
-        identity: metadata::identity(config.cluster.as_ref())?,
-        budget,
-    };
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(1)
-        .enable_all()
-        .build()?;
-    runtime.block_on(async {
-        let remote = RemoteMetadata::build(remote, boot_clock())?;
+    process::block_on(async {
+        let remote = metadata::client(&config, budget)?;
         match command {
-            AdminCommand::Status { json } => status(&remote, &config, json).await,
-            AdminCommand::Add { id, addr, json } => {
+            ClusterSubcommand::Status { json } => status(&remote, &config, json).await,
+            ClusterSubcommand::Add { id, addr, json } => {
                 ensure_quorum(&remote).await?;
                 remote
                     .add(id, &addr)
@@ -127,9 +119,9 @@ pub(crate) fn run(options: ClusterArguments, command: AdminCommand) -> Result<Ex
                     .map_err(|refused| with_advice(&refused))?;
                 print_result(json, id, "added", &format!("member {id} at {addr} votes"))
             }
-            AdminCommand::Drain { addr, undo } => drain(&remote, addr, !undo).await,
-            AdminCommand::RotateSecret => rotate::secret(&remote).await,
-            AdminCommand::Remove { id, json } => {
+            ClusterSubcommand::Drain { addr, undo } => drain(&remote, addr, !undo).await,
+            ClusterSubcommand::RotateSecret => rotate::secret(&remote).await,
+            ClusterSubcommand::Remove { id, json } => {
                 ensure_quorum(&remote).await?;
                 remote
                     .remove(id)
@@ -190,16 +182,25 @@ async fn mirror_space(config: &Config) -> Result<Vec<MirrorSpaceStatus>, String>
     if config.proxy.is_none() && config.mirrors.is_empty() {
         return Ok(Vec::new());
     }
+    let read = read_storage(config, async |store| {
+        Ok(read_mirror_space(store, config).await?)
+    });
+    read.await.map_err(|error| format!("{error:#}"))
+}
+
+/// Reads from the storage of the nodes. The result is empty if the configuration names none.
+async fn read_storage<T>(
+    config: &Config,
+    read: impl AsyncFnOnce(&dyn Driver) -> Result<Vec<T>>,
+) -> Result<Vec<T>> {
     let reading = async {
         match storage::open_to_read(config).await? {
-            Some(store) => Ok(read_mirror_space(&*store, config).await?),
+            Some(store) => read(&*store).await,
             None => Ok(Vec::new()),
         }
     };
-    let read: Result<_> = tokio::time::timeout(STATUS_WITHIN, reading)
-        .await
-        .unwrap_or_else(|_elapsed| Err(anyhow!("the storage does not answer")));
-    read.map_err(|error| format!("{error:#}"))
+    let result = tokio::time::timeout(STATUS_WITHIN, reading).await;
+    result.unwrap_or_else(|_elapsed| Err(anyhow!("the storage does not answer")))
 }
 
 /// The nodes with other settings for retention, if the configuration has rules, and the storage of the nodes.
@@ -207,16 +208,10 @@ async fn retention_problems(config: &Config, nodes: Option<&Nodes>) -> Vec<Strin
     let Some(nodes) = nodes.filter(|_| config.retention.is_some()) else {
         return Vec::new();
     };
-    let reading = async {
-        match storage::open_to_read(config).await? {
-            Some(store) => Ok(retention_differences(&*store, nodes).await?),
-            None => Ok(Vec::new()),
-        }
-    };
-    let read: Result<_> = tokio::time::timeout(STATUS_WITHIN, reading)
-        .await
-        .unwrap_or_else(|_elapsed| Err(anyhow!("the storage does not answer")));
-    read.unwrap_or_else(|error| {
+    let read = read_storage(config, async |store| {
+        Ok(retention_differences(store, nodes).await?)
+    });
+    read.await.unwrap_or_else(|error| {
         vec![format!(
             "the nodes' settings for retention are unknown: {error:#}"
         )]

@@ -11,8 +11,7 @@ use anyhow::Result;
 use clap::{ArgAction, CommandFactory as _, Parser, Subcommand};
 use roadstead_garbage::CollectOptions;
 
-use crate::garbage_collect::{self, CollectRequest};
-use crate::{configuration, log, serve};
+use crate::{configuration, garbage_collect, log, serve};
 
 /// A container registry (Roadstead, with the command line of the CNCF registry).
 #[derive(Debug, Parser)]
@@ -94,7 +93,7 @@ pub(crate) fn run() -> Result<ExitCode> {
                 dry_run,
                 delete_untagged,
             };
-            garbage_collect::run(config, CollectRequest::Collect(options), quiet)
+            garbage_collect::run(config, options, quiet)
         }
     }
 }

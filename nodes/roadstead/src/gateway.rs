@@ -6,62 +6,49 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
 use roadstead_acme::AcmeStorage;
-use roadstead_config::{Config, GatewaySettings, LetsEncryptSettings, LoadedConfig, Warning};
+use roadstead_config::{Config, GatewaySettings, LetsEncryptSettings};
 use roadstead_gateway::{
     ClusterNodes, ConfiguredNodes, Gateway, GatewayOptions, GatewayTelemetry, NodeDiscovery,
     UpstreamConnector, debug_router,
 };
 use roadstead_http_server::{self as http_server, DrainOutcome, Readiness, Workers};
 use roadstead_listen::Listener;
-use roadstead_metadata_client::{BUDGET, Metadata, RemoteMetadata, RemoteOptions, boot_clock};
+use roadstead_metadata_client::{BUDGET, Metadata, RemoteMetadata};
 use roadstead_telemetry::access::AccessLog;
 use roadstead_telemetry::log::LogHandle;
 use roadstead_telemetry::metrics::GatewayMetrics;
 use roadstead_telemetry::startup;
 use tokio_util::sync::CancellationToken;
 
-use crate::log::{LAST_LINES_WITHIN, Logging};
+use crate::log::LAST_LINES_WITHIN;
 use crate::serve::certificates::{RELOAD_EVERY, reload_periodically};
 use crate::wiring::acme::{self, CertificateRenewal};
 use crate::wiring::{self, listeners, side_server};
-use crate::{configuration, log, metadata, open_files};
-use crate::{memory, signals};
+use crate::{configuration, memory, metadata, open_files, process, signals};
 
 const ACME: &str = "gateway.tls.letsencrypt";
 
 pub(crate) fn run(path: Option<PathBuf>) -> Result<ExitCode> {
-    let LoadedConfig { config, warnings } = configuration::load_for_gateway(path)?;
-    let instance = uuid::Uuid::new_v4().to_string();
-    let logging = log::start(&config.log, &config.log.hooks, &instance)?;
-    let ended = run_logged(&config, warnings, &logging);
-    logging.finish(ended.as_ref().err());
-    ended
-}
-
-fn run_logged(config: &Config, warnings: Vec<Warning>, logging: &Logging) -> Result<ExitCode> {
-    for warning in warnings {
-        tracing::warn!("{warning}");
-    }
-    open_files::raise();
-    let settings = config.gateway.clone().unwrap_or_default();
-    ensure!(
-        is_member(config) || !settings.upstreams.is_empty(),
-        "gateway.upstreams is missing from the configuration; write for example [node-a:5000, node-b:5000], or cluster.metadata"
-    );
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build()?;
-    runtime.spawn(memory::return_periodically());
-    runtime.block_on(serve(config, &settings, logging.lines.clone()))
+    let loaded = configuration::load_for_gateway(path)?;
+    process::run_server(loaded, |config, _instance, log| {
+        let settings = config.gateway.clone().unwrap_or_default();
+        ensure!(
+            metadata::is_cluster(&config) || !settings.upstreams.is_empty(),
+            "gateway.upstreams is missing from the configuration; write for example [node-a:5000, node-b:5000], or cluster.metadata"
+        );
+        process::block_on(serve(&config, &settings, log))
+    })
 }
 
 async fn serve(config: &Config, settings: &GatewaySettings, log: LogHandle) -> Result<ExitCode> {
+    tokio::spawn(memory::return_periodically());
     let signals = signals::listen(log)?;
     let drain = signals.drain.clone();
     let tls = listeners::gateway_tls(settings)?;
     let listeners = listeners::bind_setting("gateway.addr", &settings.addr, None).await?;
     let telling = telling(config)?;
-    let remote = remote(config)?;
+    let remote = metadata::is_cluster(config).then(|| metadata::client(config, BUDGET));
+    let remote = remote.transpose()?.map(Arc::new);
     let nodes = nodes(settings, remote.as_ref());
     let dial = UpstreamConnector::load(settings).context("gateway.upstreamtls")?;
     if let Some(shown) = dial.tls.clone() {
@@ -151,12 +138,6 @@ fn https_port(settings: &GatewaySettings, listeners: &[Listener]) -> u16 {
     port.unwrap_or(settings.addr.port)
 }
 
-/// Whether the metadata service knows the nodes.
-fn is_member(config: &Config) -> bool {
-    let cluster = config.cluster.as_ref();
-    cluster.is_some_and(|cluster| !cluster.metadata.is_empty())
-}
-
 /// The place for account and certificate.
 fn home(
     ordered: &LetsEncryptSettings,
@@ -167,22 +148,6 @@ fn home(
         (Some(remote), Some(cluster)) => acme::in_cluster(ACME, ordered, cluster, remote),
         _ => acme::alone(ACME, ordered),
     }
-}
-
-/// The client of the metadata service, in a cluster.
-fn remote(config: &Config) -> Result<Option<Arc<RemoteMetadata>>> {
-    if !is_member(config) {
-        return Ok(None);
-    }
-    let options = RemoteOptions {
-        members: metadata::members(config)?,
-        identity: metadata::identity(config.cluster.as_ref())?,
-        budget: BUDGET,
-    };
-    Ok(Some(Arc::new(RemoteMetadata::build(
-        options,
-        boot_clock(),
-    )?)))
 }
 
 fn nodes(

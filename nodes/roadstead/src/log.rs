@@ -97,6 +97,11 @@ fn name_proxies() {
     }
 }
 
+/// Prints a warning of a command. A closed standard error is ignored.
+pub(crate) fn warn(text: &str) {
+    let _closed = writeln!(std::io::stderr(), "warning: {text}");
+}
+
 /// Prints the error that ends the process. A closed standard error is ignored.
 pub(crate) fn fatal(error: &Error) {
     let _closed = writeln!(std::io::stderr(), "roadstead: {}", causes(error));

@@ -1,5 +1,6 @@
 //! `roadstead`: the command line. Each subcommand has a module.
 
+mod admin;
 mod check;
 mod cluster;
 mod cncf_registry;
@@ -14,6 +15,7 @@ mod metadata;
 mod mirror;
 mod open_files;
 mod probe;
+mod process;
 mod retention;
 mod serve;
 mod signals;
@@ -30,7 +32,6 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::{Parser, Subcommand};
-use garbage_collect::CollectRequest;
 use roadstead_config::ProgramName;
 use roadstead_garbage::CollectOptions;
 
@@ -197,9 +198,9 @@ enum RoadsteadCommand {
         #[command(flatten)]
         options: cluster::ClusterArguments,
         #[command(subcommand)]
-        command: cluster::AdminCommand,
+        command: cluster::ClusterSubcommand,
     },
-    /// Show and change what the mirrors of a running registry or cluster keep.
+    /// List, prefetch, pin and evict the cached images of a running registry or cluster.
     ///
     /// Images have the names under which this registry serves them, without its address: with `mirrors`, they begin
     /// with the path of the mirror. Without a tag, a name stands for all images of the repository.
@@ -265,21 +266,22 @@ fn run(arguments: Arguments) -> Result<ExitCode> {
         RoadsteadCommand::Mirror { options, command } => mirror::run(options, command),
         RoadsteadCommand::Token { options, command } => token::run(options, command),
         RoadsteadCommand::GarbageCollect {
+            cancel: true,
+            config,
+            ..
+        } => garbage_collect::cancel(config),
+        RoadsteadCommand::GarbageCollect {
             dry_run,
             delete_untagged,
             quiet,
-            cancel,
             config,
+            ..
         } => {
-            let request = if cancel {
-                CollectRequest::Cancel
-            } else {
-                CollectRequest::Collect(CollectOptions {
-                    dry_run,
-                    delete_untagged,
-                })
+            let options = CollectOptions {
+                dry_run,
+                delete_untagged,
             };
-            garbage_collect::run(config, request, quiet)
+            garbage_collect::run(config, options, quiet)
         }
         RoadsteadCommand::Usage(options) => usage::run(options),
         RoadsteadCommand::Verify(options) => Ok(verify::run(&options)),

@@ -3,53 +3,29 @@
 use std::net::Ipv6Addr;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use roadstead_config::{
-    ClusterCredentials, ClusterSettings, Config, HostPort, LoadedConfig, MetadataMember, Warning,
-};
-use roadstead_metadata_client::read_state;
+use roadstead_config::{ClusterCredentials, ClusterSettings, Config, HostPort, MetadataMember};
 use roadstead_metadata_client::transport::{ClusterIdentity, IdentityFiles};
+use roadstead_metadata_client::{RemoteMetadata, RemoteOptions, boot_clock, read_state};
 use roadstead_metadata_server::{MemberOptions, Server};
 use roadstead_telemetry::log::LogHandle;
 use roadstead_util::system_clock;
 use tokio::net::TcpListener;
 
-use crate::log::Logging;
 use crate::signals::{self, Signals};
-use crate::{configuration, debug, log, open_files};
+use crate::{configuration, debug, process};
 
 pub(crate) fn run(import: Option<PathBuf>, path: Option<PathBuf>) -> Result<ExitCode> {
-    let LoadedConfig { config, warnings } = configuration::load(path)?;
-    let logging = log::start(
-        &config.log,
-        &config.log.hooks,
-        &uuid::Uuid::new_v4().to_string(),
-    )?;
-    let ended = run_logged(config, warnings, import, &logging);
-    logging.finish(ended.as_ref().err());
-    ended
-}
-
-fn run_logged(
-    config: Config,
-    warnings: Vec<Warning>,
-    import: Option<PathBuf>,
-    logging: &Logging,
-) -> Result<ExitCode> {
-    for warning in warnings {
-        tracing::warn!("{warning}");
-    }
-    open_files::raise();
-    let identity = identity(config.cluster.as_ref())?;
-    let member = config.metadata.context(
-        "metadata is missing from the configuration; write id, dir and peers (see docs/configuration.md)",
-    )?;
-    let import = import.map(|path| read_state(&path)).transpose()?;
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build()?;
-    runtime.block_on(run_member(member, identity, import, logging.lines.clone()))
+    process::run_server(configuration::load(path)?, |config, _instance, log| {
+        let identity = identity(config.cluster.as_ref())?;
+        let member = config.metadata.context(
+            "metadata is missing from the configuration; write id, dir and peers (see docs/configuration.md)",
+        )?;
+        let import = import.map(|path| read_state(&path)).transpose()?;
+        process::block_on(run_member(member, identity, import, log))
+    })
 }
 
 async fn run_member(
@@ -106,8 +82,24 @@ async fn bind(addr: &HostPort) -> std::io::Result<TcpListener> {
     }
 }
 
+/// Whether the configuration names a metadata service.
+pub(crate) fn is_cluster(config: &Config) -> bool {
+    let cluster = config.cluster.as_ref();
+    cluster.is_some_and(|cluster| !cluster.metadata.is_empty())
+}
+
+/// A client of the metadata service, which retries a call for the time `budget`.
+pub(crate) fn client(config: &Config, budget: Duration) -> Result<RemoteMetadata> {
+    let options = RemoteOptions {
+        members: members(config)?,
+        identity: identity(config.cluster.as_ref())?,
+        budget,
+    };
+    Ok(RemoteMetadata::build(options, boot_clock())?)
+}
+
 /// The credentials of a process of the cluster. They are mandatory.
-pub(crate) fn identity(cluster: Option<&ClusterSettings>) -> Result<ClusterIdentity> {
+fn identity(cluster: Option<&ClusterSettings>) -> Result<ClusterIdentity> {
     let credentials = cluster.and_then(|cluster| cluster.credentials.as_ref()).context(
         "cluster.secret is missing from the configuration; write the same for all processes (openssl rand -base64 32), or cluster.tls",
     )?;
@@ -125,7 +117,7 @@ pub(crate) fn identity(cluster: Option<&ClusterSettings>) -> Result<ClusterIdent
 }
 
 /// The members of the metadata service: `cluster.metadata`, else the peers of the configured member.
-pub(crate) fn members(config: &Config) -> Result<Vec<String>> {
+fn members(config: &Config) -> Result<Vec<String>> {
     let named = config
         .cluster
         .as_ref()

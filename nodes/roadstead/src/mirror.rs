@@ -1,29 +1,22 @@
-//! `roadstead mirror`: asks the registry or cluster that serves the storage, through a socket in the storage root, or
-//! through the storage.
+//! `roadstead mirror`: commands for the registry or cluster that serves the storage.
 
 pub(crate) mod output;
 
-use std::io::{BufRead as _, BufReader, ErrorKind, Write as _};
-use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::sync::Arc;
 
-use anyhow::{Context as _, Result, anyhow, bail};
+use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
 use roadstead_config::{Config, DriverKind};
 use roadstead_content::mirror_scope;
 use roadstead_garbage::MirrorScope;
+use roadstead_jobs::{AdminCommand, AdminReply};
 use roadstead_mirror::{
-    ImageName, MirrorCommand, MirrorReply, MirrorStoreRequest, UnmanagedRepository, WantedPlatform,
-    read_unmanaged,
+    ImageName, MirrorCommand, UnmanagedRepository, WantedPlatform, read_unmanaged,
 };
-use roadstead_storage_driver::{Driver, FilesystemDriver};
+use roadstead_storage_driver::FilesystemDriver;
 
-use crate::configuration;
-use crate::garbage_collect::{check_is_store, served};
-use crate::serve::collect_socket;
-use crate::wiring::storage;
+use crate::{admin, configuration, process};
 use output::{MirrorOutput, UNMANAGED};
 
 #[derive(Debug, Args)]
@@ -125,16 +118,16 @@ pub(crate) fn run(options: MirrorArguments, command: MirrorSubcommand) -> Result
     }
     let is_list = matches!(command, MirrorSubcommand::List { .. });
     let mut output = MirrorOutput::new(options.json, is_list);
-    let command = MirrorCommand::from(command);
-    if let Some(server) = connect(&config)? {
-        ask(server, &command, &mut output)?;
-    } else {
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(1)
-            .enable_all()
-            .build()?;
-        runtime.block_on(ask_through_storage(&config, &command, &mut output))?;
-    }
+    let mut on_reply = |reply| match reply {
+        AdminReply::Mirror(reply) => output.add(reply),
+        _ => Ok(()),
+    };
+    process::block_on(async {
+        let server = admin::server(&config).await?;
+        let mut server = server.context("no registry serves the storage; start it first")?;
+        let command = AdminCommand::Mirror(command.into());
+        Ok(server.send(&command, &mut on_reply).await?)
+    })?;
     output.finish()
 }
 
@@ -147,19 +140,16 @@ pub(crate) fn unmanaged_warnings(config: &Config) -> Vec<String> {
     if mirror_scope(config) == MirrorScope::None || !root.join("docker").is_dir() {
         return Vec::new();
     }
-    let read = || -> Result<_> {
+    let reading = async {
         let store = FilesystemDriver::open_read_only(root)?;
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()?;
-        Ok(runtime.block_on(read_unmanaged(&store, config))?)
+        Ok(read_unmanaged(&store, config).await?)
     };
     let warning = |UnmanagedRepository { repository, images }| {
         format!(
             "{repository} lies below a mirror, and has content that no mirror is known to have fetched (images: {images}): {UNMANAGED}"
         )
     };
-    match read() {
+    match process::block_on(reading) {
         Ok(unmanaged) => unmanaged.into_iter().map(warning).collect(),
         Err(error) => vec![format!(
             "could not read the repositories of the mirrors: {error}"
@@ -179,73 +169,5 @@ fn check(config: &Config) -> Result<()> {
             "storage.maintenance.readonly: the mirrors of a read-only registry cannot be managed"
         );
     }
-    match &config.storage.driver {
-        DriverKind::InMemory => bail!(
-            "storage.inmemory: no other process can reach a registry that stores its images in memory"
-        ),
-        DriverKind::Unnamed => bail!(storage::NO_DRIVER),
-        DriverKind::Filesystem { root, .. } => check_is_store(root),
-        DriverKind::S3(_) | DriverKind::Azure(_) | DriverKind::Gcs(_) => Ok(()),
-    }
-}
-
-/// The registry that serves a directory alone.
-fn connect(config: &Config) -> Result<Option<UnixStream>> {
-    let DriverKind::Filesystem { root, .. } = &config.storage.driver else {
-        return Ok(None);
-    };
-    let socket = collect_socket::path(root);
-    match UnixStream::connect(&socket) {
-        Ok(server) => Ok(Some(server)),
-        Err(error) if error.kind() == ErrorKind::PermissionDenied => {
-            Err(error).with_context(|| {
-                format!(
-                    "{}: run this command as the user of the registry",
-                    socket.display()
-                )
-            })
-        }
-        Err(_not_served_alone) => Ok(None),
-    }
-}
-
-fn ask(mut server: UnixStream, command: &MirrorCommand, output: &mut MirrorOutput) -> Result<()> {
-    const STOPPED: &str = "the registry ended the connection: it has stopped, or its release is older than this command";
-    let command = serde_json::to_string(command)?;
-    writeln!(server, "{}{command}", collect_socket::MIRROR).context(STOPPED)?;
-    for line in BufReader::new(server).lines() {
-        let reply = serde_json::from_str(&line.context(STOPPED)?)?;
-        if is_last(reply, output)? {
-            return Ok(());
-        }
-    }
-    bail!(STOPPED)
-}
-
-async fn ask_through_storage(
-    config: &Config,
-    command: &MirrorCommand,
-    output: &mut MirrorOutput,
-) -> Result<()> {
-    let store: Arc<dyn Driver> = served(config)
-        .await
-        .ok_or_else(|| anyhow!("no registry serves the storage; start it first"))?;
-    let mut request = MirrorStoreRequest::send(store, command).await?;
-    loop {
-        for reply in request.next_replies().await? {
-            if is_last(reply, output)? {
-                // Otherwise a registry removes them a day later.
-                let _removed = request.remove_replies().await;
-                return Ok(());
-            }
-        }
-    }
-}
-
-fn is_last(reply: MirrorReply, output: &mut MirrorOutput) -> Result<bool> {
-    match reply {
-        MirrorReply::Done => Ok(true),
-        MirrorReply::Failed { reason } => Err(anyhow!(reason)),
-        reply => output.add(reply).map(|()| false),
-    }
+    admin::check_storage(config)
 }

@@ -6,11 +6,10 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
 use roadstead_api::{ApiService, Health, Registry};
-use roadstead_config::{
-    Config, DriverKind, LoadedConfig, UploadPurging, Warning, systemd_variables,
-};
+use roadstead_config::{Config, DriverKind, systemd_variables};
 use roadstead_content::{Backend, Content, first_purge};
 use roadstead_http_server::{self as http_server, DrainOutcome};
+use roadstead_jobs::{AdminSocket, Jobs, SocketKind};
 use roadstead_listen::{ServerTls, SystemdSockets};
 use roadstead_metadata_client::LocalMetadata;
 use roadstead_mirror::Upstreams;
@@ -18,26 +17,22 @@ use roadstead_storage_driver::claim::Claim;
 use roadstead_telemetry::log::LogHandle;
 use roadstead_telemetry::metrics::Metrics;
 use roadstead_telemetry::startup;
+use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
-use uuid::Uuid;
 
 use crate::debug::{self, DebugSources};
-use crate::log::Logging;
 use crate::signals::{self, Signals};
 use crate::wiring::cluster;
 use crate::wiring::storage::{self, OpenStorage};
 use crate::wiring::{self, listeners, notifications};
-use crate::{configuration, log, memory, open_files};
+use crate::{configuration, memory, open_files, process};
 use claim_task::ClaimTask;
-use gc_tasks::GcTasks;
 use membership::ClusterMembership;
 use telemetry::Telemetry;
 
 mod access_reload;
 pub(crate) mod certificates;
 mod claim_task;
-pub(crate) mod collect_socket;
-mod gc_tasks;
 mod logins;
 mod membership;
 mod startup_report;
@@ -60,46 +55,32 @@ pub(crate) enum ServerRole {
 pub(crate) fn run(path: Option<PathBuf>, role: ServerRole) -> Result<ExitCode> {
     // This changes the environment, so it precedes the first thread.
     let inherited = SystemdSockets::take(&systemd_variables())?;
-    let (LoadedConfig { config, warnings }, file) = configuration::load_with_path(path)?;
-    let process = ServerProcess {
-        instance: Uuid::new_v4().to_string(),
-        inherited,
-        file,
-        role,
-    };
-    let logging = log::start(&config.log, &config.log.hooks, &process.instance)?;
-    let ended = run_logged(config, warnings, process, &logging);
-    logging.finish(ended.as_ref().err());
-    ended
+    let (loaded, file) = configuration::load_with_path(path)?;
+    process::run_server(loaded, |config, instance, log| {
+        let process = ServerProcess {
+            instance,
+            inherited,
+            file,
+            role,
+        };
+        run_logged(config, process, log)
+    })
 }
 
-fn run_logged(
-    config: Config,
-    warnings: Vec<Warning>,
-    process: ServerProcess,
-    logging: &Logging,
-) -> Result<ExitCode> {
-    for warning in warnings {
-        tracing::warn!("{warning}");
-    }
+fn run_logged(config: Config, process: ServerProcess, log: LogHandle) -> Result<ExitCode> {
     for doubt in config.doubts.all() {
         tracing::error!(section = doubt.section(), "{doubt}");
     }
-    open_files::raise();
     let disk_threads = match config.storage.driver {
         DriverKind::Filesystem { max_threads, .. } => max_threads,
-        DriverKind::InMemory
-        | DriverKind::S3(_)
-        | DriverKind::Azure(_)
-        | DriverKind::Gcs(_)
-        | DriverKind::Unnamed => DISK_THREADS,
+        _ => DISK_THREADS,
     };
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .max_blocking_threads(disk_threads)
         .build()?;
     runtime.spawn(memory::return_periodically());
-    runtime.block_on(serve(config, process, logging.lines.clone()))
+    runtime.block_on(serve(config, process, log))
 }
 
 /// Properties of the process.
@@ -173,14 +154,17 @@ async fn serve_from(
     let options = server_options(config, &signals, metrics);
     let (health, requests) = (Health::default(), telemetry.requests());
     let ready = (health.clone(), options.readiness.clone());
-    let api = wiring::http_options(config, ready, &registry, requests, notifier.clone()).await?;
+    let (content, mirrors) = (&registry.content, &registry.mirrors);
+    let jobs = Jobs::new(content, mirrors, metrics, notifier.clone(), &drain);
+    let commands = jobs.dispatcher.clone();
+    let api = wiring::http_options(config, ready, &registry, requests, notifier, commands).await?;
     let rules = api.authenticator.access_rules();
     access_reload::start(process.file.as_deref(), config, rules, &drain)?;
     logins::start(config, role, &registry, &api, &drain).await;
     // Scripts send commands as soon as the log says that the registry listens.
-    let socket = collect_socket::open(config, &registry);
+    let socket = open_socket(config, role);
     startup_report::log(config, role, &listeners, process.file.is_some());
-    start_maintenance(config, &registry, metrics, &drain).await;
+    start_maintenance(config, content, metrics, &drain).await;
     certificates::keep(config, tls.as_ref(), metrics, signals);
     let ordered = certificates::order(config, role, tls.as_ref(), shared, metrics, &drain).await?;
     let checks = wiring::health_checks::of(&config.health, driver);
@@ -194,13 +178,17 @@ async fn serve_from(
         place: member.and_then(ClusterMembership::take_lease_reader),
     };
     debug::serve(config.http.debug.as_ref(), subject, drain.clone()).await?;
-    let collections = GcTasks::start(config, &registry, metrics, notifier, socket, &drain).await?;
-    let collections = collections.after_crash(&registry, store.own.as_deref());
+    let mut jobs = jobs.start(socket).await?;
+    if let Some(log) = store.own.as_ref().filter(|_| !config.storage.read_only) {
+        // Downloads that a crash has interrupted, before a request begins another. In a cluster, other nodes continue them.
+        let (mirrors, sessions) = (mirrors.clone(), log.unfinished_sessions());
+        jobs.spawn(async move { mirrors.end_interrupted_downloads(sessions).await });
+    }
     let delivered = CancellationToken::new();
     let deliveries = tokio::spawn(deliveries.run(delivered.clone()));
     let service = ApiService::new(Arc::clone(&registry), api);
     let drained = http_server::serve(listeners, tls, service, options, drain).await;
-    collections.end().await;
+    jobs.end().await;
     if let Some(ordered) = ordered {
         ordered.leave().await;
     }
@@ -208,11 +196,20 @@ async fn serve_from(
         membership.leave().await;
     }
     finish(registry, store.own).await;
-    delivered.cancel();
-    if let Err(error) = deliveries.await {
-        tracing::error!(%error, "the delivery of notifications failed");
-    }
+    end_deliveries(&delivered, deliveries).await;
     Ok(drained)
+}
+
+/// The socket for commands, if this is a single registry in a directory.
+fn open_socket(config: &Config, role: ServerRole) -> Option<AdminSocket> {
+    match &config.storage.driver {
+        DriverKind::Filesystem { root, .. }
+            if role == ServerRole::Alone && !config.storage.read_only =>
+        {
+            AdminSocket::open(SocketKind::Storage, &roadstead_storage_driver::home(root))
+        }
+        _ => None,
+    }
 }
 
 fn server_options(
@@ -236,34 +233,45 @@ fn server_options(
 /// Starts the background tasks of a registry, which run until the drain.
 async fn start_maintenance(
     config: &Config,
-    registry: &Arc<Registry>,
+    content: &Arc<Content>,
     metrics: &Metrics,
     drain: &CancellationToken,
 ) {
     if matches!(config.storage.driver, DriverKind::Filesystem { .. })
-        && let Some(directory) = registry.content.maintenance.unserved_directory().await
+        && let Some(directory) = content.maintenance.unserved_directory().await
     {
         tracing::warn!(
             directory,
             "some repositories have names that this registry does not serve; their images are kept, and garbage-collect lists them"
         );
     }
-    if !config.storage.read_only {
-        if registry.content.backend.lease.is_unlimited() {
-            clean_up(registry).await;
-        }
-        start_purging(registry, &config.storage.upload_purging, drain);
-        let (resolving, until) = (Arc::clone(registry), drain.clone());
-        tokio::spawn(async move { resolving.content.uploads.resolve_segments(until).await });
-        let (counting, metrics, until) = (Arc::clone(registry), metrics.clone(), drain.clone());
-        tokio::spawn(async move {
-            counting
-                .content
-                .maintenance
-                .count_uploads(metrics, until)
-                .await;
-        });
+    if config.storage.read_only {
+        return;
     }
+    if content.backend.lease.is_unlimited() {
+        clean_up(content).await;
+    }
+    let (content, metrics, drain) = (Arc::clone(content), metrics.clone(), drain.clone());
+    let settings = config.storage.upload_purging;
+    let first = settings
+        .enabled
+        .then(|| first_purge(settings.interval, fastrand::f64()));
+    let first = first.inspect(|first| startup::upload_purge_in(*first));
+    tokio::spawn(async move {
+        let maintenance = &content.maintenance;
+        let purging = async {
+            if let Some(first) = first {
+                maintenance
+                    .purge_periodically(settings, first, drain.clone())
+                    .await;
+            }
+        };
+        tokio::join!(
+            purging,
+            content.uploads.resolve_segments(drain.clone()),
+            maintenance.count_uploads(metrics, drain.clone()),
+        );
+    });
 }
 
 /// Reads the files of CA certificates of the mirrored registries.
@@ -276,27 +284,19 @@ async fn upstreams(config: &Config, metrics: &Metrics) -> Result<Upstreams> {
 }
 
 /// Removes unfinished files of earlier runs. Only for a registry that has the storage for itself.
-async fn clean_up(registry: &Registry) {
-    match registry.content.maintenance.reclaim_all().await {
+async fn clean_up(content: &Content) {
+    match content.maintenance.reclaim_all().await {
         Ok(reclaimed) => tracing::debug!(?reclaimed, "removed unfinished files of earlier runs"),
         Err(error) => tracing::warn!(%error, "could not remove unfinished files of earlier runs"),
     }
 }
 
-fn start_purging(registry: &Arc<Registry>, purging: &UploadPurging, drain: &CancellationToken) {
-    if !purging.enabled {
-        return;
+/// Ends the delivery of notifications, after the last event.
+async fn end_deliveries(delivered: &CancellationToken, deliveries: JoinHandle<()>) {
+    delivered.cancel();
+    if let Err(error) = deliveries.await {
+        tracing::error!(%error, "the delivery of notifications failed");
     }
-    let first = first_purge(purging.interval, fastrand::f64());
-    startup::upload_purge_in(first);
-    let (registry, drain, purging) = (Arc::clone(registry), drain.clone(), *purging);
-    tokio::spawn(async move {
-        registry
-            .content
-            .maintenance
-            .purge_periodically(purging, first, drain)
-            .await;
-    });
 }
 
 /// Background work of answered requests ends before the log of upload sessions is closed.

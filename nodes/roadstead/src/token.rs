@@ -2,7 +2,7 @@
 
 mod list;
 pub(crate) mod log;
-pub(crate) mod socket;
+mod socket;
 mod store;
 
 use std::io::Write as _;
@@ -19,7 +19,8 @@ use roadstead_config::{AuthSettings, Config, parse_period};
 use roadstead_logins::{EndedSessions, NewAccessToken, TokenFiles};
 use roadstead_util::system_clock;
 
-use crate::{configuration, wiring};
+use crate::log::warn;
+use crate::{configuration, process, wiring};
 use log::TokenLog;
 
 const NEEDS_STORAGE: &str =
@@ -109,11 +110,7 @@ impl FromStr for Lifetime {
 
 pub(crate) fn run(options: TokenArguments, command: TokenCommand) -> Result<ExitCode> {
     let config = configuration::load(options.config)?.config;
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(1)
-        .enable_all()
-        .build()?;
-    runtime.block_on(execute(&config, command))?;
+    process::block_on(execute(&config, command))?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -151,7 +148,7 @@ async fn execute(config: &Config, command: TokenCommand) -> Result<()> {
         TokenCommand::List { owner, json } => {
             list(config, &tokens.await?, owner, json, now).await?;
             if let Err(error) = store {
-                warn(&format!("{NOT_LISTED}: {error:#}"))?;
+                warn(&format!("{NOT_LISTED}: {error:#}"));
             }
         }
         TokenCommand::Revoke { token, owner } => {
@@ -186,23 +183,19 @@ async fn revoke(
     if tokens.detached.is_some() {
         warn(
             "a running registry finds the revocation in the storage within 30 s, in read-only mode within 2 s",
-        )?;
+        );
     }
-    Ok(warn_unless_stored(revoked.is_stored)?)
+    warn_unless_stored(revoked.is_stored);
+    Ok(())
 }
 
-fn warn(text: &str) -> std::io::Result<()> {
-    writeln!(std::io::stderr(), "warning: {text}")
-}
-
-fn warn_unless_stored(is_stored: bool) -> std::io::Result<()> {
-    if is_stored {
-        return Ok(());
+fn warn_unless_stored(is_stored: bool) {
+    if !is_stored {
+        warn(
+            "the change is not in the storage yet: this command does not reach it, and no registry has confirmed a copy. \
+            The next registry of this release that runs makes one",
+        );
     }
-    warn(
-        "the change is not in the storage yet: this command does not reach it, and no registry has confirmed a copy. \
-        The next registry of this release that runs makes one",
-    )
 }
 
 fn expiry(lifetime: Lifetime, now: SystemTime) -> Result<Option<SystemTime>> {
@@ -233,7 +226,8 @@ async fn create(config: &Config, tokens: TokenLog, new: NewAccessToken) -> Resul
         std::io::stderr(),
         "Use it as the password: docker login -u {user}. It is not shown again."
     )?;
-    Ok(warn_unless_stored(created.is_stored)?)
+    warn_unless_stored(created.is_stored);
+    Ok(())
 }
 
 async fn list(
@@ -257,10 +251,10 @@ async fn list(
     };
     writeln!(std::io::stdout(), "{text}")?;
     if let Some(notice) = list::review_notice(&rows) {
-        warn(&notice)?;
+        warn(&notice);
     }
     if let Some(reason) = &all.storage_failure {
-        warn(&format!("{NOT_LISTED}: {reason}"))?;
+        warn(&format!("{NOT_LISTED}: {reason}"));
     }
     Ok(())
 }

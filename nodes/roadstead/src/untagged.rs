@@ -2,7 +2,7 @@
 
 use std::io::Write as _;
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use roadstead_config::Config;
 use roadstead_content::UsageCounter;
 use roadstead_jobs::UntaggedDecision;
@@ -11,12 +11,9 @@ use serde_json::json;
 use crate::wiring::storage;
 
 /// Prints a line for each untagged image in the storage.
-pub(crate) fn print_all(config: &Config) -> Result<()> {
-    let images = tokio::runtime::Runtime::new()?.block_on(async {
-        let store = storage::open_unclaimed(config).await?;
-        let counter = UsageCounter::new(store.context(storage::NO_DRIVER)?);
-        anyhow::Ok(counter.list_untagged().await?)
-    })?;
+pub(crate) async fn print_all(config: &Config) -> Result<()> {
+    let counter = UsageCounter::new(storage::open_unclaimed(config).await?);
+    let images = counter.list_untagged().await?;
     let mut out = std::io::stdout().lock();
     for (name, image) in images {
         writeln!(out, "{name}@{}: {}", image.digest, image.state)?;

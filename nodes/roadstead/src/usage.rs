@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use clap::Args;
 use roadstead_config::{Config, QuotaSettings};
 use roadstead_content::{SpaceUsage, UntaggedBytes, UntaggedReport, UsageCounter, UsageReport};
@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use crate::table::{columns, size};
 use crate::wiring::storage;
-use crate::{configuration, retention, untagged};
+use crate::{admin, configuration, process, untagged};
 
 #[derive(Debug, Args)]
 pub(crate) struct UsageArguments {
@@ -57,11 +57,11 @@ impl CountedSpace {
 
 pub(crate) fn run(options: UsageArguments) -> Result<ExitCode> {
     let config = configuration::load(options.config)?.config;
-    retention::check(&config)?;
+    admin::check_storage(&config)?;
     if options.untagged {
-        return untagged::print_all(&config).map(|()| ExitCode::SUCCESS);
+        return process::block_on(untagged::print_all(&config)).map(|()| ExitCode::SUCCESS);
     }
-    let (report, quotas) = tokio::runtime::Runtime::new()?.block_on(count(&config))?;
+    let (report, quotas) = process::block_on(count(&config))?;
     let text = if options.json {
         object(&report, &quotas).to_string()
     } else {
@@ -73,7 +73,6 @@ pub(crate) fn run(options: UsageArguments) -> Result<ExitCode> {
 
 async fn count(config: &Config) -> Result<(CountedSpace, Vec<UsedQuota<'_>>)> {
     let store = storage::open_unclaimed(config).await?;
-    let store = store.context(storage::NO_DRIVER)?;
     let mut quotas = Vec::new();
     for quota in &config.quotas {
         let mut counter = UsageCounter::new(Arc::clone(&store)).for_quota(quota, config);

@@ -4,7 +4,6 @@ mod output;
 mod repair;
 
 use std::collections::HashSet;
-use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -20,9 +19,8 @@ use roadstead_verify::{
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-use crate::garbage_collect::{check_is_store, served};
 use crate::wiring::storage;
-use crate::{configuration, log};
+use crate::{admin, configuration, log, process};
 use output::HashProgressPrinter;
 
 const DAMAGED: u8 = 1;
@@ -82,18 +80,14 @@ fn verify(options: &VerifyArguments) -> Result<(VerifyReport, Vec<Finding>)> {
     let (loaded, file) = configuration::load_with_path(file)?;
     let config = loaded.config;
     if file.is_none() {
-        let place = crate::serve::place(&config.storage);
-        writeln!(
-            std::io::stderr(),
-            "warning: no configuration file was given: checking {place}, as a registry with the default settings"
-        )?;
+        let location = crate::serve::place(&config.storage);
+        log::warn(&format!(
+            "no configuration file was given: checking {location}, as a registry with the default settings"
+        ));
     }
-    let instance = uuid::Uuid::new_v4().to_string();
-    let logging = log::start(&config.log, &[], &instance)?;
-    let runtime = tokio::runtime::Runtime::new()?;
-    let ended = runtime.block_on(Box::pin(verify_and_repair(options, &config, &instance)));
-    logging.finish(None);
-    ended
+    process::run_command(&config, async |instance| {
+        verify_and_repair(options, &config, instance).await
+    })
 }
 
 async fn verify_and_repair(
@@ -138,7 +132,7 @@ async fn verify_and_repair(
         .filter_map(|it| it.repair.clone())
         .collect();
     if options.repair && !repairs.is_empty() {
-        let repairing = Box::pin(repair::carry_out(config, instance, &repairs));
+        let repairing = Box::pin(repair::carry_out(config, instance, repairs));
         let ended = interrupted.run_until_cancelled(repairing).await;
         if let Err(error) = ended.context("interrupted")? {
             log::fatal(&error.context("could not repair"));
@@ -149,7 +143,7 @@ async fn verify_and_repair(
     // An operator pushes the image again as soon as this command has ended.
     if report.is_announced
         && !report.findings.is_empty()
-        && (repair::connect(config).is_some() || served(config).await.is_some())
+        && !matches!(admin::server(config).await, Ok(None))
     {
         tokio::time::sleep(KNOWN_WITHIN).await;
     }
@@ -173,18 +167,13 @@ fn update(report: &mut VerifyReport, after: VerifyReport) -> Vec<Finding> {
 
 /// The storage, and whether this process may write to it.
 async fn open(config: &Config) -> Result<(Arc<dyn Driver>, bool)> {
-    let is_directory = match &config.storage.driver {
-        DriverKind::InMemory => {
-            bail!("storage.inmemory: no other process can read content in memory")
-        }
-        DriverKind::Filesystem { root, .. } => check_is_store(root).map(|()| true)?,
-        _ => false,
-    };
+    admin::check_storage(config)?;
+    let is_directory = matches!(config.storage.driver, DriverKind::Filesystem { .. });
     if !config.storage.read_only {
         match storage::open_unclaimed(config).await {
             // A snapshot, or a user who may only read.
             Err(_unwritable) if is_directory => {}
-            opened => return Ok((opened?.context(storage::NO_DRIVER)?, true)),
+            opened => return Ok((opened?, true)),
         }
     }
     let store = storage::open_to_read(config).await?;

@@ -17,6 +17,7 @@ use roadstead_auth::Authenticator;
 use roadstead_config::{ClusterCredentials, Config};
 use roadstead_events::Notifier;
 use roadstead_http_server::{Readiness, ReceiptKey};
+use roadstead_jobs::Dispatcher;
 
 /// The name of this machine.
 pub(crate) fn host_name() -> String {
@@ -31,6 +32,7 @@ pub(crate) async fn http_options(
     registry: &Registry,
     telemetry: RequestTelemetry,
     notifier: Option<Notifier>,
+    commands: Dispatcher,
 ) -> Result<HttpOptions> {
     let options = auth::options(config, registry);
     let authenticator = Authenticator::build(options);
@@ -42,6 +44,7 @@ pub(crate) async fn http_options(
         receipts: receipts(config),
         telemetry,
         notifier,
+        commands,
     })
 }
 

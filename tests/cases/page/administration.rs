@@ -5,6 +5,7 @@ use std::time::Duration;
 use roadstead_tests::{Image, Options, Registry, wait_until};
 
 use super::{Guarded, Visitor, assert_in_order, between};
+use crate::cluster::nodes::{Cluster, DEADLINE};
 
 const RETENTION: &str = "/ui/-/retention";
 
@@ -46,6 +47,49 @@ fn retention_is_previewed_confirmed_and_undone() {
         .submit(&page, RETENTION, &[("restore", "shop/api:old")])
         .expect_status(303);
     assert_eq!(repository.tags(), ["old", "v1"]);
+}
+
+/// The oldest node leads.
+#[test]
+fn in_a_cluster_the_leader_runs_retention_unless_a_collection_occupies_the_mailbox() {
+    let keys = "http:\n  addr: 127.0.0.1:0\ngc: {grace: 0s, window: 1h}\n\
+        retention: {interval: 0, rules: [{repositories: [shop/**], tags: [v*], keep: {always: true}}]}\n";
+    let mut cluster = Cluster::start(0);
+    cluster.add_with(keys, None);
+    cluster.add_with(keys, None);
+    let (leader, other) = (cluster.node(0), cluster.node(1));
+    let (repository, image) = (other.repository("shop/api"), Image::new(1).build());
+    repository.push("old", &image);
+    repository.push("v1", &image);
+    let visitor = Visitor::anonymous(other.client());
+    let page = visitor.get(RETENTION).expect_status(200);
+    let submit = |field, value| visitor.submit(&page, RETENTION, &[(field, value)]);
+    let removed = "retention: removed tags";
+    submit("sure", "1").expect_status(200);
+    wait_until("a node removes the tag", DEADLINE, || {
+        leader.has_logged(removed) || other.has_logged(removed)
+    });
+    assert!(!other.has_logged(removed), "{}", other.log());
+    let request = cluster.root().join("roadstead/collect/asked");
+    wait_until("the run ends", DEADLINE, || !request.is_file());
+    assert_eq!(repository.tags(), ["v1"]);
+    submit("restore", "shop/api:old").expect_status(303);
+    assert_eq!(repository.tags(), ["old", "v1"]);
+    submit("restore", "shop/api:none").expect_status(405);
+
+    // The collection waits for an hour with this blob.
+    let unused = Image::new(3).build();
+    let blob = unused.config();
+    repository.push_blob(&blob.bytes, &blob.digest);
+    repository.push("other", &Image::new(2).build());
+    wait_until("the mailbox is free", DEADLINE, || !request.is_file());
+    let id = "01020304-0506-0708-090a-0b0c0d0e0f10";
+    let collection = format!(r#"{{"id":"{id}","dry_run":false,"untagged":false}}"#);
+    std::fs::create_dir_all(cluster.root().join("roadstead/collect")).expect("a directory");
+    std::fs::write(&request, collection).expect("a file");
+    assert_in_order(&submit("sure", "1"), &["1 tags removed"]);
+    submit("restore", "shop/api:other").expect_status(303);
+    assert_eq!(repository.tags(), ["old", "other", "v1"]);
 }
 
 #[test]

@@ -15,6 +15,7 @@ use roadstead_auth::{AuthOptions, Authenticator};
 use roadstead_config::{AccessAction, AccessRule, AccessSettings, Config};
 use roadstead_content::Content;
 use roadstead_http_server::Readiness;
+use roadstead_jobs::Jobs;
 use roadstead_metadata_client::{LocalMetadata, LogLocation};
 use roadstead_mirror::Upstreams;
 use roadstead_oci::{Algorithm, Digest};
@@ -84,17 +85,18 @@ async fn serve(root: &Path, rules: usize) -> Outcome<ApiService> {
         rules: (0..rules).map(rule).collect(),
         ..AccessSettings::default()
     });
+    let metrics = Metrics::new("growth", SystemTime::UNIX_EPOCH);
+    let drain = CancellationToken::new();
+    let jobs = Jobs::new(&registry.content, &registry.mirrors, &metrics, None, &drain);
     let options = HttpOptions {
         authenticator: Authenticator::build(options).await?,
         headers: Vec::new(),
         health: Health::default(),
-        readiness: Readiness::new(CancellationToken::new(), None),
+        readiness: Readiness::new(drain, None),
         receipts: None,
-        telemetry: RequestTelemetry::new(
-            Some(Metrics::new("growth", SystemTime::UNIX_EPOCH)),
-            None,
-        ),
+        telemetry: RequestTelemetry::new(Some(metrics), None),
         notifier: None,
+        commands: jobs.dispatcher,
     };
     Ok(ApiService::new(Arc::new(registry), options))
 }

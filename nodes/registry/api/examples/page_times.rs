@@ -14,6 +14,7 @@ use roadstead_auth::{AuthOptions, Authenticator};
 use roadstead_config::{AuthSettings, Config};
 use roadstead_content::Content;
 use roadstead_http_server::Readiness;
+use roadstead_jobs::Jobs;
 use roadstead_metadata_client::{LocalMetadata, LogLocation};
 use roadstead_mirror::Upstreams;
 use roadstead_oci::{Algorithm, Digest, Name};
@@ -118,14 +119,18 @@ async fn serve(root: &Path) -> Outcome<ApiService> {
         None,
     )
     .await;
+    let metrics = Metrics::new("page", SystemTime::UNIX_EPOCH);
+    let drain = CancellationToken::new();
+    let jobs = Jobs::new(&registry.content, &registry.mirrors, &metrics, None, &drain);
     let options = HttpOptions {
         authenticator: Authenticator::build(AuthOptions::from(AuthSettings::None)).await?,
         headers: Vec::new(),
         health: Health::default(),
-        readiness: Readiness::new(CancellationToken::new(), None),
+        readiness: Readiness::new(drain, None),
         receipts: None,
-        telemetry: RequestTelemetry::new(Some(Metrics::new("page", SystemTime::UNIX_EPOCH)), None),
+        telemetry: RequestTelemetry::new(Some(metrics), None),
         notifier: None,
+        commands: jobs.dispatcher,
     };
     Ok(ApiService::new(Arc::new(registry), options))
 }

@@ -6,6 +6,7 @@ use http::HeaderValue;
 use roadstead_auth::Authenticator;
 use roadstead_events::Notifier;
 use roadstead_http_server::{Readiness, ReceiptKey};
+use roadstead_jobs::Dispatcher;
 
 use crate::gateways::Gateways;
 use crate::health::Health;
@@ -30,6 +31,8 @@ pub struct HttpOptions {
     pub telemetry: RequestTelemetry,
     /// Records events for notification endpoints.
     pub notifier: Option<Notifier>,
+    /// Carries out the commands of the web UI.
+    pub commands: Dispatcher,
 }
 
 /// Shared by all handlers.

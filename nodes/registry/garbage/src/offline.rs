@@ -21,7 +21,7 @@ use crate::{LAYERS, REVISIONS, digest_path, repository_name};
 /// Directories that are printed, and then removed, together.
 const REMOVED_TOGETHER: usize = 256;
 
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CollectOptions {
     /// Prints the removals without carrying them out.
     pub dry_run: bool,

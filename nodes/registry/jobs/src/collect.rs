@@ -3,21 +3,15 @@
 //! `roadstead_garbage` finds the garbage; `collect/DESIGN.md` explains the protocol between the nodes.
 
 mod collector;
-pub(crate) mod coordinator;
+mod coordinator;
 mod eviction;
 mod removal;
 mod report;
-mod request_queue;
-mod store_requests;
+mod schedule;
 mod unlinked;
 
-pub use collector::Collector;
-pub(crate) use collector::next_request;
-pub(crate) use coordinator::StopReason;
-pub use report::CollectObservers;
-pub use request_queue::{DONE, FAILED, GcCommand, GcRequest};
-pub use store_requests::request_cancellation;
-pub use store_requests::{StoreRequest, StoreRequestError, cancel_collection};
+pub(crate) use collector::Collector;
+pub(crate) use coordinator::Coordinator;
 
 #[cfg(test)]
 mod tests;

@@ -1,15 +1,21 @@
-//! Work that one node does for all: garbage collection, eviction, retention, verification and repair.
+//! Work that one node does for all: garbage collection, eviction, retention, verification and repair, on a schedule or
+//! on an operator's command.
+//!
+//! [`Jobs`] starts it in a server, and an [`AdminClient`] sends it an [`AdminCommand`].
 
+mod admin;
 mod collect;
 mod repair;
 mod retention;
+mod scheduler;
+mod tasks;
 mod verification;
 
-pub use collect::coordinator::StopReason;
-pub use collect::{
-    CollectObservers, Collector, DONE, FAILED, GcCommand, GcRequest, StoreRequest,
-    StoreRequestError, cancel_collection, request_cancellation,
-};
+pub use admin::client::{AdminClient, AdminError, OnReply};
+pub use admin::dispatcher::Dispatcher;
+pub use admin::mailbox::post_command;
+pub use admin::socket::AdminSocket;
+pub use admin::{AdminCommand, AdminReply, SocketKind};
 pub use repair::Repairer;
 pub use retention::run::{RetentionOutput, TagCount};
 pub use retention::{
@@ -17,4 +23,6 @@ pub use retention::{
     RetentionCommand, RetentionFingerprint, RetentionPlanner, TagSelection, UntaggedDecision,
     retention_differences,
 };
-pub use verification::Verification;
+pub use roadstead_garbage::CollectOptions;
+pub use scheduler::StopReason;
+pub use tasks::{Jobs, RunningJobs};

@@ -40,7 +40,7 @@ pub use leftovers::UntaggedDecision;
 pub use node_settings::retention_differences;
 pub use planner::{RepositoryDecisions, RepositoryWalk, RetentionPlanner};
 pub(crate) use restored::keeping_push_time;
-pub(crate) use schedule::RetentionSchedule;
+pub(crate) use schedule::RetentionJob;
 
 /// Requests to the store at a time.
 const AT_ONCE: usize = 16;
@@ -68,7 +68,7 @@ impl Retention {
 
     /// Sends an event for each removed tag.
     #[must_use]
-    pub fn notifying(self, notifier: Option<Notifier>) -> Self {
+    pub(crate) fn notifying(self, notifier: Option<Notifier>) -> Self {
         Self { notifier, ..self }
     }
 

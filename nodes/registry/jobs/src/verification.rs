@@ -1,5 +1,6 @@
-//! Scheduled verifications, by the node that leads the garbage collection. Two that both believe to lead read the same twice.
+//! Scheduled verifications, and the records of damaged content that every node follows.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -13,32 +14,35 @@ use roadstead_verify::{
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-/// Interval of the checks whether a verification is due, and whether this node leads.
+use crate::scheduler::{Job, NextRun, Schedule, Turn};
+
+/// Interval of the check in the store whether a verification is due.
 const CHECK_INTERVAL: Duration = Duration::from_mins(1);
 /// A failed verification may cost as much as a finished one.
-const RETRY_AFTER: Duration = Duration::from_hours(1);
+const RETRY_DELAY: Duration = Duration::from_hours(1);
 /// Findings in the log of one run, and images in the line of each.
 const LOGGED_FINDINGS: usize = 100;
 const LOGGED_IMAGES: usize = 20;
 
 /// Keeps the records of damaged content up to date.
-#[derive(Debug)]
-pub struct Verification {
+#[derive(Debug, Clone)]
+pub(crate) struct Verification {
     backend: Backend,
+    metrics: VerifyMetrics,
 }
 
 impl Verification {
     /// Reads the records. Call it before serving.
-    pub async fn load(backend: Backend) -> Self {
+    pub(crate) async fn load(backend: Backend, metrics: VerifyMetrics) -> Self {
         if let Err(error) = backend.damage.refresh().await {
             tracing::warn!(%error, "could not read which content is damaged; trying again");
         }
-        Self { backend }
+        Self { backend, metrics }
     }
 
     /// Follows the damage that other processes record, until cancelled.
-    pub async fn follow_damage(&self, metrics: VerifyMetrics, cancelled: CancellationToken) {
-        let records = &self.backend.damage;
+    pub(crate) async fn follow_damage(self, cancelled: CancellationToken) {
+        let (records, metrics) = (&self.backend.damage, &self.metrics);
         let turn = || async {
             metrics.set_damage(records.count(), records.broken_references());
             sleep(REFRESH_INTERVAL).await;
@@ -49,76 +53,25 @@ impl Verification {
         while cancelled.run_until_cancelled(turn()).await.is_some() {}
     }
 
-    async fn leads_collection(&self) -> bool {
-        self.backend.collection.is_leader(&self.backend.lease).await
-    }
-
-    /// Verifies the storage whenever that is due and this node leads, until cancelled.
-    pub async fn verify_periodically(&self, metrics: VerifyMetrics, cancelled: CancellationToken) {
-        let Some(interval) = self.backend.config.verify.interval else {
-            return;
-        };
-        let mut pause = CHECK_INTERVAL;
-        while cancelled
-            .run_until_cancelled(sleep(pause.min(interval)))
-            .await
-            .is_some()
-        {
-            pause = match self.verify_if_due(interval, &metrics, &cancelled).await {
-                Ok(()) | Err(VerifyError::Interrupted) => CHECK_INTERVAL,
-                Err(error) => {
-                    metrics.failed();
-                    tracing::error!(%error, "could not verify the storage; it will be tried again");
-                    RETRY_AFTER
-                }
-            };
-        }
-    }
-
-    async fn verify_if_due(
-        &self,
-        interval: Duration,
-        metrics: &VerifyMetrics,
-        cancelled: &CancellationToken,
-    ) -> Result<(), VerifyError> {
-        let (store, config) = (&self.backend.store, &*self.backend.config);
-        let due = async {
-            if self.leads_collection().await {
-                ScheduledRun::due(&**store, interval).await
-            } else {
-                Ok(None)
-            }
-        };
-        let Some(run) = cancelled
-            .run_until_cancelled(due)
-            .await
-            .transpose()?
-            .flatten()
-        else {
+    async fn verify_if_due(&self, stop: &CancellationToken) -> Result<(), VerifyError> {
+        let (store, config, metrics) = (&self.backend.store, &*self.backend.config, &self.metrics);
+        let Some(interval) = config.verify.interval else {
             return Ok(());
         };
-        let stopped = cancelled.child_token();
-        let verifier = StoreVerifier::new(
-            Arc::clone(store),
-            config,
-            mirror_scope(config),
-            true,
-            stopped.clone(),
-        );
-        // The first call tells the bytes of earlier parts of the run.
+        let due = stop.run_until_cancelled(ScheduledRun::due(&**store, interval));
+        let Some(run) = due.await.transpose()?.flatten() else {
+            return Ok(());
+        };
+        let mirrors = mirror_scope(config);
+        let verifier = StoreVerifier::new(Arc::clone(store), config, mirrors, true, stop.clone());
+        // The first call reports the bytes of earlier parts of the run.
         let counted = AtomicU64::new(u64::MAX);
         let count = |progress: &HashProgress| {
-            metrics.hashed(
-                progress
-                    .bytes
-                    .saturating_sub(counted.swap(progress.bytes, Ordering::Relaxed)),
-            );
+            let before = counted.swap(progress.bytes, Ordering::Relaxed);
+            metrics.hashed(progress.bytes.saturating_sub(before));
         };
         let content = config.verify.content.then_some(ContentCheck::Scheduled);
-        let report = tokio::select! {
-            report = Box::pin(verifier.run(content, &count)) => report?,
-            never = self.stop_without_lead(&stopped) => match never {},
-        };
+        let report = Box::pin(verifier.run(content, &count)).await?;
         run.finish(&**store).await?;
         metrics.ran();
         if !report.unchecked.is_empty() {
@@ -127,15 +80,30 @@ impl Verification {
         log(&report);
         Ok(())
     }
+}
 
-    /// The verification saves its position, and the next leader continues there.
-    async fn stop_without_lead(&self, stopped: &CancellationToken) -> std::convert::Infallible {
-        loop {
-            sleep(CHECK_INTERVAL).await;
-            if !self.leads_collection().await {
-                stopped.cancel();
-            }
+impl Job for Verification {
+    const NAME: &str = "verification";
+    type Command = Infallible;
+
+    /// A stopped verification saves its position, and the next leader continues there.
+    fn schedule(&self) -> Schedule {
+        Schedule {
+            retry_delay: RETRY_DELAY,
+            stops_itself: true,
+            ..Schedule::every(self.backend.config.verify.interval)
         }
+    }
+
+    async fn run(&mut self, turn: Turn<'_, Infallible>) -> NextRun {
+        match self.verify_if_due(turn.stop).await {
+            Ok(()) | Err(VerifyError::Interrupted) => Ok(Some(CHECK_INTERVAL)),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    fn failed(&mut self) {
+        self.metrics.failed();
     }
 }
 

@@ -5,7 +5,6 @@ mod images;
 mod platform;
 mod prefetch;
 mod refresh;
-mod store_requests;
 
 use roadstead_content::{Backend, RegistryError};
 use roadstead_oci::Digest;
@@ -18,7 +17,6 @@ use crate::eviction::{Evictor, MirrorSpaceStatus};
 use crate::image_name::ImageName;
 use crate::pull::{MirroredRepository, Mirrors, RepositoryRoute};
 pub use platform::{PlatformError, WantedPlatform};
-pub use store_requests::{MirrorRequestError, MirrorStoreRequest};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "command", rename_all = "snake_case")]

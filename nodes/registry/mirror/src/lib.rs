@@ -10,8 +10,8 @@ mod pull;
 mod traffic;
 
 pub use admin::{
-    ImageOutcome, ImageResult, MirrorAdmin, MirrorCommand, MirrorReply, MirrorRequestError,
-    MirrorStoreRequest, PlatformError, WantedPlatform,
+    ImageOutcome, ImageResult, MirrorAdmin, MirrorCommand, MirrorReply, PlatformError,
+    WantedPlatform,
 };
 pub use error::MirrorError;
 pub use eviction::pass::EvictionPass;

@@ -32,7 +32,7 @@ impl MirrorOutput {
         }
     }
 
-    pub(super) fn add(&mut self, reply: MirrorReply) -> Result<()> {
+    pub(super) fn add(&mut self, reply: MirrorReply) -> std::io::Result<()> {
         match reply {
             MirrorReply::Mirror(mirror) => self.mirrors.push(mirror),
             MirrorReply::Cached(image) => self.images.get_or_insert_default().push(image),

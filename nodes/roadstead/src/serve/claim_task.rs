@@ -6,6 +6,8 @@ use roadstead_storage_driver::claim::Claim;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
+use crate::wiring::storage;
+
 /// The task that renews a claim.
 #[derive(Debug)]
 pub(super) struct ClaimTask {
@@ -41,10 +43,8 @@ impl ClaimTask {
     pub(super) async fn release(self) -> ExitCode {
         let claim = self.claim.clone();
         let code = self.leave().await;
-        if code == ExitCode::SUCCESS
-            && let Err(error) = claim.release().await
-        {
-            tracing::warn!(%error, "could not release the claim on the storage: the next start may wait until it expires");
+        if code == ExitCode::SUCCESS {
+            storage::release(claim).await;
         }
         code
     }

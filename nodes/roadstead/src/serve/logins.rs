@@ -6,11 +6,12 @@ use std::time::Duration;
 use anyhow::Result;
 use roadstead_api::{HttpOptions, Registry};
 use roadstead_config::{AuthSettings, Config};
+use roadstead_jobs::{AdminSocket, SocketKind};
 use roadstead_metadata_client::Metadata;
 use tokio_util::sync::CancellationToken;
 
 use super::ServerRole;
-use crate::token::{log, socket};
+use crate::token::log;
 use crate::wiring::storage;
 
 /// A start waits this long for the tokens. After that, clients with a token get 503 until they are read.
@@ -47,11 +48,10 @@ pub(super) async fn start(
     if role == ServerRole::Alone
         && !config.storage.read_only
         && let Some(directory) = storage::log_directory(config)
+        && let Some(socket) = AdminSocket::open(SocketKind::Tokens, &directory)
     {
-        let metadata = Arc::clone(&backend.metadata);
-        backend
-            .background
-            .spawn(socket::serve(directory, metadata, drain.clone()));
+        let answering = socket.serve(http.commands.clone());
+        backend.background.spawn(answering);
     }
     let following = registry
         .logins

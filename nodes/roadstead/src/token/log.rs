@@ -7,13 +7,13 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result, bail};
 use roadstead_auth::HtpasswdFile;
 use roadstead_config::{AuthSettings, Config, OIDC_PREFIX};
+use roadstead_jobs::SocketKind;
 use roadstead_logins::{AccessTokenAdmin, AccessTokenLog, TokenFiles};
-use roadstead_metadata_client::{
-    BUDGET, LocalMetadata, LogLocation, Metadata, RemoteMetadata, RemoteOptions, boot_clock,
-};
+use roadstead_metadata_client::{BUDGET, LocalMetadata, LogLocation, Metadata};
 use roadstead_util::system_clock;
 
-use super::socket::{self, SocketLog};
+use super::socket::SocketLog;
+use crate::log::warn;
 use crate::metadata;
 use crate::wiring::storage;
 
@@ -32,18 +32,13 @@ pub(crate) const UNREAD: &str = "could not read sessions.redb, so only the acces
 const NEEDS_USERS: &str =
     "access tokens need auth.htpasswd, which identifies users; the file may be empty";
 
-pub(super) fn is_cluster(config: &Config) -> bool {
-    let cluster = config.cluster.as_ref();
-    cluster.is_some_and(|cluster| !cluster.metadata.is_empty())
-}
-
 /// Opens the log. `files` has the reason if this process cannot use the storage.
 pub(super) async fn open(
     config: &Config,
     files: Result<TokenFiles, String>,
     revokes: bool,
 ) -> Result<TokenLog> {
-    if is_cluster(config) {
+    if metadata::is_cluster(config) {
         of_cluster(config, files.ok(), revokes).await
     } else {
         of_registry(config, files, revokes).await
@@ -65,18 +60,13 @@ impl TokenLog {
 }
 
 async fn of_cluster(config: &Config, files: Option<TokenFiles>, revokes: bool) -> Result<TokenLog> {
-    let options = RemoteOptions {
-        members: metadata::members(config)?,
-        identity: metadata::identity(config.cluster.as_ref())?,
-        budget: BUDGET,
-    };
-    let remote = RemoteMetadata::build(options, boot_clock())?;
+    let remote = metadata::client(config, BUDGET)?;
     let view = match remote.cluster_view().await {
         // The nodes go on accepting tokens, so a leaked one must be revocable.
         Err(error) if revokes && files.is_some() => {
-            super::warn(&format!(
+            warn(&format!(
                 "{error}; only the tokens in the storage are known"
-            ))?;
+            ));
             return Ok(TokenLog {
                 detached: Some(error.to_string()),
                 ..TokenLog::new(at(LogLocation::Memory).await?, files, false)
@@ -101,7 +91,7 @@ async fn of_registry(
     }
     let directory = storage::log_directory(config)
         .context("storage: a registry in memory stores no access tokens")?;
-    let socket = socket::path(&directory);
+    let socket = SocketKind::Tokens.path(&directory);
     // If no registry listens, none has the log open, or the lock will report it.
     if tokio::net::UnixStream::connect(&socket).await.is_ok() {
         return Ok(TokenLog::new(SocketLog(socket), files.ok(), true));
@@ -137,7 +127,7 @@ async fn of_registry(
     }
     let (copy, failure) = copy(config).await?;
     if let Some(error) = failure {
-        super::warn(&format!("{UNREAD} ({error})"))?;
+        warn(&format!("{UNREAD} ({error})"));
     }
     Ok(TokenLog {
         detached: Some(detached),

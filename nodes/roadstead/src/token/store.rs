@@ -10,7 +10,7 @@ use roadstead_config::{Config, DriverKind};
 use roadstead_storage_driver::Driver;
 use roadstead_storage_driver::layout::own;
 
-use super::log::is_cluster;
+use crate::metadata::is_cluster;
 use crate::wiring::storage;
 
 /// A machine that runs the command may have no way to the bucket.
@@ -30,7 +30,7 @@ pub(super) async fn open(config: &Config, writes: bool) -> Result<Arc<dyn Driver
     match &config.storage.driver {
         DriverKind::Filesystem { root, .. } if writes => {
             check_user(&roadstead_storage_driver::home(root))?;
-            storage::open_unclaimed(config).await?.context(NONE)
+            storage::open_unclaimed(config).await
         }
         _ => Ok(store),
     }

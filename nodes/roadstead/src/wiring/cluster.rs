@@ -11,7 +11,7 @@ use roadstead_listen::Listener;
 use roadstead_metadata_client::{
     BUDGET, ClusterCommand, ClusterId, ClusterOutcome, Command, ConfigFingerprint, JoinError,
     Lease, LeaseHooks, LeaseKeeper, Metadata, NodeDescription, Outcome, RemoteMetadata,
-    RemoteOptions, SecretsHook, boot_clock,
+    SecretsHook, boot_clock,
 };
 use roadstead_storage_driver::claim::{Claim, Claimant, ClaimedDriver, Liveness};
 use roadstead_storage_driver::layout::own;
@@ -58,7 +58,7 @@ pub(crate) async fn open(config: &Config) -> Result<OpenStorage> {
     if matches!(config.storage.driver, DriverKind::Unnamed) {
         bail!(storage::NO_DRIVER);
     }
-    let remote = Arc::new(remote(config)?);
+    let remote = Arc::new(metadata::client(config, BUDGET)?);
     let metadata: Arc<dyn Metadata> = Arc::<RemoteMetadata>::clone(&remote);
     let cluster = identify(&*metadata).await?;
     remote.set_cluster(cluster);
@@ -115,16 +115,6 @@ pub(crate) async fn open(config: &Config) -> Result<OpenStorage> {
             proof,
         }),
     })
-}
-
-/// The client of the metadata service.
-fn remote(config: &Config) -> Result<RemoteMetadata> {
-    let options = RemoteOptions {
-        members: metadata::members(config)?,
-        identity: metadata::identity(config.cluster.as_ref())?,
-        budget: BUDGET,
-    };
-    Ok(RemoteMetadata::build(options, boot_clock())?)
 }
 
 /// The way in which nodes prove that the claim is held.

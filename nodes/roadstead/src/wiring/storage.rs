@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result, bail};
 use roadstead_config::{Config, DriverKind, ProgramName};
+use roadstead_content::Content;
 use roadstead_metadata_client::{LocalMetadata, LogLocation, Metadata};
 use roadstead_storage_driver::claim::{Claim, ClaimError, Claimant, ClaimedDriver, Liveness};
 use roadstead_storage_driver::{Driver, FilesystemDriver, MemoryDriver};
@@ -77,6 +78,37 @@ impl OpenStorage {
             events,
         }
     }
+
+    /// The content, for a command that has the storage to itself.
+    pub(crate) async fn content(&self, config: &Config) -> Result<Arc<Content>> {
+        let (driver, metadata) = (Arc::clone(&self.driver), Arc::clone(&self.metadata));
+        let content = Content::open(driver, metadata, config.clone()).await?;
+        content.backend.collection.begin_alone().await?;
+        Ok(content)
+    }
+
+    /// Renews the claim during a command's work, and releases it. Stops if another registry takes over the storage.
+    pub(crate) async fn while_claimed<T>(
+        &self,
+        work: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        let Some(claim) = &self.claim else {
+            return work.await;
+        };
+        let ended = tokio::select! {
+            ended = work => ended,
+            lost = claim.keep() => Err(lost).context("the storage"),
+        };
+        release(claim.clone()).await;
+        ended
+    }
+}
+
+/// Releases a claim after the last write.
+pub(crate) async fn release(claim: Claim) {
+    if let Err(error) = claim.release().await {
+        tracing::warn!(%error, "could not release the claim on the storage: the next start may wait until it expires");
+    }
 }
 
 /// The directory with the log of a registry that is alone on its storage. `None` for storage in memory.
@@ -91,12 +123,14 @@ pub(crate) fn log_directory(config: &Config) -> Option<PathBuf> {
     }
 }
 
-/// Opens the storage without lock or claim, to ask the registry that serves it.
-pub(crate) async fn open_unclaimed(config: &Config) -> Result<Option<Arc<dyn Driver>>> {
-    Ok(match &config.storage.driver {
-        DriverKind::Filesystem { root, .. } => Some(Arc::new(FilesystemDriver::open(root)?)),
-        other => bucket::connect(other, Writers::One).await?,
-    })
+/// Opens the storage without lock or claim: a registry may serve it.
+pub(crate) async fn open_unclaimed(config: &Config) -> Result<Arc<dyn Driver>> {
+    match &config.storage.driver {
+        DriverKind::Filesystem { root, .. } => Ok(Arc::new(FilesystemDriver::open(root)?)),
+        other => bucket::connect(other, Writers::One)
+            .await?
+            .context(NO_DRIVER),
+    }
 }
 
 /// Opens the storage to read what the registries that serve it have written. `None` for content in memory.

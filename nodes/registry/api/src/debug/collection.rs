@@ -3,14 +3,13 @@
 //! Only a process on this machine may start or cancel one: the address has no login, and a removal is final. Commands
 //! go through the store, so that any node accepts them, and the leading node answers.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::{Request, State};
 use http::{Response, StatusCode, header};
 use roadstead_http_server::ConnectionInfo;
-use roadstead_jobs::{StoreRequest, StoreRequestError, request_cancellation};
+use roadstead_jobs::{AdminCommand, AdminError, CollectOptions, post_command};
 use roadstead_metadata_client::{CollectionRun, CollectionState, Timestamp, Unavailable};
 use serde_json::{Value, json};
 
@@ -71,11 +70,11 @@ pub(super) async fn start(State(debug): State<Debug>, request: Request) -> Respo
         untagged,
         "garbage collection requested (/debug/collect/start)"
     );
-    let store = Arc::clone(&debug.registry.content.backend.store);
-    match StoreRequest::send(store, false, untagged).await {
-        Ok(_asked) => collection_response(StatusCode::ACCEPTED, "is asked for"),
-        Err(error) => error_response(&error),
-    }
+    let command = AdminCommand::Collect(CollectOptions {
+        dry_run: false,
+        delete_untagged: untagged,
+    });
+    post(&debug, &command, "is asked for").await
 }
 
 pub(super) async fn end(State(debug): State<Debug>, request: Request) -> Response<Body> {
@@ -83,20 +82,16 @@ pub(super) async fn end(State(debug): State<Debug>, request: Request) -> Respons
         return refused;
     }
     tracing::warn!("cancellation of the garbage collection requested (/debug/collect/cancel)");
-    match request_cancellation(&*debug.registry.content.backend.store).await {
-        Ok(()) => collection_response(StatusCode::ACCEPTED, "is to end"),
-        Err(error) => error_response(&error),
-    }
+    post(&debug, &AdminCommand::CancelCollection, "is to end").await
 }
 
-fn error_response(error: &StoreRequestError) -> Response<Body> {
-    let status = match error {
-        StoreRequestError::Conflict => StatusCode::CONFLICT,
-        StoreRequestError::Store(_)
-        | StoreRequestError::NoResponse
-        | StoreRequestError::Interrupted => StatusCode::SERVICE_UNAVAILABLE,
+async fn post(debug: &Debug, command: &AdminCommand, accepted: &str) -> Response<Body> {
+    let (status, text) = match post_command(&*debug.registry.content.backend.store, command).await {
+        Ok(_posted) => (StatusCode::ACCEPTED, accepted.to_owned()),
+        Err(error @ AdminError::Conflict) => (StatusCode::CONFLICT, error.to_string()),
+        Err(error) => (StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
     };
-    collection_response(status, &error.to_string())
+    collection_response(status, &text)
 }
 
 /// Refuses requests of other machines and of browsers.

@@ -6,11 +6,11 @@ use std::time::Duration;
 use http::StatusCode;
 use roadstead_content::RegistryError;
 use roadstead_http_server::body::Body as Incoming;
-use roadstead_jobs::{Retention, RetentionCommand, RetentionPlanner};
+use roadstead_jobs::{AdminError, Retention, RetentionCommand, RetentionPlanner, StopReason};
+use roadstead_metadata_client::Unavailable;
 use roadstead_ui::{
     DecisionRow, Frame, ROWS, RestorableRow, RetentionQuestion, RetentionView, render,
 };
-use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::Instrument as _;
 
@@ -20,9 +20,6 @@ use super::{PageError, PageResult, html_response, message, redirect};
 use crate::error;
 use crate::request::ApiRequest;
 use crate::state::Api;
-
-/// Interval at which a run looks whether the registry is stopping.
-const DRAIN_CHECK: Duration = Duration::from_millis(200);
 
 /// The preview is shown without the metadata service, too.
 const COMPARED_WITHIN: Duration = Duration::from_secs(1);
@@ -114,9 +111,9 @@ pub(super) async fn answer(
     }
     let retention = api.registry.retention.clone();
     if let Ok(tag) = form.field("restore").parse() {
-        retention
-            .carry_out(&RetentionCommand::Restore(vec![tag]), &drop)
-            .await?;
+        let restore = RetentionCommand::Restore(vec![tag]);
+        let restored = api.options.commands.run_retention(restore).await;
+        restored.map_err(command_error)?;
         return Ok(redirect(frame, &format!("/{}", form.field("restore"))));
     }
     if let Some(refusal) = api.registry.config().doubts.retention() {
@@ -148,15 +145,16 @@ pub(super) async fn answer(
         };
         return Ok(html_response(StatusCode::OK, render(&question)));
     }
-    let running = api
-        .registry
-        .content
-        .backend
-        .background
-        .spawn(run(Arc::clone(api)).in_current_span());
-    let text = match timeout(ANSWER_WITHIN, running).await {
-        Ok(Ok(summary)) => format!("{}.", summary?),
-        Ok(Err(_stopping)) => return Err(RegistryError::Busy("the registry is stopping").into()),
+    let command = RetentionCommand::RunWith(retention.fingerprint());
+    let commands = api.options.commands.clone();
+    let running = async move {
+        let ended = commands.run_retention(command).await;
+        ended.inspect_err(|error| tracing::error!(%error, "a requested run of retention failed"))
+    };
+    let background = &api.registry.content.backend.background;
+    let text = match timeout(ANSWER_WITHIN, background.spawn(running.in_current_span())).await {
+        Ok(Ok(summary)) => format!("{}.", summary.map_err(command_error)?),
+        Ok(Err(_stopping)) => return Err(command_error(AdminError::Disconnected).into()),
         Err(_elapsed) => "The run goes on in the background.".to_owned(),
     };
     Ok(message(frame, StatusCode::OK, "Retention", &text))
@@ -182,24 +180,13 @@ async fn check_settings(retention: &Retention, previewed: &str) -> Result<(), Pa
     ))
 }
 
-/// Returns the last line of the output. A run may end anywhere, and does when the registry stops.
-async fn run(api: Arc<Api>) -> Result<String, RegistryError> {
-    let retention = api
-        .registry
-        .retention
-        .clone()
-        .notifying(api.options.notifier.clone());
-    let last_line = watch::Sender::new(String::new());
-    let print = |line| drop(last_line.send_replace(line));
-    let command = RetentionCommand::Run;
-    let mut running = Box::pin(retention.carry_out(&command, &print));
-    while !api.options.readiness.is_draining() {
-        if let Ok(ended) = timeout(DRAIN_CHECK, &mut running).await {
-            ended.inspect_err(
-                |error| tracing::error!(%error, "a requested run of retention failed"),
-            )?;
-            return Ok(last_line.borrow().clone());
-        }
+fn command_error(error: AdminError) -> RegistryError {
+    match error {
+        AdminError::Failed(StopReason::Registry(error)) => error,
+        // Of a failure at another node, only the text arrives.
+        AdminError::Failed(StopReason::Other(reason)) => RegistryError::SwitchedOff(reason),
+        AdminError::Store(error) => error.into(),
+        AdminError::Disconnected => RegistryError::Busy("the registry is stopping"),
+        error => Unavailable::because(error).into(),
     }
-    Err(RegistryError::Busy("the registry is stopping"))
 }

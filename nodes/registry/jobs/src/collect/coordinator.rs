@@ -9,14 +9,14 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use roadstead_config::GcSettings;
-use roadstead_content::{RegistryError, exists};
+use roadstead_content::exists;
 use roadstead_garbage::{
     CollectError, CollectRefusal, DamagedEntry, MarkPolicy, MarkResult, Marker, TagIndexEntries,
     UnneededObject,
 };
 use roadstead_metadata_client::{
     CollectCommand, CollectOutcome, CollectionRun, CollectionStamp, CollectionState, GcObject,
-    MAX_GC_OBJECTS, Unavailable,
+    MAX_GC_OBJECTS,
 };
 use roadstead_mirror::EvictionSchedule;
 use roadstead_storage_driver::{
@@ -26,7 +26,8 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::collector::Collector;
-use super::report::{CollectObservers, CollectReport};
+use super::report::CollectReport;
+use crate::scheduler::{Output, StopReason};
 
 /// Interval of the check whether all nodes have acknowledged.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -43,26 +44,6 @@ pub(super) const CONDEMNED: usize = 30_000;
 /// Objects removed together. A push of one of them waits for all.
 pub(super) const REMOVED_TOGETHER: usize = 256;
 
-/// The reason why a collection ended early.
-#[derive(Debug, thiserror::Error)]
-pub enum StopReason {
-    /// Or this node has no lease.
-    #[error("another node leads the collection")]
-    NotLeading,
-    #[error(transparent)]
-    Metadata(#[from] Unavailable),
-    #[error(transparent)]
-    Store(#[from] StoreError),
-    #[error(transparent)]
-    Collect(#[from] CollectError),
-    #[error(transparent)]
-    Epochs(#[from] RegistryError),
-    #[error("{0} objects still exist after their removal")]
-    NotRemoved(usize),
-    #[error("the collection was cancelled")]
-    Cancelled,
-}
-
 enum NextStep {
     Continue,
     Wait(Duration),
@@ -70,7 +51,7 @@ enum NextStep {
     Done,
 }
 
-pub(super) struct Coordinator {
+pub(crate) struct Coordinator {
     pub(super) collector: Collector,
     /// With the configured limits of requests.
     pub(super) store: Arc<dyn Driver>,
@@ -83,12 +64,8 @@ pub(super) struct Coordinator {
 }
 
 impl Coordinator {
-    pub(super) fn new(
-        collector: Collector,
-        settings: GcSettings,
-        observers: CollectObservers,
-    ) -> Self {
-        let store = Arc::clone(&collector.store);
+    pub(crate) fn new(collector: Collector) -> Self {
+        let (store, settings) = (Arc::clone(&collector.store), collector.settings);
         let store: Arc<dyn Driver> = match settings {
             GcSettings {
                 requests: None,
@@ -100,10 +77,10 @@ impl Coordinator {
             } => Arc::new(RateLimitedDriver::new(store, RateLimit { requests, bytes })),
         };
         Self {
+            report: CollectReport::new(collector.metrics.clone(), collector.notifier.clone()),
             collector,
             store,
             settings,
-            report: CollectReport::new(observers),
             cancelled: CancellationToken::new(),
             marker: Marker::default(),
             schedule: EvictionSchedule::default(),
@@ -111,7 +88,13 @@ impl Coordinator {
     }
 
     /// Reports the objects that a collection would condemn now.
-    pub(super) async fn preview(&mut self) -> Result<(), StopReason> {
+    pub(crate) async fn preview(
+        mut self,
+        untagged: bool,
+        output: Output,
+    ) -> Result<(), StopReason> {
+        self.settings.untagged |= untagged;
+        self.report.copy_to(Some(output));
         let marked = self.mark(None).await?;
         self.report.marked(&marked);
         Ok(())

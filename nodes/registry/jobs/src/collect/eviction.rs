@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use roadstead_mirror::evicted_data;
 
-use super::coordinator::{Coordinator, StopReason};
+use super::coordinator::Coordinator;
+use crate::scheduler::StopReason;
 
 impl Coordinator {
     pub(super) fn is_eviction_due(&self) -> bool {

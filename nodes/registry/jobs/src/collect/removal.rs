@@ -12,7 +12,8 @@ use roadstead_storage_driver::StoreError;
 use tokio::time::sleep;
 
 use super::collector::Collector;
-use super::coordinator::{Coordinator, StopReason};
+use super::coordinator::Coordinator;
+use crate::scheduler::StopReason;
 
 /// Attempts to remove objects before the run fails, and the pause between them.
 const ATTEMPTS: usize = 10;

@@ -7,9 +7,8 @@ use roadstead_events::Notifier;
 use roadstead_garbage::{DamagedEntry, MarkResult, UnneededObject};
 use roadstead_metadata_client::GcObject;
 use roadstead_telemetry::metrics::{CollectionMetrics, Phase};
-use tokio::sync::mpsc::UnboundedSender;
 
-use super::coordinator::StopReason;
+use crate::scheduler::Output;
 
 /// Damaged entries logged in one mark.
 const LOGGED: usize = 20;
@@ -17,26 +16,18 @@ const LOGGED: usize = 20;
 /// Damaged entries remembered, so that each is logged once.
 const REMEMBERED: usize = 10_000;
 
-#[derive(Debug, Clone)]
-pub struct CollectObservers {
-    pub metrics: CollectionMetrics,
-    /// Sends an event for each removed manifest and link.
-    pub notifier: Option<Notifier>,
-}
-
 #[derive(Debug)]
 pub(super) struct CollectReport {
-    observers: CollectObservers,
+    metrics: CollectionMetrics,
+    notifier: Option<Notifier>,
     /// Objects of the present run, and the bytes that it freed.
     condemned: usize,
     removed: usize,
     freed: u64,
-    /// The last failure, so that a repeated one is logged once.
-    failure: Option<String>,
     /// The paths of the damaged entries in the last mark.
     damaged: HashSet<String>,
     /// The output of the request that is being carried out.
-    output: Option<UnboundedSender<String>>,
+    output: Option<Output>,
 }
 
 fn freed_by(objects: &[GcObject], unneeded: &[UnneededObject]) -> u64 {
@@ -46,19 +37,19 @@ fn freed_by(objects: &[GcObject], unneeded: &[UnneededObject]) -> u64 {
 }
 
 impl CollectReport {
-    pub(super) fn new(observers: CollectObservers) -> Self {
+    pub(super) fn new(metrics: CollectionMetrics, notifier: Option<Notifier>) -> Self {
         Self {
-            observers,
+            metrics,
+            notifier,
             condemned: 0,
             removed: 0,
             freed: 0,
-            failure: None,
             damaged: HashSet::new(),
             output: None,
         }
     }
 
-    pub(super) fn copy_to(&mut self, output: Option<UnboundedSender<String>>) {
+    pub(super) fn copy_to(&mut self, output: Option<Output>) {
         self.output = output;
     }
 
@@ -69,7 +60,7 @@ impl CollectReport {
     }
 
     pub(super) fn marking(&self) {
-        self.observers.metrics.set_phase(Phase::Marking);
+        self.metrics.set_phase(Phase::Marking);
         tracing::debug!("garbage collection: looking for unneeded objects");
     }
 
@@ -134,9 +125,8 @@ impl CollectReport {
             format!("waiting {seconds} s; content that clients request in this time stays")
         });
         self.condemned = objects;
-        self.failure = None;
-        self.observers.metrics.condemned(objects);
-        self.observers.metrics.set_phase(Phase::Waiting);
+        self.metrics.condemned(objects);
+        self.metrics.set_phase(Phase::Waiting);
         tracing::info!(
             objects,
             seconds,
@@ -149,15 +139,15 @@ impl CollectReport {
         let before = self.condemned.max(condemned);
         let unneeded = marked.unneeded.len();
         let spared = before.saturating_sub(unneeded);
-        self.observers.metrics.spared(spared);
-        self.observers.metrics.set_phase(Phase::Removing);
+        self.metrics.spared(spared);
+        self.metrics.set_phase(Phase::Removing);
         self.print(|| format!("removing {unneeded}; {spared} are needed again"));
         tracing::info!(unneeded, spared, "garbage collection: removing");
     }
 
     /// Blobs belong to no repository: their removal is no event.
     pub(super) async fn notify_removed(&self, objects: &[GcObject]) {
-        let Some(notifier) = &self.observers.notifier else {
+        let Some(notifier) = &self.notifier else {
             return;
         };
         let links = objects.iter().filter_map(|object| match object {
@@ -173,13 +163,13 @@ impl CollectReport {
         let freed = freed_by(objects, unneeded);
         self.removed += objects.len();
         self.freed += freed;
-        self.observers.metrics.reaped(objects.len(), freed);
+        self.metrics.reaped(objects.len(), freed);
     }
 
     /// Data of mirrors, removed outside of a run.
     pub(super) fn evicted(&self, objects: &[GcObject], unneeded: &[UnneededObject]) {
         let bytes = freed_by(objects, unneeded);
-        self.observers.metrics.reaped(objects.len(), bytes);
+        self.metrics.reaped(objects.len(), bytes);
         tracing::info!(
             blobs = objects.len(),
             bytes,
@@ -187,39 +177,31 @@ impl CollectReport {
         );
     }
 
-    pub(super) fn finished(&mut self) {
-        self.failure = None;
-        self.observers.metrics.finished();
-        self.observers.metrics.set_phase(Phase::Idle);
+    pub(super) fn finished(&self) {
+        self.metrics.finished();
+        self.metrics.set_phase(Phase::Idle);
         let (removed, bytes) = (self.removed, self.freed);
         tracing::info!(removed, bytes, "garbage collection: run finished");
         self.print(|| format!("{removed} removed, {bytes} bytes freed"));
     }
 
-    pub(super) fn nothing_to_collect(&mut self) {
-        self.failure = None;
-        self.observers.metrics.set_phase(Phase::Idle);
+    pub(super) fn nothing_to_collect(&self) {
+        self.metrics.set_phase(Phase::Idle);
         tracing::debug!("garbage collection: nothing to remove");
     }
 
-    pub(super) fn cancelled(&mut self) {
-        self.failure = None;
-        self.observers.metrics.cancelled();
-        self.observers.metrics.set_phase(Phase::Idle);
+    pub(super) fn cancelled(&self) {
+        self.metrics.cancelled();
+        self.metrics.set_phase(Phase::Idle);
         tracing::info!("garbage collection: cancelled");
     }
 
     pub(super) fn stopped_leading(&self) {
-        self.observers.metrics.set_phase(Phase::Idle);
+        self.metrics.set_phase(Phase::Idle);
     }
 
-    pub(super) fn failed(&mut self, reason: &StopReason) {
-        self.observers.metrics.failed();
-        self.observers.metrics.set_phase(Phase::Idle);
-        let failure = reason.to_string();
-        if self.failure.as_ref() != Some(&failure) {
-            tracing::error!("garbage collection failed, and will be tried again: {failure}");
-        }
-        self.failure = Some(failure);
+    pub(super) fn failed(&self) {
+        self.metrics.failed();
+        self.metrics.set_phase(Phase::Idle);
     }
 }

@@ -15,7 +15,8 @@ use roadstead_metadata_client::{
 use roadstead_oci::Digest;
 use tokio::time::sleep;
 
-use super::coordinator::{CONDEMNED, Coordinator, REMOVED_TOGETHER, StopReason, objects_of};
+use super::coordinator::{CONDEMNED, Coordinator, REMOVED_TOGETHER, objects_of};
+use crate::scheduler::StopReason;
 
 /// Interval of the check whether all nodes have acknowledged.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);

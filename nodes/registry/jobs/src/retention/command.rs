@@ -1,4 +1,4 @@
-//! Commands of operators, in the form in which they are sent to the registry that serves the storage.
+//! Commands of operators, and the images that they name.
 
 use std::fmt;
 use std::str::FromStr;
@@ -40,7 +40,7 @@ pub struct TagSelection {
 /// A text that is not a command.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not an image; write for example team/app:v1, without the host of the registry")]
-pub struct InvalidRetentionCommand(pub(super) String);
+pub struct InvalidRetentionCommand(pub(crate) String);
 
 impl TagSelection {
     pub(super) fn has(&self, repository: &Name, tag: &Tag) -> bool {
@@ -94,64 +94,6 @@ impl fmt::Display for ImageReference {
         match &self.reference {
             Reference::Tag(tag) => write!(f, "{}:{tag}", self.repository),
             Reference::Digest(digest) => write!(f, "{}@{digest}", self.repository),
-        }
-    }
-}
-
-impl FromStr for RetentionCommand {
-    type Err = InvalidRetentionCommand;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let mut words = text.split(' ');
-        match words.next() {
-            Some("run") => Ok(Self::Run),
-            Some("run-with") => Ok(Self::RunWith(words.next().unwrap_or_default().parse()?)),
-            Some("list") => Ok(Self::List),
-            Some("restore") => Ok(Self::Restore(
-                words.map(str::parse).collect::<Result<_, _>>()?,
-            )),
-            Some("mark") => Ok(Self::Mark(words.map(str::parse).collect::<Result<_, _>>()?)),
-            _ => Err(InvalidRetentionCommand(text.to_owned())),
-        }
-    }
-}
-
-impl fmt::Display for RetentionCommand {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Run => f.write_str("run"),
-            Self::RunWith(settings) => write!(f, "run-with {settings}"),
-            Self::List => f.write_str("list"),
-            Self::Mark(images) => {
-                f.write_str("mark")?;
-                images.iter().try_for_each(|image| write!(f, " {image}"))
-            }
-            Self::Restore(tags) => {
-                f.write_str("restore")?;
-                tags.iter().try_for_each(|tag| write!(f, " {tag}"))
-            }
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn commands_are_sent_as_text() {
-        for text in [
-            "run",
-            "run-with immutable=4f,retention.rules=0b",
-            "list",
-            "restore team/app:v1 team/other",
-            "mark team/app:v1",
-        ] {
-            let command: RetentionCommand = text.parse().unwrap();
-            assert_eq!(command.to_string(), text);
-        }
-        for text in ["", "restore Team/app", "restore a:-", "runs", "run-with"] {
-            assert!(text.parse::<RetentionCommand>().is_err(), "{text}");
         }
     }
 }

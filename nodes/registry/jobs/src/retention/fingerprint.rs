@@ -21,9 +21,6 @@ const DIGITS: usize = 16;
 pub struct RetentionFingerprint(BTreeMap<String, String>);
 
 impl RetentionFingerprint {
-    /// Begins the first line of a registry's answer to a command. The fingerprint of its settings follows.
-    pub const LINE: &str = "settings of the registry: ";
-
     pub fn of(config: &Config) -> Self {
         let own = config.retention.as_ref();
         let ignored = own.map(|it| it.ignore_pulls.iter().collect::<BTreeSet<_>>());

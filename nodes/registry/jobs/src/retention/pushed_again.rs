@@ -20,7 +20,7 @@ const COPY_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Retention {
     /// Notices whether the store was copied without its file times. To be called before requests are served.
-    pub async fn record_copy(&self) {
+    pub(crate) async fn record_copy(&self) {
         let check = StoreCopy::record(self.store(), self.settings().is_some());
         let error = match timeout(COPY_CHECK_TIMEOUT, check).await {
             Ok(Ok(())) => return,

@@ -12,14 +12,9 @@ use roadstead_metadata_client::{GcObject, LocalMetadata, LogLocation, Timestamp}
 use roadstead_mirror::{Evictor, Mirrors, Upstreams, evicted_data};
 use roadstead_oci::{Algorithm, Digest, Name, Reference};
 use roadstead_storage_driver::{Driver, FilesystemDriver, MemoryDriver, layout};
-use roadstead_telemetry::metrics::{Metrics, RetentionMetrics};
 use roadstead_util::{Clock, system_clock};
-use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
-
-use crate::collect::{CollectObservers, Collector};
-use crate::retention::Retention;
 
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_mins(1);
@@ -117,22 +112,12 @@ impl TestMirror {
         let registry = Content::open(Arc::clone(store), Arc::new(metadata), config);
         let registry = registry.await.unwrap();
         let mirrors = Mirrors::open(&registry, &Upstreams::default(), clock).await;
-        let retention = Retention::new(&registry, RetentionMetrics::default());
         registry.backend.collection.begin_alone().await.unwrap();
         let cancelled = CancellationToken::new();
-        let metrics = Metrics::new("1", system_clock()()).collection();
-        let (collector, ended) = (
-            Collector::new(&registry, &mirrors, retention),
-            cancelled.clone(),
-        );
+        let (collector, ended) = (super::collector_of(&registry, &mirrors), cancelled.clone());
         let collecting = tokio::spawn(async move {
-            let (_requests, requests) = mpsc::channel(1);
-            let observers = CollectObservers {
-                metrics: metrics.clone(),
-                notifier: None,
-            };
-            let collecting = collector.run(gc, requests, observers, ended.clone());
-            tokio::join!(collecting, collector.follow(metrics, ended.clone()));
+            let collecting = super::collect(collector.clone(), gc, ended.clone());
+            tokio::join!(collecting, collector.follow(ended));
         });
         Self {
             evictor: mirrors.evictor(),

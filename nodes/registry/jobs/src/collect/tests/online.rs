@@ -14,11 +14,8 @@ use roadstead_metadata_client::{
 };
 use roadstead_oci::{Algorithm, Digest, Name, Reference};
 use roadstead_storage_driver::{MemoryDriver, Put, layout};
-use roadstead_telemetry::metrics::Metrics;
 use roadstead_util::system_clock;
 use tokio_util::sync::CancellationToken;
-
-use crate::collect::CollectObservers;
 
 const SOON: Duration = Duration::from_mins(1);
 
@@ -62,13 +59,9 @@ impl TestRegistry {
     }
 
     fn follow(&self) {
-        let metrics = Metrics::new("1", system_clock()()).collection();
         let (registry, ended) = (Arc::clone(&self.registry), self.ended.clone());
         tokio::spawn(async move {
-            super::collector(&registry)
-                .await
-                .follow(metrics, ended)
-                .await;
+            super::collector(&registry).await.follow(ended).await;
         });
     }
 
@@ -352,18 +345,8 @@ async fn a_run_removes_unreferenced_content_and_repairs_torn_links() {
         untagged: false,
         ..GcSettings::default()
     };
-    let observers = CollectObservers {
-        metrics: Metrics::new("1", system_clock()()).collection(),
-        notifier: None,
-    };
-    let (registry, ended) = (Arc::clone(&test.registry), test.ended.clone());
-    let (_requests, requests) = tokio::sync::mpsc::channel(1);
-    let collecting = tokio::spawn(async move {
-        super::collector(&registry)
-            .await
-            .run(settings, requests, observers, ended)
-            .await;
-    });
+    let collector = super::collector(&test.registry).await;
+    let collecting = tokio::spawn(super::collect(collector, settings, test.ended.clone()));
     test.until("it is gone", async |test| {
         let data = layout::blob_data(&digest("lost"));
         !test.registry.backend.exists(&data).await.unwrap()

@@ -1,11 +1,8 @@
 use roadstead_oci::Algorithm;
 use tokio::sync::mpsc;
-use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::admin::{
-    ImageOutcome, ImageResult, MirrorAdmin, MirrorCommand, MirrorReply, MirrorStoreRequest,
-};
+use crate::admin::{ImageOutcome, ImageResult, MirrorAdmin, MirrorCommand, MirrorReply};
 use crate::eviction::evicted_data;
 use crate::image_name::ImageName;
 
@@ -199,34 +196,4 @@ async fn the_mirrored_registry_may_be_named() {
         assert_eq!(result.image.to_string(), "library/nginx:1");
         assert_ne!(result.outcome, ImageOutcome::Failed, "{name}");
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn commands_come_through_the_store() {
-    let mirror = TestMirror::new(HUB).await;
-    mirror.upstream.tag("a/b", "v1", &index("one"));
-    let registry = mirror.registry;
-    let ended = CancellationToken::new();
-    let answering = MirrorAdmin::new(&mirror.mirrors).answer_mirror_requests(ended.clone());
-    let answering = tokio::spawn(answering);
-    let store = Arc::clone(&registry.backend.store);
-    for command in [
-        MirrorCommand::Refresh {
-            images: names(&["hub/a/b:v1"]),
-        },
-        MirrorCommand::List { image: None },
-    ] {
-        let request = MirrorStoreRequest::send(Arc::clone(&store), &command);
-        let mut request = request.await.unwrap();
-        let mut replies = Vec::new();
-        while replies.last() != Some(&MirrorReply::Done) {
-            replies.extend(request.next_replies().await.unwrap());
-        }
-        assert_eq!(replies.len(), 2, "{replies:?}");
-        request.remove_replies().await.unwrap();
-    }
-    ended.cancel();
-    answering.await.unwrap();
-    let unheard = MirrorStoreRequest::send(store, &MirrorCommand::Status).await;
-    unheard.unwrap().next_replies().await.unwrap_err();
 }

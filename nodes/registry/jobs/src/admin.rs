@@ -1,0 +1,71 @@
+//! Commands of operators, from the command line, the debug address or the web UI to the server that carries them out.
+//!
+//! ```text
+//! client ──▶ socket ───┐
+//!        └─▶ mailbox ──┴─▶ dispatcher ──▶ the queue of a job, mirrors, repairs, the log of access tokens
+//! ```
+//! Only `codec` knows the bytes on the way.
+
+pub(crate) mod client;
+mod codec;
+pub(crate) mod dispatcher;
+pub(crate) mod mailbox;
+pub(crate) mod socket;
+
+use std::path::{Path, PathBuf};
+
+use roadstead_garbage::CollectOptions;
+use roadstead_metadata_client::{AccessTokenCommand, AccessTokenOutcome, AccessTokens};
+use roadstead_mirror::{MirrorCommand, MirrorReply};
+use roadstead_verify::Repair;
+
+use crate::retention::{RetentionCommand, RetentionFingerprint};
+use crate::scheduler::StopReason;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum AdminCommand {
+    /// A dry run begins beside the present collection; a collection waits for its end.
+    Collect(CollectOptions),
+    /// Ends the present collection. Objects whose removal has begun are removed.
+    CancelCollection,
+    Retention(RetentionCommand),
+    Repair(Vec<Repair>),
+    Mirror(MirrorCommand),
+    ReadTokens,
+    ChangeTokens(Box<AccessTokenCommand>),
+}
+
+/// A part of the response to a command. A server that stops sends no last reply.
+#[derive(Debug)]
+pub enum AdminReply {
+    /// Output for the operator.
+    Line(String),
+    /// The settings of the server: the first reply to a command for retention.
+    RetentionSettings(RetentionFingerprint),
+    Mirror(MirrorReply),
+    Tokens(AccessTokens),
+    TokensChanged(AccessTokenOutcome),
+    /// The last reply.
+    End(Result<(), StopReason>),
+}
+
+/// The sockets of a single registry.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SocketKind {
+    /// Beside the lock of a storage directory, for all commands but those for access tokens.
+    Storage,
+    /// Beside the log with the access tokens, which a registry on a bucket has, too.
+    Tokens,
+}
+
+impl SocketKind {
+    pub fn path(self, directory: &Path) -> PathBuf {
+        directory.join(match self {
+            Self::Storage => "collect.sock",
+            Self::Tokens => "tokens.sock",
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,85 @@
+//! Finds the process that carries out a command: the registry or cluster that serves the storage, or this one.
+
+use std::io::{self, ErrorKind};
+use std::path::Path;
+
+use anyhow::{Context as _, Result, bail};
+use roadstead_config::{Config, DriverKind};
+use roadstead_jobs::{AdminClient, SocketKind};
+use roadstead_storage_driver::claim::Claim;
+use roadstead_storage_driver::layout;
+
+use crate::wiring::storage::{self, OpenStorage};
+
+pub(crate) enum Executor {
+    Server(AdminClient),
+    /// No registry serves the storage, and its lock or claim keeps one from starting.
+    ThisProcess(Box<OpenStorage>),
+}
+
+/// Tries the socket in the storage root, then the storage itself, then the mailbox in it.
+pub(crate) async fn executor(config: &Config, instance: &str) -> Result<Executor> {
+    // If no registry answers, none serves this root, or the lock will report it.
+    if let Ok(client) = socket(config).await {
+        return Ok(Executor::Server(client));
+    }
+    match Box::pin(storage::open(config, instance)).await {
+        Ok(opened) => Ok(Executor::ThisProcess(Box::new(opened))),
+        Err(refused) => mailbox(config).await.map(Executor::Server).ok_or(refused),
+    }
+}
+
+/// The registry or cluster that serves the storage, for commands that need one.
+pub(crate) async fn server(config: &Config) -> Result<Option<AdminClient>> {
+    match socket(config).await {
+        Ok(client) => Ok(Some(client)),
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+            Err(error).context("run this command as the user of the registry")
+        }
+        Err(_no_single_registry) => Ok(mailbox(config).await),
+    }
+}
+
+/// Reaches a single registry in a directory.
+async fn socket(config: &Config) -> io::Result<AdminClient> {
+    let DriverKind::Filesystem { root, .. } = &config.storage.driver else {
+        return Err(ErrorKind::NotFound.into());
+    };
+    let path = SocketKind::Storage.path(&roadstead_storage_driver::home(root));
+    let connected = AdminClient::connect(path.clone()).await;
+    connected.map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))
+}
+
+/// Reaches a registry or cluster that has claimed the storage.
+async fn mailbox(config: &Config) -> Option<AdminClient> {
+    let store = storage::open_unclaimed(config).await.ok()?;
+    let is_claimed = Claim::is_made(&*store).await.ok()?;
+    is_claimed.then_some(AdminClient::Store(store))
+}
+
+/// Fails for a storage that no other process can reach.
+pub(crate) fn check_storage(config: &Config) -> Result<()> {
+    match &config.storage.driver {
+        DriverKind::InMemory => bail!(
+            "storage.inmemory: no other process can reach content in memory, which is lost when its process ends"
+        ),
+        DriverKind::Unnamed => bail!(storage::NO_DRIVER),
+        DriverKind::Filesystem { root, .. } => check_is_store(root),
+        DriverKind::S3(_) | DriverKind::Azure(_) | DriverKind::Gcs(_) => Ok(()),
+    }
+}
+
+/// Refuses a root without repositories: opening it would create an empty storage under a misspelt path or an
+/// unmounted volume. A root with a directory `roadstead` may be in use, for which there is a better message.
+fn check_is_store(root: &Path) -> Result<()> {
+    let repositories = root.join(layout::repositories().relative());
+    let error = match std::fs::metadata(&repositories) {
+        Err(error) if std::fs::metadata(root.join("roadstead")).is_err() => error,
+        _ => return Ok(()),
+    };
+    bail!(
+        "storage.filesystem.rootdirectory: {} has no content of a registry ({}: {error}); check the path, and whether the volume is mounted",
+        root.display(),
+        repositories.display()
+    )
+}

@@ -1,0 +1,43 @@
+//! The log and the runtime of a subcommand.
+
+use anyhow::Result;
+use roadstead_config::{Config, LoadedConfig};
+use roadstead_telemetry::log::LogHandle;
+use tokio::runtime::Runtime;
+use uuid::Uuid;
+
+use crate::{log, open_files};
+
+/// Runs a command that needs no log.
+pub(crate) fn block_on<T>(command: impl Future<Output = Result<T>>) -> Result<T> {
+    Runtime::new()?.block_on(Box::pin(command))
+}
+
+/// Runs a command with a log. It gets a unique name for this process.
+pub(crate) fn run_command<T>(
+    config: &Config,
+    command: impl AsyncFnOnce(&str) -> Result<T>,
+) -> Result<T> {
+    let instance = Uuid::new_v4().to_string();
+    // No mails: the operator sees the output, and the CNCF registry sends none either.
+    let logging = log::start(&config.log, &[], &instance)?;
+    let ended = block_on(command(&instance));
+    logging.finish(None);
+    ended
+}
+
+/// Runs a server with a log, and mails the error that ends it. It gets a unique name for this process.
+pub(crate) fn run_server<T>(
+    LoadedConfig { config, warnings }: LoadedConfig,
+    server: impl FnOnce(Config, String, LogHandle) -> Result<T>,
+) -> Result<T> {
+    let instance = Uuid::new_v4().to_string();
+    let logging = log::start(&config.log, &config.log.hooks, &instance)?;
+    for warning in warnings {
+        tracing::warn!("{warning}");
+    }
+    open_files::raise();
+    let ended = server(config, instance, logging.lines.clone());
+    logging.finish(ended.as_ref().err());
+    ended
+}
