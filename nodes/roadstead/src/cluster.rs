@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use roadstead_config::Config;
 use roadstead_jobs::retention_differences;
 use roadstead_metadata_client::{
@@ -26,13 +26,6 @@ use view::ClusterReport;
 
 /// Time limit of a call of `status`. Members that are down cost time, and an operator waits for the answer.
 const STATUS_WITHIN: Duration = Duration::from_secs(4);
-
-#[derive(Debug, Args)]
-pub(crate) struct ClusterArguments {
-    /// The configuration file. Alternatively set `REGISTRY_CLUSTER_METADATA` and `REGISTRY_CLUSTER_SECRET`.
-    #[arg(long, global = true, value_name = "FILE")]
-    config: Option<PathBuf>,
-}
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterSubcommand {
@@ -101,8 +94,8 @@ pub(crate) enum ClusterSubcommand {
     },
 }
 
-pub(crate) fn run(options: ClusterArguments, command: ClusterSubcommand) -> Result<ExitCode> {
-    let config = configuration::load(options.config)?.config;
+pub(crate) fn run(path: Option<PathBuf>, command: ClusterSubcommand) -> Result<ExitCode> {
+    let config = configuration::load(path)?.config;
     let budget = match command {
         ClusterSubcommand::Status { .. } => STATUS_WITHIN,
         _ => BUDGET,

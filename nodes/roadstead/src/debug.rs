@@ -82,7 +82,7 @@ pub(crate) async fn serve_member(
 }
 
 async fn listen(setting: &'static str, addr: &HostPort) -> Result<Vec<Listener>> {
-    let listeners = listeners::bind_setting(setting, addr, None).await?;
+    let listeners = listeners::bind_setting(setting, addr).await?;
     for listener in &listeners {
         startup::debug_listening(listener);
     }

@@ -5,26 +5,23 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
-use roadstead_acme::AcmeStorage;
-use roadstead_config::{Config, GatewaySettings, LetsEncryptSettings};
+use roadstead_config::{Config, GatewaySettings};
 use roadstead_gateway::{
     ClusterNodes, ConfiguredNodes, Gateway, GatewayOptions, GatewayTelemetry, NodeDiscovery,
     UpstreamConnector, debug_router,
 };
 use roadstead_http_server::{self as http_server, DrainOutcome, Readiness, Workers};
 use roadstead_listen::Listener;
-use roadstead_metadata_client::{BUDGET, Metadata, RemoteMetadata};
-use roadstead_telemetry::access::AccessLog;
+use roadstead_metadata_client::{BUDGET, Metadata};
 use roadstead_telemetry::log::LogHandle;
 use roadstead_telemetry::metrics::GatewayMetrics;
 use roadstead_telemetry::startup;
 use tokio_util::sync::CancellationToken;
 
-use crate::log::LAST_LINES_WITHIN;
 use crate::serve::certificates::{RELOAD_EVERY, reload_periodically};
 use crate::wiring::acme::{self, CertificateRenewal};
 use crate::wiring::{self, listeners, side_server};
-use crate::{configuration, memory, metadata, open_files, process, signals};
+use crate::{configuration, log, memory, metadata, open_files, process, signals};
 
 const ACME: &str = "gateway.tls.letsencrypt";
 
@@ -45,10 +42,15 @@ async fn serve(config: &Config, settings: &GatewaySettings, log: LogHandle) -> R
     let signals = signals::listen(log)?;
     let drain = signals.drain.clone();
     let tls = listeners::gateway_tls(settings)?;
-    let listeners = listeners::bind_setting("gateway.addr", &settings.addr, None).await?;
-    let telling = telling(config)?;
+    let listeners = listeners::bind_setting("gateway.addr", &settings.addr).await?;
+    let telling = GatewayTelemetry {
+        metrics: GatewayMetrics::new(env!("CARGO_PKG_VERSION"), roadstead_util::system_clock()()),
+        access_log: log::start_access_log(&config.log)?,
+    };
     let remote = metadata::is_cluster(config).then(|| metadata::client(config, BUDGET));
-    let remote = remote.transpose()?.map(Arc::new);
+    let remote = remote
+        .transpose()?
+        .map(|it| -> Arc<dyn Metadata> { Arc::new(it) });
     let nodes = nodes(settings, remote.as_ref());
     let dial = UpstreamConnector::load(settings).context("gateway.upstreamtls")?;
     if let Some(shown) = dial.tls.clone() {
@@ -56,14 +58,9 @@ async fn serve(config: &Config, settings: &GatewaySettings, log: LogHandle) -> R
         tokio::spawn(async move { until.run_until_cancelled(shown.watch(RELOAD_EVERY)).await });
     }
     let access_log = telling.access_log.clone();
-    let renewal = match (acme::of(settings.tls.as_ref()), &tls) {
-        (Some(ordered), Some(tls)) => {
-            let home = home(ordered, config, remote)?;
-            let metrics = telling.metrics.clone();
-            Some(acme::keep(ACME, ordered, home, tls, metrics, &drain).await?)
-        }
-        _ => None,
-    };
+    let cluster = config.cluster.as_ref().zip(remote);
+    let identity = settings.tls.as_ref().zip(tls.as_ref());
+    let renewal = acme::start(ACME, identity, cluster, telling.metrics.clone(), &drain).await?;
     let readiness = signals.readiness(settings.timeouts.lame_duck);
     let gateway = Gateway::build(
         GatewayOptions {
@@ -88,9 +85,7 @@ async fn serve(config: &Config, settings: &GatewaySettings, log: LogHandle) -> R
     if let Some(renewal) = renewal {
         renewal.leave().await;
     }
-    if let Some(log) = access_log {
-        let _written = tokio::task::spawn_blocking(move || log.finish(LAST_LINES_WITHIN)).await;
-    }
+    log::finish_access_log(access_log).await;
     if drained == DrainOutcome::Complete {
         tracing::info!("stopped: nothing was cut off");
     }
@@ -110,7 +105,10 @@ async fn start_side_servers(
         side_server::serve("gateway.debug.addr", address, router, drain).await?;
     }
     if let Some(address) = &settings.redirect {
-        let port = https_port(settings, listeners);
+        let port = settings
+            .redirect_port
+            .or_else(|| listeners::port(listeners));
+        let port = port.unwrap_or(settings.addr.port);
         let mut router = roadstead_gateway::redirect_router(Arc::clone(gateway), port);
         if let Some(renewal) = renewal {
             router = router.merge(renewal.router());
@@ -131,49 +129,16 @@ fn name(settings: &GatewaySettings, listeners: &[Listener]) -> String {
     }
 }
 
-/// The port of HTTPS in redirects.
-fn https_port(settings: &GatewaySettings, listeners: &[Listener]) -> u16 {
-    let own = || listeners.iter().find_map(Listener::local_addr);
-    let port = settings.redirect_port.or_else(|| Some(own()?.port()));
-    port.unwrap_or(settings.addr.port)
-}
-
-/// The place for account and certificate.
-fn home(
-    ordered: &LetsEncryptSettings,
-    config: &Config,
-    remote: Option<Arc<RemoteMetadata>>,
-) -> Result<AcmeStorage> {
-    match (remote, &config.cluster) {
-        (Some(remote), Some(cluster)) => acme::in_cluster(ACME, ordered, cluster, remote),
-        _ => acme::alone(ACME, ordered),
-    }
-}
-
 fn nodes(
     settings: &GatewaySettings,
-    remote: Option<&Arc<RemoteMetadata>>,
+    remote: Option<&Arc<dyn Metadata>>,
 ) -> Vec<Box<dyn NodeDiscovery>> {
     let configured = ConfiguredNodes::new(settings.upstreams.clone(), settings.resolve);
     let mut nodes: Vec<Box<dyn NodeDiscovery>> = vec![Box::new(configured)];
     if let Some(remote) = remote {
-        let remote: Arc<dyn Metadata> = Arc::<RemoteMetadata>::clone(remote);
-        nodes.push(Box::new(ClusterNodes::of(remote)));
+        nodes.push(Box::new(ClusterNodes::of(Arc::clone(remote))));
     }
     nodes
-}
-
-fn telling(config: &Config) -> Result<GatewayTelemetry> {
-    let metrics = GatewayMetrics::new(env!("CARGO_PKG_VERSION"), roadstead_util::system_clock()());
-    let access_log = if config.log.access_log_disabled {
-        None
-    } else {
-        Some(AccessLog::to_standard_output().context("log.accesslog")?)
-    };
-    Ok(GatewayTelemetry {
-        metrics,
-        access_log,
-    })
 }
 
 fn server_options(

@@ -125,8 +125,9 @@ enum RoadsteadCommand {
     ///
     /// The rules are in the section `retention` of the configuration.
     Retention {
-        #[command(flatten)]
-        options: retention::RetentionArguments,
+        /// The configuration file: that of the registry.
+        #[arg(long, global = true, value_name = "FILE")]
+        config: Option<PathBuf>,
         #[command(subcommand)]
         action: retention::Action,
     },
@@ -195,8 +196,9 @@ enum RoadsteadCommand {
     /// itself.
     #[command(after_help = CLUSTER_EXAMPLES)]
     Cluster {
-        #[command(flatten)]
-        options: cluster::ClusterArguments,
+        /// The configuration file. Alternatively set `REGISTRY_CLUSTER_METADATA` and `REGISTRY_CLUSTER_SECRET`.
+        #[arg(long, global = true, value_name = "FILE")]
+        config: Option<PathBuf>,
         #[command(subcommand)]
         command: cluster::ClusterSubcommand,
     },
@@ -219,8 +221,9 @@ enum RoadsteadCommand {
     /// The configuration is that of the registry, which may run or not, or that of a node of a cluster.
     #[command(after_help = TOKEN_EXAMPLES)]
     Token {
-        #[command(flatten)]
-        options: token::TokenArguments,
+        /// The configuration file of the registry or of a node.
+        #[arg(long, global = true, value_name = "FILE")]
+        config: Option<PathBuf>,
         #[command(subcommand)]
         command: token::TokenCommand,
     },
@@ -262,9 +265,9 @@ fn run(arguments: Arguments) -> Result<ExitCode> {
         RoadsteadCommand::Check { config } => check::run(config),
         RoadsteadCommand::Probe { url } => probe::run(&url),
         RoadsteadCommand::Metadata { import, config } => metadata::run(import, config),
-        RoadsteadCommand::Cluster { options, command } => cluster::run(options, command),
+        RoadsteadCommand::Cluster { config, command } => cluster::run(config, command),
         RoadsteadCommand::Mirror { options, command } => mirror::run(options, command),
-        RoadsteadCommand::Token { options, command } => token::run(options, command),
+        RoadsteadCommand::Token { config, command } => token::run(config, command),
         RoadsteadCommand::GarbageCollect {
             cancel: true,
             config,
@@ -285,7 +288,7 @@ fn run(arguments: Arguments) -> Result<ExitCode> {
         }
         RoadsteadCommand::Usage(options) => usage::run(options),
         RoadsteadCommand::Verify(options) => Ok(verify::run(&options)),
-        RoadsteadCommand::Retention { options, action } => retention::run(options, action),
+        RoadsteadCommand::Retention { config, action } => retention::run(config, action),
         RoadsteadCommand::Htpasswd { arguments } => htpasswd::run(arguments, true),
     }
 }

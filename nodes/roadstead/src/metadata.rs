@@ -14,8 +14,7 @@ use roadstead_telemetry::log::LogHandle;
 use roadstead_util::system_clock;
 use tokio::net::TcpListener;
 
-use crate::signals::{self, Signals};
-use crate::{configuration, debug, process};
+use crate::{configuration, debug, process, signals};
 
 pub(crate) fn run(import: Option<PathBuf>, path: Option<PathBuf>) -> Result<ExitCode> {
     process::run_server(configuration::load(path)?, |config, _instance, log| {
@@ -34,26 +33,14 @@ async fn run_member(
     import: Option<Vec<u8>>,
     log: LogHandle,
 ) -> Result<ExitCode> {
-    let Signals {
-        drain, mut hangup, ..
-    } = signals::listen(log)?;
-    let until = drain.clone();
-    tokio::spawn(async move {
-        while let Some(Some(())) = until.run_until_cancelled(hangup.recv()).await {
-            tracing::info!("SIGHUP ignored: a metadata member has nothing to reload");
-        }
-    });
-    let MetadataMember {
-        id,
-        addr,
-        dir,
-        peers,
-        debug,
-    } = member;
+    let signals = signals::listen(log)?;
+    let drain = signals.drain.clone();
+    signals.ignore_hangups("a metadata member has nothing to reload");
+    let (id, addr) = (member.id, member.addr);
     let options = MemberOptions {
         id,
-        dir,
-        peers,
+        dir: member.dir,
+        peers: member.peers,
         identity,
         clock: system_clock(),
         import,
@@ -62,7 +49,7 @@ async fn run_member(
     let listener = bind(&addr)
         .await
         .with_context(|| format!("metadata.addr: {addr}"))?;
-    if let Some(addr) = debug {
+    if let Some(addr) = member.debug {
         debug::serve_member(&addr, server.monitor(), drain.clone()).await?;
     }
     tracing::info!(id, "member listening on {}", listener.local_addr()?);

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{Context as _, Result, bail};
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use roadstead_config::Config;
 use roadstead_jobs::{
     ImageReference, RepositoryDecisions, Retention, RetentionCommand, RetentionFingerprint,
@@ -28,13 +28,6 @@ use crate::{configuration, process, untagged};
 
 /// Hex digits of a digest in the table.
 const SHORT: usize = 12;
-
-#[derive(Debug, Args)]
-pub(crate) struct RetentionArguments {
-    /// The configuration file: that of the registry.
-    #[arg(long, global = true, value_name = "FILE")]
-    config: Option<PathBuf>,
-}
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Action {
@@ -67,8 +60,8 @@ pub(crate) enum Action {
     },
 }
 
-pub(crate) fn run(options: RetentionArguments, action: Action) -> Result<ExitCode> {
-    let config = &configuration::load(options.config)?.config;
+pub(crate) fn run(path: Option<PathBuf>, action: Action) -> Result<ExitCode> {
+    let config = &configuration::load(path)?.config;
     if let Some(refusal) = config.doubts.retention()
         && matches!(action, Action::Preview { .. } | Action::Run)
     {

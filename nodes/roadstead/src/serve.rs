@@ -22,10 +22,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::debug::{self, DebugSources};
 use crate::signals::{self, Signals};
-use crate::wiring::cluster;
 use crate::wiring::storage::{self, OpenStorage};
-use crate::wiring::{self, listeners, notifications};
-use crate::{configuration, memory, open_files, process};
+use crate::wiring::{self, cluster, listeners, notifications};
+use crate::{configuration, log, memory, open_files, process};
 use claim_task::ClaimTask;
 use membership::ClusterMembership;
 use telemetry::Telemetry;
@@ -120,7 +119,7 @@ async fn serve(config: Config, process: ServerProcess, log: LogHandle) -> Result
         (Some(claim), ServerRole::Node) => claim.leave().await,
         (None, _) => ExitCode::SUCCESS,
     };
-    telemetry.finish().await;
+    log::finish_access_log(telemetry.access_log).await;
     if served? == DrainOutcome::Complete {
         tracing::info!("stopped: nothing was cut off");
     }
@@ -165,32 +164,27 @@ async fn serve_from(
     let socket = open_socket(config, role);
     startup_report::log(config, role, &listeners, process.file.is_some());
     start_maintenance(config, content, metrics, &drain).await;
-    certificates::keep(config, tls.as_ref(), metrics, signals);
-    let ordered = certificates::order(config, role, tls.as_ref(), shared, metrics, &drain).await?;
-    let checks = wiring::health_checks::of(&config.health, driver);
-    tokio::spawn(health.clone().watch(checks, drain.clone()));
-    let member = membership.as_mut();
+    let cluster = config.cluster.as_ref().filter(|_| role == ServerRole::Node);
+    let cluster = cluster.zip(Some(shared));
+    let renewal = certificates::keep(config, tls.as_ref(), cluster, metrics, signals).await?;
+    wiring::health_checks::start(&config.health, driver, &health, &drain);
     let subject = DebugSources {
         registry: Arc::clone(&registry),
         health,
         metrics: metrics.clone(),
         events,
-        place: member.and_then(ClusterMembership::take_lease_reader),
+        place: membership.as_mut().and_then(|it| it.place.take()),
     };
     debug::serve(config.http.debug.as_ref(), subject, drain.clone()).await?;
-    let mut jobs = jobs.start(socket).await?;
-    if let Some(log) = store.own.as_ref().filter(|_| !config.storage.read_only) {
-        // Downloads that a crash has interrupted, before a request begins another. In a cluster, other nodes continue them.
-        let (mirrors, sessions) = (mirrors.clone(), log.unfinished_sessions());
-        jobs.spawn(async move { mirrors.end_interrupted_downloads(sessions).await });
-    }
+    let jobs = jobs.start(socket).await?;
+    end_interrupted_downloads(&registry, store.own.as_deref());
     let delivered = CancellationToken::new();
     let deliveries = tokio::spawn(deliveries.run(delivered.clone()));
     let service = ApiService::new(Arc::clone(&registry), api);
     let drained = http_server::serve(listeners, tls, service, options, drain).await;
     jobs.end().await;
-    if let Some(ordered) = ordered {
-        ordered.leave().await;
+    if let Some(renewal) = renewal {
+        renewal.leave().await;
     }
     if let Some(membership) = membership {
         membership.leave().await;
@@ -198,6 +192,17 @@ async fn serve_from(
     finish(registry, store.own).await;
     end_deliveries(&delivered, deliveries).await;
     Ok(drained)
+}
+
+/// Ends the mirrors' downloads that a crash has interrupted. `log` has the upload sessions of a single registry: in a
+/// cluster, other nodes continue them.
+fn end_interrupted_downloads(registry: &Registry, log: Option<&LocalMetadata>) {
+    if let Some(log) = log.filter(|_| !registry.config().storage.read_only) {
+        // Before any request begins another download.
+        let (mirrors, sessions) = (registry.mirrors.clone(), log.unfinished_sessions());
+        let ending = async move { mirrors.end_interrupted_downloads(sessions).await };
+        registry.content.backend.background.spawn(ending);
+    }
 }
 
 /// The socket for commands, if this is a single registry in a directory.

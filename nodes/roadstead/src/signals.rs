@@ -26,6 +26,15 @@ impl Signals {
     pub(crate) fn readiness(&self, lame_duck: Option<Duration>) -> Readiness {
         Readiness::new(self.drain.clone(), lame_duck).until(self.at_once.clone())
     }
+
+    /// For a process that reloads nothing.
+    pub(crate) fn ignore_hangups(mut self, reason: &'static str) {
+        tokio::spawn(async move {
+            while let Some(Some(())) = self.drain.run_until_cancelled(self.hangup.recv()).await {
+                tracing::info!("SIGHUP ignored: {reason}");
+            }
+        });
+    }
 }
 
 /// A signal to a process group may arrive twice, because parents forward it. A second one within this time is

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, Result, bail};
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use roadstead_auth::AccountSource;
 use roadstead_config::{AuthSettings, Config, parse_period};
 use roadstead_logins::{EndedSessions, NewAccessToken, TokenFiles};
@@ -26,13 +26,6 @@ use log::TokenLog;
 const NEEDS_STORAGE: &str =
     "this command needs the storage: run it with the configuration of the registry or of a node";
 const NOT_LISTED: &str = "the storage was not read, so the list lacks what only the storage has, such as the tokens to review after a restore";
-
-#[derive(Debug, Args)]
-pub(crate) struct TokenArguments {
-    /// The configuration file of the registry or of a node.
-    #[arg(long, global = true, value_name = "FILE")]
-    config: Option<PathBuf>,
-}
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TokenCommand {
@@ -108,8 +101,8 @@ impl FromStr for Lifetime {
     }
 }
 
-pub(crate) fn run(options: TokenArguments, command: TokenCommand) -> Result<ExitCode> {
-    let config = configuration::load(options.config)?.config;
+pub(crate) fn run(path: Option<PathBuf>, command: TokenCommand) -> Result<ExitCode> {
+    let config = configuration::load(path)?.config;
     process::block_on(execute(&config, command))?;
     Ok(ExitCode::SUCCESS)
 }

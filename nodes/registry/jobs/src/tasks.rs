@@ -130,11 +130,6 @@ pub struct RunningJobs {
 }
 
 impl RunningJobs {
-    /// Adds a task for which [`end`](Self::end) waits.
-    pub fn spawn(&mut self, task: impl Future<Output = ()> + Send + 'static) {
-        self.tasks.spawn(task);
-    }
-
     /// Waits for the tasks. Call it after the drain, when no request is served any more.
     pub async fn end(mut self) {
         self.served.cancel();

@@ -12,7 +12,7 @@ pub(super) fn report_text(view: &ClusterReport) -> String {
     if !view.members().is_empty() {
         parts.push(members(view));
     }
-    if view.nodes().next().is_some() {
+    if !view.nodes.is_empty() {
         parts.push(nodes(view));
     }
     if !view.certificates().is_empty() {
@@ -92,7 +92,7 @@ fn members(view: &ClusterReport) -> String {
 fn nodes(view: &ClusterReport) -> String {
     let names = ["NODE", "STATE", "LEASE", "SINCE", "VERSION"];
     let mut rows = vec![names.map(str::to_owned)];
-    rows.extend(view.nodes().map(|(_, node)| {
+    rows.extend(view.nodes.values().map(|node| {
         [
             node.address.clone(),
             state(node).to_owned(),
@@ -146,10 +146,10 @@ fn problems(view: &ClusterReport) -> Vec<String> {
         }
     }
     problems.extend(view.retention.iter().cloned());
-    if let Some(error) = view.unknown_mirrors() {
+    if let Err(error) = &view.mirrors {
         problems.push(format!("the space of the mirrors is unknown: {error}"));
     }
-    for (addr, answer) in view.answers() {
+    for (addr, answer) in &view.answers {
         match answer {
             Err(error) => problems.push(format!("{addr}: {error}")),
             Ok(status) if status.blank => {
@@ -199,7 +199,7 @@ pub(super) fn json(view: &ClusterReport) -> String {
             "members": members.collect::<Vec<_>>(),
         })
     });
-    let nodes = view.nodes().map(|(id, node)| {
+    let nodes = view.nodes.iter().map(|(id, node)| {
         json!({
             "id": id.to_string(),
             "addr": node.address,
@@ -219,7 +219,7 @@ pub(super) fn json(view: &ClusterReport) -> String {
     });
     let certificates: Vec<Value> = certificates.collect();
     let asked = view
-        .answers()
+        .answers
         .iter()
         .map(|(addr, status)| answer(addr, status));
     json!({

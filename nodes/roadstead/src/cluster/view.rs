@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use roadstead_metadata_client::{
-    AdminError, Certificate, Member, Node, NodeId, Nodes, StatusResponse, decode_nodes,
+    AdminError, Certificate, Member, Node, Nodes, StatusResponse, decode_nodes,
 };
 use roadstead_mirror::MirrorSpaceStatus;
 
@@ -15,12 +15,12 @@ const CLOCKS_APART: u64 = 10;
 
 /// The state of a cluster.
 pub(super) struct ClusterReport {
-    answers: MemberAnswers,
-    nodes: Nodes,
+    pub(super) answers: MemberAnswers,
+    pub(super) nodes: Nodes,
     /// Whether the nodes come from a leader that a quorum confirms.
     pub(super) has_quorum: bool,
-    /// From the storage of the nodes.
-    mirrors: Result<Vec<MirrorSpaceStatus>, String>,
+    /// From the storage of the nodes, or why that could not be read.
+    pub(super) mirrors: Result<Vec<MirrorSpaceStatus>, String>,
     /// Sentences about nodes with different settings for retention.
     pub(super) retention: Vec<String>,
 }
@@ -61,11 +61,6 @@ impl ClusterReport {
         self.mirrors.as_deref().unwrap_or_default()
     }
 
-    /// Why the storage does not tell the space of the mirrors.
-    pub(super) fn unknown_mirrors(&self) -> Option<&String> {
-        self.mirrors.as_ref().err()
-    }
-
     /// The member with the most recent knowledge: the leader, else the one with the most applied entries in the
     /// latest term.
     pub(super) fn best(&self) -> Option<&StatusResponse> {
@@ -75,10 +70,6 @@ impl ClusterReport {
             (!status.blank, leads, knows, status.term, status.applied)
         };
         self.statuses().max_by_key(knowledge)
-    }
-
-    pub(super) fn answers(&self) -> &MemberAnswers {
-        &self.answers
     }
 
     fn statuses(&self) -> impl Iterator<Item = &StatusResponse> {
@@ -130,10 +121,6 @@ impl ClusterReport {
     pub(super) fn behind(&self, member: &Member) -> Option<u64> {
         let last = self.best()?.last_log?;
         Some(last.saturating_sub(member.matched?))
-    }
-
-    pub(super) fn nodes(&self) -> impl Iterator<Item = (&NodeId, &Node)> {
-        self.nodes.iter()
     }
 
     /// The certificates that are ordered for the cluster.

@@ -1,16 +1,12 @@
 //! The certificate of a server: reloaded from its files, or ordered by ACME.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
 use roadstead_config::{CertificateSource, Config};
 use roadstead_listen::ServerTls;
-use roadstead_metadata_client::Metadata;
 use roadstead_telemetry::metrics::Metrics;
-use tokio_util::sync::CancellationToken;
 
-use super::ServerRole;
 use crate::signals::Signals;
 use crate::wiring::acme;
 
@@ -19,9 +15,16 @@ pub(crate) const RELOAD_EVERY: Duration = Duration::from_secs(5);
 
 const ACME: &str = "http.tls.letsencrypt";
 
-/// Reloads the certificate when its files change, and on SIGHUP; exports its expiry as a metric.
-pub(super) fn keep(config: &Config, tls: Option<&ServerTls>, metrics: &Metrics, signals: Signals) {
-    if let (Some(tls), Some(settings)) = (tls, &config.http.tls)
+/// Reloads the certificate, and exports its expiry as a metric; or orders it by ACME.
+pub(super) async fn keep(
+    config: &Config,
+    tls: Option<&ServerTls>,
+    cluster: Option<acme::Cluster<'_>>,
+    metrics: &Metrics,
+    signals: Signals,
+) -> Result<Option<acme::CertificateRenewal>> {
+    let (identity, drain) = (config.http.tls.as_ref().zip(tls), signals.drain.clone());
+    if let Some((settings, tls)) = identity
         && let CertificateSource::Files(files) = &settings.identity
         && let Some(not_after) = tls.not_after()
     {
@@ -29,41 +32,17 @@ pub(super) fn keep(config: &Config, tls: Option<&ServerTls>, metrics: &Metrics, 
         metrics.certificate_expires(&name, not_after);
     }
     reload_periodically(tls, signals);
-}
-
-/// Orders the certificate by ACME, if configured.
-pub(super) async fn order(
-    config: &Config,
-    role: ServerRole,
-    tls: Option<&ServerTls>,
-    metadata: Arc<dyn Metadata>,
-    metrics: &Metrics,
-    drain: &CancellationToken,
-) -> Result<Option<acme::CertificateRenewal>> {
-    let (Some(ordered), Some(tls)) = (acme::of(config.http.tls.as_ref()), tls) else {
-        return Ok(None);
-    };
-    let home = match (role, &config.cluster) {
-        (ServerRole::Node, Some(cluster)) => acme::in_cluster(ACME, ordered, cluster, metadata)?,
-        _ => acme::alone(ACME, ordered)?,
-    };
-    let kept = acme::keep(ACME, ordered, home, tls, metrics.clone(), drain).await?;
-    Ok(Some(kept))
+    acme::start(ACME, identity, cluster, metrics.clone(), &drain).await
 }
 
 /// Reloads certificates when their files change, and on SIGHUP.
 pub(crate) fn reload_periodically(tls: Option<&ServerTls>, signals: Signals) {
+    let Some(tls) = tls else {
+        return signals.ignore_hangups("there is no certificate to reload");
+    };
     let Signals {
         drain, mut hangup, ..
     } = signals;
-    let Some(tls) = tls else {
-        tokio::spawn(async move {
-            while let Some(Some(())) = drain.run_until_cancelled(hangup.recv()).await {
-                tracing::info!("SIGHUP ignored: there is no certificate to reload");
-            }
-        });
-        return;
-    };
     let (watched, until) = (tls.clone(), drain.clone());
     tokio::spawn(async move { until.run_until_cancelled(watched.watch(RELOAD_EVERY)).await });
     let tls = tls.clone();

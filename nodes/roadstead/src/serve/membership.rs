@@ -15,7 +15,7 @@ pub(super) struct ClusterMembership {
     ended: CancellationToken,
     keeping: JoinHandle<()>,
     /// For the metrics of the debug server.
-    place: Option<LeaseReader>,
+    pub(super) place: Option<LeaseReader>,
 }
 
 impl ClusterMembership {
@@ -44,11 +44,6 @@ impl ClusterMembership {
             return Err(refused);
         }
         Ok((backend, Some(joined)))
-    }
-
-    /// The node's lease, for the metrics of the debug address.
-    pub(super) fn take_lease_reader(&mut self) -> Option<LeaseReader> {
-        self.place.take()
     }
 
     /// To be called when no request is served any more.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use roadstead_api::RequestTelemetry;
 use roadstead_config::Config;
 use roadstead_metadata_client::{Metadata, ProposalSample};
@@ -10,14 +10,14 @@ use roadstead_storage_driver::{Driver, DriverMeter, MeteredDriver};
 use roadstead_telemetry::access::AccessLog;
 use roadstead_telemetry::metrics::Metrics;
 
-use crate::log::LAST_LINES_WITHIN;
+use crate::log;
 
 /// Metrics and access log.
 pub(super) struct Telemetry {
     pub(super) metrics: Metrics,
     /// Requests and calls to the storage are measured only if the metrics are served.
     is_served: bool,
-    access_log: Option<AccessLog>,
+    pub(super) access_log: Option<AccessLog>,
 }
 
 impl Telemetry {
@@ -26,13 +26,10 @@ impl Telemetry {
         for (section, count) in config.doubts.counts() {
             metrics.doubtful_settings(section, count);
         }
-        let access_log = if config.log.access_log_disabled {
-            None
-        } else {
-            let log = AccessLog::to_standard_output().context("log.accesslog")?;
-            metrics.watch_access_log(&log);
-            Some(log)
-        };
+        let access_log = log::start_access_log(&config.log)?;
+        if let Some(log) = &access_log {
+            metrics.watch_access_log(log);
+        }
         let debug = config.http.debug.as_ref();
         Ok(Self {
             is_served: debug.is_some_and(|debug| debug.metrics_path.is_some()),
@@ -68,11 +65,5 @@ impl Telemetry {
             metadata,
             Arc::new(meter),
         ))
-    }
-
-    pub(super) async fn finish(self) {
-        if let Some(log) = self.access_log {
-            let _written = tokio::task::spawn_blocking(move || log.finish(LAST_LINES_WITHIN)).await;
-        }
     }
 }

@@ -1,6 +1,5 @@
 //! `letsencrypt`: orders a certificate, and serves it as soon as it is issued.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -10,8 +9,8 @@ use roadstead_acme::{
     ExternalAccountBinding,
 };
 use roadstead_config::{
-    CertificateSource, Challenge, ClusterCredentials, ClusterSettings, HostPort,
-    LetsEncryptSettings, TlsSettings,
+    CertificateSource, Challenge, ClusterCredentials, ClusterSettings, LetsEncryptSettings,
+    TlsSettings,
 };
 use roadstead_http_server::{self as http_server, Router};
 use roadstead_listen::ServerTls;
@@ -58,32 +57,22 @@ pub(crate) struct CertificateRenewal {
     keeping: JoinHandle<()>,
 }
 
-/// The section `letsencrypt`, if it is the source of the certificate.
-pub(crate) fn of(tls: Option<&TlsSettings>) -> Option<&LetsEncryptSettings> {
-    match &tls?.identity {
-        CertificateSource::LetsEncrypt(settings) => Some(settings),
-        CertificateSource::Files(_) => None,
-    }
-}
+/// The settings and the metadata service of a process's cluster.
+pub(crate) type Cluster<'a> = (&'a ClusterSettings, Arc<dyn Metadata>);
 
-/// The place for account and certificate without a cluster.
-pub(crate) fn alone(setting: &'static str, settings: &LetsEncryptSettings) -> Result<AcmeStorage> {
-    let path = settings.cache.as_deref().map(Path::to_owned);
-    let path = path.with_context(|| {
-        format!("{setting}.cachefile is missing from the configuration; write a directory, as in /var/lib/roadstead/acme")
-    })?;
-    Ok(AcmeStorage::Path(path))
-}
-
-/// The place for account and certificate in a cluster: its metadata service.
-pub(crate) fn in_cluster(
+/// Where account and certificate are kept: in the metadata service of a cluster, else in a directory.
+fn storage(
     setting: &'static str,
     settings: &LetsEncryptSettings,
-    cluster: &ClusterSettings,
-    metadata: Arc<dyn Metadata>,
+    cluster: Option<Cluster<'_>>,
 ) -> Result<AcmeStorage> {
-    let own = settings.encryption_key.as_ref();
-    let secret = own.or(match &cluster.credentials {
+    let Some((cluster, metadata)) = cluster else {
+        return settings.cache.clone().map(AcmeStorage::Path).with_context(|| {
+            format!("{setting}.cachefile is missing from the configuration; write a directory, as in /var/lib/roadstead/acme")
+        });
+    };
+    let configured = settings.encryption_key.as_ref();
+    let secret = configured.or(match &cluster.credentials {
         Some(ClusterCredentials::Secret(secret)) => Some(secret),
         Some(ClusterCredentials::Tls(_)) | None => None,
     });
@@ -94,15 +83,19 @@ pub(crate) fn in_cluster(
     Ok(AcmeStorage::Cluster { metadata, secret })
 }
 
-/// Starts the renewal, and the server for HTTP-01 if one is configured.
-pub(crate) async fn keep(
+/// If `letsencrypt` is the source of the certificate, starts its renewal, and the server for HTTP-01 if one is configured.
+pub(crate) async fn start(
     setting: &'static str,
-    settings: &LetsEncryptSettings,
-    storage: AcmeStorage,
-    tls: &ServerTls,
-    figures: impl CertificateCounter,
+    tls: Option<(&TlsSettings, &ServerTls)>,
+    cluster: Option<Cluster<'_>>,
+    metrics: impl CertificateCounter,
     drain: &CancellationToken,
-) -> Result<CertificateRenewal> {
+) -> Result<Option<CertificateRenewal>> {
+    let Some((CertificateSource::LetsEncrypt(settings), tls)) =
+        tls.map(|(settings, tls)| (&settings.identity, tls))
+    else {
+        return Ok(None);
+    };
     let hosts = settings.hosts.clone();
     let options = AcmeOptions {
         setting,
@@ -115,25 +108,26 @@ pub(crate) async fn keep(
             Challenge::TlsAlpn01 => ChallengeMethod::TlsAlpn01,
             Challenge::Http01 => ChallengeMethod::Http01,
         },
-        storage,
+        storage: storage(setting, settings, cluster)?,
         clock: system_clock(),
         on_event: Arc::new(move |reported| match reported {
             CertificateEvent::Serving { not_after } => {
                 for host in &hosts {
-                    figures.expires(host, not_after);
+                    metrics.expires(host, not_after);
                 }
             }
-            CertificateEvent::Issued => figures.ordered(true),
-            CertificateEvent::Failed => figures.ordered(false),
+            CertificateEvent::Issued => metrics.ordered(true),
+            CertificateEvent::Failed => metrics.ordered(false),
         }),
     };
     let acme = Acme::build(options, tls.clone()).await.context(setting)?;
     let answers = acme.answers();
     if let Some(address) = &settings.challenge_addr {
-        answer(address, &answers, drain).await?;
+        let router = router(answers.clone());
+        side_server::serve("letsencrypt.challengeaddr", address, router, drain).await?;
     }
     let keeping = tokio::spawn(acme.run(drain.clone()));
-    Ok(CertificateRenewal { answers, keeping })
+    Ok(Some(CertificateRenewal { answers, keeping }))
 }
 
 fn external_account(settings: &LetsEncryptSettings) -> Option<ExternalAccountBinding> {
@@ -142,20 +136,6 @@ fn external_account(settings: &LetsEncryptSettings) -> Option<ExternalAccountBin
         key_id: configured.key_id.clone(),
         key: configured.key.expose().to_owned(),
     })
-}
-
-async fn answer(
-    address: &HostPort,
-    answers: &ChallengeResponses,
-    drain: &CancellationToken,
-) -> Result<()> {
-    side_server::serve(
-        "letsencrypt.challengeaddr",
-        address,
-        router(answers.clone()),
-        drain,
-    )
-    .await
 }
 
 fn router(answers: ChallengeResponses) -> Router {

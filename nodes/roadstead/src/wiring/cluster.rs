@@ -268,17 +268,11 @@ impl JoiningNode {
         config: &Config,
         listeners: &[Listener],
     ) -> NodeDescription {
-        let port = listeners
-            .iter()
-            .find_map(|listener| Some(listener.local_addr()?.port()));
         let advertised = config
             .cluster
             .as_ref()
             .and_then(|cluster| cluster.advertise.clone());
-        let address = advertised.unwrap_or_else(|| match port {
-            Some(port) => format!("{}:{port}", super::host_name()),
-            None => super::host_name(),
-        });
+        let address = advertised.unwrap_or_else(|| super::listeners::address(listeners));
         let proposed = Uuid::new_v4().simple().to_string();
         let redis = backend.cache.redis_mark(&proposed).await;
         NodeDescription {

@@ -4,13 +4,19 @@ use std::sync::Arc;
 
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use roadstead_api::health::{file, storage, tcp};
-use roadstead_api::{HealthCheck, HealthProbe};
+use roadstead_api::{Health, HealthCheck, HealthProbe};
 use roadstead_config::{CheckSchedule, HealthSettings, HttpCheck};
 use roadstead_http_client::{Client, ClientOptions, ServerUrl, TlsTrust};
 use roadstead_storage_driver::Driver;
+use tokio_util::sync::CancellationToken;
 
-/// The configured health checks.
-pub(crate) fn of(health: &HealthSettings, store: Arc<dyn Driver>) -> Vec<HealthCheck> {
+/// Runs the configured health checks until the drain.
+pub(crate) fn start(
+    health: &HealthSettings,
+    store: Arc<dyn Driver>,
+    state: &Health,
+    drain: &CancellationToken,
+) {
     let check = |name: String, schedule: CheckSchedule, probe: HealthProbe| HealthCheck {
         name,
         interval: schedule.interval,
@@ -35,7 +41,7 @@ pub(crate) fn of(health: &HealthSettings, store: Arc<dyn Driver>) -> Vec<HealthC
         let name = asked.uri.to_string();
         check(name, asked.schedule, http(asked))
     }));
-    checks
+    tokio::spawn(state.clone().watch(checks, drain.clone()));
 }
 
 /// Requests a URL with HEAD and compares the status. Redirects are not followed, since their status counts.

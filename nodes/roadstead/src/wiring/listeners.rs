@@ -17,18 +17,25 @@ pub(crate) async fn bind_http(
     Ok(bind(options).await?)
 }
 
-/// Binds the address of another setting, unless systemd has opened a socket.
-pub(crate) async fn bind_setting(
-    setting: &'static str,
-    addr: &HostPort,
-    inherited: Option<SystemdSockets>,
-) -> Result<Vec<Listener>> {
+/// Binds the address of another setting.
+pub(crate) async fn bind_setting(setting: &'static str, addr: &HostPort) -> Result<Vec<Listener>> {
     let options = BindOptions {
         setting,
         address: ListenAddr::Tcp(addr.clone()),
-        inherited,
+        inherited: None,
     };
     Ok(bind(options).await?)
+}
+
+/// The port of the first listener that has one.
+pub(crate) fn port(listeners: &[Listener]) -> Option<u16> {
+    Some(listeners.iter().find_map(Listener::local_addr)?.port())
+}
+
+/// The name of this machine, with that port.
+pub(crate) fn address(listeners: &[Listener]) -> String {
+    let host = super::host_name();
+    port(listeners).map_or_else(|| host.clone(), |port| format!("{host}:{port}"))
 }
 
 /// Reads the certificate and its key. Blocks.

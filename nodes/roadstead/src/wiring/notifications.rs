@@ -45,15 +45,10 @@ pub(crate) fn notifier(
     if config.notifications.endpoints.is_empty() {
         return None;
     }
-    let port = listeners
-        .iter()
-        .find_map(|listener| Some(listener.local_addr()?.port()));
-    let host = super::host_name();
-    let addr = port.map_or_else(|| host.clone(), |port| format!("{host}:{port}"));
     Some(Notifier {
         events,
         source: EventSource {
-            addr,
+            addr: super::listeners::address(listeners),
             instance_id: instance.to_owned(),
         },
         include_references: config.notifications.include_references,

@@ -24,7 +24,7 @@ pub(crate) async fn serve(
     router: Router,
     drain: &CancellationToken,
 ) -> Result<()> {
-    let listeners = listeners::bind_setting(setting, address, None).await?;
+    let listeners = listeners::bind_setting(setting, address).await?;
     ensure!(!listeners.is_empty(), "{setting}: no address to listen on");
     for listener in &listeners {
         tracing::info!("{setting}: serving {listener}");
