@@ -8,7 +8,7 @@ use anyhow::Result;
 use roadstead_config::DriverKind;
 
 use crate::configuration::load_to_check;
-use crate::serve::place;
+use crate::serve::storage_location;
 
 pub(crate) fn run(config: Option<PathBuf>) -> Result<ExitCode> {
     let loaded = load_to_check(config)?;
@@ -43,7 +43,7 @@ pub(crate) fn run(config: Option<PathBuf>) -> Result<ExitCode> {
             out,
             "the configuration is valid: a registry on {}, storing in {}",
             config.http.addr,
-            place(&config.storage)
+            storage_location(&config.storage)
         )?,
     }
     Ok(ExitCode::SUCCESS)

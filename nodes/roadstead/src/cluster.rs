@@ -150,7 +150,7 @@ async fn status(remote: &RemoteMetadata, config: &Config, json: bool) -> Result<
         .any(|(_, answer)| answer.as_ref().is_ok_and(|status| status.leader.is_some()));
     // A leader may have lost its followers without noticing. Only an answer here proves that a quorum confirms it.
     let nodes = if is_led {
-        remote.cluster_view().await.ok().map(|fleet| fleet.nodes)
+        remote.cluster_view().await.ok().map(|view| view.nodes)
     } else {
         None
     };
@@ -216,11 +216,11 @@ async fn drain(remote: &RemoteMetadata, addr: String, on: bool) -> Result<ExitCo
         address: addr.clone(),
         on,
     });
-    let reported = match remote.propose(command).await? {
+    let drained = match remote.propose(command).await? {
         Outcome::Cluster(ClusterOutcome::DrainSet { nodes }) => nodes,
-        other => bail!("it answered {other:?}"),
+        other => bail!("unexpected reply from the metadata service: {other:?}"),
     };
-    if reported == 0 {
+    if drained == 0 {
         let nodes = remote.cluster_view().await.unwrap_or_default().nodes;
         let known: Vec<&str> = nodes.values().map(|node| node.address.as_str()).collect();
         bail!(

@@ -43,7 +43,12 @@ fn read_with(
 ) -> Result<(LoadedConfig, Option<PathBuf>)> {
     let environment = registry_variables()?;
     let program = program_name();
-    let path = config_path(argument, environment.iter().cloned(), program, look)?;
+    let path = config_path(
+        argument,
+        environment.iter().cloned(),
+        program,
+        compare_shipped,
+    )?;
     let path = match (path, program) {
         (Some(path), _) => path,
         (None, ProgramName::Roadstead | ProgramName::Htpasswd) => {
@@ -73,7 +78,7 @@ pub(crate) fn load_text(path: &Path, text: &str) -> Result<Config> {
 }
 
 /// Compares a configuration file of an image with the original.
-fn look(path: &Path, shipped: &Path) -> ShippedConfig {
+fn compare_shipped(path: &Path, shipped: &Path) -> ShippedConfig {
     match std::fs::read(path) {
         Ok(content) if std::fs::read(shipped).is_ok_and(|shipped| shipped == content) => {
             ShippedConfig::AsShipped

@@ -25,7 +25,7 @@ pub(crate) struct DebugSources {
     pub(crate) metrics: Metrics,
     pub(crate) events: Events,
     /// The lease of the node, in a cluster.
-    pub(crate) place: Option<LeaseReader>,
+    pub(crate) lease_reader: Option<LeaseReader>,
 }
 
 /// Reads the state of a node's lease.
@@ -34,7 +34,7 @@ pub(crate) type LeaseReader = Box<dyn Fn() -> LeaseStatus + Send + Sync>;
 /// Serves `http.debug` in the background until the drain.
 pub(crate) async fn serve(
     debug: Option<&DebugServer>,
-    subject: DebugSources,
+    sources: DebugSources,
     drain: CancellationToken,
 ) -> Result<()> {
     let Some(debug) = debug else {
@@ -46,14 +46,17 @@ pub(crate) async fn serve(
         health,
         metrics,
         events,
-        place,
-    } = subject;
+        lease_reader,
+    } = sources;
     let cache = registry.content.backend.cache.clone();
     let reported = events.clone();
     let metrics = debug.metrics_path.clone().map(|path| {
         startup::metrics_on(&path);
         let mirrors = Arc::clone(&registry);
-        (path, exposition(metrics, events, cache, place, mirrors))
+        (
+            path,
+            exposition(metrics, events, cache, lease_reader, mirrors),
+        )
     });
     let service = roadstead_api::debug_router(Debug {
         registry,
@@ -100,7 +103,7 @@ fn exposition(
     metrics: Metrics,
     events: Events,
     cache: Cache,
-    place: Option<LeaseReader>,
+    lease_reader: Option<LeaseReader>,
     registry: Arc<Registry>,
 ) -> roadstead_api::MetricsText {
     let reported: Mutex<HashMap<String, EndpointStats>> = Mutex::default();
@@ -111,8 +114,8 @@ fn exposition(
             count(&metrics, before, &now);
             reported.insert(now.name.clone(), now);
         }
-        if let Some(place) = &place {
-            metrics.set_lease_status(place());
+        if let Some(lease_reader) = &lease_reader {
+            metrics.set_lease_status(lease_reader());
         }
         drop(reported);
         let mirrors = MirrorAdmin::new(&registry.mirrors).space();
@@ -129,8 +132,11 @@ fn exposition(
             };
             metrics.set_mirror_space(&mirror.mirror, &mirror.upstream, space);
         }
-        let held = cache.stats();
-        metrics.set_cache_size(held.descriptor_bytes + held.manifest_bytes, held.evictions);
+        let stats = cache.stats();
+        metrics.set_cache_size(
+            stats.descriptor_bytes + stats.manifest_bytes,
+            stats.evictions,
+        );
         metrics.render()
     })
 }

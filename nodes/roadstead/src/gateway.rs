@@ -43,7 +43,7 @@ async fn serve(config: &Config, settings: &GatewaySettings, log: LogHandle) -> R
     let drain = signals.drain.clone();
     let tls = listeners::gateway_tls(settings)?;
     let listeners = listeners::bind_setting("gateway.addr", &settings.addr).await?;
-    let telling = GatewayTelemetry {
+    let telemetry = GatewayTelemetry {
         metrics: GatewayMetrics::new(env!("CARGO_PKG_VERSION"), roadstead_util::system_clock()()),
         access_log: log::start_access_log(&config.log)?,
     };
@@ -52,15 +52,19 @@ async fn serve(config: &Config, settings: &GatewaySettings, log: LogHandle) -> R
         .transpose()?
         .map(|it| -> Arc<dyn Metadata> { Arc::new(it) });
     let nodes = nodes(settings, remote.as_ref());
-    let dial = UpstreamConnector::load(settings).context("gateway.upstreamtls")?;
-    if let Some(shown) = dial.tls.clone() {
+    let connector = UpstreamConnector::load(settings).context("gateway.upstreamtls")?;
+    if let Some(client_tls) = connector.tls.clone() {
         let until = drain.clone();
-        tokio::spawn(async move { until.run_until_cancelled(shown.watch(RELOAD_EVERY)).await });
+        tokio::spawn(async move {
+            until
+                .run_until_cancelled(client_tls.watch(RELOAD_EVERY))
+                .await
+        });
     }
-    let access_log = telling.access_log.clone();
+    let access_log = telemetry.access_log.clone();
     let cluster = config.cluster.as_ref().zip(remote);
     let identity = settings.tls.as_ref().zip(tls.as_ref());
-    let renewal = acme::start(ACME, identity, cluster, telling.metrics.clone(), &drain).await?;
+    let renewal = acme::start(ACME, identity, cluster, telemetry.metrics.clone(), &drain).await?;
     let readiness = signals.readiness(settings.timeouts.lame_duck);
     let gateway = Gateway::build(
         GatewayOptions {
@@ -70,9 +74,9 @@ async fn serve(config: &Config, settings: &GatewaySettings, log: LogHandle) -> R
             receipts: wiring::receipts(config),
             readiness: readiness.clone(),
         },
-        dial,
+        connector,
         nodes,
-        telling,
+        telemetry,
         &drain,
     );
     for listener in &listeners {
@@ -121,9 +125,9 @@ async fn start_side_servers(
 /// The host and the port of this gateway.
 fn name(settings: &GatewaySettings, listeners: &[Listener]) -> String {
     match listeners.iter().find_map(Listener::local_addr) {
-        Some(own) if !own.ip().is_unspecified() => format!("{} ({own})", wiring::host_name()),
-        own => {
-            let port = own.map_or(settings.addr.port, |own| own.port());
+        Some(bound) if !bound.ip().is_unspecified() => format!("{} ({bound})", wiring::host_name()),
+        bound => {
+            let port = bound.map_or(settings.addr.port, |bound| bound.port());
             format!("{}:{port}", wiring::host_name())
         }
     }

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 /// Often enough for an operator who watches the memory after a burst, seldom enough to cost nothing.
-const LOOK_EVERY: Duration = Duration::from_secs(20);
+const CHECK_INTERVAL: Duration = Duration::from_secs(20);
 
 /// Memory below this size, in bytes, is not trimmed. An idle process has a fifth of it.
 const LEFT_ALONE: u64 = 32 << 20;
@@ -48,21 +48,21 @@ pub(crate) fn return_large_blocks() {}
 /// Returns freed memory regularly.
 pub(crate) async fn return_periodically() {
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
-        let before = own();
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        let before = resident();
         if before < LEFT_ALONE {
             continue;
         }
         // Allocations of other threads may wait meanwhile, so this does not run on a thread of the runtime.
         if tokio::task::spawn_blocking(trim).await.is_ok() {
-            let returned = before.saturating_sub(own());
+            let returned = before.saturating_sub(resident());
             tracing::debug!(returned, "returned freed memory to the system");
         }
     }
 }
 
 /// Resident memory without mapped files, in bytes.
-fn own() -> u64 {
+fn resident() -> u64 {
     let pages = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
     let mut pages = pages.split(' ').skip(1).map(str::parse::<u64>);
     let (Some(Ok(resident)), Some(Ok(of_files))) = (pages.next(), pages.next()) else {
@@ -97,7 +97,7 @@ mod tests {
     fn free_memory_between_used_blocks_is_returned() {
         const PIECE: usize = 64 * 1024;
         let mut pieces: Vec<Vec<u8>> = (0..2000).map(|_| vec![7; PIECE]).collect();
-        let full = own();
+        let full = resident();
         let mut nth = 0;
         pieces.retain(|_| {
             nth += 1;
@@ -105,6 +105,6 @@ mod tests {
         });
         trim();
         let freed = (pieces.len() * PIECE) as u64;
-        assert!(own() < full - freed / 2, "{full} then {}", own());
+        assert!(resident() < full - freed / 2, "{full} then {}", resident());
     }
 }

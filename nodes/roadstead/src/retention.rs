@@ -103,11 +103,11 @@ async fn preview(config: &Config, json: bool) -> Result<()> {
     let store = storage::open_unclaimed(config).await?;
     let planner = RetentionPlanner::new(store, config);
     let planner = planner.context("retention: the configuration has no rules")?;
-    let (mut walk, mut all, mut going) = (planner.walk().await?, 0, 0);
+    let (mut walk, mut all, mut to_remove) = (planner.walk().await?, 0, 0);
     let (mut out, mut warnings) = (std::io::stdout().lock(), Vec::new());
     while let Some(decided) = walk.next().await? {
         let decisions = decided.images.iter().map(|(_, decision)| decision);
-        going += decisions.filter(|decision| decision.removes()).count();
+        to_remove += decisions.filter(|decision| decision.removes()).count();
         all += decided.images.len();
         let text = if json {
             objects(&decided)
@@ -140,7 +140,7 @@ async fn preview(config: &Config, json: bool) -> Result<()> {
                 "`roadstead retention run` carries out these decisions, and confirms them"
             )?;
         }
-        writeln!(out, "{going} of {all} tags would be removed")?;
+        writeln!(out, "{to_remove} of {all} tags would be removed")?;
     }
     Ok(())
 }

@@ -37,7 +37,7 @@ mod membership;
 mod startup_report;
 mod telemetry;
 
-pub(crate) use startup_report::place;
+pub(crate) use startup_report::storage_location;
 
 /// Threads for blocking operations, if the storage driver has no setting for them.
 const DISK_THREADS: usize = 100;
@@ -168,16 +168,16 @@ async fn serve_from(
     let cluster = cluster.zip(Some(shared));
     let renewal = certificates::keep(config, tls.as_ref(), cluster, metrics, signals).await?;
     wiring::health_checks::start(&config.health, driver, &health, &drain);
-    let subject = DebugSources {
+    let sources = DebugSources {
         registry: Arc::clone(&registry),
         health,
         metrics: metrics.clone(),
         events,
-        place: membership.as_mut().and_then(|it| it.place.take()),
+        lease_reader: membership.as_mut().and_then(|it| it.lease_reader.take()),
     };
-    debug::serve(config.http.debug.as_ref(), subject, drain.clone()).await?;
+    debug::serve(config.http.debug.as_ref(), sources, drain.clone()).await?;
     let jobs = jobs.start(socket).await?;
-    end_interrupted_downloads(&registry, store.own.as_deref());
+    end_interrupted_downloads(&registry, store.local_log.as_deref());
     let delivered = CancellationToken::new();
     let deliveries = tokio::spawn(deliveries.run(delivered.clone()));
     let service = ApiService::new(Arc::clone(&registry), api);
@@ -189,7 +189,7 @@ async fn serve_from(
     if let Some(membership) = membership {
         membership.leave().await;
     }
-    finish(registry, store.own).await;
+    finish(registry, store.local_log).await;
     end_deliveries(&delivered, deliveries).await;
     Ok(drained)
 }
@@ -305,11 +305,11 @@ async fn end_deliveries(delivered: &CancellationToken, deliveries: JoinHandle<()
 }
 
 /// Background work of answered requests ends before the log of upload sessions is closed.
-async fn finish(registry: Arc<Registry>, own: Option<Arc<LocalMetadata>>) {
+async fn finish(registry: Arc<Registry>, local_log: Option<Arc<LocalMetadata>>) {
     registry.mirrors.stop();
     registry.content.backend.quiesce().await;
     drop(registry);
-    if let Some(metadata) = own.and_then(Arc::into_inner) {
+    if let Some(metadata) = local_log.and_then(Arc::into_inner) {
         let closed = tokio::task::spawn_blocking(move || metadata.close()).await;
         if let Err(error) = closed {
             tracing::error!(%error, "could not close the log of upload sessions");

@@ -80,7 +80,7 @@ fn verify(options: &VerifyArguments) -> Result<(VerifyReport, Vec<Finding>)> {
     let (loaded, file) = configuration::load_with_path(file)?;
     let config = loaded.config;
     if file.is_none() {
-        let location = crate::serve::place(&config.storage);
+        let location = crate::serve::storage_location(&config.storage);
         log::warn(&format!(
             "no configuration file was given: checking {location}, as a registry with the default settings"
         ));

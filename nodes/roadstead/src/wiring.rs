@@ -54,7 +54,7 @@ pub(crate) fn receipts(config: &Config) -> Option<ReceiptKey> {
     let credentials = config
         .cluster
         .as_ref()
-        .and_then(|own| own.credentials.as_ref());
+        .and_then(|cluster| cluster.credentials.as_ref());
     let secret = match credentials {
         Some(ClusterCredentials::Secret(secret)) => Some(secret),
         Some(ClusterCredentials::Tls(_)) | None => config.http.secret.as_ref(),

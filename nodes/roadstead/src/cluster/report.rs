@@ -32,13 +32,13 @@ pub(super) fn report_text(view: &ClusterReport) -> String {
 fn head(view: &ClusterReport) -> String {
     let summary = match view.group_state() {
         GroupState::Led(leader) => format!("member {leader} leads"),
-        GroupState::NoQuorum(there, all) => format!(
-            "NO QUORUM: {there} of {all} voting members answer, {} are needed.\n\
+        GroupState::NoQuorum(answering, all) => format!(
+            "NO QUORUM: {answering} of {all} voting members answer, {} are needed.\n\
              Pulls go on; pushes are answered with 503 until they are back.",
             all / 2 + 1
         ),
-        GroupState::NoLeader(there, all) => format!(
-            "NO LEADER: {there} of {all} voting members answer, but there is no leader with a quorum.\n\
+        GroupState::NoLeader(answering, all) => format!(
+            "NO LEADER: {answering} of {all} voting members answer, but there is no leader with a quorum.\n\
              An election takes a second or two: ask again. If this persists, the members cannot reach each other."
         ),
         GroupState::Blank => {
@@ -74,16 +74,16 @@ fn members(view: &ClusterReport) -> String {
     ];
     let mut rows = vec![names.map(str::to_owned)];
     rows.extend(view.members().iter().map(|member| {
-        let own = view.status_of(member.id);
-        let of_own = |text: fn(&StatusResponse) -> String| own.map_or_else(dash, text);
+        let status = view.status_of(member.id);
+        let cell = |text: fn(&StatusResponse) -> String| status.map_or_else(dash, text);
         [
             member.id.to_string(),
             member.addr.clone(),
             view.role(member).to_owned(),
             number(view.behind(member)),
-            of_own(|own| number(own.applied)),
-            of_own(|own| period(own.up_seconds)),
-            own.map_or_else(|| "no answer".to_owned(), |own| own.version.clone()),
+            cell(|status| number(status.applied)),
+            cell(|status| period(status.up_seconds)),
+            status.map_or_else(|| "no answer".to_owned(), |status| status.version.clone()),
         ]
     }));
     columns(&rows, [true, false, false, true, true, true, false])
@@ -162,7 +162,7 @@ fn problems(view: &ClusterReport) -> Vec<String> {
                 "{addr}: member {} has failed: {}",
                 status.id, status.failure
             )),
-            Ok(_well) => {}
+            Ok(_healthy) => {}
         }
     }
     problems
@@ -179,16 +179,16 @@ fn number(number: Option<u64>) -> String {
 pub(super) fn json(view: &ClusterReport) -> String {
     let group = view.best().map(|best| {
         let members = view.members().iter().map(|member| {
-            let own = view.status_of(member.id);
+            let status = view.status_of(member.id);
             json!({
                 "id": member.id,
                 "addr": member.addr,
                 "role": view.role(member),
-                "answers": own.is_some(),
+                "answers": status.is_some(),
                 "behind": view.behind(member),
-                "applied": own.and_then(|own| own.applied),
-                "up_seconds": own.map(|own| own.up_seconds),
-                "version": own.map(|own| own.version.clone()),
+                "applied": status.and_then(|status| status.applied),
+                "up_seconds": status.map(|status| status.up_seconds),
+                "version": status.map(|status| status.version.clone()),
             })
         });
         json!({
@@ -218,7 +218,7 @@ pub(super) fn json(view: &ClusterReport) -> String {
         })
     });
     let certificates: Vec<Value> = certificates.collect();
-    let asked = view
+    let answers = view
         .answers
         .iter()
         .map(|(addr, status)| answer(addr, status));
@@ -231,7 +231,7 @@ pub(super) fn json(view: &ClusterReport) -> String {
         "mirrors": view.mirrors(),
         "retention_problems": view.retention,
         "versions": view.versions(),
-        "asked": asked.collect::<Vec<_>>(),
+        "asked": answers.collect::<Vec<_>>(),
     })
     .to_string()
 }

@@ -23,7 +23,7 @@ pub(super) async fn secret(remote: &RemoteMetadata) -> Result<ExitCode> {
         Outcome::Cluster(ClusterOutcome::Overtaken) => {
             bail!("the secret was replaced by another rotation at the same time")
         }
-        other => bail!("it answered {other:?}"),
+        other => bail!("unexpected reply from the metadata service: {other:?}"),
     }
     let text = "the secret is replaced: all nodes use the new one within seconds, and accept signatures of the old one for 24 hours";
     writeln!(std::io::stdout(), "{text}")?;

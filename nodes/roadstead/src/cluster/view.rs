@@ -93,14 +93,14 @@ impl ClusterReport {
         }
         let voters = best.members.iter().filter(|member| member.voter);
         let takes_part = |member: &&Member| {
-            let own = self.status_of(member.id);
-            own.is_some_and(|own| !own.blank && own.failure.is_empty())
+            let status = self.status_of(member.id);
+            status.is_some_and(|status| !status.blank && status.failure.is_empty())
         };
-        let there = voters.clone().filter(takes_part).count();
+        let answering = voters.clone().filter(takes_part).count();
         match voters.count() {
             0 => GroupState::Blank,
-            all if there <= all / 2 => GroupState::NoQuorum(there, all),
-            all => GroupState::NoLeader(there, all),
+            all if answering <= all / 2 => GroupState::NoQuorum(answering, all),
+            all => GroupState::NoLeader(answering, all),
         }
     }
 
@@ -157,7 +157,10 @@ impl ClusterReport {
     /// The two members whose clocks differ most (the faster clock first), and the difference in seconds, if it is
     /// large.
     pub(super) fn clocks_apart(&self) -> Option<(u64, u64, u64)> {
-        let clocks = || self.statuses().filter_map(|own| Some((own.clock?, own.id)));
+        let clocks = || {
+            self.statuses()
+                .filter_map(|status| Some((status.clock?, status.id)))
+        };
         let ((last, ahead), (first, behind)) = (clocks().max()?, clocks().min()?);
         let apart = (last - first) / 1000;
         (apart >= CLOCKS_APART).then_some((ahead, behind, apart))

@@ -70,11 +70,11 @@ impl AccessReload {
             let file = self.file.clone();
             let read = tokio::task::spawn_blocking(move || configuration::read_text(&file));
             let Ok(read) = read.await else { return };
-            self.look(read.map_err(|error| format!("{error:#}")), is_signalled);
+            self.on_read(read.map_err(|error| format!("{error:#}")), is_signalled);
         }
     }
 
-    fn look(&mut self, read: FileRead, at_once: bool) {
+    fn on_read(&mut self, read: FileRead, at_once: bool) {
         if self.tried.as_ref() == Some(&read) {
             self.unsettled = None;
             return;

@@ -13,19 +13,19 @@ use crate::wiring::storage;
 pub(super) struct ClaimTask {
     claim: Claim,
     /// Ends the task.
-    enough: CancellationToken,
+    stop: CancellationToken,
     /// Returns whether the claim was lost.
-    keeping: JoinHandle<bool>,
+    renewing: JoinHandle<bool>,
 }
 
 impl ClaimTask {
     /// Renews the claim until it is released, also during the drain. Begins the drain if another registry takes over
     /// the storage.
     pub(super) fn start(claim: Claim, drain: CancellationToken) -> Self {
-        let (kept, enough) = (claim.clone(), CancellationToken::new());
-        let until = enough.clone();
-        let keeping = tokio::spawn(async move {
-            let Some(lost) = until.run_until_cancelled(kept.keep()).await else {
+        let (renewed, stop) = (claim.clone(), CancellationToken::new());
+        let until = stop.clone();
+        let renewing = tokio::spawn(async move {
+            let Some(lost) = until.run_until_cancelled(renewed.keep()).await else {
                 return false;
             };
             tracing::error!("the storage {lost}: stopping without further writes");
@@ -34,8 +34,8 @@ impl ClaimTask {
         });
         Self {
             claim,
-            enough,
-            keeping,
+            stop,
+            renewing,
         }
     }
 
@@ -51,8 +51,8 @@ impl ClaimTask {
 
     /// Stops renewing a claim that the other nodes of the cluster still hold.
     pub(super) async fn leave(self) -> ExitCode {
-        self.enough.cancel();
-        match self.keeping.await {
+        self.stop.cancel();
+        match self.renewing.await {
             Ok(false) => ExitCode::SUCCESS,
             Ok(true) | Err(_) => ExitCode::FAILURE,
         }

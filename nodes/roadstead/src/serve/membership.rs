@@ -13,9 +13,9 @@ use crate::wiring::cluster::JoiningNode;
 /// The task that renews the membership.
 pub(super) struct ClusterMembership {
     ended: CancellationToken,
-    keeping: JoinHandle<()>,
+    renewing: JoinHandle<()>,
     /// For the metrics of the debug server.
-    pub(super) place: Option<LeaseReader>,
+    pub(super) lease_reader: Option<LeaseReader>,
 }
 
 impl ClusterMembership {
@@ -30,14 +30,14 @@ impl ClusterMembership {
             return Ok((backend, None));
         };
         let member = node.join(&backend, config, listeners).await?;
-        let place = Some(node.place(member.lease()));
+        let lease_reader = Some(node.lease_reader(member.lease()));
         let backend = backend.with_lease(member.lease());
         let ended = CancellationToken::new();
-        let keeping = tokio::spawn(member.keep(ended.clone()));
+        let renewing = tokio::spawn(member.keep(ended.clone()));
         let joined = Self {
             ended,
-            keeping,
-            place,
+            renewing,
+            lease_reader,
         };
         if let Err(refused) = node.confirm_storage().await {
             joined.leave().await;
@@ -49,7 +49,7 @@ impl ClusterMembership {
     /// To be called when no request is served any more.
     pub(super) async fn leave(self) {
         self.ended.cancel();
-        if let Err(error) = self.keeping.await {
+        if let Err(error) = self.renewing.await {
             tracing::error!(%error, "could not leave the cluster");
         }
     }

@@ -23,11 +23,11 @@ fn log_summary(config: &Config, listeners: &[Listener]) {
     for listener in listeners {
         startup::listening(listener, config.http.tls.is_some());
     }
-    tracing::info!("storing in {}", place(&config.storage));
+    tracing::info!("storing in {}", storage_location(&config.storage));
     for mirror in config.proxy.iter().chain(&config.mirrors) {
         let prefix = mirror.prefix.as_ref().map(ToString::to_string);
-        let place = prefix.map_or_else(String::new, |prefix| format!(" under {prefix}"));
-        tracing::info!("mirroring {}{place}", mirror.remote_url);
+        let under = prefix.map_or_else(String::new, |prefix| format!(" under {prefix}"));
+        tracing::info!("mirroring {}{under}", mirror.remote_url);
     }
     let may = match (config.storage.read_only, config.storage.delete_enabled) {
         (true, _) => "pull",
@@ -61,13 +61,13 @@ fn warn_of_single_server(config: &Config, role: ServerRole) {
     }
 }
 
-/// The place of the storage, for messages.
-pub(crate) fn place(storage: &StorageSettings) -> String {
+/// The location of the storage, for messages.
+pub(crate) fn storage_location(storage: &StorageSettings) -> String {
     match &storage.driver {
         DriverKind::InMemory => "memory, until the process ends".to_owned(),
         DriverKind::Filesystem { root, .. } => absolute(root).display().to_string(),
         driver => BucketLocation::of(driver)
-            .map_or_else(|| "no place".to_owned(), |bucket| bucket.to_string()),
+            .map_or_else(|| "no storage".to_owned(), |bucket| bucket.to_string()),
     }
 }
 

@@ -28,7 +28,7 @@ const LEAVE_WITHIN: Duration = Duration::from_secs(2);
 /// Metrics of certificates, of a registry or a gateway.
 pub(crate) trait CertificateCounter: Clone + Send + Sync + 'static {
     fn expires(&self, name: &str, at: SystemTime);
-    fn ordered(&self, well: bool);
+    fn ordered(&self, is_issued: bool);
 }
 
 impl CertificateCounter for Metrics {
@@ -36,8 +36,8 @@ impl CertificateCounter for Metrics {
         self.certificate_expires(name, at);
     }
 
-    fn ordered(&self, well: bool) {
-        self.certificate_ordered(well);
+    fn ordered(&self, is_issued: bool) {
+        self.certificate_ordered(is_issued);
     }
 }
 
@@ -46,15 +46,15 @@ impl CertificateCounter for GatewayMetrics {
         self.certificate_expires(name, at);
     }
 
-    fn ordered(&self, well: bool) {
-        self.certificate_ordered(well);
+    fn ordered(&self, is_issued: bool) {
+        self.certificate_ordered(is_issued);
     }
 }
 
 /// The task that renews a certificate until the drain.
 pub(crate) struct CertificateRenewal {
     answers: ChallengeResponses,
-    keeping: JoinHandle<()>,
+    renewing: JoinHandle<()>,
 }
 
 /// The settings and the metadata service of a process's cluster.
@@ -110,7 +110,7 @@ pub(crate) async fn start(
         },
         storage: storage(setting, settings, cluster)?,
         clock: system_clock(),
-        on_event: Arc::new(move |reported| match reported {
+        on_event: Arc::new(move |event| match event {
             CertificateEvent::Serving { not_after } => {
                 for host in &hosts {
                     metrics.expires(host, not_after);
@@ -126,8 +126,8 @@ pub(crate) async fn start(
         let router = router(answers.clone());
         side_server::serve("letsencrypt.challengeaddr", address, router, drain).await?;
     }
-    let keeping = tokio::spawn(acme.run(drain.clone()));
-    Ok(Some(CertificateRenewal { answers, keeping }))
+    let renewing = tokio::spawn(acme.run(drain.clone()));
+    Ok(Some(CertificateRenewal { answers, renewing }))
 }
 
 fn external_account(settings: &LetsEncryptSettings) -> Option<ExternalAccountBinding> {
@@ -150,7 +150,7 @@ impl CertificateRenewal {
 
     /// To be called after the drain has begun.
     pub(crate) async fn leave(self) {
-        let left = tokio::time::timeout(LEAVE_WITHIN, self.keeping).await;
+        let left = tokio::time::timeout(LEAVE_WITHIN, self.renewing).await;
         if let Ok(Err(error)) = left {
             tracing::error!(%error, "the renewal of the certificate failed");
         }

@@ -38,7 +38,7 @@ const MARK_BYTES: usize = 64;
 const SETTLE: Duration = Duration::from_secs(2);
 
 /// The interval of attempts while the metadata service is not available. It may start after its nodes.
-const ASK_AGAIN_AFTER: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A node before it joins.
 #[derive(Debug)]
@@ -102,7 +102,7 @@ pub(crate) async fn open(config: &Config) -> Result<OpenStorage> {
     Ok(OpenStorage {
         driver: Arc::clone(&driver),
         metadata: Arc::clone(&metadata),
-        own: None,
+        local_log: None,
         claim: Some(claim),
         lock,
         events,
@@ -129,20 +129,20 @@ fn liveness(driver: &DriverKind) -> Liveness {
 
 /// The id of the cluster. The first process that asks creates it.
 async fn identify(metadata: &dyn Metadata) -> Result<ClusterId> {
-    let mut reported = false;
+    let mut is_logged = false;
     loop {
         let id = ClusterId(*Uuid::new_v4().as_bytes());
         let identify = Command::Cluster(ClusterCommand::Identify { id });
         match metadata.propose(identify).await {
             Ok(Outcome::Cluster(ClusterOutcome::Identified { id })) => return Ok(id),
             Ok(other) => bail!("cluster.metadata: unexpected answer {other:?}"),
-            Err(error) if !reported => {
+            Err(error) if !is_logged => {
                 tracing::warn!(%error, "waiting for the metadata service");
-                reported = true;
+                is_logged = true;
             }
             Err(error) => tracing::debug!(%error, "the metadata service is not available yet"),
         }
-        tokio::time::sleep(ASK_AGAIN_AFTER).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
 
@@ -185,7 +185,7 @@ async fn read_or_create(
 
 impl JoiningNode {
     /// Reads the state of the lease, for metrics.
-    pub(crate) fn place(&self, lease: Lease) -> LeaseReader {
+    pub(crate) fn lease_reader(&self, lease: Lease) -> LeaseReader {
         let remote = Arc::clone(&self.remote);
         Box::new(move || {
             let (stats, last) = (remote.stats(), lease.last_renewal());
@@ -211,20 +211,20 @@ impl JoiningNode {
         backend.collection.set_cluster_id(self.cluster.0);
         let id = self.proof.node;
         let keys = backend.keys.clone();
-        let hears: SecretsHook = Arc::new(move |secrets| keys.update(secrets));
-        let hearing = LeaseHooks {
+        let update_keys: SecretsHook = Arc::new(move |secrets| keys.update(secrets));
+        let hooks = LeaseHooks {
             has_ended: Some(Arc::new(node_id::has_ended)),
-            secrets: config.http.secret.is_none().then_some(hears),
+            secrets: config.http.secret.is_none().then_some(update_keys),
             epochs: Some(Arc::new(backend.collection.clone())),
         };
         loop {
-            let joining = self.joining(backend, config, listeners).await;
+            let description = self.description(backend, config, listeners).await;
             let metadata = Arc::clone(&self.metadata);
-            let address = joining.address.clone();
-            match LeaseKeeper::join(metadata, id, joining, boot_clock(), hearing.clone()).await {
+            let address = description.address.clone();
+            match LeaseKeeper::join(metadata, id, description, boot_clock(), hooks.clone()).await {
                 Err(JoinError::Unavailable(error)) => {
                     tracing::warn!(%error, "waiting for the metadata service");
-                    tokio::time::sleep(ASK_AGAIN_AFTER).await;
+                    tokio::time::sleep(RETRY_INTERVAL).await;
                 }
                 joined => {
                     let member = joined?;
@@ -256,13 +256,13 @@ impl JoiningNode {
     }
 
     /// Identifies the configured secret without revealing it.
-    fn code(&self, backend: &Backend) -> [u8; 32] {
+    fn secret_fingerprint(&self, backend: &Backend) -> [u8; 32] {
         let label = format!("node of cluster {}", self.cluster);
         let keys = backend.keys.keys_for(&label);
         keys.first().copied().unwrap_or_default()
     }
 
-    async fn joining(
+    async fn description(
         &self,
         backend: &Backend,
         config: &Config,
@@ -280,7 +280,11 @@ impl JoiningNode {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             fingerprint: ConfigFingerprint {
                 store: self.store.clone(),
-                secret: config.http.secret.is_some().then(|| self.code(backend)),
+                secret: config
+                    .http
+                    .secret
+                    .is_some()
+                    .then(|| self.secret_fingerprint(backend)),
                 authentication: kind(&config.auth).to_owned(),
                 redis,
             },

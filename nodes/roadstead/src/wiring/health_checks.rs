@@ -28,18 +28,18 @@ pub(crate) fn start(
         let (name, probe) = storage(store);
         checks.push(check(name, schedule, probe));
     }
-    checks.extend(health.files.iter().map(|asked| {
-        let name = asked.file.display().to_string();
-        check(name, asked.schedule, file(asked.file.clone()))
+    checks.extend(health.files.iter().map(|settings| {
+        let name = settings.file.display().to_string();
+        check(name, settings.schedule, file(settings.file.clone()))
     }));
-    checks.extend(health.tcp.iter().map(|asked| {
-        let addr = format!("{}:{}", asked.addr.connect_host(), asked.addr.port);
-        let probe = tcp(addr, Some(asked.timeout));
-        check(asked.addr.to_string(), asked.schedule, probe)
+    checks.extend(health.tcp.iter().map(|settings| {
+        let addr = format!("{}:{}", settings.addr.connect_host(), settings.addr.port);
+        let probe = tcp(addr, Some(settings.timeout));
+        check(settings.addr.to_string(), settings.schedule, probe)
     }));
-    checks.extend(health.http.iter().map(|asked| {
-        let name = asked.uri.to_string();
-        check(name, asked.schedule, http(asked))
+    checks.extend(health.http.iter().map(|settings| {
+        let name = settings.uri.to_string();
+        check(name, settings.schedule, http(settings))
     }));
     tokio::spawn(state.clone().watch(checks, drain.clone()));
 }

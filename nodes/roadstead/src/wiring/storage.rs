@@ -37,7 +37,7 @@ pub(crate) struct OpenStorage {
     pub(crate) driver: Arc<dyn Driver>,
     pub(crate) metadata: Arc<dyn Metadata>,
     /// The log of upload sessions, if it is in this process: to be closed at the end.
-    pub(crate) own: Option<Arc<LocalMetadata>>,
+    pub(crate) local_log: Option<Arc<LocalMetadata>>,
     /// The node, which has yet to join its cluster.
     pub(crate) node: Option<JoiningNode>,
     /// A claim on storage without locks: to be renewed while the registry serves, and released after that.
@@ -65,13 +65,17 @@ pub(crate) async fn open(config: &Config, instance: &str) -> Result<OpenStorage>
 }
 
 impl OpenStorage {
-    fn own(driver: Arc<dyn Driver>, metadata: LocalMetadata, events: Option<PathBuf>) -> Self {
-        let own = Arc::new(metadata);
-        let metadata: Arc<dyn Metadata> = Arc::<LocalMetadata>::clone(&own);
+    fn with_local_log(
+        driver: Arc<dyn Driver>,
+        metadata: LocalMetadata,
+        events: Option<PathBuf>,
+    ) -> Self {
+        let log = Arc::new(metadata);
+        let metadata: Arc<dyn Metadata> = Arc::<LocalMetadata>::clone(&log);
         Self {
             driver,
             metadata,
-            own: Some(own),
+            local_log: Some(log),
             node: None,
             claim: None,
             lock: None,
@@ -179,7 +183,7 @@ pub(crate) async fn shared(config: &Config) -> Result<SharedStorage> {
 /// With a log of upload sessions in memory.
 fn with_sessions_in_memory(driver: Arc<dyn Driver>) -> Result<OpenStorage> {
     let metadata = LocalMetadata::open(LogLocation::Memory, system_clock())?;
-    Ok(OpenStorage::own(driver, metadata, None))
+    Ok(OpenStorage::with_local_log(driver, metadata, None))
 }
 
 async fn in_directory(root: &Path, instance: &str) -> Result<OpenStorage> {
@@ -206,7 +210,7 @@ async fn in_directory(root: &Path, instance: &str) -> Result<OpenStorage> {
     Ok(OpenStorage {
         claim,
         lock: Some(lock),
-        ..OpenStorage::own(driver, metadata, Some(events))
+        ..OpenStorage::with_local_log(driver, metadata, Some(events))
     })
 }
 
@@ -234,9 +238,9 @@ async fn in_bucket(config: &Config, instance: &str) -> Result<OpenStorage> {
     if config.storage.read_only {
         return with_sessions_in_memory(driver);
     }
-    let home = SessionDirectory::open(config.metadata_dir.as_deref())?;
+    let directory = SessionDirectory::open(config.metadata_dir.as_deref())?;
     let claimant = Claimant {
-        owner: home.as_ref().map(|home| home.owner.clone()),
+        owner: directory.as_ref().map(|it| it.owner.clone()),
         instance: instance.to_owned(),
         host: super::host_name(),
         liveness: Liveness::Answers,
@@ -247,9 +251,9 @@ async fn in_bucket(config: &Config, instance: &str) -> Result<OpenStorage> {
         None => error.into(),
     })?;
     let driver: Arc<dyn Driver> = Arc::new(ClaimedDriver::new(driver, claim.lease()));
-    let store = match home {
+    let store = match directory {
         None => with_sessions_in_memory(driver)?,
-        Some(home) => OpenStorage::own(driver, home.metadata, Some(home.path.join(EVENTS))),
+        Some(it) => OpenStorage::with_local_log(driver, it.metadata, Some(it.path.join(EVENTS))),
     };
     Ok(OpenStorage {
         claim: Some(claim),

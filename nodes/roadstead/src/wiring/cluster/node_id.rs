@@ -1,4 +1,4 @@
-//! Ids of nodes. An id names the place of the node's process, so that the next process there can see whether it has
+//! Ids of nodes. An id names the machine and container of the node's process, so that the next process there can see whether it has
 //! ended.
 //!
 //! | bytes | content |
@@ -34,8 +34,8 @@ pub(super) fn new() -> Result<NodeId> {
 
 /// Whether the node's process ran on this machine and has ended. Returns false for a node on another machine.
 pub(super) fn has_ended(node: NodeId) -> bool {
-    let (place, rest) = node.0.split_at(HERE);
-    if machine_and_container().is_none_or(|here| here != place) {
+    let (location, rest) = node.0.split_at(HERE);
+    if machine_and_container().is_none_or(|here| here != location) {
         return false;
     }
     let process = rest.first_chunk().copied().map(i32::from_be_bytes);
@@ -50,21 +50,21 @@ pub(super) fn has_ended(node: NodeId) -> bool {
 /// delays the first start by some seconds at most.
 fn machine_and_container() -> Option<[u8; HERE]> {
     let boot = read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
-    let mut place = DefaultHasher::new();
-    (boot, container()?).hash(&mut place);
-    place.finish().to_be_bytes().first_chunk().copied()
+    let mut hasher = DefaultHasher::new();
+    (boot, container()?).hash(&mut hasher);
+    hasher.finish().to_be_bytes().first_chunk().copied()
 }
 
 /// Identifies the container by the source of `/etc/hosts`, which a restart keeps; the process namespace changes with
 /// each start.
 fn container() -> Option<String> {
     let mounts = read_to_string("/proc/self/mountinfo").ok()?;
-    let own = mounts.lines().find_map(|mount| {
+    let mounted = mounts.lines().find_map(|mount| {
         let mut fields = mount.split(' ').skip(3);
         let (source, target) = (fields.next()?, fields.next()?);
         (target == "/etc/hosts").then(|| source.to_owned())
     });
-    own.or_else(|| {
+    mounted.or_else(|| {
         let numbers = std::fs::read_link("/proc/self/ns/pid").ok()?;
         Some(numbers.display().to_string())
     })

@@ -6,7 +6,7 @@
 //! /roadstead/joins/<node>.seen       written by a serving node
 //! /roadstead/joins/<node>.answers    this serving node answers; those of earlier releases do not
 //! ```
-//! While only nodes of earlier releases serve, a sign of life from their claim is the proof.
+//! While only nodes of earlier releases serve, a renewal or an answer of their claim is the proof.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,21 +19,21 @@ use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{Driver, Put, StoreError};
 use tokio::time::{Instant, sleep};
 
-use super::{ASK_AGAIN_AFTER, node_id};
+use super::{RETRY_INTERVAL, node_id};
 
 const ASKS: &str = "asks";
 const SEEN: &str = "seen";
 const ANSWERS: &str = "answers";
 
 /// Twice the time in which a node answers, or else loses its lease.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Interval at which a joining node looks for the answer, and a serving node in a directory for questions.
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// In a bucket, each look costs money. Nodes mostly start one after the other, so a new one looks more often.
-const BUCKET_LOOK: Duration = Duration::from_secs(10);
-const NEW_BUCKET_LOOK: Duration = Duration::from_secs(1);
+/// In a bucket, each poll costs money. Nodes mostly start one after the other, so a new one polls more often.
+const BUCKET_POLL_INTERVAL: Duration = Duration::from_secs(10);
+const NEW_BUCKET_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const NEW_FOR: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
@@ -87,7 +87,7 @@ impl StorageProof {
             let Ok(view) = self.metadata.cluster_view().await else {
                 // Leases do not expire meanwhile.
                 silent.clear();
-                sleep(ASK_AGAIN_AFTER).await;
+                sleep(RETRY_INTERVAL).await;
                 continue;
             };
             let others = self.earlier_nodes(&view.nodes);
@@ -101,10 +101,10 @@ impl StorageProof {
             silent.retain(|node| others.contains(node));
             if silent.is_empty() {
                 (silent, since) = (others, Instant::now());
-            } else if since.elapsed() > PATIENCE {
+            } else if since.elapsed() > TIMEOUT {
                 break None;
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         };
         if !silent.is_empty() {
             for kind in [ASKS, SEEN] {
@@ -122,8 +122,8 @@ impl StorageProof {
 
     /// The nodes that joined before this one, and may still run.
     fn earlier_nodes(&self, nodes: &Nodes) -> BTreeSet<NodeId> {
-        let own = nodes.get(&self.node).map_or(u64::MAX, |node| node.epoch);
-        let earlier = nodes.iter().filter(|(_, node)| node.epoch < own);
+        let epoch = nodes.get(&self.node).map_or(u64::MAX, |node| node.epoch);
+        let earlier = nodes.iter().filter(|(_, node)| node.epoch < epoch);
         let earlier = earlier.map(|(id, _)| *id);
         earlier.filter(|id| !node_id::has_ended(*id)).collect()
     }
@@ -165,20 +165,20 @@ impl StorageProof {
                 tracing::debug!(%error, "could not answer joining nodes through the storage");
             }
             sleep(if self.store.name() == "filesystem" {
-                LOOK
+                POLL_INTERVAL
             } else if began.elapsed() < NEW_FOR {
-                NEW_BUCKET_LOOK
+                NEW_BUCKET_POLL_INTERVAL
             } else {
-                BUCKET_LOOK
+                BUCKET_POLL_INTERVAL
             })
             .await;
         }
     }
 
     async fn answer_once(&self) -> Result<(), StoreError> {
-        let (files, own) = (self.files().await?, format!("{}.{ANSWERS}", self.node));
-        if !files.contains(&own) {
-            self.write(&own).await?;
+        let (files, marker) = (self.files().await?, format!("{}.{ANSWERS}", self.node));
+        if !files.contains(&marker) {
+            self.write(&marker).await?;
         }
         for file in &files {
             if let Some(node) = file.strip_suffix(ASKS) {

@@ -20,7 +20,7 @@ const EVERY: Duration = Duration::from_secs(10);
 
 /// The number of differences in a row before a warning. Files are replaced on one node after the other, which may
 /// take half a minute.
-const LOOKS: u32 = 4;
+const WARN_AFTER: u32 = 4;
 
 /// The data for the comparison.
 pub(super) struct UserComparison {
@@ -47,12 +47,12 @@ enum Compared {
 impl UserComparison {
     /// Compares until the node ends. Errors do not affect logins, so the next comparison follows as usual.
     pub(super) async fn compare(self) {
-        let mut looks = 0;
+        let mut differences = 0;
         loop {
-            match self.look().await {
+            match self.find_difference().await {
                 Ok(Some(other)) => {
-                    looks += 1;
-                    if looks == LOOKS {
+                    differences += 1;
+                    if differences == WARN_AFTER {
                         tracing::warn!(
                             file = %self.file.display(), node = self.address, other,
                             "the htpasswd files of two nodes differ, so logins that one accepts fail at the other; give all nodes the same file"
@@ -60,10 +60,10 @@ impl UserComparison {
                     }
                 }
                 Ok(None) => {
-                    if looks >= LOOKS {
+                    if differences >= WARN_AFTER {
                         tracing::info!(node = self.address, "the nodes have the same users again");
                     }
-                    looks = 0;
+                    differences = 0;
                 }
                 Err(error) => tracing::debug!(%error, "could not compare the users of the nodes"),
             }
@@ -72,21 +72,21 @@ impl UserComparison {
     }
 
     /// The address of a node with other users.
-    async fn look(&self) -> Result<Option<String>> {
+    async fn find_difference(&self) -> Result<Option<String>> {
         let (file, salt) = (self.file.clone(), self.cluster.clone());
-        let own = tokio::task::spawn_blocking(move || {
+        let local = tokio::task::spawn_blocking(move || {
             HtpasswdFile::open(&file).map(|users| users.fingerprint(salt.as_bytes()))
         });
-        let own = own.await??;
+        let local = local.await??;
         let found = self.store.get_optional(&own::USERS, LONGEST).await?;
         let found = String::from_utf8_lossy(found.as_deref().unwrap_or_default());
-        let fleet = self.metadata.cluster_view().await?;
-        let is_there = |address: &str| fleet.nodes.values().any(|node| node.address == address);
-        match compared(&found, &own, &self.address, is_there) {
+        let view = self.metadata.cluster_view().await?;
+        let is_member = |address: &str| view.nodes.values().any(|node| node.address == address);
+        match compared(&found, &local, &self.address, is_member) {
             Compared::Same => Ok(None),
             Compared::Differs(other) => Ok(Some(other)),
             Compared::Outdated => {
-                let content = format!("{own} {}", self.address).into();
+                let content = format!("{local} {}", self.address).into();
                 self.store.put_one(&own::USERS, content).await?;
                 Ok(None)
             }
@@ -95,10 +95,10 @@ impl UserComparison {
 }
 
 /// Compares the object (`FINGERPRINT ADDRESS`) with the users of the node at `address`.
-fn compared(found: &str, own: &str, address: &str, is_there: impl Fn(&str) -> bool) -> Compared {
+fn compared(found: &str, local: &str, address: &str, is_member: impl Fn(&str) -> bool) -> Compared {
     match found.split_once(' ') {
-        Some((fingerprint, _)) if fingerprint == own => Compared::Same,
-        Some((_, other)) if other != address && is_there(other) => {
+        Some((fingerprint, _)) if fingerprint == local => Compared::Same,
+        Some((_, other)) if other != address && is_member(other) => {
             Compared::Differs(other.escape_debug().collect())
         }
         _ => Compared::Outdated,
@@ -111,8 +111,8 @@ mod tests {
 
     #[test]
     fn only_live_nodes_are_compared() {
-        let is_there = |address: &str| address != "gone:5000";
-        let compared = |found| compared(found, "f1", "a:5000", is_there);
+        let is_member = |address: &str| address != "gone:5000";
+        let compared = |found| compared(found, "f1", "a:5000", is_member);
         assert_eq!(compared("f1 b:5000"), Compared::Same);
         assert_eq!(
             compared("f2 b:5000"),
