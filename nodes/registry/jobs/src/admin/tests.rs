@@ -74,11 +74,10 @@ impl TestRegistry {
         let config = Config { gc, ..config };
         let registry = Content::open(Arc::clone(&store), service, config);
         let registry = Box::pin(registry).await.unwrap();
-        let mirrors = Mirrors::open(&registry, &Upstreams::default(), system_clock()).await;
-        let (metrics, cancelled) = (
-            Metrics::new("1", system_clock()()),
-            CancellationToken::new(),
-        );
+        let metrics = Metrics::new("1", system_clock()());
+        let upstreams = Upstreams::of(&registry.backend.config, &metrics).unwrap();
+        let mirrors = Mirrors::open(&registry, &upstreams, system_clock()).await;
+        let cancelled = CancellationToken::new();
         let jobs = Jobs::new(&registry, &mirrors, &metrics, None, &cancelled);
         let dispatcher = jobs.dispatcher.clone();
         let starting = Box::pin(jobs.start_checking(None, POLL_INTERVAL));
