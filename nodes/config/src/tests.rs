@@ -223,7 +223,7 @@ fn log_level_overrides_the_deprecated_loglevel() {
 fn the_path_comes_from_argument_variable_or_image_in_this_order() {
     let variables = pairs(&[("REGISTRY_CONFIGURATION_PATH", "/variable.yml")]);
     let argument = Some(PathBuf::from("/argument.yml"));
-    let place =
+    let locate =
         |argument: &Option<PathBuf>, variables: &[(String, String)], called, there: &[&str]| {
             let look = |path: &Path, _: &Path| {
                 let is_there = there.iter().any(|there| path == Path::new(there));
@@ -243,17 +243,17 @@ fn the_path_comes_from_argument_variable_or_image_in_this_order() {
     );
     let empty = pairs(&[("REGISTRY_CONFIGURATION_PATH", "")]);
     for called in [ProgramName::Roadstead, ProgramName::Registry] {
-        let first = place(&argument, &variables, called, &[v2, v3]);
+        let first = locate(&argument, &variables, called, &[v2, v3]);
         assert_eq!(first.as_deref(), Some("/argument.yml"));
-        let second = place(&None, &variables, called, &[v2, v3]);
+        let second = locate(&None, &variables, called, &[v2, v3]);
         assert_eq!(second.as_deref(), Some("/variable.yml"));
-        assert_eq!(place(&None, &empty, called, &[]), None);
+        assert_eq!(locate(&None, &empty, called, &[]), None);
     }
     assert_eq!(
-        place(&None, &empty, ProgramName::Roadstead, &[v2, v3]),
+        locate(&None, &empty, ProgramName::Roadstead, &[v2, v3]),
         None
     );
-    let third = |there: &[&str]| place(&None, &[], ProgramName::Registry, there);
+    let third = |there: &[&str]| locate(&None, &[], ProgramName::Registry, there);
     assert_eq!(third(&[v3]).as_deref(), Some(v3));
     assert_eq!(third(&[v2]).as_deref(), Some(v2));
 }
@@ -264,7 +264,7 @@ fn an_edited_file_of_the_image_wins_over_the_shipped_one() {
         "/etc/docker/registry/config.yml",
         "/etc/distribution/config.yml",
     );
-    let place = |of_v2, of_v3| {
+    let locate = |of_v2, of_v3| {
         let look = |path: &Path, shipped: &Path| {
             assert!(shipped.starts_with("/usr/share/roadstead"));
             if path == Path::new(v2) { of_v2 } else { of_v3 }
@@ -275,26 +275,26 @@ fn an_edited_file_of_the_image_wins_over_the_shipped_one() {
     let at = |path: &str| Ok(Some(path.to_owned()));
     // The shipped file of the image: deletion is off.
     assert_eq!(
-        place(ShippedConfig::AsShipped, ShippedConfig::AsShipped),
+        locate(ShippedConfig::AsShipped, ShippedConfig::AsShipped),
         at(v2)
     );
     assert_eq!(
-        place(ShippedConfig::Edited, ShippedConfig::AsShipped),
+        locate(ShippedConfig::Edited, ShippedConfig::AsShipped),
         at(v2)
     );
     assert_eq!(
-        place(ShippedConfig::AsShipped, ShippedConfig::Edited),
+        locate(ShippedConfig::AsShipped, ShippedConfig::Edited),
         at(v3)
     );
     assert_eq!(
-        place(ShippedConfig::Missing, ShippedConfig::AsShipped),
+        locate(ShippedConfig::Missing, ShippedConfig::AsShipped),
         at(v3)
     );
     assert_eq!(
-        place(ShippedConfig::Missing, ShippedConfig::Missing),
+        locate(ShippedConfig::Missing, ShippedConfig::Missing),
         Ok(None)
     );
-    let both = place(ShippedConfig::Edited, ShippedConfig::Edited);
+    let both = locate(ShippedConfig::Edited, ShippedConfig::Edited);
     assert_eq!(both, Err(AmbiguousConfig));
     let reported = AmbiguousConfig.to_string();
     assert!(reported.contains(v2) && reported.contains(v3), "{reported}");

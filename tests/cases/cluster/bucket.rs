@@ -103,8 +103,8 @@ fn nodes_share_the_content(addrs: &[SocketAddr; 2], seaweed: &Seaweed) {
     let manifest = client.get(&manifest).expect_status(200).json();
     let layer = manifest["layers"][0]["digest"].as_str().expect("a digest");
     let sent = client.get(&format!("/v2/shop/app/blobs/{layer}"));
-    let place = sent.expect_status(307).location().to_owned();
-    assert!(place.contains(&seaweed.addr().to_string()), "{place}");
+    let location = sent.expect_status(307).location().to_owned();
+    assert!(location.contains(&seaweed.addr().to_string()), "{location}");
 }
 
 /// An upload of a killed node continues at the other.

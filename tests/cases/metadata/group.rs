@@ -225,14 +225,17 @@ impl Stream {
         let acknowledged = self.acknowledged.load(Ordering::Relaxed);
         assert!(acknowledged > 0, "no proposal was acknowledged");
         let segments = self.remote.segments(SESSION).await.expect("segments");
-        let places: Vec<_> = segments.into_iter().map(|segment| segment.place).collect();
+        let staging_keys: Vec<_> = segments
+            .into_iter()
+            .map(|segment| segment.staging_key)
+            .collect();
         let expected: Vec<_> = (0..acknowledged)
             .map(|from| format!("place-{from}"))
             .collect();
         assert!(
-            places == expected,
+            staging_keys == expected,
             "expected {acknowledged} acknowledged segments in order, found {} segments",
-            places.len()
+            staging_keys.len()
         );
     }
 }
@@ -260,7 +263,7 @@ pub(crate) fn append(opened: Timestamp, from: u64) -> Proposal {
         },
         from,
         segment: Segment {
-            place: format!("place-{from}"),
+            staging_key: format!("place-{from}"),
             length: 1,
         },
         state: Hasher::new(Algorithm::Sha256).save(),

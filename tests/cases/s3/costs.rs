@@ -47,14 +47,14 @@ impl Bench {
             "/costs/roadstead/collect/",
             "prefix=costs%2Froadstead%2Fquestions%2F",
         ];
-        seen.retain(|asked| !goes_on.iter().any(|place| asked.contains(place)));
+        seen.retain(|asked| !goes_on.iter().any(|key| asked.contains(key)));
         seen
     }
 
     /// Requests that delete temporary objects; they are sent together after the response.
     fn given_up(&self) -> usize {
         let mut deletes = 0;
-        wait_until("the upload's places are given up", SOON, || {
+        wait_until("the upload's staging keys are given up", SOON, || {
             let seen = self.seen();
             assert!(
                 seen.iter()

@@ -78,8 +78,8 @@ pub trait Metadata: Send + Sync + fmt::Debug {
     /// Whether the token of a session without a record is still valid, if it was opened at this time.
     async fn is_fresh(&self, opened: Timestamp) -> Result<bool, Unavailable>;
 
-    /// The places that no session holds.
-    async fn unheld(&self, places: Vec<String>) -> Result<Vec<String>, Unavailable>;
+    /// The staging keys that no session holds.
+    async fn unheld(&self, staging_keys: Vec<String>) -> Result<Vec<String>, Unavailable>;
 
     /// Renews a lease for another [`LEASE`]. Only a leader answers whose quorum confirmed it after the request came.
     async fn renew(&self, node: NodeId, epoch: u64) -> Result<Renewal, Unavailable>;

@@ -185,13 +185,13 @@ impl Metadata for LocalMetadata {
         Ok(self.read(|machine| machine.is_fresh(opened, now)))
     }
 
-    async fn unheld(&self, places: Vec<String>) -> Result<Vec<String>, Unavailable> {
+    async fn unheld(&self, staging_keys: Vec<String>) -> Result<Vec<String>, Unavailable> {
         let machine = Arc::clone(&self.machine);
-        // There may be millions of places to compare.
+        // There may be millions of staging keys to compare.
         let query = move || {
-            let mut unheld: BTreeSet<&str> = places.iter().map(String::as_str).collect();
+            let mut unheld: BTreeSet<&str> = staging_keys.iter().map(String::as_str).collect();
             let machine = machine.read();
-            for held in machine.places() {
+            for held in machine.staging_keys() {
                 unheld.remove(held);
             }
             unheld.into_iter().map(str::to_owned).collect()

@@ -107,8 +107,8 @@ impl Metadata for MeteredMetadata {
         self.metadata.is_fresh(opened).await
     }
 
-    async fn unheld(&self, places: Vec<String>) -> Result<Vec<String>, Unavailable> {
-        self.metadata.unheld(places).await
+    async fn unheld(&self, staging_keys: Vec<String>) -> Result<Vec<String>, Unavailable> {
+        self.metadata.unheld(staging_keys).await
     }
 
     async fn renew(&self, node: NodeId, epoch: u64) -> Result<Renewal, Unavailable> {

@@ -250,9 +250,9 @@ impl Metadata for RemoteMetadata {
         Ok(answer.fresh)
     }
 
-    async fn unheld(&self, places: Vec<String>) -> Result<Vec<String>, Unavailable> {
-        let places = Arc::new(places);
-        let ask = |member| calls::unheld(member, Arc::clone(&places));
+    async fn unheld(&self, staging_keys: Vec<String>) -> Result<Vec<String>, Unavailable> {
+        let staging_keys = Arc::new(staging_keys);
+        let ask = |member| calls::unheld(member, Arc::clone(&staging_keys));
         self.group.call(self.budget, ask).await
     }
 

@@ -209,7 +209,7 @@ impl AccessTokens {
         AccessTokenOutcome::Revoked
     }
 
-    /// Removes records of tokens that ended long ago, and the oldest of the others if all places are taken.
+    /// Removes records of tokens that ended long ago, and the oldest of the others at the limit.
     fn make_room(&mut self, now: Timestamp) -> bool {
         let is_kept = |end: Timestamp| now < end.plus(KEPT_FOR);
         self.tokens

@@ -61,9 +61,9 @@ pub enum Command {
         origin: SessionOrigin,
         at: u64,
     },
-    /// Renounces those of the places that no session holds.
+    /// Renounces those of the staging keys that no session holds.
     Renounce {
-        places: Vec<String>,
+        staging_keys: Vec<String>,
     },
     /// Leases, drains and secrets.
     Cluster(ClusterCommand),
@@ -114,11 +114,11 @@ pub enum Outcome {
     Secret {
         secret: Vec<u8>,
     },
-    /// The segment's place was renounced: its bytes are deleted, or about to be.
+    /// The segment's staging key was renounced: its bytes are deleted, or about to be.
     Renounced,
-    /// No session holds these places; their bytes can be removed.
+    /// No session holds these staging keys; their bytes can be removed.
     Unheld {
-        places: Vec<String>,
+        staging_keys: Vec<String>,
     },
     Cluster(ClusterOutcome),
     Collect(CollectOutcome),
@@ -215,7 +215,7 @@ impl fmt::Debug for Command {
             Self::AdoptSecret { .. } => f.write_str("AdoptSecret"),
             Self::Abandon { origin, at } => write!(f, "Abandon({origin:?} at {at})"),
             Self::Open { origin, .. } => write!(f, "Open({origin:?})"),
-            Self::Renounce { places } => write!(f, "Renounce({places:?})"),
+            Self::Renounce { staging_keys } => write!(f, "Renounce({staging_keys:?})"),
             Self::Cluster(command) => write!(f, "{command:?}"),
             Self::Collect(command) => write!(f, "{command:?}"),
             Self::Certificates(command) => write!(f, "{command:?}"),
@@ -239,7 +239,7 @@ impl fmt::Debug for Outcome {
             }
             Self::Secret { .. } => f.write_str("Secret"),
             Self::Renounced => f.write_str("Renounced"),
-            Self::Unheld { places } => write!(f, "Unheld({places:?})"),
+            Self::Unheld { staging_keys } => write!(f, "Unheld({staging_keys:?})"),
             Self::Cluster(outcome) => write!(f, "{outcome:?}"),
             Self::Collect(outcome) => write!(f, "{outcome:?}"),
             Self::Certificates(outcome) => write!(f, "{outcome:?}"),

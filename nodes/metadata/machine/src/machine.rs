@@ -62,7 +62,7 @@ impl Machine {
         if entry
             .command
             .takes()
-            .is_some_and(|segment| self.renounced.contains(&segment.place))
+            .is_some_and(|segment| self.renounced.contains(&segment.staging_key))
         {
             return Outcome::Renounced;
         }
@@ -88,7 +88,7 @@ impl Machine {
             Command::AdoptSecret { secret } => Outcome::Secret {
                 secret: self.secret.get_or_insert(secret).clone(),
             },
-            Command::Renounce { places } => self.renounce(places),
+            Command::Renounce { staging_keys } => self.renounce(staging_keys),
             Command::Cluster(command) => {
                 let outcome = self.cluster.apply(command, self.now, &mut self.secret);
                 self.collection.follow(self.cluster.nodes(), self.now);
@@ -198,26 +198,26 @@ impl Machine {
         }
     }
 
-    /// Every place that a session holds. Other staged bytes are garbage.
-    pub fn places(&self) -> impl Iterator<Item = &str> {
+    /// Every staging key that a session holds. Other staged bytes are garbage.
+    pub fn staging_keys(&self) -> impl Iterator<Item = &str> {
         self.sessions
             .values()
             .flat_map(Session::segments)
-            .map(|segment| segment.place.as_str())
+            .map(|segment| segment.staging_key.as_str())
     }
 
-    fn renounce(&mut self, places: Vec<String>) -> Outcome {
-        let mut unheld: BTreeSet<String> = places.into_iter().collect();
+    fn renounce(&mut self, staging_keys: Vec<String>) -> Outcome {
+        let mut unheld: BTreeSet<String> = staging_keys.into_iter().collect();
         for session in self.sessions.values() {
             for segment in session.segments() {
-                unheld.remove(&segment.place);
+                unheld.remove(&segment.staging_key);
             }
         }
-        for place in &unheld {
-            self.renounced.add(place, self.now);
+        for staging_key in &unheld {
+            self.renounced.add(staging_key, self.now);
         }
         Outcome::Unheld {
-            places: unheld.into_iter().collect(),
+            staging_keys: unheld.into_iter().collect(),
         }
     }
 }

@@ -1,7 +1,7 @@
-//! Renounced places: staged bytes that no session may take any more.
+//! Renounced staging keys: staged bytes that no session may take any more.
 //!
 //! A cleanup cannot simply remove staged bytes that no session holds: their writer may be paused for any time between
-//! its last byte and its commit. So it asks the machine first, which answers with the places that no session holds, and
+//! its last byte and its commit. So it asks the machine first, which answers with the staging keys that no session holds, and
 //! refuses them for an hour: longer than a proposal waits in the queue of the process that logs it. Proposals of other
 //! processes carry a deadline of their own.
 
@@ -12,34 +12,34 @@ use serde::{Deserialize, Serialize};
 
 use crate::time::Timestamp;
 
-/// How long a renounced place is refused.
+/// How long a renounced staging key is refused.
 const REMEMBER_FOR: Duration = Duration::from_hours(1);
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Renounced {
-    places: BTreeMap<String, Timestamp>,
+    staging_keys: BTreeMap<String, Timestamp>,
     forget: BTreeSet<(Timestamp, String)>,
 }
 
 impl Renounced {
-    pub(crate) fn add(&mut self, place: &str, now: Timestamp) {
+    pub(crate) fn add(&mut self, staging_key: &str, now: Timestamp) {
         let until = now.plus(REMEMBER_FOR);
-        if let Some(before) = self.places.insert(place.to_owned(), until) {
-            self.forget.remove(&(before, place.to_owned()));
+        if let Some(before) = self.staging_keys.insert(staging_key.to_owned(), until) {
+            self.forget.remove(&(before, staging_key.to_owned()));
         }
-        self.forget.insert((until, place.to_owned()));
+        self.forget.insert((until, staging_key.to_owned()));
     }
 
-    pub(crate) fn contains(&self, place: &str) -> bool {
-        self.places.contains_key(place)
+    pub(crate) fn contains(&self, staging_key: &str) -> bool {
+        self.staging_keys.contains_key(staging_key)
     }
 
     pub(crate) fn forget(&mut self, now: Timestamp) {
         while let Some((until, _)) = self.forget.first()
             && *until <= now
-            && let Some((_, place)) = self.forget.pop_first()
+            && let Some((_, staging_key)) = self.forget.pop_first()
         {
-            self.places.remove(&place);
+            self.staging_keys.remove(&staging_key);
         }
     }
 }

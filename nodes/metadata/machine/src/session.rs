@@ -37,11 +37,11 @@ pub struct SessionOrigin {
     pub opened: Timestamp,
 }
 
-/// Bytes of a session that one writer stored at a unique place, and never changes again.
+/// Bytes of a session that one writer stored under a unique staging key, and never changes again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Segment {
     /// Path of the bytes, as the storage driver names it.
-    pub place: String,
+    pub staging_key: String,
     /// Number of bytes, at least one.
     pub length: u64,
 }
@@ -171,7 +171,7 @@ impl Session {
         }
     }
 
-    /// Places are unique, so a segment that the session holds came from this same proposal.
+    /// Staging keys are unique, so a segment that the session holds came from this same proposal.
     pub(crate) fn holds(&self, segment: &Segment) -> bool {
         self.segments().iter().rev().any(|held| held == segment)
     }

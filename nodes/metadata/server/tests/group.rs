@@ -97,7 +97,7 @@ fn append(opened: Timestamp, from: u64) -> Command {
         },
         from,
         segment: Segment {
-            place: format!("place-{from}"),
+            staging_key: format!("place-{from}"),
             length: 1,
         },
         state: Hasher::new(Algorithm::Sha256).save(),
@@ -142,9 +142,12 @@ async fn a_new_group_hands_over_leadership_without_loss() {
     }
     println!("20 appends across a hand-over: {:?}", begun.elapsed());
     let segments = remote.segments(SessionId([1; 16])).await.unwrap();
-    let places: Vec<_> = segments.into_iter().map(|segment| segment.place).collect();
+    let staging_keys: Vec<_> = segments
+        .into_iter()
+        .map(|segment| segment.staging_key)
+        .collect();
     let expected: Vec<_> = (0..40).map(|from| format!("place-{from}")).collect();
-    assert_eq!(places, expected);
+    assert_eq!(staging_keys, expected);
     let asked = vec!["place-7".to_owned(), "elsewhere".to_owned()];
     assert_eq!(remote.unheld(asked).await.unwrap(), ["elsewhere"]);
     assert_eq!(remote.open_sessions().await.unwrap(), 1);
@@ -153,7 +156,7 @@ async fn a_new_group_hands_over_leadership_without_loss() {
     }
 }
 
-/// An append with a long place, so that the state takes several messages.
+/// An append with a long staging key, so that the state takes several messages.
 fn long_append(opened: Timestamp, from: u64) -> Command {
     match append(opened, from) {
         Command::Append {
@@ -162,7 +165,7 @@ fn long_append(opened: Timestamp, from: u64) -> Command {
             mut segment,
             state,
         } => {
-            segment.place = format!("{:->8192}", segment.place);
+            segment.staging_key = format!("{:->8192}", segment.staging_key);
             Command::Append {
                 origin,
                 from,

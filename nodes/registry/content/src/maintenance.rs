@@ -13,7 +13,7 @@ use crate::backend::Backend;
 use crate::error::RegistryError;
 use crate::uploads::unresolved::renounce;
 
-/// Places of staged bytes that are checked in one step.
+/// Staging keys that are checked in one step.
 const PAGE: usize = 10_000;
 
 /// Directories that are searched for names that this registry does not serve.
@@ -44,7 +44,7 @@ pub fn first_purge(interval: Duration, random: f64) -> Duration {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Reclaimed {
     pub temporary_files: usize,
-    pub staged_places: usize,
+    pub staged_segments: usize,
 }
 
 /// Background work of a registry, and the clean-up at its start.
@@ -66,28 +66,30 @@ impl Maintenance {
     async fn reclaim(&self, before: Timestamp) -> Result<Reclaimed, RegistryError> {
         let before = SystemTime::from(before);
         let temporary_files = self.backend.store.sweep(before).await?;
-        let mut staged_places = 0;
+        let mut staged_segments = 0;
         let mut after: Option<String> = None;
         loop {
-            let places = self
+            let staging_keys = self
                 .backend
                 .store
                 .staged(before, after.as_deref(), PAGE)
                 .await?;
-            let Some(last) = places.last() else { break };
+            let Some(last) = staging_keys.last() else {
+                break;
+            };
             after = Some(last.clone());
-            // Checked first: a commit with all places would be large.
-            let orphans = self.backend.metadata.unheld(places).await?;
+            // Checked first: a commit with all staging keys would be large.
+            let orphans = self.backend.metadata.unheld(staging_keys).await?;
             if orphans.is_empty() {
                 continue;
             }
             let orphans = renounce(&*self.backend.metadata, orphans).await?;
-            staged_places += orphans.len();
+            staged_segments += orphans.len();
             self.backend.store.discard(&orphans).await?;
         }
         Ok(Reclaimed {
             temporary_files,
-            staged_places,
+            staged_segments,
         })
     }
 
@@ -101,9 +103,11 @@ impl Maintenance {
             .await?
         {
             Outcome::Discarded { sessions, segments } => {
-                let places: Vec<String> =
-                    segments.into_iter().map(|segment| segment.place).collect();
-                self.backend.store.discard(&places).await?;
+                let staging_keys: Vec<String> = segments
+                    .into_iter()
+                    .map(|segment| segment.staging_key)
+                    .collect();
+                self.backend.store.discard(&staging_keys).await?;
                 sessions
             }
             _other => 0,

@@ -22,7 +22,7 @@ pub(crate) struct ReceivedBody {
     pub(crate) end: Result<(), BodyError>,
 }
 
-/// Stores a body durably at a place of its own, and continues its hash. A body with an announced length has exactly
+/// Stores a body durably under a staging key of its own, and continues its hash. A body with an announced length has exactly
 /// this length, or is refused.
 pub(crate) async fn receive(
     store: &dyn Driver,
@@ -257,7 +257,7 @@ mod tests {
                     (length as u64, length as u64)
                 );
                 assert_eq!(received.hasher.finish(), whole);
-                let opened = store.open_staged(&staged.place).await.unwrap();
+                let opened = store.open_staged(&staged.staging_key).await.unwrap();
                 let mut read = Vec::new();
                 let mut pieces = opened.object.read(0..opened.size);
                 while let Some(piece) = pieces.next().await {
@@ -279,14 +279,14 @@ mod tests {
             spare: None,
         };
         copier.take_back(first);
-        let mut places = std::collections::BTreeSet::new();
+        let mut buffers = std::collections::BTreeSet::new();
         let mut before = BodyBatch::default();
         for _ in 0..5 {
             let batch = copier.next(&mut body).await;
             assert_eq!((batch.bytes, batch.pieces.len()), (BATCH, 1));
-            places.insert(batch.pieces[0].as_ptr());
+            buffers.insert(batch.pieces[0].as_ptr());
             copier.take_back(std::mem::replace(&mut before, batch));
         }
-        assert_eq!(places.len(), 2);
+        assert_eq!(buffers.len(), 2);
     }
 }

@@ -1,6 +1,6 @@
 //! Pushing a blob: `opened -> receiving(offset) -> sealed(digest) -> completed`.
 //!
-//! Each chunk is written to a place of its own, made durable, and only then committed, by compare-and-set on its
+//! Each chunk is written under a staging key of its own, made durable, and only then committed, by compare-and-set on its
 //! offset: of two concurrent writers one wins, and the bytes of the other are garbage. No lock is held while a client
 //! is slow.
 
@@ -331,7 +331,7 @@ impl Uploads {
         storing.await
     }
 
-    /// Stores a chunk durably at a place of its own. `None` if it has no bytes. A chunk with a range is stored
+    /// Stores a chunk durably under a staging key of its own. `None` if it has no bytes. A chunk with a range is stored
     /// completely or not at all, so that the client can repeat it; of a chunk without a range, the bytes that arrived
     /// are kept.
     async fn store_chunk(
@@ -351,8 +351,20 @@ impl Uploads {
         }
         let hint = session.to_string();
         let stored = receive(&*self.backend.store, &hint, hasher, &mut body, expected);
-        let (StagedUpload { place, length }, received) = stored.await?;
-        Ok(Some((Segment { place, length }, received)))
+        let (
+            StagedUpload {
+                staging_key,
+                length,
+            },
+            received,
+        ) = stored.await?;
+        Ok(Some((
+            Segment {
+                staging_key,
+                length,
+            },
+            received,
+        )))
     }
 }
 

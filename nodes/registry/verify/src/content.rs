@@ -81,6 +81,8 @@ pub(crate) async fn keep_copy(
     }
     let staged = [stage.finish().await?];
     let published = store.publish(&staged, &copy, PublishAttempt::First).await;
-    store.discard(&staged.map(|staged| staged.place)).await?;
+    store
+        .discard(&staged.map(|staged| staged.staging_key))
+        .await?;
     published.map(drop)
 }

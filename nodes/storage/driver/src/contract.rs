@@ -81,7 +81,7 @@ pub async fn check_with(make: &(dyn Fn() -> Box<dyn Driver> + Sync), promises: P
     removing::removal(&*make()).await;
     uploads::staging(&*make()).await;
     uploads::publishing(&*make()).await;
-    uploads::publishing_damaged_places(&*make()).await;
+    uploads::publishing_damaged_segments(&*make()).await;
     uploads::replacing_damage(&*make()).await;
     uploads::reading(&*make(), promises.removed).await;
     atomicity(make()).await;

@@ -36,7 +36,7 @@ pub(crate) async fn publish(
             }
             let keys = segments
                 .iter()
-                .filter_map(|it| bucket.keys.staged(&it.place));
+                .filter_map(|it| bucket.keys.staged(&it.staging_key));
             bucket.forget(&keys.collect::<Vec<_>>());
         }
     }
@@ -89,7 +89,7 @@ fn compare(bucket: &Bucket, segments: &[StagedUpload], target: &ObjectInfo) -> P
     if let [only] = segments
         && bucket.profile.versions_are_checksums
         && !target.version.is_empty()
-        && let Some(key) = bucket.keys.staged(&only.place)
+        && let Some(key) = bucket.keys.staged(&only.staging_key)
         && let Some(staged) = bucket.finished.lock().get(&key)
         && staged.version == target.version
     {
@@ -104,7 +104,7 @@ async fn source(
     segment: &StagedUpload,
 ) -> Result<ObjectInfo, StoreError> {
     let bucket = service.bucket();
-    let key = bucket.keys.staged(&segment.place);
+    let key = bucket.keys.staged(&segment.staging_key);
     let key = key.ok_or(StoreError::Damaged)?;
     let remembered = bucket.finished.lock().get(&key).cloned();
     let object = match remembered {

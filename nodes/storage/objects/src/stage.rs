@@ -165,7 +165,7 @@ impl UploadWriter for ObjectStage {
         }
         self.is_written = false;
         Ok(StagedUpload {
-            place: std::mem::take(&mut self.staging_key),
+            staging_key: std::mem::take(&mut self.staging_key),
             length: self.length,
         })
     }

@@ -12,7 +12,9 @@ const FINISH: Command = Command::Finish { session: SESSION };
 #[tokio::test(start_paused = true)]
 async fn only_a_finish_is_deferred_by_default() {
     let (deferred, begun) = (DeferredProposals::default(), Instant::now());
-    let renounce = Command::Renounce { places: Vec::new() };
+    let renounce = Command::Renounce {
+        staging_keys: Vec::new(),
+    };
     assert!(deferred.defer_finish(&renounce).await.is_none());
     assert_eq!(begun.elapsed(), Duration::ZERO);
     assert!(deferred.defer_finish(&FINISH).await.is_none());

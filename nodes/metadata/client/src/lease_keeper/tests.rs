@@ -69,8 +69,8 @@ impl Metadata for Service {
     async fn is_fresh(&self, opened: Timestamp) -> Result<bool, Unavailable> {
         self.there()?.is_fresh(opened).await
     }
-    async fn unheld(&self, places: Vec<String>) -> Result<Vec<String>, Unavailable> {
-        self.there()?.unheld(places).await
+    async fn unheld(&self, staging_keys: Vec<String>) -> Result<Vec<String>, Unavailable> {
+        self.there()?.unheld(staging_keys).await
     }
     async fn renew(&self, node: NodeId, epoch: u64) -> Result<Renewal, Unavailable> {
         let renewed = self.there()?.renew(node, epoch).await;

@@ -24,7 +24,7 @@ fn origin(n: u32) -> SessionOrigin {
 
 fn append(n: u32, from: u64) -> Command {
     let segment = Segment {
-        place: format!("{n}-{from}"),
+        staging_key: format!("{n}-{from}"),
         length: 2,
     };
     Command::Append {
@@ -54,7 +54,7 @@ async fn the_log_survives_the_process() {
     assert_eq!(second.session(origin(1).session).await.unwrap(), before);
     let mut other = append(1, 2);
     if let Command::Append { segment, .. } = &mut other {
-        segment.place = "elsewhere".to_owned();
+        segment.staging_key = "elsewhere".to_owned();
     }
     assert_eq!(
         second.propose(other).await.unwrap(),

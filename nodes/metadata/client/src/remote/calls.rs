@@ -14,7 +14,7 @@ use tonic::{Response, Status, Streaming};
 
 use super::group_client::MemberClient;
 
-/// Places in one message: even with 4 KiB each, more than any driver uses, they take a quarter of its limit.
+/// Staging keys in one message: even with 4 KiB each, more than any driver uses, they take a quarter of its limit.
 const KEYS_PER_MESSAGE: usize = 256;
 
 pub(super) async fn segments(
@@ -27,18 +27,21 @@ pub(super) async fn segments(
     let mut segments = Vec::new();
     while let Some(piece) = pieces.message().await? {
         let piece = piece.segments.into_iter();
-        segments.extend(piece.map(|wire::Segment { place, length }| Segment { place, length }));
+        segments.extend(piece.map(|it| Segment {
+            staging_key: it.place,
+            length: it.length,
+        }));
     }
     Ok(segments)
 }
 
 pub(super) async fn unheld(
     mut member: MemberClient,
-    places: Arc<Vec<String>>,
+    staging_keys: Arc<Vec<String>>,
 ) -> Result<Vec<String>, Status> {
     let mut at = 0;
     let question = stream::iter(std::iter::from_fn(move || {
-        let rest = places.get(at..).filter(|rest| !rest.is_empty())?;
+        let rest = staging_keys.get(at..).filter(|rest| !rest.is_empty())?;
         let piece = rest
             .iter()
             .take(KEYS_PER_MESSAGE)

@@ -15,9 +15,9 @@ pub(super) fn origin(n: u8, opened: u64) -> SessionOrigin {
     }
 }
 
-pub(super) fn segment(place: &str, length: u64) -> Segment {
+pub(super) fn segment(staging_key: &str, length: u64) -> Segment {
     Segment {
-        place: place.to_owned(),
+        staging_key: staging_key.to_owned(),
         length,
     }
 }
@@ -30,11 +30,11 @@ pub(super) fn digest() -> Digest {
     Digest::of(Algorithm::Sha256, b"x")
 }
 
-fn append(origin: SessionOrigin, from: u64, place: &str, length: u64) -> Command {
+fn append(origin: SessionOrigin, from: u64, staging_key: &str, length: u64) -> Command {
     Command::Append {
         origin,
         from,
-        segment: segment(place, length),
+        segment: segment(staging_key, length),
         state: state(),
     }
 }
@@ -48,15 +48,21 @@ pub(super) fn at(at: u64, command: Command) -> LogEntry {
 
 pub(super) const HOUR: u64 = 3_600_000;
 
-fn renounce(places: &[&str]) -> Command {
+fn renounce(staging_keys: &[&str]) -> Command {
     Command::Renounce {
-        places: places.iter().map(|&place| place.to_owned()).collect(),
+        staging_keys: staging_keys
+            .iter()
+            .map(|&staging_key| staging_key.to_owned())
+            .collect(),
     }
 }
 
-fn unheld(places: &[&str]) -> Outcome {
+fn unheld(staging_keys: &[&str]) -> Outcome {
     Outcome::Unheld {
-        places: places.iter().map(|&place| place.to_owned()).collect(),
+        staging_keys: staging_keys
+            .iter()
+            .map(|&staging_key| staging_key.to_owned())
+            .collect(),
     }
 }
 
@@ -82,9 +88,9 @@ fn a_late_append_at_a_renounced_place_is_refused() {
     // A proposal waits for less than an hour.
     machine.apply(at(HOUR, renounce(&["late"])));
     machine.apply(at(HOUR + 2, renounce(&["x"])));
-    let remembered = |place| {
+    let remembered = |staging_key| {
         let mut machine = machine.clone();
-        machine.apply(at(HOUR + 3, append(origin(1, 0), 10, place, 1))) == Outcome::Renounced
+        machine.apply(at(HOUR + 3, append(origin(1, 0), 10, staging_key, 1))) == Outcome::Renounced
     };
     assert!(remembered("late"), "renounced again");
     assert!(!remembered("tail"));
@@ -101,7 +107,7 @@ fn the_second_of_two_writers_gets_the_new_offset() {
         machine.apply(at(2, append(origin(1, 0), 0, "b", 7))),
         Outcome::Conflict { offset: 5 }
     );
-    assert_eq!(machine.places().collect::<Vec<_>>(), ["a"]);
+    assert_eq!(machine.staging_keys().collect::<Vec<_>>(), ["a"]);
 }
 
 #[test]
@@ -153,7 +159,7 @@ fn a_sealed_session_accepts_only_the_same_seal() {
         machine.apply(at(7, seal(None))),
         Outcome::Completed { digest: digest() }
     );
-    assert!(machine.places().next().is_none());
+    assert!(machine.staging_keys().next().is_none());
 }
 
 #[test]
@@ -174,7 +180,7 @@ fn a_repeated_append_gets_the_same_answer() {
     };
     machine.apply(at(5, seal));
     assert_eq!(machine.apply(at(6, first)), done);
-    assert_eq!(machine.places().collect::<Vec<_>>(), ["a", "b"]);
+    assert_eq!(machine.staging_keys().collect::<Vec<_>>(), ["a", "b"]);
 }
 
 #[test]
@@ -286,7 +292,7 @@ fn wrong_bytes_cancel_a_session_only_at_their_offset() {
         Outcome::Conflict { offset: 5 }
     );
     assert_eq!(
-        machine.places().count(),
+        machine.staging_keys().count(),
         1,
         "changes acknowledged meanwhile stay"
     );

@@ -32,8 +32,8 @@ fn assert_entry_frozen(at: u64, command: Command, golden: &str) {
 }
 
 fn history() -> Vec<LogEntry> {
-    let segment = |place: &str| Segment {
-        place: place.to_owned(),
+    let segment = |staging_key: &str| Segment {
+        staging_key: staging_key.to_owned(),
         length: 3,
     };
     let mut hasher = Hasher::new(Algorithm::Sha256);
@@ -109,7 +109,7 @@ fn history_of_a_cluster() -> Vec<LogEntry> {
             secret: vec![8; 32],
         }),
         Command::Renounce {
-            places: vec!["p".to_owned()],
+            staging_keys: vec!["p".to_owned()],
         },
         Command::Cluster(ClusterCommand::Identify {
             id: ClusterId([5; 16]),
@@ -298,7 +298,7 @@ fn the_command_cancel_once_is_frozen() {
 #[test]
 fn outcomes_and_statuses_are_frozen() {
     let segment = Segment {
-        place: "p".to_owned(),
+        staging_key: "p".to_owned(),
         length: 3,
     };
     let digest = Digest::of(Algorithm::Sha256, b"abc");

@@ -24,13 +24,13 @@ use crate::read_barrier::ReadBarrier;
 use crate::services::status_of;
 use crate::store::MemberStore;
 
-/// Segments or places in one message of a stream: far below its limit.
+/// Segments or staging keys in one message of a stream: far below its limit.
 const ITEMS: usize = 256;
 
 /// Bytes of one command at most.
 const COMMAND_BYTES: usize = 1 << 20;
 
-/// Places in one request at most: they are held in memory.
+/// Staging keys in one request at most: they are held in memory.
 const MAX_KEYS: usize = 4_000_000;
 
 /// Bytes of content in one message of a stream.
@@ -183,7 +183,7 @@ impl Metadata for MetadataService {
         let mut segments = self.read(held).await?.unwrap_or_default().into_iter();
         let pieces = std::iter::from_fn(move || {
             let piece = segments.by_ref().take(ITEMS).map(|segment| wire::Segment {
-                place: segment.place,
+                place: segment.staging_key,
                 length: segment.length,
             });
             let segments: Vec<_> = piece.collect();
@@ -344,26 +344,28 @@ impl Metadata for MetadataService {
         request: Request<Streaming<wire::UnheldPiece>>,
     ) -> Result<Response<Self::UnheldStream>, Status> {
         let mut pieces = request.into_inner();
-        let mut places = BTreeSet::new();
+        let mut staging_keys = BTreeSet::new();
         while let Some(piece) = pieces.message().await? {
-            places.extend(piece.places);
-            if places.len() > MAX_KEYS {
-                return Err(Status::out_of_range("too many places at once"));
+            staging_keys.extend(piece.places);
+            if staging_keys.len() > MAX_KEYS {
+                return Err(Status::out_of_range("too many staging keys at once"));
             }
         }
         self.read(|_machine| ()).await?;
-        // There may be millions of places to compare.
+        // There may be millions of staging keys to compare.
         let query = move |machine: &Machine| {
-            for held in machine.places() {
-                places.remove(held);
+            for held in machine.staging_keys() {
+                staging_keys.remove(held);
             }
-            places
+            staging_keys
         };
         let found = self.store.read_slowly(query).await;
         let mut unheld = found.map_err(internal)?.into_iter();
         let pieces = std::iter::from_fn(move || {
-            let places: Vec<String> = unheld.by_ref().take(ITEMS).collect();
-            (!places.is_empty()).then_some(Ok(wire::UnheldPiece { places }))
+            let staging_keys: Vec<String> = unheld.by_ref().take(ITEMS).collect();
+            (!staging_keys.is_empty()).then_some(Ok(wire::UnheldPiece {
+                places: staging_keys,
+            }))
         });
         Ok(Response::new(Box::pin(stream::iter(pieces))))
     }

@@ -17,7 +17,7 @@ use super::{Mutant, on_a_thread, truth};
 /// Bandwidth of a connection: 8 Mbit/s, and half as much again as one append may take.
 const BYTES_PER_MILLI: u64 = 1_500;
 
-/// Number and length of places in the state, whose transfer takes some seconds.
+/// Number and length of staging keys in the state, whose transfer takes some seconds.
 const SEGMENTS: u64 = 1_000;
 const PLACE: usize = 8 << 10;
 
@@ -28,7 +28,7 @@ async fn append(remote: &RemoteMetadata, from: u64) {
         origin: origin(SessionId([1; 16]), BEGINNING),
         from,
         segment: Segment {
-            place: format!("{from:->PLACE$}"),
+            staging_key: format!("{from:->PLACE$}"),
             length: 1,
         },
         state: Hasher::new(Algorithm::Sha256).save(),

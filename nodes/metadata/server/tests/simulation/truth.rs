@@ -45,7 +45,7 @@ impl SessionRecord {
     }
 
     /// Offset of a segment.
-    fn place(&self, segment: &Segment) -> Option<u64> {
+    fn offset_of(&self, segment: &Segment) -> Option<u64> {
         let at = self.segments.iter().position(|one| one == segment)?;
         Some(self.segments[..at].iter().map(|one| one.length).sum())
     }
@@ -163,7 +163,7 @@ pub(super) fn key(command: &Command) -> String {
             segment,
             ..
         } => {
-            format!("append {} {from} {}", origin.session, segment.place)
+            format!("append {} {from} {}", origin.session, segment.staging_key)
         }
         Command::Cluster(ClusterCommand::ReplaceSecret { secret, .. }) => {
             format!("rotate {secret:?}")
@@ -192,7 +192,7 @@ impl Truth {
     pub(super) fn alone(&mut self) -> Vec<u8> {
         let (mut machine, id) = (Machine::default(), IMPORTED_SESSION);
         let segment = Segment {
-            place: "place-alone".to_owned(),
+            staging_key: "place-alone".to_owned(),
             length: 7,
         };
         machine.apply(LogEntry {

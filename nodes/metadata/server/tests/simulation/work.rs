@@ -25,8 +25,8 @@ pub(super) struct Sessions(Arc<Mutex<Shared>>);
 #[derive(Debug, Default)]
 struct Shared {
     open: Vec<SessionOrigin>,
-    /// Places of all proposed segments.
-    places: Vec<String>,
+    /// Staging keys of all proposed segments.
+    staging_keys: Vec<String>,
     pub(super) served: u64,
 }
 
@@ -216,14 +216,14 @@ impl Worker {
         Some(())
     }
 
-    /// Renounces recent places, some of which are in proposals.
+    /// Renounces recent staging keys, some of which are in proposals.
     async fn give_up(&self) -> Option<()> {
-        let places = {
+        let staging_keys = {
             let shared = self.sessions.lock();
-            let last = shared.places.iter().rev().take(12);
+            let last = shared.staging_keys.iter().rev().take(12);
             last.filter(|_| chance::one_in(2)).cloned().collect()
         };
-        let renounced = propose(&self.remote, Command::Renounce { places }).await;
+        let renounced = propose(&self.remote, Command::Renounce { staging_keys }).await;
         renounced.map(|_outcome| ())
     }
 
@@ -234,13 +234,16 @@ impl Worker {
         propose(&self.remote, rotate).await.map(|_outcome| ())
     }
 
-    /// A segment with a unique place.
+    /// A segment with a unique staging key.
     fn segment(&self) -> Segment {
         let mut shared = self.sessions.lock();
-        let place = format!("place-{}", shared.places.len());
-        shared.places.push(place.clone());
+        let staging_key = format!("place-{}", shared.staging_keys.len());
+        shared.staging_keys.push(staging_key.clone());
         let length = chance::within(1..100);
-        Segment { place, length }
+        Segment {
+            staging_key,
+            length,
+        }
     }
 
     fn forget(&self, id: SessionId) {

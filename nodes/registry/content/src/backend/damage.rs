@@ -57,7 +57,7 @@ impl Backend {
         }
     }
 
-    /// Makes verified places the content of their digest. A file that is there stays only if it is sound.
+    /// Makes verified segments the content of their digest. A file that is there stays only if it is sound.
     pub(crate) async fn publish_verified(
         &self,
         digest: &Digest,
@@ -84,7 +84,7 @@ impl Backend {
         Ok(())
     }
 
-    /// A file that cannot be read is replaced, too. Another request may replace it at the same time, and move the places:
+    /// A file that cannot be read is replaced, too. Another request may replace it at the same time, and move the segments:
     /// so the bytes decide whether it succeeded.
     pub(crate) async fn replace_unless_sound(
         &self,

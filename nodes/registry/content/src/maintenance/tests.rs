@@ -313,7 +313,7 @@ async fn a_start_removes_staged_bytes_without_a_session() {
         reclaimed,
         Reclaimed {
             temporary_files: 0,
-            staged_places: 1
+            staged_segments: 1
         }
     );
     assert_eq!(fixture.staged().await, 1);

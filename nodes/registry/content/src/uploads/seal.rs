@@ -187,7 +187,7 @@ impl Uploads {
             return Err(StoreError::Damaged.into());
         }
         for segment in segments.iter().chain(tail) {
-            let opened = self.backend.store.open_staged(&segment.place).await?;
+            let opened = self.backend.store.open_staged(&segment.staging_key).await?;
             let mut pieces = opened.object.read(0..opened.size);
             while let Some(piece) = futures::StreamExt::next(&mut pieces).await {
                 again = hash(again, vec![piece?]).await?;
@@ -224,10 +224,15 @@ impl Uploads {
         let SealedUpload { segments, attempt } = sealed;
         let staged: Vec<StagedUpload> = segments
             .iter()
-            .map(|Segment { place, length }| StagedUpload {
-                place: place.clone(),
-                length: *length,
-            })
+            .map(
+                |Segment {
+                     staging_key,
+                     length,
+                 }| StagedUpload {
+                    staging_key: staging_key.clone(),
+                    length: *length,
+                },
+            )
             .collect();
         self.backend
             .publish_verified(digest, &staged, *attempt)

@@ -160,10 +160,12 @@ impl Uploads {
 }
 
 pub(super) async fn discard(store: &dyn Driver, segments: Vec<Segment>) {
-    let places = segments.into_iter().map(|segment| segment.place);
-    let places: Vec<String> = places.filter(|place| !place.ends_with(UNSTAGED)).collect();
-    if !places.is_empty()
-        && let Err(error) = store.discard(&places).await
+    let staging_keys = segments.into_iter().map(|segment| segment.staging_key);
+    let staging_keys: Vec<String> = staging_keys
+        .filter(|staging_key| !staging_key.ends_with(UNSTAGED))
+        .collect();
+    if !staging_keys.is_empty()
+        && let Err(error) = store.discard(&staging_keys).await
     {
         tracing::warn!(%error, "could not remove the bytes of an upload; the next purge removes them");
     }

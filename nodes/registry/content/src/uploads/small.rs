@@ -1,5 +1,5 @@
 //! Blobs that arrive whole in their closing request, as containerd, `BuildKit` and oras send them. A small one is verified
-//! in memory and written to its place without staging: two requests to a bucket instead of four.
+//! in memory and written into the layout without staging: two requests to a bucket instead of four.
 //!
 //! The session is sealed with a segment that has no file. That is the state of any upload whose staged file has moved to
 //! its place, so each node can finish it. If the seal was logged before a write that failed, the repeated request brings
@@ -28,12 +28,12 @@ const LARGEST: usize = 256 << 10;
 /// A slower body is staged, which keeps its session alive.
 const ARRIVES_WITHIN: Duration = Duration::from_secs(1);
 
-/// The end of the name of a place that has no file.
+/// The end of a staging key without a file.
 pub(super) const UNSTAGED: &str = ".unstaged";
 
 /// Whether these are the segments of a session that was sealed for a small blob, whose bytes may be missing.
 pub(super) fn is_unstaged(segments: &[Segment]) -> bool {
-    matches!(segments, [only] if only.place.ends_with(UNSTAGED))
+    matches!(segments, [only] if only.staging_key.ends_with(UNSTAGED))
 }
 
 /// Bytes that match their digest.
@@ -73,7 +73,7 @@ impl<'a> SmallBlob<'a> {
 
     fn segment(&self) -> Segment {
         Segment {
-            place: format!("{}{UNSTAGED}", self.origin.session),
+            staging_key: format!("{}{UNSTAGED}", self.origin.session),
             length: self.bytes.len() as u64,
         }
     }
@@ -175,8 +175,16 @@ impl Uploads {
         let hint = blob.origin.session.to_string();
         let staged = [store.stage_whole(&hint, vec![blob.bytes.clone()]).await?];
         let replaced = Box::pin(self.backend.replace_unless_sound(blob.digest, &staged)).await;
-        let [StagedUpload { place, length }] = staged;
-        self.discard(vec![Segment { place, length }]);
+        let [
+            StagedUpload {
+                staging_key,
+                length,
+            },
+        ] = staged;
+        self.discard(vec![Segment {
+            staging_key,
+            length,
+        }]);
         replaced
     }
 }

@@ -15,15 +15,15 @@ const CAPACITY: usize = 10_000;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The places of the segments in the store.
+/// The staging keys of the segments in the store.
 #[derive(Debug, Default)]
 pub(crate) struct UnresolvedSegments(Mutex<Vec<String>>);
 
 impl UnresolvedSegments {
-    fn add(&self, place: String) {
-        let mut places = self.0.lock();
-        if places.len() < CAPACITY {
-            places.push(place);
+    fn add(&self, staging_key: String) {
+        let mut staging_keys = self.0.lock();
+        if staging_keys.len() < CAPACITY {
+            staging_keys.push(staging_key);
         }
     }
 
@@ -57,28 +57,28 @@ impl Uploads {
     ) -> Result<Outcome, RegistryError> {
         let proposed = self.backend.metadata.propose(command).await;
         if let (Err(_), Some(segment)) = (&proposed, segment) {
-            self.unresolved.add(segment.place.clone());
+            self.unresolved.add(segment.staging_key.clone());
         }
         Ok(proposed?)
     }
 
     /// Returns the number of discarded segments.
     async fn resolve_once(&self) -> Result<usize, RegistryError> {
-        let places = self.unresolved.take();
-        if places.is_empty() {
+        let staging_keys = self.unresolved.take();
+        if staging_keys.is_empty() {
             return Ok(0);
         }
-        let discarded = self.discard_unheld(&places).await;
+        let discarded = self.discard_unheld(&staging_keys).await;
         if discarded.is_err() {
-            for place in places {
-                self.unresolved.add(place);
+            for staging_key in staging_keys {
+                self.unresolved.add(staging_key);
             }
         }
         discarded
     }
 
-    async fn discard_unheld(&self, places: &[String]) -> Result<usize, RegistryError> {
-        let unheld = renounce(&*self.backend.metadata, places.to_vec()).await?;
+    async fn discard_unheld(&self, staging_keys: &[String]) -> Result<usize, RegistryError> {
+        let unheld = renounce(&*self.backend.metadata, staging_keys.to_vec()).await?;
         self.backend.store.discard(&unheld).await?;
         Ok(unheld.len())
     }
@@ -87,10 +87,10 @@ impl Uploads {
 /// Returns the segments that no upload holds. No upload can add them afterwards.
 pub(crate) async fn renounce(
     metadata: &dyn Metadata,
-    places: Vec<String>,
+    staging_keys: Vec<String>,
 ) -> Result<Vec<String>, RegistryError> {
-    match metadata.propose(Command::Renounce { places }).await? {
-        Outcome::Unheld { places } => Ok(places),
+    match metadata.propose(Command::Renounce { staging_keys }).await? {
+        Outcome::Unheld { staging_keys } => Ok(staging_keys),
         _other => Ok(Vec::new()),
     }
 }
@@ -149,8 +149,8 @@ mod tests {
         async fn is_fresh(&self, opened: Timestamp) -> Result<bool, Unavailable> {
             self.local.is_fresh(opened).await
         }
-        async fn unheld(&self, places: Vec<String>) -> Result<Vec<String>, Unavailable> {
-            self.local.unheld(places).await
+        async fn unheld(&self, staging_keys: Vec<String>) -> Result<Vec<String>, Unavailable> {
+            self.local.unheld(staging_keys).await
         }
         async fn renew(&self, node: NodeId, epoch: u64) -> Result<Renewal, Unavailable> {
             self.local.renew(node, epoch).await

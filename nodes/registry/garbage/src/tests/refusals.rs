@@ -180,8 +180,8 @@ async fn directories_with_unknown_names_end_the_collection() {
         for name in ["q (copy)", "example.com:5000", "q\u{1b}"] {
             let store = Store::new();
             store.image(&format!("{name}/bar"), Some("t"), "strange");
-            let place = format!("repositories/{}", name.escape_debug());
-            store.refuses(options, &[&place]).await;
+            let path = format!("repositories/{}", name.escape_debug());
+            store.refuses(options, &[&path]).await;
         }
         let store = Store::new();
         store.image("q", Some("t"), "not UTF-8");

@@ -81,19 +81,19 @@ async fn the_token_server_may_change() {
     let has_moved = Arc::new(AtomicBool::new(false));
     let moved = Arc::clone(&has_moved);
     let server = MockServer::start(move |request| {
-        let place = if moved.load(Ordering::Relaxed) {
+        let realm = if moved.load(Ordering::Relaxed) {
             "new"
         } else {
             "old"
         };
-        if request.target.starts_with(&format!("/{place}?")) {
-            return token(place, 60);
+        if request.target.starts_with(&format!("/{realm}?")) {
+            return token(realm, 60);
         }
-        if authorization(request) == format!("Bearer {place}") {
+        if authorization(request) == format!("Bearer {realm}") {
             return manifest();
         }
         let host = request.header("host").unwrap_or_default();
-        let challenge = format!("Bearer realm=\"http://{host}/{place}\"");
+        let challenge = format!("Bearer realm=\"http://{host}/{realm}\"");
         let status = if request.target.starts_with("/v2/") {
             401
         } else {

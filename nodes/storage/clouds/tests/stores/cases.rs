@@ -116,7 +116,10 @@ pub(crate) async fn keys(store: &dyn Store) {
     let key = path(&format!("/some/where{link}"));
     assert_eq!(bucket.get(&key, 10).await.expect("its key"), "x");
     let staged = stage(&driver, "y".into()).await;
-    let key = path(&format!("/some/where/roadstead/uploads/{}", staged.place));
+    let key = path(&format!(
+        "/some/where/roadstead/uploads/{}",
+        staged.staging_key
+    ));
     assert_eq!(bucket.get(&key, 10).await.expect("its key"), "y");
 }
 
@@ -242,14 +245,17 @@ pub(crate) async fn publishing(store: &dyn Store) {
         assert_eq!(published.expect("published"), PublishOutcome::New);
         let read = read(driver.open(&target).await.expect("there")).await;
         assert!(read.expect("read") == pattern(0, total), "{lengths:?}");
-        let names: Vec<String> = segments.into_iter().map(|staged| staged.place).collect();
+        let names: Vec<String> = segments
+            .into_iter()
+            .map(|staged| staged.staging_key)
+            .collect();
         driver.discard(&names).await.expect("given up");
     }
     let (first, second) = (
         stage(&driver, pattern(0, 6 * MIB)).await,
         stage(&driver, pattern(0, 6 * MIB)).await,
     );
-    let gone = [second.place.clone()];
+    let gone = [second.staging_key.clone()];
     let elsewhere = store.driver("publishing").await;
     elsewhere.discard(&gone).await.expect("discarded");
     let target = path("/lost/data");

@@ -59,13 +59,13 @@ async fn staging_keys(driver: &dyn Driver) -> Vec<String> {
 pub(super) async fn staging(driver: &dyn Driver) {
     let staged = stage(driver, 0, 100_000).await;
     let opened = driver
-        .open_staged(&staged.place)
+        .open_staged(&staged.staging_key)
         .await
         .expect("staged bytes can be read");
     assert_eq!(opened.size, 100_000);
     let read = content(opened, 0..100_000).await;
     assert!(is_pattern(&read, 0), "staged bytes come back");
-    assert_eq!(staging_keys(driver).await, [staged.place.as_str()]);
+    assert_eq!(staging_keys(driver).await, [staged.staging_key.as_str()]);
     assert_eq!(
         driver
             .staged(SystemTime::UNIX_EPOCH, None, 10)
@@ -74,9 +74,12 @@ pub(super) async fn staging(driver: &dyn Driver) {
         [""; 0]
     );
     let other = stage(driver, 0, 5).await;
-    assert_ne!(other.place, staged.place, "each stage has a key of its own");
+    assert_ne!(
+        other.staging_key, staged.staging_key,
+        "each stage has a key of its own"
+    );
     driver
-        .discard(&[staged.place, other.place])
+        .discard(&[staged.staging_key, other.staging_key])
         .await
         .expect("discarded");
     assert_eq!(staging_keys(driver).await, [""; 0]);
@@ -127,10 +130,10 @@ pub(super) async fn publishing(driver: &dyn Driver) {
     }
 }
 
-pub(super) async fn publishing_damaged_places(driver: &dyn Driver) {
+pub(super) async fn publishing_damaged_segments(driver: &dyn Driver) {
     let target = path("/deep/lost/data");
     let lost = StagedUpload {
-        place: "contract.lost".to_owned(),
+        staging_key: "contract.lost".to_owned(),
         length: 3,
     };
     let published = driver
@@ -192,7 +195,7 @@ pub(super) async fn replacing_damage(driver: &dyn Driver) {
         );
 
         let lost = [StagedUpload {
-            place: "contract.lost".to_owned(),
+            staging_key: "contract.lost".to_owned(),
             length: length as u64,
         }];
         let failed = driver

@@ -69,7 +69,7 @@ pub trait UploadWriter: Send + fmt::Debug {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StagedUpload {
     /// The staging key.
-    pub place: String,
+    pub staging_key: String,
     /// Bytes.
     pub length: u64,
 }

@@ -60,7 +60,7 @@ impl FileStage {
     fn finished(&mut self) -> StagedUpload {
         self.file = None;
         StagedUpload {
-            place: std::mem::take(&mut self.staging_key),
+            staging_key: std::mem::take(&mut self.staging_key),
             length: self.length,
         }
     }

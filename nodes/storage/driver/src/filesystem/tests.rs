@@ -114,7 +114,7 @@ async fn files_have_the_modes_of_the_reference() {
 }
 
 #[tokio::test]
-async fn staged_places_cannot_leave_their_directory() {
+async fn staged_segments_cannot_leave_their_directory() {
     let directory = tempfile::tempdir().unwrap();
     let driver = FilesystemDriver::open(directory.path()).unwrap();
     fs::write(directory.path().join("precious"), "x").unwrap();

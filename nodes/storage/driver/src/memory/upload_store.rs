@@ -51,7 +51,7 @@ impl UploadStore for MemoryDriver {
         for segment in segments {
             let file = store
                 .staged
-                .get(&segment.place)
+                .get(&segment.staging_key)
                 .ok_or(StoreError::Damaged)?;
             if file.size() != segment.length {
                 return Err(StoreError::Damaged);
@@ -120,7 +120,7 @@ impl UploadWriter for MemoryStage {
             .staged
             .insert(self.staging_key.clone(), File::new(self.pieces));
         Ok(StagedUpload {
-            place: self.staging_key,
+            staging_key: self.staging_key,
             length,
         })
     }

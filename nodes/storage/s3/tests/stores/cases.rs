@@ -140,7 +140,10 @@ pub(crate) async fn keys(make: Make<'_>) {
     let key = path(&format!("/some/where{link}"));
     assert_eq!(bucket.get(&key, 10).await.expect("its key"), "x");
     let staged = stage(&driver, "y".into()).await;
-    let key = path(&format!("/some/where/roadstead/uploads/{}", staged.place));
+    let key = path(&format!(
+        "/some/where/roadstead/uploads/{}",
+        staged.staging_key
+    ));
     assert_eq!(bucket.get(&key, 10).await.expect("its key"), "y");
     let seen = bucket.list(&path("/some"), None, 10).await;
     assert_eq!(seen.expect("a listing").len(), 1);
@@ -214,9 +217,9 @@ pub(crate) async fn joining(make: Make<'_>) {
         stage(&driver, pattern(0, 6 * MIB)).await,
         stage(&driver, pattern(0, 6 * MIB)).await,
     );
-    // Another client removed the place: the driver still remembers it, and notices when it copies.
+    // Another client removed the staged object: the driver still remembers it, and notices when it copies.
     let elsewhere = connect(small_parts(make, "joining")).await;
-    let gone = [second.place.clone()];
+    let gone = [second.staging_key.clone()];
     elsewhere.discard(&gone).await.expect("discarded");
     let target = path("/lost/data");
     let published = driver

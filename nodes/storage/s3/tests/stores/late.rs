@@ -56,7 +56,7 @@ async fn an_incomplete_segment_is_completed_by_the_next_request_that_needs_it() 
     )
     .await;
     assert_eq!(strict.uploads(), 2, "none was completed");
-    let (needed, given_up) = (&staged[..1], staged[1].place.clone());
+    let (needed, given_up) = (&staged[..1], staged[1].staging_key.clone());
     let target = path("/left/data");
     let published = publishing(&second, needed, &target, PublishAttempt::First).await;
     assert_eq!(published.expect("published"), PublishOutcome::New);

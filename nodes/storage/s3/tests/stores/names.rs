@@ -27,7 +27,10 @@ pub(crate) async fn encoded(make: Make<'_>) {
         assert_eq!(published.expect("published"), PublishOutcome::New);
         let read = read(driver.open(&target).await.expect("there")).await;
         assert_eq!(read.expect("read").len(), lengths.iter().sum::<usize>());
-        let segments: Vec<String> = segments.into_iter().map(|staged| staged.place).collect();
+        let segments: Vec<String> = segments
+            .into_iter()
+            .map(|staged| staged.staging_key)
+            .collect();
         driver.discard(&segments).await.expect("given up");
     }
     put(&driver, "/blobs/link", "content".into()).await;

@@ -61,7 +61,10 @@ async fn blobs(driver: &ObjectDriver) {
         assert_eq!(published.expect("published"), PublishOutcome::New);
         let read = read(driver.open(&target).await.expect("there")).await;
         assert!(read.expect("read") == pattern(0, total), "{lengths:?}");
-        let gone: Vec<String> = segments.into_iter().map(|staged| staged.place).collect();
+        let gone: Vec<String> = segments
+            .into_iter()
+            .map(|staged| staged.staging_key)
+            .collect();
         driver.discard(&gone).await.expect("given up");
         redirected(driver, &target.to_string(), total).await;
     }
@@ -124,7 +127,7 @@ async fn a_changed_segment_is_not_published_without_conditional_copies() {
     let driver = connect(options.clone()).await;
     let staged = stage(&driver, pattern(0, 11 * MIB)).await;
     let other = connect(options).await;
-    let key = format!("/roadstead/uploads/{}", staged.place);
+    let key = format!("/roadstead/uploads/{}", staged.staging_key);
     put(&other, &key, pattern(1, 11 * MIB)).await;
     let target = path("/changed/data");
     let published = driver

@@ -90,8 +90,8 @@ async fn dropped_uploads_are_aborted() {
     none_left(&strict).await;
     let first = stage(&driver, pattern(0, 6 * MIB)).await;
     let second = stage(&driver, pattern(0, 6 * MIB)).await;
-    // Another client removed the place: the driver still remembers it, and notices when it copies.
-    let key = path(&format!("/roadstead/uploads/{}", second.place));
+    // Another client removed the staging key: the driver still remembers it, and notices when it copies.
+    let key = path(&format!("/roadstead/uploads/{}", second.staging_key));
     driver.remove(&key).await.expect("removed");
     let target = path("/docker/registry/v2/blobs/damaged/data");
     let published = driver

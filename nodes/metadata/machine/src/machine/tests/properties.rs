@@ -8,19 +8,19 @@ use super::{HOUR, at, digest, origin, segment, state};
 /// A random command on one of three sessions, at a small offset.
 fn any_entry() -> impl Strategy<Value = LogEntry> {
     let command = (0..7_u8, 0..3_u8, 0..6_u64, 1..4_u64, any::<u16>()).prop_map(
-        |(kind, n, offset, length, place)| {
-            let place = segment(&format!("{place}"), length);
+        |(kind, n, offset, length, staging_key)| {
+            let staging_key = segment(&format!("{staging_key}"), length);
             match kind {
                 0 | 1 => Command::Append {
                     origin: origin(n, 0),
                     from: offset,
-                    segment: place,
+                    segment: staging_key,
                     state: state(),
                 },
                 2 => Command::Seal {
                     origin: origin(n, 0),
                     at: offset,
-                    tail: Some(place),
+                    tail: Some(staging_key),
                     digest: digest(),
                 },
                 3 => Command::Finish {
@@ -44,7 +44,7 @@ fn any_entry() -> impl Strategy<Value = LogEntry> {
 
 proptest! {
     /// Acknowledged bytes stay until the session ends. Segments never overlap, vanish or appear. No session holds a
-    /// place that a command discards.
+    /// staging key that a command discards.
     #[test]
     fn invariants_hold_after_random_commands(history in prop::collection::vec(any_entry(), 0..60)) {
         let mut machine = Machine::default();
@@ -61,10 +61,10 @@ proptest! {
                 }
             }
             if let Outcome::Discarded { segments, .. } = &outcome {
-                prop_assert_eq!(before.places().count(), machine.places().count() + segments.iter().map(|s| &s.place).collect::<BTreeSet<_>>().len());
+                prop_assert_eq!(before.staging_keys().count(), machine.staging_keys().count() + segments.iter().map(|s| &s.staging_key).collect::<BTreeSet<_>>().len());
             }
             if let (Outcome::Conflict { .. } | Outcome::UnknownSession | Outcome::Completed { .. }, Command::Append { .. } | Command::Seal { .. }) = (&outcome, &command) {
-                prop_assert!(before.places().eq(machine.places()));
+                prop_assert!(before.staging_keys().eq(machine.staging_keys()));
             }
             prop_assert_eq!(&Machine::decode(&machine.encode().unwrap()).unwrap(), &machine);
         }

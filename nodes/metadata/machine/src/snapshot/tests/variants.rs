@@ -238,8 +238,8 @@ fn outcomes_of_cluster_commands_and_nodes_are_frozen() {
         ClusterOutcome::Identified { id },
         ClusterOutcome::NoSecret,
     ];
-    let places = vec!["p".to_owned()];
-    let others = [Outcome::Renounced, Outcome::Unheld { places }];
+    let staging_keys = vec!["p".to_owned()];
+    let others = [Outcome::Renounced, Outcome::Unheld { staging_keys }];
     let outcomes = others.into_iter().chain(cluster.map(Outcome::Cluster));
     let mut lines: Vec<String> = outcomes.map(|outcome| outcome_line(&outcome)).collect();
     let node = crate::cluster::Node {

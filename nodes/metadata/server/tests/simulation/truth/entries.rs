@@ -105,7 +105,7 @@ impl Truth {
         self.follow(command, outcome);
     }
 
-    /// Checks that sessions keep their bytes in order, and that renounced places stay unused.
+    /// Checks that sessions keep their bytes in order, and that renounced staging keys stay unused.
     fn follow(&mut self, command: &Command, outcome: &Outcome) {
         let mut wrong = None;
         match (command, outcome) {
@@ -119,7 +119,7 @@ impl Truth {
                 Outcome::Appended { offset },
             ) => {
                 let record = self.sessions.entry(origin.session).or_default();
-                let at = record.place(segment);
+                let at = record.offset_of(segment);
                 let fits = match at {
                     Some(at) => at == *from,
                     None => !record.is_sealed && !record.is_over && record.offset() == *from,
@@ -129,8 +129,8 @@ impl Truth {
                 }
                 if !fits || *offset != from + segment.length {
                     wrong = Some(format!("{segment:?} cannot be at {from}"));
-                } else if self.renounced.contains(&segment.place) {
-                    wrong = Some(format!("{} was given up, and was taken", segment.place));
+                } else if self.renounced.contains(&segment.staging_key) {
+                    wrong = Some(format!("{segment:?} was given up, and was taken"));
                 }
             }
             (
@@ -157,8 +157,8 @@ impl Truth {
             (Command::Finish { session }, Outcome::Discarded { .. }) => {
                 self.sessions.entry(*session).or_default().is_over = true;
             }
-            (Command::Renounce { .. }, Outcome::Unheld { places }) => {
-                self.renounced.extend(places.iter().cloned());
+            (Command::Renounce { .. }, Outcome::Unheld { staging_keys }) => {
+                self.renounced.extend(staging_keys.iter().cloned());
             }
             _ => {}
         }

@@ -217,7 +217,9 @@ async fn a_seal_that_is_logged_during_a_failing_write_acknowledges_nothing() {
     let delayed = fails.lock().await;
     let other_proposals = async {
         while metadata.open_sessions().await.unwrap() == 0 {
-            let other = Command::Renounce { places: Vec::new() };
+            let other = Command::Renounce {
+                staging_keys: Vec::new(),
+            };
             metadata.propose(other).await.unwrap();
         }
         drop(delayed);

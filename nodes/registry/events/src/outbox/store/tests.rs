@@ -61,14 +61,14 @@ fn a_read_is_limited_but_returns_at_least_one_event() {
     let mut store = memory(&["a"]);
     let changes = [add(&[0], "11"), add(&[0], "22"), add(&[0], "33")];
     store.apply(&changes, true).unwrap();
-    let places = |from, count, bytes| -> Vec<u64> {
+    let positions = |from, count, bytes| -> Vec<u64> {
         let found = store.read(0, from, count, bytes).unwrap();
         found.into_iter().map(|(sequence, _)| sequence).collect()
     };
-    assert_eq!(places(0, 2, 100), [0, 1]);
-    assert_eq!(places(0, 9, 5), [0, 1]);
-    assert_eq!(places(1, 9, 0), [1]);
-    assert_eq!(places(3, 9, 9), [0_u64; 0]);
+    assert_eq!(positions(0, 2, 100), [0, 1]);
+    assert_eq!(positions(0, 9, 5), [0, 1]);
+    assert_eq!(positions(1, 9, 0), [1]);
+    assert_eq!(positions(3, 9, 9), [0_u64; 0]);
 }
 
 #[test]

@@ -41,8 +41,8 @@ impl Metadata for RepeatingMetadata {
     async fn is_fresh(&self, opened: Timestamp) -> Result<bool, Unavailable> {
         self.0.is_fresh(opened).await
     }
-    async fn unheld(&self, places: Vec<String>) -> Result<Vec<String>, Unavailable> {
-        self.0.unheld(places).await
+    async fn unheld(&self, staging_keys: Vec<String>) -> Result<Vec<String>, Unavailable> {
+        self.0.unheld(staging_keys).await
     }
     async fn renew(&self, node: NodeId, epoch: u64) -> Result<Renewal, Unavailable> {
         self.0.renew(node, epoch).await

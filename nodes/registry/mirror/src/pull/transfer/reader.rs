@@ -68,7 +68,7 @@ impl ArrivingBlob {
             let now = state.borrow_and_update().clone();
             if let Some(part) = transfer.segment_at(offset) {
                 let within = offset - part.from..(end - part.from).min(part.segment.length);
-                match store.open_staged(&part.segment.place).await {
+                match store.open_staged(&part.segment.staging_key).await {
                     Ok(opened) => return Ok(opened.object.read(within)),
                     Err(error) if attempts >= ATTEMPTS => return Err(error),
                     Err(_published) => attempts += 1,

@@ -192,7 +192,7 @@ async fn published_content_is_durable_whether_new_or_existing() {
         let mut stage = bench.driver.stage("s").await.unwrap();
         stage.write(vec!["content".into()]).await.unwrap();
         let staged = stage.finish().await.unwrap();
-        let file = format!("/roadstead/uploads/{}", staged.place);
+        let file = format!("/roadstead/uploads/{}", staged.staging_key);
         bench.survives(&file, "content");
         let target = path(&format!("/p/{n}/data"));
         if n == 1 {

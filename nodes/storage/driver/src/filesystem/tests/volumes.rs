@@ -80,7 +80,7 @@ async fn push_blob(driver: &dyn Driver, digest: &Digest) {
     assert_eq!(published.unwrap(), PublishOutcome::New);
     assert_eq!(driver.get(&data, 9).await.unwrap(), "one");
     // It may have been moved, or copied.
-    let first = segments[0].place.clone();
+    let first = segments[0].staging_key.clone();
     driver.discard(&[first]).await.unwrap();
     let blob = [layout::blob(digest)];
     let yes = || std::future::ready(true).boxed();
@@ -93,7 +93,7 @@ async fn push_blob(driver: &dyn Driver, digest: &Digest) {
         .await;
     assert_eq!(published.unwrap(), PublishOutcome::New);
     assert_eq!(driver.get(&data, 9).await.unwrap(), "zerotwo");
-    let segments: Vec<String> = segments.into_iter().map(|it| it.place).collect();
+    let segments: Vec<String> = segments.into_iter().map(|it| it.staging_key).collect();
     driver.discard(&segments).await.unwrap();
     driver.ensure(link(data.clone())).await.unwrap();
 }

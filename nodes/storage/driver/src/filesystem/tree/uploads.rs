@@ -106,7 +106,7 @@ impl Tree {
 
     /// Checks the length, and returns the path.
     fn whole(&self, expected: &StagedUpload) -> Result<String, StoreError> {
-        let (file, name) = self.find_staged(&expected.place)?;
+        let (file, name) = self.find_staged(&expected.staging_key)?;
         let length = file
             .metadata()
             .map_err(|source| StoreError::Io {
@@ -135,7 +135,7 @@ impl Tree {
     fn join_in(&self, directory: &str, segments: &[StagedUpload]) -> Result<String, StoreError> {
         let (name, mut joined) = self.create_in(directory)?;
         let copied = segments.iter().try_for_each(|staged| {
-            let mut segment = self.open_staged(&staged.place)?;
+            let mut segment = self.open_staged(&staged.staging_key)?;
             let length = io::copy(&mut segment, &mut joined)
                 .map_err(|error| write_error("joining chunks", error))?;
             if length == staged.length {
