@@ -206,7 +206,11 @@ fn a_node_with_another_redis_gets_a_warning() {
     for redis in [&one, &one, &other] {
         cluster.add_with_redis(&redis.addr());
     }
-    let reported = |n: usize| cluster.node(n).has_logged("differs from the other nodes");
+    let reported = |n: usize| {
+        cluster
+            .node(n)
+            .has_logged("other nodes of the cluster have another value")
+    };
     assert_eq!([0, 1, 2].map(reported), [false, false, true]);
     let bytes = b"pushed at one, pulled at all";
     let digest = Digest::of(Algorithm::Sha256, bytes);

@@ -133,7 +133,7 @@ impl LeaseKeeper {
         for setting in keeper.join_cluster().await? {
             tracing::warn!(
                 setting,
-                "{setting} differs from the other nodes: this node shares no cache entries with them"
+                "{setting} differs: other nodes of the cluster have another value, so this node shares no cache entries with them"
             );
         }
         Ok(keeper)
