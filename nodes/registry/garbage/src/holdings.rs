@@ -2,19 +2,19 @@
 
 use std::collections::{HashMap, HashSet};
 
-use futures::{StreamExt as _, stream};
 use roadstead_machine::Timestamp;
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_storage_driver::{Driver, StoreError};
 
 use crate::LAYERS;
-use crate::digest_ids::DigestId;
+use crate::blobs::{self, BlobDirectory};
+use crate::digest_ids::{DigestId, DigestSet};
 use crate::fetched::{FetchRecord, FetchRecords};
-use crate::inventory::{Inventory, Scope, revision_link};
+use crate::inventory::{Inventory, Scope};
 use crate::links::{self, LinkTarget};
 use crate::mark::Marker;
-use crate::mirrored::{CachedLink, CachedManifest, CachedRepository, MirrorScope};
-use crate::reachable::{Repository, Revision};
+use crate::mirrored::{CachedContent, CachedLink, CachedManifest, CachedRepository, MirrorScope};
+use crate::reachable::Repository;
 use crate::references::ManifestRefs;
 use crate::refusal::CollectError;
 use crate::walk::below;
@@ -178,6 +178,42 @@ impl Marker {
         }
         Ok(all)
     }
+
+    /// Adds the sizes to the content of mirrors, from a listing of all blobs.
+    pub async fn with_sizes(
+        &self,
+        store: &dyn Driver,
+        repositories: Vec<CachedRepository>,
+    ) -> Result<CachedContent, CollectError> {
+        let mut wanted = DigestSet::default();
+        for repository in &repositories {
+            let manifests = repository.manifests.iter().map(|manifest| &manifest.link);
+            for link in manifests.chain(&repository.layers) {
+                wanted.add(link.content);
+            }
+        }
+        let mut content = CachedContent {
+            repositories,
+            ..CachedContent::default()
+        };
+        let shards = BlobDirectory::all(store).await?;
+        blobs::list(store, &shards, |algorithm, leaf| {
+            content.blobs += 1;
+            let digest = Digest::from_parts(algorithm, &leaf.name).ok();
+            let id = digest.and_then(|digest| self.inventory.digests.find(&digest));
+            if let (Some(id), Some(file)) = (id.filter(|id| wanted.contains(*id)), leaf.file) {
+                content.sizes.insert(id, file.size);
+            }
+            Ok(())
+        })
+        .await?;
+        Ok(content)
+    }
+
+    /// The digest of a number, until the next mark.
+    pub fn digest(&self, id: DigestId) -> Digest {
+        self.inventory.digests.digest(id)
+    }
 }
 
 impl Inventory {
@@ -276,43 +312,5 @@ impl Inventory {
             damaged: damaged.map(|revision| revision.name).collect(),
             records,
         })
-    }
-
-    /// Marks the manifests that mirrors have fetched. Damage to them does not matter: they can be fetched again.
-    pub(crate) async fn mark_fetched(
-        &self,
-        store: &dyn Driver,
-        repositories: &mut [Repository],
-    ) -> Result<(), CollectError> {
-        let mirrors = repositories.iter_mut().filter(|it| it.is_mirror);
-        let marks: Vec<_> = mirrors.map(|it| self.mark_fetched_in(store, it)).collect();
-        let mut marks = stream::iter(marks).buffer_unordered(CONCURRENT_READS);
-        while marks.next().await.transpose()?.is_some() {}
-        Ok(())
-    }
-
-    async fn mark_fetched_in(
-        &self,
-        store: &dyn Driver,
-        repository: &mut Repository,
-    ) -> Result<(), CollectError> {
-        let Some(name) = &repository.name else {
-            return Ok(());
-        };
-        let mut records = FetchRecords::read(store, name).await?;
-        for revision in &mut repository.revisions {
-            let Revision { name, modified, .. } = *revision;
-            let digest = self.digests.digest(name);
-            let (record, linked) = (
-                FetchRecord::Manifest(digest.clone()),
-                modified.map(Timestamp::from),
-            );
-            revision.is_fetched = records.take(store, &record, linked).await?;
-            if revision.is_fetched && !repository.unreadable.is_empty() {
-                let link = revision_link(&repository.path, &digest)?;
-                repository.unreadable.retain(|it| it.path != link.as_str());
-            }
-        }
-        Ok(())
     }
 }

@@ -9,21 +9,11 @@ use roadstead_storage_driver::{Driver, StorePath, layout};
 use crate::TAGS;
 use crate::digest_ids::DigestId;
 use crate::inventory::{Inventory, revision_link};
-use crate::mark::DamagedEntry;
 use crate::reachable::Repository;
 use crate::references::ManifestRefs;
-use crate::refusal::{CollectError, CollectRefusal};
+use crate::refusal::{CollectError, CollectRefusal, DamagedEntry};
 use crate::remove::read_index;
 use crate::walk::{self, below};
-
-/// The manifests of a repository that have no link.
-#[derive(Debug, Default)]
-pub(crate) struct ImpliedManifests {
-    /// Those that tags name.
-    pub(crate) tagged: Vec<DigestId>,
-    /// Also those that indexes name, at any depth.
-    pub(crate) all: HashSet<DigestId>,
-}
 
 /// The halves of a digest. Two digests have one in common only if one is a damaged copy of the other.
 pub(crate) fn halves(digest: &Digest) -> [&str; 2] {

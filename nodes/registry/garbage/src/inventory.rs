@@ -1,5 +1,7 @@
 //! Reads repositories and manifests, and remembers them between collections: only new content is read again.
 
+mod records;
+
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt;
 use std::sync::Arc;
@@ -9,11 +11,10 @@ use roadstead_oci::{Digest, Name};
 use roadstead_storage_driver::{Driver, ScanContent, ScannedEntry, StorePath, layout};
 
 use crate::digest_ids::{DigestId, DigestIds, DigestSet};
-use crate::implied::ImpliedManifests;
 use crate::links::{self, KnownLinks, LinkListing, LinkTarget};
 use crate::manifests;
 use crate::mirrored::MirrorScope;
-use crate::reachable::{Repository, Revision, UnreadableEntry};
+use crate::reachable::{ImpliedManifests, Repository, Revision, UnreadableEntry};
 use crate::references::{ManifestRefs, RefsByManifest};
 use crate::refusal::{CollectError, CollectRefusal};
 use crate::walk::{self, below};

@@ -3,38 +3,16 @@
 //! A mark reads the store for a while, one part earlier and another later. That is safe: content that is referenced
 //! when a run settles stays referenced, is deleted, or is referenced again by a request that rescues it.
 
-use std::collections::BTreeSet;
 use std::fmt;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use roadstead_machine::GcObject;
-use roadstead_storage_driver::{Driver, Put};
+use roadstead_storage_driver::Driver;
 
 use crate::inventory::Inventory;
-use crate::mirrored::MirrorScope;
-use crate::plan::RemovalPlan;
+use crate::plan::{MarkPolicy, RemovalPlan};
 use crate::reachable::Depth;
-use crate::refusal::{CollectError, CollectRefusal};
-
-/// Which objects a mark finds.
-#[derive(Debug, Clone)]
-pub struct MarkPolicy<'a> {
-    /// Untagged manifests, besides unreferenced content.
-    pub untagged: bool,
-    /// Content of a lower age stays.
-    pub grace: Duration,
-    /// By the clock of the store.
-    pub now: SystemTime,
-    /// Only objects among these: for the second mark of a run.
-    pub only: Option<&'a BTreeSet<GcObject>>,
-    /// The limit for each kind of object.
-    pub limit: usize,
-    /// Repositories that cache another registry.
-    pub mirrors: &'a MirrorScope,
-    /// Without any repository, a mark usually refuses the store: they may lie on a disk that is not mounted. A bucket has
-    /// no such disks, and none of its directories outlives its content.
-    pub may_be_empty: bool,
-}
+use crate::refusal::{CollectError, DamagedEntry};
 
 #[derive(Debug, Default)]
 pub struct MarkResult {
@@ -75,40 +53,6 @@ impl fmt::Display for GarbageReason {
             Self::UnreferencedInRepository => "no manifest of the repository references it",
             Self::Unreferenced => "no manifest references it",
         })
-    }
-}
-
-/// Damaged content that does not end a collection.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DamagedEntry {
-    pub path: String,
-    pub refusal: CollectRefusal,
-    /// Repairs the entry when written under a lease. Without a repair, what it may reference stays.
-    pub repair: Option<Put>,
-}
-
-impl DamagedEntry {
-    pub(crate) fn without_repair(path: String, refusal: CollectRefusal) -> Self {
-        Self {
-            path,
-            refusal,
-            repair: None,
-        }
-    }
-}
-
-impl fmt::Display for DamagedEntry {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            path,
-            refusal,
-            repair,
-        } = self;
-        write!(f, "{path}: {refusal}")?;
-        if repair.is_none() {
-            write!(f, "; {}. {}", refusal.consequence(), refusal.remedy())?;
-        }
-        Ok(())
     }
 }
 

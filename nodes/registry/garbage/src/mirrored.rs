@@ -4,13 +4,9 @@
 use std::collections::HashMap;
 
 use roadstead_machine::Timestamp;
-use roadstead_oci::{Digest, Name};
-use roadstead_storage_driver::Driver;
+use roadstead_oci::Name;
 
-use crate::blobs::{self, BlobDirectory};
-use crate::digest_ids::{DigestId, DigestSet};
-use crate::mark::Marker;
-use crate::refusal::CollectError;
+use crate::digest_ids::DigestId;
 
 /// Which repositories cache another registry.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -39,7 +35,7 @@ impl MirrorScope {
     }
 }
 
-/// The content of mirrors. Its digests are numbers of the [`Marker`] that read it, until the next mark.
+/// The content of mirrors. Its digests are numbers of the [`Marker`](crate::Marker) that read it, until the next mark.
 #[derive(Debug, Default)]
 pub struct CachedContent {
     pub repositories: Vec<CachedRepository>,
@@ -72,44 +68,6 @@ pub struct CachedLink {
     pub content: DigestId,
     /// When the link was written; unknown in some stores.
     pub written: Option<Timestamp>,
-}
-
-impl Marker {
-    /// Adds the sizes to the content of mirrors, from a listing of all blobs.
-    pub async fn with_sizes(
-        &self,
-        store: &dyn Driver,
-        repositories: Vec<CachedRepository>,
-    ) -> Result<CachedContent, CollectError> {
-        let mut wanted = DigestSet::default();
-        for repository in &repositories {
-            let manifests = repository.manifests.iter().map(|manifest| &manifest.link);
-            for link in manifests.chain(&repository.layers) {
-                wanted.add(link.content);
-            }
-        }
-        let mut content = CachedContent {
-            repositories,
-            ..CachedContent::default()
-        };
-        let shards = BlobDirectory::all(store).await?;
-        blobs::list(store, &shards, |algorithm, leaf| {
-            content.blobs += 1;
-            let digest = Digest::from_parts(algorithm, &leaf.name).ok();
-            let id = digest.and_then(|digest| self.inventory.digests.find(&digest));
-            if let (Some(id), Some(file)) = (id.filter(|id| wanted.contains(*id)), leaf.file) {
-                content.sizes.insert(id, file.size);
-            }
-            Ok(())
-        })
-        .await?;
-        Ok(content)
-    }
-
-    /// The digest of a number, until the next mark.
-    pub fn digest(&self, id: DigestId) -> Digest {
-        self.inventory.digests.digest(id)
-    }
 }
 
 #[cfg(test)]

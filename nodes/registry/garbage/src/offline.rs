@@ -8,9 +8,8 @@ use futures::FutureExt as _;
 use roadstead_storage_driver::{Driver, StorePath, layout};
 
 use crate::inventory::Inventory;
-use crate::mark::MarkPolicy;
 use crate::mirrored::MirrorScope;
-use crate::plan::{Candidate, RemovalPlan};
+use crate::plan::{Candidate, MarkPolicy, RemovalPlan};
 use crate::reachable::Depth;
 use crate::references::ManifestRefs;
 use crate::refusal::CollectError;

@@ -4,7 +4,8 @@ mod blobs;
 mod incomplete;
 mod layers;
 
-use std::time::SystemTime;
+use std::collections::BTreeSet;
+use std::time::{Duration, SystemTime};
 
 use roadstead_machine::GcObject;
 use roadstead_oci::Digest;
@@ -12,11 +13,31 @@ use roadstead_storage_driver::Driver;
 
 use crate::digest_ids::DigestSet;
 use crate::inventory::{Inventory, Scope};
-use crate::mark::{DamagedEntry, MarkPolicy};
+use crate::mirrored::MirrorScope;
 use crate::reachable::{self, Depth, MarkRules, Repository};
-use crate::refusal::CollectError;
+use crate::refusal::{CollectError, DamagedEntry};
 use crate::removed_tags;
 use incomplete::FoundParts;
+
+/// Which objects a mark finds.
+#[derive(Debug, Clone)]
+pub struct MarkPolicy<'a> {
+    /// Untagged manifests, besides unreferenced content.
+    pub untagged: bool,
+    /// Content of a lower age stays.
+    pub grace: Duration,
+    /// By the clock of the store.
+    pub now: SystemTime,
+    /// Only objects among these: for the second mark of a run.
+    pub only: Option<&'a BTreeSet<GcObject>>,
+    /// The limit for each kind of object.
+    pub limit: usize,
+    /// Repositories that cache another registry.
+    pub mirrors: &'a MirrorScope,
+    /// Without any repository, a mark usually refuses the store: they may lie on a disk that is not mounted. A bucket has
+    /// no such disks, and none of its directories outlives its content.
+    pub may_be_empty: bool,
+}
 
 /// An object to remove.
 #[derive(Debug, Clone)]

@@ -7,7 +7,6 @@ use roadstead_oci::Name;
 use roadstead_storage_driver::StorePath;
 
 use crate::digest_ids::DigestId;
-use crate::implied::ImpliedManifests;
 use crate::references::{ManifestRefs, RefsByManifest};
 use crate::refusal::CollectRefusal;
 
@@ -97,6 +96,15 @@ impl Repository {
             .zip(pushed)
             .is_some_and(|(released, pushed)| pushed <= *released)
     }
+}
+
+/// The manifests of a repository that have no link.
+#[derive(Debug, Default)]
+pub(crate) struct ImpliedManifests {
+    /// Those that tags name.
+    pub(crate) tagged: Vec<DigestId>,
+    /// Also those that indexes name, at any depth.
+    pub(crate) all: HashSet<DigestId>,
 }
 
 /// A tag or a manifest that cannot be read.

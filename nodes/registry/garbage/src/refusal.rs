@@ -3,7 +3,7 @@
 use std::fmt;
 
 use roadstead_oci::Digest;
-use roadstead_storage_driver::{StoreError, StorePath};
+use roadstead_storage_driver::{Put, StoreError, StorePath};
 
 /// A collection ended without removing anything more.
 #[derive(Debug, thiserror::Error)]
@@ -137,5 +137,39 @@ impl fmt::Display for CollectRefusal {
             Self::DamagedPullTimes => f.write_str("not a file with pull times"),
             Self::DamagedList => f.write_str("not a list of removed tags"),
         }
+    }
+}
+
+/// Damaged content that does not end a collection.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DamagedEntry {
+    pub path: String,
+    pub refusal: CollectRefusal,
+    /// Repairs the entry when written under a lease. Without a repair, what it may reference stays.
+    pub repair: Option<Put>,
+}
+
+impl DamagedEntry {
+    pub(crate) fn without_repair(path: String, refusal: CollectRefusal) -> Self {
+        Self {
+            path,
+            refusal,
+            repair: None,
+        }
+    }
+}
+
+impl fmt::Display for DamagedEntry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self {
+            path,
+            refusal,
+            repair,
+        } = self;
+        write!(f, "{path}: {refusal}")?;
+        if repair.is_none() {
+            write!(f, "; {}. {}", refusal.consequence(), refusal.remedy())?;
+        }
+        Ok(())
     }
 }

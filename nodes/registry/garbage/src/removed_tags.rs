@@ -17,11 +17,7 @@ use roadstead_oci::{Digest, Name, Tag};
 use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{Driver, FileVersion, Put, StoreError, StorePath};
 
-use crate::inventory::Inventory;
-use crate::pull_times::{ManifestKey, PullTimes};
-use crate::reachable::Repository;
 use crate::refusal::{CollectError, CollectRefusal};
-use crate::store_copy::StoreCopy;
 
 const HEADER: &str = "roadstead removed tags 1\n";
 
@@ -179,52 +175,4 @@ pub async fn store_time(store: &dyn Driver) -> Result<SystemTime, StoreError> {
     let seen = store.versions(&[own::REMOVED_TAGS.join("time")?]).await?;
     let no_time = || StoreError::other("reading the storage's clock".to_owned(), "no answer");
     seen.first().map(FileVersion::at).ok_or_else(no_time)
-}
-
-impl Inventory {
-    /// Adds the removed tags and the manifests in use to their repositories. To be called after the tags were read.
-    pub(crate) async fn add_removed_tags(
-        &mut self,
-        store: &dyn Driver,
-        repositories: &mut [Repository],
-    ) -> Result<(), CollectError> {
-        let lists = removed_tags(store).await?;
-        let pulls = PullTimes::load(store).await?;
-        if lists.is_empty() && pulls.manifests() == 0 {
-            return Ok(());
-        }
-        let now = Timestamp::from(store_time(store).await?);
-        let copy = StoreCopy::find(store).await?;
-        let mut tags: Vec<&RemovedTag> = lists.iter().flat_map(|list| &list.tags).collect();
-        tags.sort_unstable_by(|one, other| one.repository.cmp(&other.repository));
-        for repository in repositories {
-            let Some(name) = &repository.name else {
-                continue;
-            };
-            let is_in_use =
-                |digest: &Digest| pulls.find(ManifestKey::of(name, digest)).is_in_use(now);
-            let manifests = repository.revisions.iter().map(|revision| revision.name);
-            let in_use = manifests.filter(|id| is_in_use(&self.digests.digest(*id)));
-            repository.in_use.extend(in_use);
-            let from = tags.partition_point(|tag| tag.repository < *name);
-            let listed = tags[from..]
-                .iter()
-                .take_while(|tag| tag.repository == *name);
-            for tag in listed {
-                // One platform that runs keeps its index, and so the signatures of the index.
-                if now < tag.until || tag.released.iter().any(is_in_use) {
-                    repository.tagged.push(self.digests.id(&tag.digest));
-                    continue;
-                }
-                for digest in &tag.released {
-                    let removed = SystemTime::from(tag.removed);
-                    let released = repository.released.entry(self.digests.id(digest));
-                    let last = released.or_insert(removed);
-                    *last = removed.max(*last);
-                }
-            }
-            repository.release_copied(copy);
-        }
-        Ok(())
-    }
 }

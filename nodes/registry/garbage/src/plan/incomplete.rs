@@ -5,10 +5,9 @@ use std::collections::HashSet;
 use super::Planner;
 use crate::digest_ids::{DigestId, DigestSet};
 use crate::implied::halves;
-use crate::mark::DamagedEntry;
 use crate::reachable::{Repository, Revision};
 use crate::references::ManifestRefs;
-use crate::refusal::CollectRefusal;
+use crate::refusal::{CollectRefusal, DamagedEntry};
 use crate::{LAYERS, REVISIONS, digest_path};
 
 /// What the listings of layers and blobs have found.

@@ -9,9 +9,8 @@ use roadstead_storage_driver::{Put, layout};
 use super::{Candidate, Planner, RemovalKind};
 use crate::digest_ids::DigestId;
 use crate::links::{self, LinkListing, LinkTarget, RepositoryLink};
-use crate::mark::DamagedEntry;
 use crate::references::ManifestRefs;
-use crate::refusal::CollectError;
+use crate::refusal::{CollectError, DamagedEntry};
 use crate::walk::{self, below};
 use crate::{LAYERS, digest_path};
 
