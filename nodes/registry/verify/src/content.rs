@@ -7,21 +7,11 @@ use roadstead_storage_driver::{
     layout,
 };
 use roadstead_util::unix_seconds;
-use serde::{Deserialize, Serialize};
 
-use crate::files;
+use crate::files::{self, HashedFile};
 
 /// Hex digits that tell the copies of one digest apart.
 const COPY_DIGITS: usize = 12;
-
-/// The file of a blob at the time when it was read. The record of damaged content holds this.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct HashedFile {
-    pub(crate) size: u64,
-    pub(crate) modified: Option<u64>,
-    /// The digest of its bytes.
-    pub(crate) found: Digest,
-}
 
 /// Hashes what the disk holds. `None` if there is no file. A read with a budget is one of very many, and leaves nothing
 /// in the page cache.

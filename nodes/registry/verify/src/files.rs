@@ -14,9 +14,6 @@ use roadstead_storage_driver::{Driver, JsonRecord, StoreError};
 use roadstead_util::unix_seconds;
 use serde::{Deserialize, Serialize};
 
-use crate::content::HashedFile;
-use crate::hashing::HashProgress;
-
 /// Each file holds a few numbers and a digest. Content that cannot be understood counts as absent.
 const LIMIT: usize = 4096;
 
@@ -36,6 +33,35 @@ pub(crate) fn record_of(digest: &Digest) -> Result<JsonRecord<HashedFile>, Store
 /// `None` for other files than records.
 pub(crate) fn recorded_digest(file_name: &str) -> Option<Digest> {
     file_name.replacen('-', ":", 1).parse().ok()
+}
+
+/// The file of a blob at the time when it was read. The record of damaged content holds this.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct HashedFile {
+    pub(crate) size: u64,
+    pub(crate) modified: Option<u64>,
+    /// The digest of its bytes.
+    pub(crate) found: Digest,
+}
+
+/// How far the check of all content has come, including earlier parts of it. The store keeps this.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HashProgress {
+    /// All blobs up to this one are checked.
+    pub after: Option<Digest>,
+    pub blobs: u64,
+    pub bytes: u64,
+    /// Blobs that could not be read.
+    pub unreadable: u64,
+}
+
+impl HashProgress {
+    /// An estimate: digests are spread evenly.
+    pub fn percent(&self) -> u32 {
+        let digits = self.after.as_ref().and_then(|after| after.hex().get(..4));
+        let position = digits.and_then(|digits| u32::from_str_radix(digits, 16).ok());
+        position.unwrap_or_default() * 100 / 0x1_0000
+    }
 }
 
 /// The last scheduled verification, so that the schedule outlives restarts and leaders.

@@ -9,17 +9,14 @@
 mod content;
 mod files;
 mod finding;
-mod hashing;
 mod records;
 mod sizes;
 mod stated_sizes;
-mod structure;
 mod tags;
 mod verifier;
 
-pub use files::ScheduledRun;
+pub use files::{HashProgress, ScheduledRun};
 pub use finding::{DamageKind, Finding, Repair};
-pub use hashing::HashProgress;
 pub use records::{ContentState, DamageRecords, KNOWN_WITHIN, REFRESH_INTERVAL};
 pub use tags::intended_target;
 pub use verifier::{ContentCheck, StoreVerifier, VerifyError, VerifyReport};

@@ -15,8 +15,8 @@ use roadstead_storage_driver::layout::{self, own};
 use roadstead_storage_driver::{Driver, Optional as _, RateBudget, StoreError};
 use roadstead_util::unix_seconds;
 
-use crate::content::{self, HashedFile};
-use crate::files;
+use crate::content;
+use crate::files::{self, HashedFile};
 use crate::stated_sizes::StatedSizes;
 
 /// Interval at which a registry calls [`DamageRecords::refresh`]: one small read, for which a bucket charges.

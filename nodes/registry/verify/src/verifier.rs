@@ -1,5 +1,8 @@
 //! A verification of a whole store: the recorded damage, all content if that is wanted, and then each repository.
 
+mod hashing;
+mod structure;
+
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,12 +17,12 @@ use roadstead_storage_driver::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::files;
+use crate::files::{self, HashProgress};
 use crate::finding::{DamageKind, Finding};
-use crate::hashing::{HashPass, HashProgress};
 use crate::records::{ContentState, DamageRecords};
 use crate::sizes::BlobSizes;
-use crate::structure::RepositoryCheck;
+use hashing::HashPass;
+use structure::RepositoryCheck;
 
 /// Repositories checked at a time, of as many that are prepared together.
 const CONCURRENT_CHECKS: usize = 8;
@@ -27,7 +30,7 @@ const CHUNK: usize = 256;
 /// The pause before the second check of a repository, in which pushes and deletions end that the first one saw half done.
 const RECHECK_AFTER: Duration = Duration::from_secs(1);
 /// From so many cases on, damage to most of the content is taken for a failure of the storage as a whole.
-pub(crate) const MASS_DAMAGE: usize = 100;
+const MASS_DAMAGE: usize = 100;
 /// Affected images after which no further repository is checked, which bounds the memory.
 const MOST_IMAGES: usize = 200_000;
 
@@ -89,12 +92,12 @@ pub struct VerifyReport {
 /// Checks a store, which registries may serve meanwhile.
 #[derive(Debug)]
 pub struct StoreVerifier {
-    pub(crate) store: Arc<dyn Driver>,
-    pub(crate) may_write: bool,
-    pub(crate) mirrors: MirrorScope,
+    store: Arc<dyn Driver>,
+    may_write: bool,
+    mirrors: MirrorScope,
     /// What a push may leave out is not missing.
-    pub(crate) validation: ValidationSettings,
-    pub(crate) cancelled: CancellationToken,
+    validation: ValidationSettings,
+    cancelled: CancellationToken,
     /// Whether the store may consist of several disks.
     has_disks: bool,
     records: DamageRecords,
@@ -248,7 +251,7 @@ impl StoreVerifier {
         Ok(entries.optional()?.unwrap_or_default().is_empty())
     }
 
-    pub(crate) fn refuse_mass_loss(missing: usize, sizes: &BlobSizes) -> Result<(), VerifyError> {
+    fn refuse_mass_loss(missing: usize, sizes: &BlobSizes) -> Result<(), VerifyError> {
         if missing > sizes.count() && (missing >= MASS_DAMAGE || sizes.count() == 0) {
             return Err(VerifyError::NotMounted("blobs"));
         }
@@ -290,7 +293,7 @@ impl StoreVerifier {
     }
 
     /// Hashes content, unless it has been found damaged already.
-    pub(crate) async fn examine(&self, digest: &Digest) -> Result<ContentState, StoreError> {
+    async fn examine(&self, digest: &Digest) -> Result<ContentState, StoreError> {
         if self.found.lock().damaged.contains(digest) {
             return Ok(ContentState::Damaged);
         }
@@ -303,7 +306,7 @@ impl StoreVerifier {
     }
 
     /// The state of a blob by its size in the listing and in a manifest. It is hashed only if they differ.
-    pub(crate) async fn blob_state(
+    async fn blob_state(
         &self,
         digest: &Digest,
         listed: Option<u64>,
@@ -328,7 +331,7 @@ impl StoreVerifier {
     }
 
     /// Records something that could not be checked. Fails if that happens all the time.
-    pub(crate) fn unchecked(&self, what: String) -> Result<(), VerifyError> {
+    fn unchecked(&self, what: String) -> Result<(), VerifyError> {
         let mut found = self.found.lock();
         if found.unchecked.len() >= MASS_DAMAGE {
             return Err(VerifyError::Failing(what));

@@ -6,12 +6,11 @@ use futures::{StreamExt as _, stream};
 use roadstead_garbage::{BlobDirectory, store_time};
 use roadstead_oci::Digest;
 use roadstead_storage_driver::{JsonRecord, StoreError};
-use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::files;
+use super::{ContentCheck, MASS_DAMAGE, StoreVerifier, VerifyError};
+use crate::files::{self, HashProgress};
 use crate::records::ContentState;
-use crate::verifier::{ContentCheck, MASS_DAMAGE, StoreVerifier, VerifyError};
 
 /// Blobs read at a time, of as many that are prepared together.
 const CONCURRENT_READS: usize = 8;
@@ -21,28 +20,8 @@ const SAVED_AFTER: (Duration, Duration) = (Duration::from_secs(1), Duration::fro
 /// An older position is not continued: it says too little about the blobs before it.
 const POSITION_LIFETIME: Duration = Duration::from_hours(7 * 24);
 
-/// How far the check of all content has come, including earlier parts of it. The store keeps this.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HashProgress {
-    /// All blobs up to this one are checked.
-    pub after: Option<Digest>,
-    pub blobs: u64,
-    pub bytes: u64,
-    /// Blobs that could not be read.
-    pub unreadable: u64,
-}
-
-impl HashProgress {
-    /// An estimate: digests are spread evenly.
-    pub fn percent(&self) -> u32 {
-        let digits = self.after.as_ref().and_then(|after| after.hex().get(..4));
-        let position = digits.and_then(|digits| u32::from_str_radix(digits, 16).ok());
-        position.unwrap_or_default() * 100 / 0x1_0000
-    }
-}
-
 /// A check of all content.
-pub(crate) struct HashPass<'a> {
+pub(super) struct HashPass<'a> {
     verifier: &'a StoreVerifier,
     /// The file with the position.
     file: JsonRecord<HashProgress>,
@@ -53,7 +32,7 @@ pub(crate) struct HashPass<'a> {
 }
 
 impl<'a> HashPass<'a> {
-    pub(crate) async fn begin(
+    pub(super) async fn begin(
         verifier: &'a StoreVerifier,
         check: ContentCheck,
     ) -> Result<Self, StoreError> {
@@ -84,7 +63,7 @@ impl<'a> HashPass<'a> {
     }
 
     /// Calls `report` before the first blob, and after each.
-    pub(crate) async fn run(
+    pub(super) async fn run(
         mut self,
         report: &(dyn Fn(&HashProgress) + Sync),
     ) -> Result<HashProgress, VerifyError> {

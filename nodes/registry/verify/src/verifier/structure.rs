@@ -8,11 +8,11 @@ use roadstead_garbage::{StoredLink, StoredRepository};
 use roadstead_oci::{Child, Digest, Manifest, Name, References, Tag};
 use roadstead_storage_driver::{StoreError, StorePath, layout};
 
+use super::{StoreVerifier, VerifyError};
 use crate::finding::{DamageKind, Finding, Repair};
 use crate::records::ContentState;
 use crate::sizes::BlobSizes;
 use crate::tags::intended_target;
-use crate::verifier::{StoreVerifier, VerifyError};
 
 /// Manifests read by one call to the store. Larger ones than `SMALL` are read one by one, which bounds the memory.
 const BATCH: usize = 64;
@@ -51,7 +51,7 @@ impl<'a> LinkState<'a> {
     }
 }
 
-pub(crate) struct RepositoryCheck<'a> {
+pub(super) struct RepositoryCheck<'a> {
     verifier: &'a StoreVerifier,
     sizes: &'a BlobSizes,
     stored: &'a StoredRepository,
@@ -72,7 +72,7 @@ pub(crate) struct RepositoryCheck<'a> {
 }
 
 impl<'a> RepositoryCheck<'a> {
-    pub(crate) fn new(
+    pub(super) fn new(
         verifier: &'a StoreVerifier,
         sizes: &'a BlobSizes,
         stored: &'a StoredRepository,
@@ -100,7 +100,7 @@ impl<'a> RepositoryCheck<'a> {
         }
     }
 
-    pub(crate) async fn run(mut self) -> Result<Vec<Finding>, VerifyError> {
+    pub(super) async fn run(mut self) -> Result<Vec<Finding>, VerifyError> {
         let (stored, store) = (self.stored, &*self.verifier.store);
         for (tag, target) in &stored.tags {
             self.check_tag(tag, target.as_ref()).await?;
