@@ -1,4 +1,4 @@
-//! Errors of requests, named by what the client can do about them. `http/error.rs` chooses the status.
+//! Errors of requests, named by what the client can do about them. The API's `error.rs` chooses the status.
 
 use roadstead_garbage::CollectError;
 use roadstead_http_server::body::BodyError;
