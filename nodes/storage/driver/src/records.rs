@@ -108,16 +108,6 @@ impl<T> JsonRecord<T> {
         }
     }
 
-    /// A record that is too large or malformed is an error.
-    pub async fn load(&self, store: &dyn Driver) -> Result<Option<T>, StoreError>
-    where
-        T: DeserializeOwned,
-    {
-        let content = store.get_optional(&self.path, self.limit).await?;
-        let value = content.map(|it| serde_json::from_slice(&it)).transpose();
-        value.map_err(|cause| StoreError::other(format!("decoding {}", self.path), cause))
-    }
-
     /// A record that is too large or malformed counts as absent.
     pub async fn load_lenient(&self, store: &dyn Driver) -> Result<Option<T>, StoreError>
     where
@@ -148,23 +138,21 @@ mod tests {
     async fn a_missing_record_is_not_an_error() {
         let store: &dyn Driver = &MemoryDriver::new();
         let directory = RECORD.path.parent().unwrap();
-        assert_eq!(RECORD.load(store).await.unwrap(), None);
+        assert_eq!(RECORD.load_lenient(store).await.unwrap(), None);
         assert_eq!(store.stat_optional(&RECORD.path).await.unwrap(), None);
         assert_eq!(store.list_paths(&directory).await.unwrap(), []);
         store.remove_if_exists(&RECORD.path).await.unwrap();
 
         RECORD.save(store, &7).await.unwrap();
-        assert_eq!(RECORD.load(store).await.unwrap(), Some(7));
+        assert_eq!(RECORD.load_lenient(store).await.unwrap(), Some(7));
         assert_eq!(store.list_paths(&directory).await.unwrap(), [RECORD.path]);
     }
 
     #[tokio::test]
-    async fn an_unreadable_record_is_named_or_counts_as_absent() {
+    async fn an_unreadable_record_counts_as_absent() {
         let store: &dyn Driver = &MemoryDriver::new();
         for content in ["{", "12345"] {
             store.put_one(&RECORD.path, content.into()).await.unwrap();
-            let error = RECORD.load(store).await.unwrap_err().to_string();
-            assert!(error.contains("/records/a: "), "{error}");
             assert_eq!(RECORD.load_lenient(store).await.unwrap(), None);
         }
     }
