@@ -23,8 +23,8 @@ pub(crate) async fn run(inner: Arc<AcmeService>, term: u64) -> Duration {
     if document.certificate.is_none() {
         return renewal::REFRESH_INTERVAL;
     }
-    let asked = tokio::time::timeout(MIN_INTERVAL, ask(&inner, &document)).await;
-    let (window, again) = match asked {
+    let answered = tokio::time::timeout(MIN_INTERVAL, ask(&inner, &document)).await;
+    let (window, again) = match answered {
         Ok(Ok(Some(info))) => info,
         // The authority does not support RFC 9773.
         Ok(Ok(None)) => return MAX_INTERVAL,

@@ -93,7 +93,7 @@ fn execute(arguments: &HtpasswdArguments, notes_removals: bool) -> Result<(), Ht
                 return print(&format!("User {user} not found"));
             }
             if notes_removals {
-                file.note_removal(user, roadstead_util::system_clock()());
+                file.record_removal(user, roadstead_util::system_clock()());
             }
             file.save(path).map_err(|error| file_error(&error))?;
             print(&format!("Deleting password for user {user}"))

@@ -203,7 +203,7 @@ impl<'o> NodeBuilder<'o> {
             self.charge(node.count(), line)?;
             self.anchors.insert(anchor, node.clone());
         }
-        self.note_repetition(line)?;
+        self.record_repetition(line)?;
         let section = self.stack.first().and_then(|frame| frame.open.key());
         let replaces = section.is_some_and(|name| REPLACED.contains(&name));
         if anchor > 0 && self.stack.len() <= 2 {
@@ -226,7 +226,7 @@ impl<'o> NodeBuilder<'o> {
     }
 
     /// Notes the key that waits for its value, if its map has it already.
-    fn note_repetition(&mut self, line: usize) -> Result<(), YamlError> {
+    fn record_repetition(&mut self, line: usize) -> Result<(), YamlError> {
         let Some(OpenCollection::Map {
             entries,
             seen,

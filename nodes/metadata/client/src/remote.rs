@@ -207,8 +207,8 @@ impl Metadata for RemoteMetadata {
         self.deferred.flush(id, |it| self.propose_now(it)).await?;
         let ask = |mut member: MemberClient| async move {
             let session = id.0.to_vec();
-            let asked = member.session(wire::SessionRequest { session }).await?;
-            Ok(asked.into_inner())
+            let reply = member.session(wire::SessionRequest { session }).await?;
+            Ok(reply.into_inner())
         };
         let answer = self.group.call(self.budget, ask).await?;
         self.clock.set(answer.present);
@@ -226,8 +226,8 @@ impl Metadata for RemoteMetadata {
 
     async fn open_sessions(&self) -> Result<usize, Unavailable> {
         let ask = |mut member: MemberClient| async move {
-            let asked = member.open_sessions(wire::OpenSessionsRequest {}).await?;
-            Ok(asked.into_inner())
+            let reply = member.open_sessions(wire::OpenSessionsRequest {}).await?;
+            Ok(reply.into_inner())
         };
         let answer = self.group.call(self.budget, ask).await?;
         self.clock.set(answer.present);
@@ -242,8 +242,8 @@ impl Metadata for RemoteMetadata {
         }
         let ask = |mut member: MemberClient| async move {
             let opened = opened.0;
-            let asked = member.is_fresh(wire::IsFreshRequest { opened }).await?;
-            Ok(asked.into_inner())
+            let reply = member.is_fresh(wire::IsFreshRequest { opened }).await?;
+            Ok(reply.into_inner())
         };
         let answer = self.group.call(self.budget, ask).await?;
         self.clock.set(answer.present);
@@ -259,8 +259,8 @@ impl Metadata for RemoteMetadata {
     async fn renew(&self, node: NodeId, epoch: u64) -> Result<Renewal, Unavailable> {
         let ask = |mut member: MemberClient| async move {
             let node = node.0.to_vec();
-            let asked = member.renew(wire::RenewRequest { node, epoch }).await?;
-            Ok(asked.into_inner())
+            let reply = member.renew(wire::RenewRequest { node, epoch }).await?;
+            Ok(reply.into_inner())
         };
         // The lease keeper gives up after this time, and would not log the reason of a later failure.
         let budget = self.budget.min(RENEW_WITHIN);
@@ -301,8 +301,8 @@ impl Metadata for RemoteMetadata {
 
     async fn secrets(&self) -> Result<SigningSecrets, Unavailable> {
         let ask = |mut member: MemberClient| async move {
-            let asked = member.secrets(wire::SecretsRequest {}).await?;
-            Ok(asked.into_inner())
+            let reply = member.secrets(wire::SecretsRequest {}).await?;
+            Ok(reply.into_inner())
         };
         let answer = self.group.call(self.budget, ask).await?;
         self.clock.set(answer.present);
@@ -367,9 +367,9 @@ impl RemoteMetadata {
         let mut all = self.ask_each(self.group.members()).await;
         let answers = all.iter().filter_map(|(_, answer)| answer.as_ref().ok());
         let known = answers.flat_map(|status| status.members.iter().map(|member| &member.addr));
-        let asked: BTreeSet<&String> = all.iter().map(|(addr, _)| addr).collect();
+        let queried: BTreeSet<&String> = all.iter().map(|(addr, _)| addr).collect();
         let more: BTreeSet<String> = known
-            .filter(|addr| !asked.contains(addr))
+            .filter(|addr| !queried.contains(addr))
             .cloned()
             .collect();
         all.extend(self.ask_each(more).await);
@@ -381,11 +381,11 @@ impl RemoteMetadata {
         &self,
         members: impl IntoIterator<Item = String>,
     ) -> Vec<(String, Result<wire::StatusResponse, AdminError>)> {
-        let asked = members.into_iter().map(async |addr| {
+        let queries = members.into_iter().map(async |addr| {
             let answer = self.group.ask_status(&addr).await;
             (addr, answer.map_err(|status| admin_error(&status)))
         });
-        join_all(asked).await
+        join_all(queries).await
     }
 
     /// Adds a blank member that runs at `addr`.

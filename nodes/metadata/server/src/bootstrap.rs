@@ -117,14 +117,14 @@ impl Bootstrap {
             silent: Vec::new(),
         };
         let others = self.peers.iter().filter(|(id, _)| **id != self.id);
-        let asked = others.map(async |(id, addr)| {
+        let queries = others.map(async |(id, addr)| {
             (
                 *id,
                 addr.clone(),
                 MembershipAdmin::identify(&self.network, addr).await,
             )
         });
-        for (id, addr, answer) in futures::future::join_all(asked).await {
+        for (id, addr, answer) in futures::future::join_all(queries).await {
             match answer {
                 Ok(found) if found.id != id => {
                     let text = "metadata.id and metadata.peers must match on all members";
@@ -177,7 +177,7 @@ impl Bootstrap {
                     None => Err(status),
                 }
             }
-            asked => asked,
+            result => result,
         }
     }
 
@@ -187,12 +187,12 @@ impl Bootstrap {
             incarnation,
         } = self.member();
         let mut cluster = ClusterClient::new(self.network.connection(addr, Lane::Raft)?);
-        let asked = cluster.rejoin(wire::RejoinRequest {
+        let rejoining = cluster.rejoin(wire::RejoinRequest {
             id: self.id,
             addr: mine,
             incarnation: incarnation.to_vec(),
         });
-        match tokio::time::timeout(REJOIN_WITHIN, asked).await {
+        match tokio::time::timeout(REJOIN_WITHIN, rejoining).await {
             Ok(answer) => answer.map(|_taken_in| ()),
             Err(_elapsed) => Err(Status::deadline_exceeded("no answer")),
         }

@@ -62,8 +62,8 @@ impl MembershipAdmin {
         addr: &str,
     ) -> Result<wire::IdentifyResponse, Status> {
         let mut peer = network.peer(addr, Lane::Raft)?;
-        let asked = peer.identify(wire::IdentifyRequest {});
-        match timeout(IDENTIFY_WITHIN, asked).await {
+        let identifying = peer.identify(wire::IdentifyRequest {});
+        match timeout(IDENTIFY_WITHIN, identifying).await {
             Ok(answer) => Ok(answer?.into_inner()),
             Err(_elapsed) => Err(Status::unavailable("no answer")),
         }
@@ -197,7 +197,7 @@ impl MembershipAdmin {
             return Ok(());
         }
         let me = self.raft.metrics().borrow().id;
-        let asked = voters.iter().map(async |id| {
+        let queries = voters.iter().map(async |id| {
             let is_reachable = match self.member(*id) {
                 Some(_) if *id == me => true,
                 Some(member) => self.is_reachable(*id, &member).await,
@@ -205,7 +205,7 @@ impl MembershipAdmin {
             };
             (*id, is_reachable)
         });
-        let answers = futures::future::join_all(asked).await;
+        let answers = futures::future::join_all(queries).await;
         let silent = answers
             .into_iter()
             .filter(|(_, is_reachable)| !is_reachable);

@@ -84,7 +84,7 @@ impl PeerNetwork {
     }
 
     /// Counts a call until it is answered, and warns once when too many are open.
-    fn note_call(&self, id: u64, addr: &str) {
+    fn record_call(&self, id: u64, addr: &str) {
         let mut missed = self.missed.lock();
         let calls_to_member = missed.entry(id).or_default();
         calls_to_member.calls = calls_to_member.calls.saturating_add(1);
@@ -94,7 +94,7 @@ impl PeerNetwork {
         }
     }
 
-    fn note_answer(&self, id: u64, addr: &str, failed: Option<&Status>) {
+    fn record_answer(&self, id: u64, addr: &str, failed: Option<&Status>) {
         let mut missed = self.missed.lock();
         if let Some(status) = failed {
             let calls_to_member = missed.entry(id).or_default();
@@ -260,10 +260,10 @@ impl PeerConnection {
         &self,
         request: wire::RaftRequest,
     ) -> Result<AppendEntriesResponse<u64>, CallError> {
-        self.network.note_call(self.to.id, &self.addr);
+        self.network.record_call(self.to.id, &self.addr);
         let called = self.client()?.append(request).await;
         self.network
-            .note_answer(self.to.id, &self.addr, called.as_ref().err());
+            .record_answer(self.to.id, &self.addr, called.as_ref().err());
         answer(called)
     }
 

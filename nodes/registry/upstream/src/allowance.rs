@@ -41,7 +41,7 @@ impl Allowances {
     }
 
     /// Remembers the headers of a response. Responses without them, such as those for blobs, change nothing.
-    pub(crate) fn note(&self, identity: PullIdentity, headers: &HeaderMap) {
+    pub(crate) fn record(&self, identity: PullIdentity, headers: &HeaderMap) {
         if let Some(allowance) = PullAllowance::of(headers) {
             let mut known = self.of(identity).lock();
             *known = Some(allowance);

@@ -106,9 +106,9 @@ impl Exchange {
     }
 
     /// The identity that counts: without a login there is only one.
-    fn identity(&self, asked: PullIdentity) -> PullIdentity {
+    fn identity(&self, requested: PullIdentity) -> PullIdentity {
         if self.authorizer.has_login() {
-            asked
+            requested
         } else {
             PullIdentity::Anonymous
         }
@@ -206,7 +206,8 @@ impl Exchange {
             response => response?,
         };
         if audience.server == self.origin {
-            self.allowances.note(audience.identity, response.headers());
+            self.allowances
+                .record(audience.identity, response.headers());
         }
         Ok(response)
     }

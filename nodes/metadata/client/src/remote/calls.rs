@@ -22,8 +22,8 @@ pub(super) async fn segments(
     id: SessionId,
 ) -> Result<Vec<Segment>, Status> {
     let session = id.0.to_vec();
-    let asked = member.segments(wire::SegmentsRequest { session }).await?;
-    let mut pieces = asked.into_inner();
+    let reply = member.segments(wire::SegmentsRequest { session }).await?;
+    let mut pieces = reply.into_inner();
     let mut segments = Vec::new();
     while let Some(piece) = pieces.message().await? {
         let piece = piece.segments.into_iter();

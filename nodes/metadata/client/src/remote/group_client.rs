@@ -157,8 +157,8 @@ impl GroupClient {
         F: Future<Output = Result<(), Status>>,
     {
         let ask = |connection| ask(ClusterClient::new(connection));
-        let asked = self.try_until(budget.max(ADMINISTRATION_TRY), ADMINISTRATION_TRY, ask);
-        asked.await.map_err(|status| admin_error(&status))
+        let attempts = self.try_until(budget.max(ADMINISTRATION_TRY), ADMINISTRATION_TRY, ask);
+        attempts.await.map_err(|status| admin_error(&status))
     }
 
     pub(super) async fn ask_status(&self, addr: &str) -> Result<wire::StatusResponse, Status> {
@@ -212,7 +212,7 @@ impl GroupClient {
                 attempt_timeout = (attempt_timeout * 3 / 2).min(LONGEST_TRY.max(first));
             }
             self.state.lock().stats.retries += 1;
-            if self.note_failure(&addr, action) && followed < FOLLOWED_AT_ONCE {
+            if self.record_failure(&addr, action) && followed < FOLLOWED_AT_ONCE {
                 followed += 1;
             } else {
                 followed = 0;
@@ -258,19 +258,19 @@ impl GroupClient {
     }
 
     /// Records a failure. Returns whether to retry at once.
-    fn note_failure(&self, asked: &str, action: RetryAction) -> bool {
+    fn record_failure(&self, called: &str, action: RetryAction) -> bool {
         let mut state = self.state.lock();
         let now = Instant::now();
         state.suspects.retain(|_, until| now < *until);
         match action {
             RetryAction::Follow(leader)
-                if leader != asked && !state.suspects.contains_key(&leader) =>
+                if leader != called && !state.suspects.contains_key(&leader) =>
             {
                 state.leader = Some(leader);
                 true
             }
             RetryAction::Suspect(period) => {
-                state.suspects.insert(asked.to_owned(), now + period);
+                state.suspects.insert(called.to_owned(), now + period);
                 state.leader = None;
                 let mut all = state.members.iter().chain(&self.configured);
                 all.any(|addr| !state.suspects.contains_key(addr))

@@ -59,13 +59,13 @@ impl Cluster for ClusterService {
         &self,
         request: Request<wire::RejoinRequest>,
     ) -> Result<Response<wire::RejoinResponse>, Status> {
-        let asked = request.into_inner();
+        let rejoin = request.into_inner();
         let member = Member {
-            addr: asked.addr,
-            incarnation: incarnation(&asked.incarnation)?,
+            addr: rejoin.addr,
+            incarnation: incarnation(&rejoin.incarnation)?,
         };
         let group = self.group.clone();
-        finish(async move { group.rejoin(asked.id, member).await }).await?;
+        finish(async move { group.rejoin(rejoin.id, member).await }).await?;
         Ok(Response::new(wire::RejoinResponse {}))
     }
 }

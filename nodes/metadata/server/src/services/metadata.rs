@@ -220,13 +220,13 @@ impl Metadata for MetadataService {
         &self,
         request: Request<wire::RenewRequest>,
     ) -> Result<Response<wire::RenewResponse>, Status> {
-        let asked = self.leases.now();
+        let received_at = self.leases.now();
         let wire::RenewRequest { node, epoch } = request.into_inner();
         let node = node.as_slice().try_into().map(NodeId);
         let node = node.map_err(|_length| Status::invalid_argument("a node's id has 16 bytes"))?;
         let known = |machine: &Machine| (machine.nodes().clone(), machine.secret_since());
         let (nodes, secret_since) = self.read(known).await?;
-        let renewal = self.leases.renew(node, epoch, asked, &nodes);
+        let renewal = self.leases.renew(node, epoch, received_at, &nodes);
         Ok(Response::new(wire::RenewResponse {
             held: renewal.is_some(),
             draining: renewal.unwrap_or_default(),

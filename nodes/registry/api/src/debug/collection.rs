@@ -20,7 +20,7 @@ use crate::responses::json as json_answer;
 /// The progress, as recorded by the metadata service.
 pub(super) async fn state(State(debug): State<Debug>) -> Response<Body> {
     let registry = &debug.registry;
-    let asked = async {
+    let reading = async {
         let collection = registry
             .content
             .backend
@@ -31,7 +31,7 @@ pub(super) async fn state(State(debug): State<Debug>) -> Response<Body> {
         let collection = collection.unwrap_or_default();
         Ok::<_, Unavailable>(document(&collection, now))
     };
-    match asked.await {
+    match reading.await {
         Ok(document) => json_answer(&document),
         Err(error) => collection_response(StatusCode::SERVICE_UNAVAILABLE, &error.to_string()),
     }

@@ -129,7 +129,7 @@ impl HtpasswdFile {
 
     /// Records in a comment that the user was removed, which ends their access tokens also if the name comes back before
     /// the registry reads the file.
-    pub fn note_removal(&mut self, user: &str, now: SystemTime) {
+    pub fn record_removal(&mut self, user: &str, now: SystemTime) {
         let digest = short_digest(user);
         self.lines
             .retain(|line| parse_removal_note(line).is_none_or(|(recorded, _)| recorded != digest));

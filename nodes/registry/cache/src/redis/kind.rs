@@ -71,9 +71,9 @@ pub(super) async fn detect(connection: &mut MultiplexedConnection) -> RedisResul
 }
 
 async fn masters(connection: &mut MultiplexedConnection) -> Vec<String> {
-    let asked: RedisResult<Vec<std::collections::HashMap<String, String>>> =
+    let reply: RedisResult<Vec<std::collections::HashMap<String, String>>> =
         cmd("SENTINEL").arg("MASTERS").query_async(connection).await;
-    let mut masters = asked.unwrap_or_default();
+    let mut masters = reply.unwrap_or_default();
     let names = masters
         .iter_mut()
         .filter_map(|master| master.remove("name"));

@@ -29,9 +29,9 @@ impl Coordinator {
         term: u64,
         digests: Vec<Digest>,
     ) -> Result<bool, StopReason> {
-        let asked = digests.into_iter().map(|digest| GcObject::Data { digest });
-        let asked: BTreeSet<GcObject> = asked.collect();
-        let found = objects_of(&self.mark_unlinked(&asked).await?);
+        let to_check = digests.into_iter().map(|digest| GcObject::Data { digest });
+        let to_check: BTreeSet<GcObject> = to_check.collect();
+        let found = objects_of(&self.mark_unlinked(&to_check).await?);
         if found.is_empty() {
             return Ok(true);
         }

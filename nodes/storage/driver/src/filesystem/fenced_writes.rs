@@ -105,12 +105,14 @@ impl FencedWrites for FilesystemDriver {
         let mut gone = Vec::with_capacity(directories.len());
         for some in directories.chunks(OPEN_AT_ONCE) {
             let some = some.to_vec();
-            let doomed = self.on_disk(move |tree| tree.doom(&some)).await?;
+            let to_remove = self
+                .on_disk(move |tree| tree.open_for_removal(&some))
+                .await?;
             if !still().await {
                 return Err(StoreError::Fenced);
             }
             gone.extend(
-                self.on_disk(move |tree| tree.remove_doomed(&doomed))
+                self.on_disk(move |tree| tree.remove_opened(&to_remove))
                     .await?,
             );
         }

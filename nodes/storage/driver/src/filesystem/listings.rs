@@ -158,7 +158,7 @@ impl Listings {
         after: Option<&str>,
         limit: usize,
     ) -> Result<Option<Vec<DirectoryEntry>>, Errno> {
-        self.look_at_clocks(clock(ClockId::Realtime), clock(ClockId::Boottime));
+        self.check_clocks(clock(ClockId::Realtime), clock(ClockId::Boottime));
         let stamp =
             DirectoryVersion::of(opened).filter(|stamp| stamp.is_settled() && is_local(opened));
         let Some(stamp) = stamp else {
@@ -178,7 +178,7 @@ impl Listings {
     }
 
     /// Clears the cache if the clock was set back.
-    fn look_at_clocks(&self, now: Duration, since_boot: Duration) {
+    fn check_clocks(&self, now: Duration, since_boot: Duration) {
         let (ahead, mut state) = (now.saturating_sub(since_boot), self.lock());
         if ahead + SLOWED_DOWN < state.ahead {
             state.kept.clear();

@@ -178,7 +178,7 @@ fn times_in_whole_seconds_count_once_they_cannot_repeat() {
 fn the_cache_is_cleared_when_the_clock_is_set_back() {
     let listings = Listings::default();
     let at = Duration::from_secs;
-    listings.look_at_clocks(at(1000), at(10));
+    listings.check_clocks(at(1000), at(10));
     let entries = entries(0..LARGE);
     listings.keep(
         STAMP,
@@ -188,8 +188,8 @@ fn the_cache_is_cleared_when_the_clock_is_set_back() {
             is_end: true,
         },
     );
-    listings.look_at_clocks(at(2000), at(1010));
+    listings.check_clocks(at(2000), at(1010));
     assert!(listings.known(&STAMP, None, 1).is_some(), "time passed");
-    listings.look_at_clocks(at(1995), at(1010));
+    listings.check_clocks(at(1995), at(1010));
     assert!(listings.known(&STAMP, None, 1).is_none());
 }

@@ -17,16 +17,16 @@ const NO_LINK: OFlags = OFlags::RDONLY
 
 /// A directory to remove, opened; `None` if it did not exist.
 #[derive(Debug)]
-pub(in super::super) struct Doomed {
+pub(in super::super) struct OpenedForRemoval {
     path: StorePath,
     found: Option<OwnedFd>,
 }
 
 impl Tree {
-    pub(in super::super) fn doom(
+    pub(in super::super) fn open_for_removal(
         &self,
         directories: &[StorePath],
-    ) -> Result<Vec<Doomed>, StoreError> {
+    ) -> Result<Vec<OpenedForRemoval>, StoreError> {
         self.check_root()?;
         let open = |path: &StorePath| {
             // Of a symbolic link, only the link goes: other programs may use its target.
@@ -36,19 +36,19 @@ impl Tree {
                 Err(errno) => return Err(write_error("removing", errno.into())),
             };
             let path = path.clone();
-            Ok(Doomed { path, found })
+            Ok(OpenedForRemoval { path, found })
         };
         directories.iter().map(open).collect()
     }
 
     /// Files that are written at such a path again lie in a newer directory. If they were written before the old one was
     /// removed, they stay in it, and the result is `NotEmpty`.
-    pub(in super::super) fn remove_doomed(
+    pub(in super::super) fn remove_opened(
         &self,
-        doomed: &[Doomed],
+        to_remove: &[OpenedForRemoval],
     ) -> Result<Vec<RemovalOutcome>, StoreError> {
-        let mut gone = Vec::with_capacity(doomed.len());
-        for Doomed { path, found } in doomed {
+        let mut gone = Vec::with_capacity(to_remove.len());
+        for OpenedForRemoval { path, found } in to_remove {
             if let Some(found) = found {
                 empty(found).map_err(|errno| write_error("removing", errno.into()))?;
             }
@@ -64,7 +64,10 @@ impl Tree {
                 },
             );
         }
-        let mut parents: Vec<&str> = doomed.iter().map(|it| parent(relative(&it.path))).collect();
+        let mut parents: Vec<&str> = to_remove
+            .iter()
+            .map(|it| parent(relative(&it.path)))
+            .collect();
         parents.sort_unstable();
         parents.dedup();
         for parent in parents {
