@@ -47,6 +47,20 @@ fn retention_is_previewed_confirmed_and_undone() {
         .submit(&page, RETENTION, &[("restore", "shop/api:old")])
         .expect_status(303);
     assert_eq!(repository.tags(), ["old", "v1"]);
+    for audit in ["audit=retention", "audit=restore"] {
+        assert_audit_names_the_client(|| registry.log(), audit);
+    }
+}
+
+#[track_caller]
+fn assert_audit_names_the_client(log: impl Fn() -> String, audit: &str) {
+    wait_until(audit, DEADLINE, || log().contains(audit));
+    for line in log().lines().filter(|line| line.contains(audit)) {
+        assert!(
+            line.contains("http.request.remoteaddr=\"127.0.0.1"),
+            "{line}"
+        );
+    }
 }
 
 /// The oldest node leads.
@@ -70,11 +84,13 @@ fn in_a_cluster_the_leader_runs_retention_unless_a_collection_occupies_the_mailb
         leader.has_logged(removed) || other.has_logged(removed)
     });
     assert!(!other.has_logged(removed), "{}", other.log());
+    assert_audit_names_the_client(|| leader.log(), "audit=retention");
     let request = cluster.root().join("roadstead/collect/asked");
     wait_until("the run ends", DEADLINE, || !request.is_file());
     assert_eq!(repository.tags(), ["v1"]);
     submit("restore", "shop/api:old").expect_status(303);
     assert_eq!(repository.tags(), ["old", "v1"]);
+    assert_audit_names_the_client(|| other.log(), "audit=restore");
     submit("restore", "shop/api:none").expect_status(405);
 
     // The collection waits for an hour with this blob.

@@ -146,7 +146,7 @@ impl PendingWrites {
         self.0.load(Ordering::Relaxed)
     }
 
-    fn note<T>(&self, written: &Poll<T>) {
+    fn record<T>(&self, written: &Poll<T>) {
         self.0.store(written.is_pending(), Ordering::Relaxed);
     }
 }
@@ -270,7 +270,7 @@ impl AsyncWrite for SendfileStream {
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         let written = this.poll_write_any(context, slices);
-        this.unwritten.note(&written);
+        this.unwritten.record(&written);
         written
     }
 
@@ -284,7 +284,7 @@ impl AsyncWrite for SendfileStream {
         let flushed = Pin::new(&mut this.stream).poll_flush(context);
         // Other sockets have nothing to flush.
         if matches!(this.stream, Stream::KernelTls(_)) {
-            this.unwritten.note(&flushed);
+            this.unwritten.record(&flushed);
         }
         flushed
     }

@@ -18,6 +18,8 @@ use roadstead_garbage::CollectOptions;
 use roadstead_metadata_client::{AccessTokenCommand, AccessTokenOutcome, AccessTokens};
 use roadstead_mirror::{MirrorCommand, MirrorReply};
 use roadstead_verify::Repair;
+use serde::{Deserialize, Serialize};
+use tracing::Span;
 
 use crate::retention::{RetentionCommand, RetentionFingerprint};
 use crate::scheduler::StopReason;
@@ -33,6 +35,25 @@ pub enum AdminCommand {
     Mirror(MirrorCommand),
     ReadTokens,
     ChangeTokens(Box<AccessTokenCommand>),
+}
+
+/// The request of the web UI that led to a command. The leader's log names it like a request of its own.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Requester {
+    pub user: Option<String>,
+    pub address: String,
+    pub request: String,
+}
+
+impl Requester {
+    fn span(&self) -> Span {
+        tracing::error_span!(
+            "request",
+            http.request.id = self.request,
+            http.request.remoteaddr = self.address,
+            auth.user.name = self.user,
+        )
+    }
 }
 
 /// A part of the response to a command. A server that stops sends no last reply.

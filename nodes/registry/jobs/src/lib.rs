@@ -15,7 +15,7 @@ pub use admin::client::{AdminClient, AdminError, OnReply};
 pub use admin::dispatcher::Dispatcher;
 pub use admin::mailbox::post_command;
 pub use admin::socket::AdminSocket;
-pub use admin::{AdminCommand, AdminReply, SocketKind};
+pub use admin::{AdminCommand, AdminReply, Requester, SocketKind};
 pub use repair::Repairer;
 pub use retention::run::{RetentionOutput, TagCount};
 pub use retention::{

@@ -14,6 +14,7 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
+use tracing::{Instrument as _, Span};
 
 /// Interval of the check whether a job is due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -133,6 +134,8 @@ pub(crate) struct Request<C> {
     command: C,
     output: Output,
     result: oneshot::Sender<Result<(), StopReason>>,
+    /// Of the requester, whom the audit lines of the run name.
+    span: Span,
 }
 
 /// Takes requests for a job. One may wait for the present run.
@@ -159,6 +162,7 @@ impl<C> Queue<C> {
             command,
             output,
             result,
+            span: Span::current(),
         };
         if let Err(TrySendError::Full(_)) = self.0.try_send(request) {
             return Err(StopReason::Other(if_full.to_owned()));
@@ -195,7 +199,12 @@ impl Scheduler {
             if !is_due && !has_work {
                 continue;
             }
-            let next = Box::pin(self.take_turn(&mut job, request.as_ref(), is_due)).await;
+            let span = request
+                .as_ref()
+                .map_or_else(Span::none, |it| it.span.clone());
+            let next = Box::pin(self.take_turn(&mut job, request.as_ref(), is_due))
+                .instrument(span)
+                .await;
             let mut has_failed = false;
             match &next {
                 _ if request.is_some() && !schedule.counts_requests => {}

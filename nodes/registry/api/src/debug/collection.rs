@@ -86,11 +86,12 @@ pub(super) async fn end(State(debug): State<Debug>, request: Request) -> Respons
 }
 
 async fn post(debug: &Debug, command: &AdminCommand, accepted: &str) -> Response<Body> {
-    let (status, text) = match post_command(&*debug.registry.content.backend.store, command).await {
-        Ok(_posted) => (StatusCode::ACCEPTED, accepted.to_owned()),
-        Err(error @ AdminError::Conflict) => (StatusCode::CONFLICT, error.to_string()),
-        Err(error) => (StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
-    };
+    let (status, text) =
+        match post_command(&*debug.registry.content.backend.store, command, None).await {
+            Ok(_posted) => (StatusCode::ACCEPTED, accepted.to_owned()),
+            Err(error @ AdminError::Conflict) => (StatusCode::CONFLICT, error.to_string()),
+            Err(error) => (StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
+        };
     collection_response(status, &text)
 }
 

@@ -6,7 +6,9 @@ use std::time::Duration;
 use http::StatusCode;
 use roadstead_content::RegistryError;
 use roadstead_http_server::body::Body as Incoming;
-use roadstead_jobs::{AdminError, Retention, RetentionCommand, RetentionPlanner, StopReason};
+use roadstead_jobs::{
+    AdminError, Requester, Retention, RetentionCommand, RetentionPlanner, StopReason,
+};
 use roadstead_metadata_client::Unavailable;
 use roadstead_ui::{
     DecisionRow, Frame, ROWS, RestorableRow, RetentionQuestion, RetentionView, render,
@@ -111,9 +113,7 @@ pub(super) async fn answer(
     }
     let retention = api.registry.retention.clone();
     if let Ok(tag) = form.field("restore").parse() {
-        let restore = RetentionCommand::Restore(vec![tag]);
-        let restored = api.options.commands.run_retention(restore).await;
-        restored.map_err(command_error)?;
+        api.options.commands.restore(vec![tag]).await?;
         return Ok(redirect(frame, &format!("/{}", form.field("restore"))));
     }
     if let Some(refusal) = api.registry.config().doubts.retention() {
@@ -147,8 +147,9 @@ pub(super) async fn answer(
     }
     let command = RetentionCommand::RunWith(retention.fingerprint());
     let commands = api.options.commands.clone();
+    let requester = requester(request);
     let running = async move {
-        let ended = commands.run_retention(command).await;
+        let ended = commands.run_retention(command, requester).await;
         ended.inspect_err(|error| tracing::error!(%error, "a requested run of retention failed"))
     };
     let background = &api.registry.content.backend.background;
@@ -178,6 +179,14 @@ async fn check_settings(retention: &Retention, previewed: &str) -> Result<(), Pa
         "Nothing was removed",
         text,
     ))
+}
+
+fn requester(request: &ApiRequest) -> Requester {
+    Requester {
+        user: request.user().map(str::to_owned),
+        address: request.remote(),
+        request: request.id.to_string(),
+    }
 }
 
 fn command_error(error: AdminError) -> RegistryError {

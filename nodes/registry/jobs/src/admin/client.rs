@@ -34,6 +34,8 @@ pub enum AdminError {
     Store(#[from] StoreError),
     #[error("another collection has been requested and has not ended; cancel it with --cancel")]
     Conflict,
+    #[error("another command for retention or a repair has not ended; repeat this one later")]
+    Occupied,
     #[error("no registry that serves the storage has responded")]
     NoResponse,
     #[error("the registry stopped responding; see its log, and repeat the command")]
@@ -72,7 +74,7 @@ impl AdminClient {
                     Some(stream) => exchange(stream, response).await,
                     None => exchange(UnixStream::connect(path).await?, response).await,
                 },
-                Self::Store(store) => mailbox::exchange(&**store, response).await,
+                Self::Store(store) => mailbox::exchange(&**store, response, None).await,
             };
             match ended {
                 Err(AdminError::Failed(_)) => result = result.and(ended),

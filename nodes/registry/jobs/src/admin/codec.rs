@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _};
 use uuid::Uuid;
 
-use super::{AdminCommand, AdminReply, SocketKind};
+use super::{AdminCommand, AdminReply, Requester, SocketKind};
 use crate::retention::{InvalidRetentionCommand, RetentionCommand};
 use crate::scheduler::StopReason;
 
@@ -282,6 +282,8 @@ pub(super) struct RequestFile {
     retention: Option<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     repairs: Vec<Repair>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) requester: Option<Requester>,
 }
 
 impl RequestFile {
@@ -293,6 +295,7 @@ impl RequestFile {
             untagged: false,
             retention: None,
             repairs: Vec::new(),
+            requester: None,
         };
         match command {
             AdminCommand::Collect(options) => {
@@ -303,6 +306,20 @@ impl RequestFile {
             _ => return None,
         }
         Some(file)
+    }
+
+    pub(super) fn is_collection(&self) -> bool {
+        self.retention.is_none() && self.repairs.is_empty()
+    }
+
+    pub(super) fn has_same_command(&self, other: &Self) -> bool {
+        (self.dry_run, self.untagged, &self.retention, &self.repairs)
+            == (
+                other.dry_run,
+                other.untagged,
+                &other.retention,
+                &other.repairs,
+            )
     }
 
     pub(super) fn command(self) -> AdminCommand {

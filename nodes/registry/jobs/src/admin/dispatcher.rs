@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_content::Backend;
+use roadstead_content::{Backend, RegistryError};
 use roadstead_garbage::CollectOptions;
 use roadstead_metadata_client::{Command, Outcome};
 use roadstead_mirror::{MirrorAdmin, MirrorCommand, MirrorReply};
@@ -11,11 +11,11 @@ use tokio::sync::{Mutex, mpsc};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 
-use super::client::{AdminClient, AdminError};
-use super::{AdminCommand, AdminReply};
+use super::client::{AdminError, Response};
+use super::{AdminCommand, AdminReply, Requester, mailbox};
 use crate::collect::{Collector, Coordinator};
 use crate::repair::Repairer;
-use crate::retention::{Retention, RetentionCommand};
+use crate::retention::{Retention, RetentionCommand, TagSelection};
 use crate::scheduler::{Output, Queue, StopReason};
 
 /// Replies that wait for a slow client.
@@ -145,16 +145,29 @@ impl Dispatcher {
         }
     }
 
-    /// Carries out a command of the web UI at the leading node. Returns the last line of its output.
+    /// Restores tags for the web UI. Like a push, that needs no leader, and it must not wait for a run.
+    pub async fn restore(&self, tags: Vec<TagSelection>) -> Result<(), RegistryError> {
+        Box::pin(
+            self.retention
+                .carry_out(&RetentionCommand::Restore(tags), &drop),
+        )
+        .await
+    }
+
+    /// Carries out a run of the web UI at the leading node. Returns the last line of its output.
     ///
     /// This node stands in if the leader cannot take it: a requested collection may occupy the mailbox for days.
-    pub async fn run_retention(&self, command: RetentionCommand) -> Result<String, AdminError> {
+    pub async fn run_retention(
+        &self,
+        command: RetentionCommand,
+        requester: Requester,
+    ) -> Result<String, AdminError> {
         let last_line = parking_lot::Mutex::new(String::new());
         let print = |line| *last_line.lock() = line;
         let running = async {
             let sent = AdminCommand::Retention(command.clone());
-            match self.send_to_leader(sent, &print).await {
-                Err(AdminError::Conflict | AdminError::EarlierRelease) => {
+            match self.send_to_leader(sent, &requester, &print).await {
+                Err(AdminError::Conflict | AdminError::Occupied | AdminError::EarlierRelease) => {
                     let ended = self.retention.carry_out(&command, &print).await;
                     ended.map_err(|error| AdminError::Failed(error.into()))
                 }
@@ -169,6 +182,7 @@ impl Dispatcher {
     async fn send_to_leader(
         &self,
         command: AdminCommand,
+        requester: &Requester,
         print: &(dyn Fn(String) + Sync),
     ) -> Result<(), AdminError> {
         let mut on_reply = |reply| {
@@ -185,7 +199,8 @@ impl Dispatcher {
                 reply => on_reply(reply)?,
             }
         }
-        let mut leader = AdminClient::Store(Arc::clone(&self.backend().store));
-        leader.send(&command, &mut on_reply).await
+        tracing::info!("retention: passing the run on to the leading node");
+        let response = Response::new(&command, &mut on_reply);
+        mailbox::exchange(&*self.backend().store, response, Some(requester)).await
     }
 }

@@ -19,13 +19,13 @@ use bytes::Bytes;
 use roadstead_storage_driver::layout::own::{
     COLLECT_CANCEL, COLLECT_REQUEST, COLLECT_RESPONSES, MIRROR_REPLIES, MIRROR_REQUESTS,
 };
-use roadstead_storage_driver::{Driver, StoreError, StorePath};
+use roadstead_storage_driver::{Driver, Put, StoreError, StorePath};
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
-use super::AdminCommand;
 use super::client::{AdminError, Response};
 use super::codec::{self, COMMAND_LIMIT, RequestFile};
+use super::{AdminCommand, Requester};
 
 /// A page is complete with this many bytes.
 const PAGE_LIMIT: usize = 1 << 20;
@@ -90,8 +90,9 @@ async fn read_request(store: &dyn Driver) -> Result<Option<(RequestFile, Bytes)>
 pub async fn post_command(
     store: &dyn Driver,
     command: &AdminCommand,
+    requester: Option<&Requester>,
 ) -> Result<(StorePath, String), AdminError> {
-    let mut id = Uuid::new_v4();
+    let id = Uuid::new_v4();
     let (path, content) = match command {
         AdminCommand::CancelCollection => (COLLECT_CANCEL, Ok(codec::CANCEL.into())),
         AdminCommand::Mirror(command) => {
@@ -99,15 +100,13 @@ pub async fn post_command(
             (path.map_err(StoreError::from)?, serde_json::to_vec(command))
         }
         _ => {
-            // If the same has been requested already, the client follows that response.
-            let present = read_request(store).await?.map(|(present, _)| present);
-            id = present.as_ref().map_or(id, |present| present.id);
             let request = RequestFile::new(id, command);
-            let request = request.ok_or_else(|| io::Error::from(io::ErrorKind::Unsupported))?;
-            if present.is_some_and(|present| present != request) {
-                return Err(AdminError::Conflict);
-            }
-            (COLLECT_REQUEST, serde_json::to_vec(&request))
+            let mut request = request.ok_or_else(|| io::Error::from(io::ErrorKind::Unsupported))?;
+            request.requester = requester.cloned();
+            return Ok((
+                COLLECT_REQUEST,
+                post_request(store, &request).await?.to_string(),
+            ));
         }
     };
     let content = content.map_err(io::Error::from)?;
@@ -115,13 +114,63 @@ pub async fn post_command(
     Ok((path, id.to_string()))
 }
 
+/// Of clients that post at the same time, one creates the file. If the same command is there, the client follows that
+/// response.
+async fn post_request(store: &dyn Driver, request: &RequestFile) -> Result<Uuid, AdminError> {
+    let content = Bytes::from(serde_json::to_vec(request).map_err(io::Error::from)?);
+    let put = Put {
+        path: COLLECT_REQUEST,
+        content: content.clone(),
+    };
+    if store.put_new(put).await? {
+        return Ok(request.id);
+    }
+    let (id, content) = match read_request(store).await? {
+        Some((present, _)) if !present.has_same_command(request) => {
+            return Err(AdminError::Conflict);
+        }
+        // Written again, since a command without a response expires.
+        Some((present, content)) => (present.id, content),
+        None => (request.id, content),
+    };
+    store.put_one(&COLLECT_REQUEST, content).await?;
+    Ok(id)
+}
+
+/// Waits for a command that is ahead, unless it is a collection: that may take days.
+async fn post_in_turn(
+    store: &dyn Driver,
+    command: &AdminCommand,
+    requester: Option<&Requester>,
+) -> Result<(StorePath, String), AdminError> {
+    let began = Instant::now();
+    loop {
+        let posted = post_command(store, command, requester).await;
+        if !matches!(posted, Err(AdminError::Conflict)) {
+            return posted;
+        }
+        while let Some((present, _)) = read_request(store).await? {
+            if present.is_collection() {
+                return posted;
+            }
+            if began.elapsed() > RESPONSE_TIMEOUT {
+                return Err(AdminError::Occupied);
+            }
+            sleep(COLLECT.poll_interval).await;
+        }
+        // The leader removes that response when it takes the next command, so its client reads it first.
+        sleep(2 * COLLECT.poll_interval).await;
+    }
+}
+
 /// Posts a command, and reads the pages of its response.
 pub(super) async fn exchange(
     store: &dyn Driver,
     mut response: Response<'_>,
+    requester: Option<&Requester>,
 ) -> Result<(), AdminError> {
     let (command, mailbox) = (response.command, Mailbox::of(response.command));
-    let (file, id) = post_command(store, command).await?;
+    let (file, id) = post_in_turn(store, command, requester).await?;
     let (mut number, mut last_page) = (0, Instant::now());
     loop {
         if matches!(command, AdminCommand::CancelCollection) {

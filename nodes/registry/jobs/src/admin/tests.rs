@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use super::client::{AdminClient, AdminError};
 use super::dispatcher::Dispatcher;
 use super::mailbox::post_command;
-use super::{AdminCommand, AdminReply};
+use super::{AdminCommand, AdminReply, Requester};
 use crate::retention::RetentionCommand;
 use crate::scheduler::StopReason;
 use crate::tasks::{Jobs, RunningJobs};
@@ -225,7 +225,7 @@ async fn a_requested_collection_can_be_cancelled_through_the_store() {
     let send = |command| send_through(Arc::clone(&registry.store), command);
     let collection = tokio::spawn(send(collect(false, false)));
     registry.wait_for_run(true).await;
-    let other = post_command(&*registry.store, &collect(false, true)).await;
+    let other = post_command(&*registry.store, &collect(false, true), None).await;
     assert!(matches!(other, Err(AdminError::Conflict)));
     send(AdminCommand::CancelCollection).await.unwrap();
     let error = collection.await.unwrap().unwrap_err();
@@ -233,6 +233,17 @@ async fn a_requested_collection_can_be_cancelled_through_the_store() {
     assert_eq!(error.to_string(), "the collection was cancelled");
     registry.wait_for_run(false).await;
     assert!(registry.has_lost_blob().await);
+    registry.end().await;
+}
+
+#[tokio::test]
+async fn a_command_through_the_store_waits_for_a_short_one() {
+    let registry = TestRegistry::new(Duration::ZERO).await;
+    let send = |command| send_through(Arc::clone(&registry.store), command);
+    let listed = send(AdminCommand::Retention(RetentionCommand::List));
+    let (listed, previewed) = tokio::join!(listed, send(collect(true, false)));
+    assert!(!listed.unwrap().is_empty());
+    assert!(contains(&previewed.unwrap(), digest("lost").as_str()));
     registry.end().await;
 }
 
@@ -291,7 +302,14 @@ async fn the_web_ui_gets_the_last_line_of_a_command_beside_a_collection() {
     let registry = TestRegistry::new(Duration::from_hours(1)).await;
     let _collection = registry.dispatcher.start(collect(false, false));
     registry.wait_for_run(true).await;
-    let listed = registry.dispatcher.run_retention(RetentionCommand::List);
+    let listed = registry.dispatcher.run_retention(
+        RetentionCommand::List,
+        Requester {
+            user: None,
+            address: String::new(),
+            request: String::new(),
+        },
+    );
     assert_eq!(listed.await.unwrap(), "0 tags can be restored");
     registry.end().await;
 }

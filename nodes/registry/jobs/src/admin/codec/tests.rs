@@ -165,3 +165,14 @@ fn commands_for_retention_are_sent_as_text() {
         assert!(text.parse::<RetentionCommand>().is_err(), "{text}");
     }
 }
+
+#[test]
+fn a_request_file_names_the_requester_of_the_web_ui() {
+    let requester = r#"{"user":"ann","address":"192.0.2.1:4000","request":"7"}"#;
+    let text = format!(
+        r#"{{"id":"{ID}","dry_run":true,"untagged":false,"retention":"list","requester":{requester}}}"#
+    );
+    let read: RequestFile = serde_json::from_str(&text).unwrap();
+    assert_eq!(serde_json::to_string(&read).unwrap(), text);
+    assert!(read.has_same_command(&RequestFile::new(Uuid::nil(), &retention("list")).unwrap()));
+}

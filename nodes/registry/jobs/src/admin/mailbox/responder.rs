@@ -13,12 +13,13 @@ use roadstead_util::system_clock;
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
+use tracing::Span;
 use uuid::Uuid;
 
 use super::{MIRROR, Mailbox, PAGE_LIMIT, read_request};
 use crate::admin::codec::{self, ACCEPTED, COMMAND_LIMIT};
 use crate::admin::dispatcher::Dispatcher;
-use crate::admin::{AdminCommand, AdminReply};
+use crate::admin::{AdminCommand, AdminReply, Requester};
 use crate::scheduler::StopReason;
 
 /// Interval of the check for commands: each costs money in a bucket, and an operator waits.
@@ -87,7 +88,12 @@ async fn check_collect(
             return Ok(remove_request(store, &content).await?);
         }
     }
-    let writer = PageWriter::start(dispatcher, request.command(), id.to_string(), first_page);
+    let span = request
+        .requester
+        .as_ref()
+        .map_or_else(Span::none, Requester::span);
+    let writer = span
+        .in_scope(|| PageWriter::start(dispatcher, request.command(), id.to_string(), first_page));
     let store = Arc::clone(&backend.store);
     // Outlives the drain, so that a command that has just ended is not repeated.
     let writing = tokio::spawn(async move {
