@@ -5,7 +5,7 @@
 //! meanwhile, is linked back, unless a newer one exists by then. For that moment it is invisible, and a power cut would lose
 //! it.
 
-use rustix::fs::{AtFlags, RenameFlags, linkat, renameat_with, unlinkat};
+use rustix::fs::{AtFlags, FileType, RenameFlags, linkat, renameat_with, statat, unlinkat};
 use rustix::io::Errno;
 
 use super::volumes::{Staging, is_apart};
@@ -82,7 +82,7 @@ impl Tree {
         is_it
     }
 
-    /// Moves away each directory whose file has this content, for [`Tree::empty`]: one rename each, and one sync for all.
+    /// Moves away each directory whose file has this content, for [`Tree::empty`]: with one sync for all.
     pub(in super::super) fn remove_each_if(
         &self,
         directories: &[StorePath],
@@ -109,13 +109,7 @@ impl Tree {
                 }
                 Err(error) => return Err(error),
             };
-            let moved = StorePath::of(format_args!("/{aside}/{file}"));
-            let is_it = self.holds(&moved, content);
-            if !matches!(is_it, Ok(true)) {
-                self.put_back(&moved, &link)?;
-                // Its writer may have acknowledged it by now.
-                self.settle_names(&[&link])?;
-            }
+            let is_it = self.take_moved((&aside, file), &link, content);
             trash.push(Trash(aside));
             removed.push(is_it?);
         }
@@ -126,6 +120,54 @@ impl Tree {
             self.sync_names_in(above)?;
         }
         Ok((removed, trash))
+    }
+
+    /// Removes the file from a directory that was moved away if it has this content, and otherwise returns it to `path`.
+    ///
+    /// A writer that looked up the directory before it moved still renames its file into it. So the file's directory is
+    /// removed, too: that fails if such a file has arrived, and afterwards the writer fails and starts again at `path`.
+    fn take_moved(
+        &self,
+        (trash, file): (&str, &str),
+        path: &StorePath,
+        content: &[u8],
+    ) -> Result<bool, StoreError> {
+        let moved = StorePath::of(format_args!("/{trash}/{file}"));
+        let holder = parent(relative(&moved));
+        // Behind a symbolic link, the file may be another tag's.
+        if !self.is_plain_directory(trash) || !self.is_plain_directory(holder) {
+            return self.check_or_put_back(&moved, path, content);
+        }
+        let mut is_it = false;
+        while let Some(aside) = self.set_aside(&moved).optional()? {
+            is_it =
+                self.check_or_put_back(&StorePath::of(format_args!("/{aside}")), path, content)?;
+            let _swept_later = self.unlink(&aside);
+            if unlinkat(&self.root, holder, AtFlags::REMOVEDIR).is_ok() {
+                break;
+            }
+        }
+        Ok(is_it)
+    }
+
+    fn check_or_put_back(
+        &self,
+        aside: &StorePath,
+        path: &StorePath,
+        content: &[u8],
+    ) -> Result<bool, StoreError> {
+        let is_it = self.holds(aside, content);
+        if !matches!(is_it, Ok(true)) {
+            self.put_back(aside, path)?;
+            // Its writer may have acknowledged it by now.
+            self.settle_names(&[path])?;
+        }
+        is_it
+    }
+
+    fn is_plain_directory(&self, name: &str) -> bool {
+        let found = statat(&self.root, name, AtFlags::SYMLINK_NOFOLLOW);
+        found.is_ok_and(|it| FileType::from_raw_mode(it.st_mode) == FileType::Directory)
     }
 
     fn holds(&self, path: &StorePath, content: &[u8]) -> Result<bool, StoreError> {
@@ -199,5 +241,47 @@ impl Tree {
             Err(Errno::NOTEMPTY | Errno::EXIST | Errno::NOENT) => Ok(()),
             Err(errno) => Err(write_error("removing a directory", errno.into())),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::fs::renameat;
+
+    use super::*;
+
+    fn tree_with_tag() -> (tempfile::TempDir, Tree) {
+        let root = tempfile::tempdir().unwrap();
+        let tree = Tree::open(root.path(), true).unwrap();
+        let (path, content) = ("/tags/a/current/link".parse().unwrap(), "old".into());
+        tree.put(&[Put { path, content }]).unwrap();
+        (root, tree)
+    }
+
+    fn remove(tree: &Tree, tag: &str) -> Vec<bool> {
+        let removed = tree.remove_each_if(&[tag.parse().unwrap()], "current/link", b"old");
+        removed.unwrap().0
+    }
+
+    /// As in a system call that resolved the directory before the removal and continues afterwards.
+    #[test]
+    fn a_late_writer_cannot_rename_its_file_into_a_removed_directory() {
+        let (root, tree) = tree_with_tag();
+        let resolved = tree.open_directory("tags/a/current").unwrap();
+        std::fs::write(root.path().join("new"), "new").unwrap();
+        assert_eq!(remove(&tree, "/tags/a"), [true]);
+        assert_eq!(
+            renameat(&tree.root, "new", &resolved, "link"),
+            Err(Errno::NOENT)
+        );
+    }
+
+    #[test]
+    fn a_file_behind_a_symbolic_link_stays() {
+        let (root, tree) = tree_with_tag();
+        let tags = root.path().join("tags");
+        std::os::unix::fs::symlink(tags.join("a"), tags.join("alias")).unwrap();
+        assert_eq!(remove(&tree, "/tags/alias"), [true]);
+        assert_eq!(std::fs::read(tags.join("a/current/link")).unwrap(), b"old");
     }
 }

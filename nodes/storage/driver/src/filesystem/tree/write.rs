@@ -1,7 +1,7 @@
 //! Writing small files, renaming files into place, and removing.
 
 use std::fs::File;
-use std::io::Write as _;
+use std::io::{ErrorKind, Write as _};
 
 use rustix::fs::{AtFlags, OFlags, mkdirat, openat, renameat, statat, unlinkat};
 use rustix::io::Errno;
@@ -107,7 +107,9 @@ impl Tree {
 
     /// Deletes a removed directory's content.
     pub(in super::super) fn empty(&self, Trash(trash): &Trash) {
-        if let Err(error) = std::fs::remove_dir_all(self.path.join(trash)) {
+        if let Err(error) = std::fs::remove_dir_all(self.path.join(trash))
+            && error.kind() != ErrorKind::NotFound
+        {
             tracing::warn!(%error, trash, "could not delete removed content; the periodic sweep deletes it");
         }
     }
