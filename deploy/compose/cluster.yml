@@ -45,6 +45,10 @@ x-gateway: &gateway
   restart: always
   command: [roadstead, gateway, /etc/roadstead/gateway.yml]
   env_file: cluster.env
+  # For a start while no member runs.
+  environment:
+    REGISTRY_GATEWAY_FALLBACK: "[node-1:5000, node-2:5000]"
+    REGISTRY_METADATA_DIR: /var/lib/roadstead
   # Longer than gateway.timeouts.lameduck and drain together.
   stop_grace_period: 75s
   healthcheck:
@@ -55,6 +59,7 @@ x-gateway: &gateway
     retries: 3
   volumes:
     - ./cluster-gateway.yml:/etc/roadstead/gateway.yml:ro
+    - gateways:/var/lib/roadstead
   depends_on: [meta-1, meta-2, meta-3]
 
 services:
@@ -122,3 +127,4 @@ volumes:
   meta-3:
   node-1:
   node-2:
+  gateways:

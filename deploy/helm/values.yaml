@@ -131,6 +131,9 @@ secrets:
   # A Secret with the key `secret`, which all processes of the cluster share. With certificates instead, set
   # configData.cluster.tls, and mount them in all three parts.
   clusterSecretRef: ""
+  # The former clusterSecretRef, during a change of the secret: upgrade with both, and again without this one when
+  # `roadstead cluster status` says so.
+  previousClusterSecretRef: ""
   # http.secret: a Secret with the key `haSharedSecret`, or the text. Rarely necessary: the registry or the cluster creates one.
   haSharedSecretRef: ""
   haSharedSecret: ""

@@ -28,6 +28,21 @@ spec:
   selector:
     matchLabels: {app: gateways}
 ---
+# The addresses of the ready nodes, for gateways while the metadata service has no quorum (gateway.fallback).
+apiVersion: v1
+kind: Service
+metadata:
+  name: nodes
+  labels:
+    app: nodes
+    app.kubernetes.io/name: roadstead
+    app.kubernetes.io/instance: registry
+spec:
+  clusterIP: None
+  selector: {app: nodes}
+  ports:
+    - {name: registry, port: 5000}
+---
 # The gateways, which clients reach through the Service registry.
 apiVersion: apps/v1
 kind: Deployment
@@ -101,6 +116,7 @@ spec:
                 secretKeyRef: {name: cluster, key: secret}
           volumeMounts:
             - {name: config, mountPath: /etc/roadstead/config}
+            - {name: state, mountPath: /var/lib/roadstead}
             - {name: tls, mountPath: /etc/roadstead/tls}
           resources:
             limits:
@@ -147,9 +163,12 @@ spec:
               memory: 128Mi
           volumeMounts:
             - {name: config, mountPath: /etc/roadstead/config}
+            - {name: state, mountPath: /var/lib/roadstead}
             - {name: tls, mountPath: /etc/roadstead/tls}
       volumes:
         - name: config
           configMap: {name: gateways}
+        - name: state
+          emptyDir: {}
         - name: tls
           secret: {secretName: registry-tls}

@@ -8,6 +8,8 @@ gateway:
   addr: :8443
   debug:
     addr: :5001
+  fallback:
+  - dns://nodes:5000
   health:
     expect: 401
   redirect:
@@ -20,4 +22,6 @@ gateway:
     key: /etc/roadstead/tls/tls.key
 log:
   formatter: json
+metadata:
+  dir: /var/lib/roadstead
 version: 0.1

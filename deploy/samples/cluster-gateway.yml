@@ -12,8 +12,14 @@ cluster:
   # Preferably set as REGISTRY_CLUSTER_SECRET instead of in this file.
   #- secret: change-me-to-what-openssl-says
 
+#- # The last node list and certificate, for a restart while no member runs. The systemd unit sets it.
+#- metadata:
+#-   dir: /var/lib/roadstead-gateway
+
 gateway:
   addr: :5000
+  #- # Nodes that are used while the metadata service has no quorum.
+  #- fallback: [node-1:5000, node-2:5000]
   #- # Unless a proxy in front terminates TLS.
   #- tls:
   #-   certificate: /etc/roadstead/certs/registry.example.crt

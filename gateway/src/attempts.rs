@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use http::{Request, Response, StatusCode};
-use roadstead_http_server::{RECEIPT, ReceiptRequest};
+use roadstead_http_server::ReceiptRequest;
 use roadstead_util::Backoff;
 
 use crate::Gateway;
@@ -117,9 +117,8 @@ impl<'c> Attempts<'c> {
                 headers: request.headers(),
             };
             let now = roadstead_util::system_clock()();
-            if let Some(receipt) = receipts.write(received, self.call.received_at, now) {
-                request.headers_mut().insert(RECEIPT, receipt);
-            }
+            let receipt = receipts.write(received, self.call.received_at, now);
+            request.headers_mut().extend(receipt);
         }
         request
     }

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod configured;
+mod known_nodes;
 
 use roadstead_config::ExpectedStatus;
 use tokio::sync::watch;
@@ -35,6 +36,13 @@ pub struct NodeInfo {
 }
 
 impl NodeInfo {
+    /// A node at `host:port`, with default properties.
+    fn parse(address: &str) -> Option<Self> {
+        let (host, port) = address.rsplit_once(':')?;
+        let host = host.trim_start_matches('[').trim_end_matches(']');
+        Some(Self::at(host, port.parse().ok()?))
+    }
+
     /// A node at this address, with default properties.
     pub fn at(host: &str, port: u16) -> Self {
         let name = if host.contains(':') {

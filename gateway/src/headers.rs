@@ -5,7 +5,7 @@ use http::header::{
     TE, TRAILER, TRANSFER_ENCODING, UPGRADE,
 };
 use http::{HeaderMap, HeaderName, HeaderValue};
-use roadstead_http_server::{ClientOrigin, GATEWAY_REPORT, RECEIPT};
+use roadstead_http_server::{ClientOrigin, GATEWAY_REPORT, NEW_SECRET_RECEIPT, RECEIPT};
 
 pub(crate) const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
@@ -27,7 +27,7 @@ const HOP_BY_HOP: [HeaderName; 9] = [
 ];
 
 /// Headers that only the gateway may set.
-const GATEWAY_ONLY: [HeaderName; 10] = [
+const GATEWAY_ONLY: [HeaderName; 11] = [
     FORWARDED,
     FORWARDED_FOR,
     FORWARDED_HOST,
@@ -35,6 +35,7 @@ const GATEWAY_ONLY: [HeaderName; 10] = [
     REAL_IP,
     REQUEST_ID,
     RECEIPT,
+    NEW_SECRET_RECEIPT,
     GATEWAY_REPORT,
     CONTENT_LENGTH,
     EXPECT,
@@ -155,6 +156,7 @@ mod tests {
             ("x-real-ip", "6.6.6.6"),
             ("x-request-id", "theirs"),
             ("x-roadstead-receipt", "1.2.3"),
+            ("x-roadstead-receipt-new", "1.2.3"),
             ("expect", "100-continue"),
             ("authorization", "Basic x"),
         ]);

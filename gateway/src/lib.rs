@@ -5,6 +5,7 @@
 //! lists the nodes, and [`health`] checks them.
 
 mod access_record;
+mod acme_state;
 mod attempts;
 mod buffer_budget;
 mod call;
@@ -22,6 +23,7 @@ mod replay;
 mod responses;
 mod retry_budget;
 mod route;
+mod state_file;
 mod upload;
 mod upstream_node;
 
@@ -42,6 +44,7 @@ pub use discovery::{ClusterNodes, ConfiguredNodes, NodeDiscovery, NodeInfo};
 pub use options::GatewayOptions;
 pub use redirect::redirect_router;
 pub use responses::debug_router;
+pub use state_file::StateFile;
 
 use buffer_budget::BufferBudget;
 use pool::NodePool;

@@ -2,6 +2,9 @@
 
 mod alone;
 mod cluster;
+mod outage;
 mod renewal;
+mod secret;
 mod server;
+mod site;
 mod suggestion;

@@ -70,7 +70,8 @@
 {{- if or (include "roadstead.users" .) .Values.configData.auth -}}
   {{- $_ := set $gateway "health" (dict "expect" 401) -}}
 {{- end -}}
-{{- $added := dict "cluster" (include "roadstead.config.cluster" . | fromJson) "gateway" $gateway -}}
+{{- $_ := set $gateway "fallback" (list (printf "dns://%s:5000" (include "roadstead.registry" .))) -}}
+{{- $added := dict "cluster" (include "roadstead.config.cluster" . | fromJson) "gateway" $gateway "metadata" (dict "dir" "/var/lib/roadstead") -}}
 {{- merge (deepCopy .Values.cluster.gateways.configData) $added (pick .Values.configData "version" "log" "cluster" "proxies") | toYaml -}}
 {{- end -}}
 

@@ -81,4 +81,9 @@ livenessProbe:
   valueFrom:
     secretKeyRef: {name: {{ . }}, key: secret}
 {{- end -}}
+{{- with .Values.secrets.previousClusterSecretRef }}
+- name: REGISTRY_CLUSTER_PREVIOUSSECRET
+  valueFrom:
+    secretKeyRef: {name: {{ . }}, key: secret}
+{{- end -}}
 {{- end -}}

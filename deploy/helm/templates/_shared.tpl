@@ -7,7 +7,8 @@ not start beside the running nodes.
 {{- $auth := keys (default dict $config.auth) -}}
 {{- $secret := list (dig "http" "secret" "" $config) (index . 3) -}}
 {{- $store := dict -}}
-{{- $clusterSecret := list (dig "cluster" "secret" "" $config) -}}
+{{- $clusterSecret := list (dig "cluster" "secret" "" $config) nil -}}
+{{- $previousClusterSecret := list (dig "cluster" "previoussecret" "" $config) nil -}}
 {{- range $driver, $settings := pick (default dict $config.storage) "filesystem" "s3" "azure" "gcs" -}}
   {{- $root := default "" $settings.rootdirectory | toString | trimAll "/" -}}
   {{- $_ := set $store $driver (list $root (pick $settings "bucket" "accountname" "container")) -}}
@@ -19,13 +20,15 @@ not start beside the running nodes.
   {{- else if eq .name "REGISTRY_HTTP_SECRET" -}}
     {{- $secret = append $secret $value -}}
   {{- else if eq .name "REGISTRY_CLUSTER_SECRET" -}}
-    {{- $clusterSecret = append $clusterSecret $value -}}
+    {{- $clusterSecret = $value -}}
+  {{- else if eq .name "REGISTRY_CLUSTER_PREVIOUSSECRET" -}}
+    {{- $previousClusterSecret = $value -}}
   {{- else if regexMatch "^REGISTRY_STORAGE_.*_(BUCKET|ACCOUNTNAME|CONTAINER|ROOTDIRECTORY)$" .name -}}
     {{- $_ := set $store .name $value -}}
   {{- end -}}
 {{- end -}}
 {{- $login := list (uniq $auth | sortAlpha) $secret (default list (index . 2)) -}}
-{{- dict "login" $login "store" $store "clusterSecret" $clusterSecret | toJson -}}
+{{- dict "login" $login "store" $store "clusterSecret" $clusterSecret "previousClusterSecret" $previousClusterSecret | toJson -}}
 {{- end -}}
 
 {{/*
@@ -48,8 +51,9 @@ nothing. Refuses changes that a restart of the nodes does not complete. Finds no
   {{- $oldVolume := include "roadstead.dataVolume" (list $pod.volumes $node.volumeMounts) -}}
   {{- $newVolume := include "roadstead.dataVolume" (list (include "roadstead.registry.volumes" . | fromYamlArray) (include "roadstead.registry.mounts" . | fromYamlArray)) -}}
   {{- $delete := printf "kubectl -n %s delete --cascade=foreground deployment/%s" $namespace $name -}}
-  {{- if not (deepEqual $old.clusterSecret $new.clusterSecret) -}}
-    {{- fail (printf "\n  the secret of the cluster changes, and processes with different secrets cannot connect. Stop them all, and repeat this command; their volumes stay:\n    %s deployment/%s statefulset/%s\n" $delete (include "roadstead.gateways" .) (include "roadstead.members" .)) -}}
+  {{- $isRolling := or (deepEqual $old.clusterSecret $new.clusterSecret) (deepEqual $old.clusterSecret $new.previousClusterSecret) (deepEqual $old.previousClusterSecret $new.clusterSecret) -}}
+  {{- if not $isRolling -}}
+    {{- fail (printf "\n  the secret of the cluster changes, and processes with different secrets cannot connect. Set secrets.previousClusterSecretRef to the Secret that they have now, and remove it with a second upgrade when `roadstead cluster status` says so.\n  If that Secret is lost, or for a change to or from cluster.tls, stop them all, and repeat this command; their volumes stay:\n    %s deployment/%s statefulset/%s\n" $delete (include "roadstead.gateways" .) (include "roadstead.members" .)) -}}
   {{- else if or (not (deepEqual $old.store $new.store)) (ne $oldVolume $newVolume) -}}
     {{- fail (printf "\n  the storage changes, and the running nodes would go on writing to the old one. Stop them, copy the images, and repeat this command:\n    %s\n" $delete) -}}
   {{- end -}}

@@ -6,6 +6,13 @@
   {{- if not (or $values.secrets.clusterSecretRef (dig "cluster" "tls" "" $values.configData)) -}}
     {{- $mistakes = append $mistakes "secrets.clusterSecretRef is missing: create a Secret, and set its name here. kubectl create secret generic cluster --from-literal=secret=\"$(openssl rand -base64 32)\"" -}}
   {{- end -}}
+  {{- with $values.secrets.previousClusterSecretRef -}}
+    {{- if dig "cluster" "tls" "" $values.configData -}}
+      {{- $mistakes = append $mistakes "secrets.previousClusterSecretRef has no effect with configData.cluster.tls: remove it" -}}
+    {{- else if eq . $values.secrets.clusterSecretRef -}}
+      {{- $mistakes = append $mistakes "secrets.previousClusterSecretRef is the same as secrets.clusterSecretRef: create another Secret with the new value, and set its name as secrets.clusterSecretRef" -}}
+    {{- end -}}
+  {{- end -}}
   {{- if eq $values.storage "filesystem" -}}
     {{- if not $values.persistence.enabled -}}
       {{- $mistakes = append $mistakes "persistence.enabled: the nodes of a cluster share their storage. Set storage to s3, azure or gcs, or use a volume" -}}

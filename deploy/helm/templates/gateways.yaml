@@ -7,6 +7,7 @@
 
 {{- define "roadstead.gateways.mounts" -}}
 - {name: config, mountPath: /etc/roadstead/config}
+- {name: state, mountPath: /var/lib/roadstead}
 {{- if .Values.tlsSecretName }}
 - {name: tls, mountPath: /etc/roadstead/tls}
 {{- end }}
@@ -77,6 +78,8 @@ spec:
       volumes:
         - name: config
           configMap: {name: {{ $name }}}
+        - name: state
+          emptyDir: {}
         {{- with .Values.tlsSecretName }}
         - name: tls
           secret: {secretName: {{ . }}}
@@ -90,4 +93,18 @@ spec:
 {{- end }}
 ---
 {{ include "roadstead.budget" (list . $name) }}
+---
+{{- $nodes := include "roadstead.registry" . }}
+# The addresses of the ready nodes, for gateways while the metadata service has no quorum (gateway.fallback).
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $nodes }}
+  labels:
+    {{- include "roadstead.labels" (list . $nodes) | nindent 4 }}
+spec:
+  clusterIP: None
+  selector: {app: {{ $nodes }}}
+  ports:
+    - {name: registry, port: 5000}
 {{- end }}

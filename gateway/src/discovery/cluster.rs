@@ -1,64 +1,180 @@
-//! Nodes from the metadata service: those that hold a lease.
+//! Nodes from the metadata service: those that hold a lease. Without a quorum, those that can still be found.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_config::ExpectedStatus;
-use roadstead_metadata_client::{Metadata, Node};
+use parking_lot::Mutex;
+use roadstead_config::{ExpectedStatus, GatewaySettings};
+use roadstead_metadata_client::{ClusterView, Metadata as _, Node, RemoteMetadata};
 use tokio::sync::watch;
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::{NodeDiscovery, NodeInfo};
+use super::known_nodes::{KnownNodes, NodeList};
+use super::{ConfiguredNodes, NodeDiscovery, NodeInfo};
+use crate::StateFile;
 
 /// The polling interval. Health checks detect lost nodes; polling finds new, draining and removed ones.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A metadata service with a quorum answers a starting gateway sooner.
+const FIRST_ANSWER_WITHIN: Duration = Duration::from_millis(500);
+
+/// Nodes are replaced during an outage, and the name is resolved only then.
+const RESOLVE_FALLBACK_EVERY: Duration = Duration::from_secs(2);
 
 /// The name that nodes report for a registry without authentication.
 const NO_AUTHENTICATION: &str = "none";
 
 /// The nodes of a cluster. While the metadata service is unreachable, the last list stays valid.
 #[derive(Debug)]
-pub struct ClusterNodes(Arc<dyn Metadata>);
+pub struct ClusterNodes {
+    metadata: Arc<RemoteMetadata>,
+    /// `cluster.metadata`, which tells the file of this cluster from that of another.
+    members: Vec<String>,
+    fallback: ConfiguredNodes,
+    file: Option<StateFile>,
+    known: Mutex<KnownNodes>,
+    sender: watch::Sender<Vec<NodeInfo>>,
+}
 
 impl ClusterNodes {
-    pub fn of(metadata: Arc<dyn Metadata>) -> Self {
-        Self(metadata)
+    /// `file` keeps the list for the next start.
+    pub fn new(
+        metadata: Arc<RemoteMetadata>,
+        members: Vec<String>,
+        settings: &GatewaySettings,
+        file: Option<StateFile>,
+    ) -> Self {
+        let resolve_every = settings.resolve.min(RESOLVE_FALLBACK_EVERY);
+        Self {
+            metadata,
+            members,
+            fallback: ConfiguredNodes::new(settings.fallback.clone(), resolve_every),
+            file,
+            known: Mutex::default(),
+            sender: watch::Sender::default(),
+        }
     }
 
-    async fn poll(self, sender: watch::Sender<Vec<NodeInfo>>) {
+    fn update(&self, change: impl FnOnce(&mut KnownNodes)) {
+        let mut known = self.known.lock();
+        change(&mut known);
+        let nodes = known.nodes();
+        self.sender.send_if_modified(|before| {
+            let is_new = *before != nodes;
+            *before = nodes;
+            is_new
+        });
+    }
+
+    async fn poll_leader(&self) {
         let mut is_unreachable = false;
         loop {
-            match self.0.cluster_view().await {
-                Ok(fleet) => {
+            match self.metadata.cluster_view().await {
+                Ok(view) => {
                     if std::mem::take(&mut is_unreachable) {
                         tracing::info!("metadata service reachable again");
                     }
-                    let expect = fleet.authentication.as_deref().map(expected);
-                    let nodes = fleet.nodes.values().filter_map(info);
-                    let nodes: Vec<NodeInfo> =
-                        nodes.map(|info| NodeInfo { expect, ..info }).collect();
-                    sender.send_if_modified(|before| {
-                        let is_new = *before != nodes;
-                        *before = nodes;
-                        is_new
+                    self.update(|known| known.confirm(list(&view)));
+                }
+                Err(_) if is_unreachable => {}
+                Err(error) => {
+                    is_unreachable = true;
+                    let consequence = self.known.lock().consequence();
+                    tracing::warn!(%error, "metadata service unreachable; {consequence}");
+                }
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Asks each member for its own state, while no quorum answers.
+    async fn poll_members(&self) {
+        sleep(FIRST_ANSWER_WITHIN).await;
+        loop {
+            if self.known.lock().is_unconfirmed() {
+                for answer in self.metadata.last_known(false).await {
+                    let announced = answer.announced.iter().filter_map(|it| NodeInfo::parse(it));
+                    self.update(|known| {
+                        known.suggest(list(&answer.view), "a member");
+                        known.add_announced(announced);
                     });
                 }
-                Err(error) => {
-                    if !std::mem::replace(&mut is_unreachable, true) {
-                        tracing::warn!(%error, "metadata service unreachable; keeping the last node list");
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Resolves `gateway.fallback`, while no quorum answers.
+    async fn resolve_fallback(&self) {
+        // After the other sources, which know whether the registry is open on purpose.
+        sleep(FIRST_ANSWER_WITHIN * 2).await;
+        loop {
+            let resolving = CancellationToken::new();
+            let mut resolved = None;
+            let until_confirmed = resolving.clone().drop_guard();
+            while self.known.lock().is_unconfirmed() {
+                let start = || Box::new(self.fallback.clone()).watch(resolving.clone());
+                let resolved = resolved.get_or_insert_with(start);
+                let nodes = resolved.borrow_and_update().clone();
+                self.update(|known| known.set_fallback(nodes));
+                let _unchanged = tokio::time::timeout(POLL_INTERVAL, resolved.changed()).await;
+            }
+            drop(until_confirmed);
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Reads the list of the last run, and then saves each change.
+    async fn keep_file(&self) {
+        let Some(file) = &self.file else { return };
+        let mut saved = file.read().await.unwrap_or_default();
+        sleep(FIRST_ANSWER_WITHIN).await;
+        if let Some(last) = NodeList::decode(&saved, &self.members) {
+            self.update(|known| known.suggest(last, "metadata.dir"));
+        }
+        let mut has_failed = false;
+        loop {
+            let list = self.known.lock().to_save();
+            let content = list.map(|list| list.encode(&self.members));
+            if let Some(content) = content.filter(|content| *content != saved) {
+                match file.write(content.clone()).await {
+                    Ok(()) => (saved, has_failed) = (content, false),
+                    Err(_) if has_failed => {}
+                    Err(error) => {
+                        has_failed = true;
+                        tracing::warn!(%error, "could not save the node list for a start without the metadata service");
                     }
                 }
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 }
 
 impl NodeDiscovery for ClusterNodes {
     fn watch(self: Box<Self>, drain: CancellationToken) -> watch::Receiver<Vec<NodeInfo>> {
-        let (sender, receiver) = watch::channel(Vec::new());
-        tokio::spawn(async move { drain.run_until_cancelled(self.poll(sender)).await });
+        let receiver = self.sender.subscribe();
+        let polling = Box::pin(async move {
+            tokio::join!(
+                self.poll_leader(),
+                self.poll_members(),
+                self.resolve_fallback(),
+                self.keep_file()
+            );
+        });
+        tokio::spawn(async move { drain.run_until_cancelled(polling).await });
         receiver
+    }
+}
+
+fn list(view: &ClusterView) -> NodeList {
+    let joined = view.nodes.values().map(|node| node.joined.0);
+    NodeList {
+        nodes: view.nodes.values().filter_map(info).collect(),
+        last_join: joined.max().unwrap_or_default(),
+        expect: view.authentication.as_deref().map(expected),
     }
 }
 
@@ -73,11 +189,9 @@ fn expected(authentication: &str) -> ExpectedStatus {
 
 /// `None` for an invalid address: nodes report their own.
 fn info(node: &Node) -> Option<NodeInfo> {
-    let (host, port) = node.address.rsplit_once(':')?;
-    let host = host.trim_start_matches('[').trim_end_matches(']');
     Some(NodeInfo {
         draining: node.draining,
-        ..NodeInfo::at(host, port.parse().ok()?)
+        ..NodeInfo::parse(&node.address)?
     })
 }
 

@@ -16,7 +16,7 @@ use super::{NodeDiscovery, NodeInfo};
 const DNS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The configured upstreams.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct ConfiguredNodes {
     upstreams: Vec<GatewayUpstream>,
     resolve_every: Duration,

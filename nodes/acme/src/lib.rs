@@ -25,11 +25,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use async_trait::async_trait;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use instant_acme::ExternalAccountKey;
 use roadstead_http_client::NoSystemCertificates;
-use roadstead_metadata_client::Metadata;
+use roadstead_metadata_client::{Metadata, SealedRecords};
 use roadstead_pem::FileError;
 use roadstead_util::Clock;
 
@@ -83,7 +84,22 @@ pub enum AcmeStorage {
     Cluster {
         metadata: Arc<dyn Metadata>,
         secret: Vec<u8>,
+        /// The former secret, while the processes change to the new one.
+        previous_secret: Option<Vec<u8>>,
+        /// For a start without a quorum.
+        copies: Vec<Arc<dyn CopySource>>,
     },
+}
+
+/// A source of a cluster's encrypted records that needs no quorum. They may be old: their certificate is served, and
+/// nothing else depends on them.
+#[async_trait]
+pub trait CopySource: Send + Sync {
+    /// For the log: "the storage".
+    fn name(&self) -> &'static str;
+
+    /// Empty if the source has none, or does not answer.
+    async fn read(&self) -> Vec<SealedRecords>;
 }
 
 /// An event of a certificate.

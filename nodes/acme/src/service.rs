@@ -1,5 +1,7 @@
 //! The ACME task of a process: refreshes the shared state, adopts changes, and orders certificates while it holds the lease.
 
+mod copies;
+
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
@@ -18,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use crate::challenge_responses::{self, ChallengeResponses};
 use crate::client::AuthorityClient;
 use crate::document::{AcmeDocument, ChallengeResponse, IssuedCertificate};
-use crate::store::{ClusterStore, DocumentFile, DocumentStore, DocumentStoreError};
+use crate::store::{ClusterStore, DocumentFile, DocumentStore, DocumentStoreError, KeyChange};
 use crate::{AcmeError, AcmeOptions, AcmeStorage, CertificateEvent, order, renewal, renewal_info};
 
 /// The start waits for the stored certificate, so that the first connection gets it, but no longer than this.
@@ -37,6 +39,10 @@ pub(crate) struct AcmeService {
     known: Mutex<AcmeDocument>,
     /// The last refresh failed, and the log says so.
     has_logged_failure: AtomicBool,
+    /// The store has answered, so copies of its state are not needed any more.
+    has_refreshed: AtomicBool,
+    /// The expiry of the served certificate. Locked while it is replaced.
+    served_until: tokio::sync::Mutex<Option<u64>>,
 }
 
 /// The lease to order certificates.
@@ -55,6 +61,7 @@ pub(crate) struct Refreshed {
     pub(crate) lease: OrderLease,
     /// Live processes that do not respond to the same challenges yet.
     pub(crate) unaware: u32,
+    key_change: KeyChange,
 }
 
 impl Acme {
@@ -78,8 +85,10 @@ impl Acme {
             tls,
             known: Mutex::default(),
             has_logged_failure: AtomicBool::new(false),
+            has_refreshed: AtomicBool::new(false),
+            served_until: tokio::sync::Mutex::default(),
         });
-        let _later = timeout(FIRST_REFRESH_TIMEOUT, inner.refresh()).await;
+        let _later = timeout(FIRST_REFRESH_TIMEOUT, copies::refresh_or_serve(&inner)).await;
         Ok(Self(inner))
     }
 
@@ -93,9 +102,15 @@ impl Acme {
         let inner = self.0;
         let mut work = JoinSet::new();
         let mut ask_at = Instant::now();
+        let (copying, until) = (Arc::clone(&inner), drain.clone());
+        tokio::spawn(async move { until.run_until_cancelled(copies::serve(&copying)).await });
         while !drain.is_cancelled() {
             let refreshed = inner.refresh().await;
+            let needs_rewrite = refreshed.key_change == KeyChange::NeedsRewrite;
             match refreshed.lease {
+                OrderLease::Held(term) if work.is_empty() && needs_rewrite => {
+                    inner.rewrite(term).await;
+                }
                 OrderLease::Held(term) if work.is_empty() && inner.is_due() => {
                     work.spawn(order::run(Arc::clone(&inner), term).map(|()| None));
                 }
@@ -141,9 +156,15 @@ async fn open_store(options: &AcmeOptions) -> Result<Box<dyn DocumentStore>, Doc
             });
             Ok(Box::new(opened?))
         }
-        AcmeStorage::Cluster { metadata, secret } => {
+        AcmeStorage::Cluster {
+            metadata,
+            secret,
+            previous_secret,
+            ..
+        } => {
             let (directory, hosts) = (&options.directory_url, &options.hosts);
-            let kept = ClusterStore::new(metadata, &secret, directory, hosts)?;
+            let previous = previous_secret.as_deref();
+            let kept = ClusterStore::new(metadata, &secret, previous, directory, hosts)?;
             Ok(Box::new(kept))
         }
     }
@@ -174,7 +195,11 @@ impl AcmeService {
         if refreshed.lease == OrderLease::Unknown {
             return renewal::REFRESH_INTERVAL;
         }
-        renewal::refresh_after(&self.fitting(), &self.options.hosts, self.now())
+        let after = renewal::refresh_after(&self.fitting(), &self.options.hosts, self.now());
+        match refreshed.key_change {
+            KeyChange::None => after,
+            KeyChange::Waiting | KeyChange::NeedsRewrite => after.min(renewal::REFRESH_INTERVAL),
+        }
     }
 
     /// Reads the stored state, and adopts changes.
@@ -182,25 +207,32 @@ impl AcmeService {
         match self.store.refresh().await {
             Ok(seen) => {
                 self.has_logged_failure.store(false, Ordering::Relaxed);
+                self.has_refreshed.store(true, Ordering::Relaxed);
                 if let Some(document) = seen.document {
                     self.adopt(document, seen.version).await;
                 }
                 Refreshed {
                     lease: seen.lease.map_or(OrderLease::HeldByOther, OrderLease::Held),
                     unaware: seen.unaware,
+                    key_change: seen.key_change,
                 }
             }
             Err(error) => {
                 if !self.has_logged_failure.swap(true, Ordering::Relaxed) {
+                    let consequence = match *self.served_until.lock().await {
+                        Some(_) => "serving the current certificate",
+                        None => "TLS handshakes fail until there is a certificate",
+                    };
                     tracing::warn!(
                         error = error_chain(&error),
-                        "{}: the ACME state cannot be read; serving the current certificate",
+                        "{}: the ACME state cannot be read; {consequence}",
                         self.options.setting
                     );
                 }
                 Refreshed {
                     lease: OrderLease::Unknown,
                     unaware: 0,
+                    key_change: KeyChange::None,
                 }
             }
         }
@@ -217,6 +249,18 @@ impl AcmeService {
         Ok(())
     }
 
+    /// Stores the adopted state again, with the key of this process.
+    async fn rewrite(&self, term: u64) {
+        let setting = self.options.setting;
+        match self.write(term, &self.document()).await {
+            Ok(()) => tracing::info!("{setting}: the ACME state is encrypted with the new key"),
+            Err(error) => tracing::warn!(
+                error = error_chain(&error),
+                "{setting}: the ACME state is not encrypted with the new key yet; retrying"
+            ),
+        }
+    }
+
     /// Responds to the challenges and serves the certificate of the state, and only then reports it as adopted.
     async fn adopt(&self, document: AcmeDocument, version: u64) {
         let (has_new_challenges, has_new_certificate) = {
@@ -230,7 +274,8 @@ impl AcmeService {
             self.answer(&document.challenges);
         }
         if has_new_certificate && let Some(certificate) = &document.certificate {
-            self.serve(certificate).await;
+            let mut served_until = self.served_until.lock().await;
+            self.serve(certificate, &mut served_until).await;
         }
         *self.known.lock() = document;
         self.store.adopted(version);
@@ -256,13 +301,14 @@ impl AcmeService {
         }
     }
 
-    async fn serve(&self, certificate: &IssuedCertificate) {
+    async fn serve(&self, certificate: &IssuedCertificate, served_until: &mut Option<u64>) {
         let (chain, key) = (&certificate.chain, &certificate.key);
         if let Some(supplied) = self.tls.supplied() {
             supplied.set_certificate(chain.as_bytes(), key.as_bytes());
         }
         // It logs its own errors.
         if self.tls.reload_now().await.is_ok() {
+            *served_until = Some(certificate.not_after);
             let not_after = certificate.not_after();
             (self.options.on_event)(CertificateEvent::Serving { not_after });
         }

@@ -3,16 +3,19 @@
 mod cluster;
 mod encryption;
 mod file;
+mod keys;
+mod record_client;
 
 use std::io;
 use std::path::PathBuf;
 
 use async_trait::async_trait;
+use roadstead_metadata_client::SealedRecords;
 
 pub(crate) use cluster::ClusterStore;
 pub(crate) use file::DocumentFile;
 
-use crate::document::AcmeDocument;
+use crate::document::{AcmeDocument, IssuedCertificate};
 pub use encryption::DecryptionError;
 
 /// Stores the state. One process at a time holds the lease to order and to write.
@@ -29,6 +32,11 @@ pub(crate) trait DocumentStore: Send + Sync {
 
     /// Releases the lease.
     async fn leave(&self);
+
+    /// The certificate in a copy of a cluster's records.
+    fn certificate_in(&self, _copy: &SealedRecords) -> Option<IssuedCertificate> {
+        None
+    }
 }
 
 /// The stored state, as far as it is new to this process.
@@ -40,6 +48,17 @@ pub(crate) struct StoredDocument {
     pub(crate) lease: Option<u64>,
     /// Live processes that have not adopted this version.
     pub(crate) unaware: u32,
+    pub(crate) key_change: KeyChange,
+}
+
+/// The remaining work of a change of the encryption key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum KeyChange {
+    None,
+    /// A later refresh continues it.
+    Waiting,
+    /// The holder of the lease has to write its state again.
+    NeedsRewrite,
 }
 
 /// Why the state cannot be read or written.

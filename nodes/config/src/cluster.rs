@@ -18,6 +18,8 @@ pub struct ClusterSettings {
     pub metadata: Vec<String>,
     /// `secret` or `tls`: the credentials of the processes. Default: none, and then no process of a cluster starts.
     pub credentials: Option<ClusterCredentials>,
+    /// `previoussecret`: the former `secret`, which is accepted while the processes change to the new one.
+    pub previous_secret: Option<Secret>,
     /// `advertise`: `host:port` at which the gateway reaches this node. Default: the name of this machine and the
     /// port.
     pub advertise: Option<String>,
@@ -67,7 +69,20 @@ impl ClusterSettings {
         }
         let secret = reader.long_secret("secret");
         let tls = ClusterTls::read(&mut reader);
+        let previous_secret = reader.long_secret("previoussecret");
+        let mistake = match (&previous_secret, &secret) {
+            (None, _) => None,
+            _ if tls.is_some() => Some("has no effect with cluster.tls; remove it"),
+            (_, None) => Some("needs cluster.secret; write the new secret there"),
+            (previous, current) => (previous == current).then_some(
+                "is the same as cluster.secret; write the new secret there, and the old one here",
+            ),
+        };
+        if let Some(mistake) = mistake {
+            reader.mistake("previoussecret", mistake);
+        }
         Some(Self {
+            previous_secret,
             metadata: reader.list("metadata", host_and_port),
             credentials: tls
                 .map(ClusterCredentials::Tls)

@@ -29,6 +29,8 @@ pub struct GatewaySettings {
     pub debug: Option<HostPort>,
     /// `upstreams`: nodes, in addition to those of a cluster.
     pub upstreams: Vec<GatewayUpstream>,
+    /// `fallback`: nodes of a cluster, which are used while its metadata service has no quorum.
+    pub fallback: Vec<GatewayUpstream>,
     /// `resolve`: the interval at which names are resolved again. Default: 10 s, since not every name server states
     /// the lifetime of an answer.
     pub resolve: Duration,
@@ -192,6 +194,7 @@ impl GatewaySettings {
             redirect_port: gateway.read("redirect.port", |text| scalar::within(text, 1, u16::MAX)),
             debug: gateway.read("debug.addr", scalar::address),
             upstreams: gateway.list("upstreams", GatewayUpstream::parse),
+            fallback: gateway.list("fallback", GatewayUpstream::parse),
             resolve: gateway.positive_period_or("resolve", Duration::from_secs(10)),
             upstream_tls: UpstreamTls::read(&mut gateway.below("upstreamtls")),
             upstream_http2: gateway.flag("upstreamhttp2"),

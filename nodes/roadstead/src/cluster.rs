@@ -2,6 +2,7 @@
 
 mod report;
 mod rotate;
+mod secret_change;
 mod view;
 
 use std::io::Write as _;

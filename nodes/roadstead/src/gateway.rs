@@ -5,14 +5,15 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
-use roadstead_config::{Config, GatewaySettings};
+use roadstead_acme::CopySource;
+use roadstead_config::{CertificateSource, Config, GatewaySettings};
 use roadstead_gateway::{
     ClusterNodes, ConfiguredNodes, Gateway, GatewayOptions, GatewayTelemetry, NodeDiscovery,
-    UpstreamConnector, debug_router,
+    StateFile, UpstreamConnector, debug_router,
 };
 use roadstead_http_server::{self as http_server, DrainOutcome, Readiness, Workers};
 use roadstead_listen::Listener;
-use roadstead_metadata_client::{BUDGET, Metadata};
+use roadstead_metadata_client::{BUDGET, RemoteMetadata};
 use roadstead_telemetry::log::LogHandle;
 use roadstead_telemetry::metrics::GatewayMetrics;
 use roadstead_telemetry::startup;
@@ -20,10 +21,15 @@ use tokio_util::sync::CancellationToken;
 
 use crate::serve::certificates::{RELOAD_EVERY, reload_periodically};
 use crate::wiring::acme::{self, CertificateRenewal};
+use crate::wiring::acme_copies::{KeptCopy, MemberCopies, NodeCopies};
 use crate::wiring::{self, listeners, side_server};
 use crate::{configuration, log, memory, metadata, open_files, process, signals};
 
 const ACME: &str = "gateway.tls.letsencrypt";
+
+/// Files in `metadata.dir`, which a node on the same machine may use, too.
+const NODES_FILE: &str = "gateway-nodes.json";
+const ACME_FILE: &str = "gateway-certificates";
 
 pub(crate) fn run(path: Option<PathBuf>) -> Result<ExitCode> {
     let loaded = configuration::load_for_gateway(path)?;
@@ -32,6 +38,10 @@ pub(crate) fn run(path: Option<PathBuf>) -> Result<ExitCode> {
         ensure!(
             metadata::is_cluster(&config) || !settings.upstreams.is_empty(),
             "gateway.upstreams is missing from the configuration; write for example [node-a:5000, node-b:5000], or cluster.metadata"
+        );
+        ensure!(
+            metadata::is_cluster(&config) || settings.fallback.is_empty(),
+            "gateway.fallback has no effect without cluster.metadata; write these nodes in gateway.upstreams"
         );
         process::block_on(serve(&config, &settings, log))
     })
@@ -48,10 +58,8 @@ async fn serve(config: &Config, settings: &GatewaySettings, log: LogHandle) -> R
         access_log: log::start_access_log(&config.log)?,
     };
     let remote = metadata::is_cluster(config).then(|| metadata::client(config, BUDGET));
-    let remote = remote
-        .transpose()?
-        .map(|it| -> Arc<dyn Metadata> { Arc::new(it) });
-    let nodes = nodes(settings, remote.as_ref());
+    let remote = remote.transpose()?.map(Arc::new);
+    let nodes = nodes(config, settings, remote.as_ref());
     let connector = UpstreamConnector::load(settings).context("gateway.upstreamtls")?;
     if let Some(client_tls) = connector.tls.clone() {
         let until = drain.clone();
@@ -61,10 +69,7 @@ async fn serve(config: &Config, settings: &GatewaySettings, log: LogHandle) -> R
                 .await
         });
     }
-    let access_log = telemetry.access_log.clone();
-    let cluster = config.cluster.as_ref().zip(remote);
-    let identity = settings.tls.as_ref().zip(tls.as_ref());
-    let renewal = acme::start(ACME, identity, cluster, telemetry.metrics.clone(), &drain).await?;
+    let (access_log, metrics) = (telemetry.access_log.clone(), telemetry.metrics.clone());
     let readiness = signals.readiness(settings.timeouts.lame_duck);
     let gateway = Gateway::build(
         GatewayOptions {
@@ -79,6 +84,9 @@ async fn serve(config: &Config, settings: &GatewaySettings, log: LogHandle) -> R
         telemetry,
         &drain,
     );
+    let cluster = remote.and_then(|remote| acme_cluster(config, remote, &gateway, &drain));
+    let identity = settings.tls.as_ref().zip(tls.as_ref());
+    let renewal = acme::start(ACME, identity, cluster, metrics, &drain).await?;
     for listener in &listeners {
         startup::listening(listener, tls.is_some());
     }
@@ -134,15 +142,48 @@ fn name(settings: &GatewaySettings, listeners: &[Listener]) -> String {
 }
 
 fn nodes(
+    config: &Config,
     settings: &GatewaySettings,
-    remote: Option<&Arc<dyn Metadata>>,
+    remote: Option<&Arc<RemoteMetadata>>,
 ) -> Vec<Box<dyn NodeDiscovery>> {
     let configured = ConfiguredNodes::new(settings.upstreams.clone(), settings.resolve);
     let mut nodes: Vec<Box<dyn NodeDiscovery>> = vec![Box::new(configured)];
-    if let Some(remote) = remote {
-        nodes.push(Box::new(ClusterNodes::of(Arc::clone(remote))));
+    if let Some((remote, cluster)) = remote.zip(config.cluster.as_ref()) {
+        let (members, file) = (cluster.metadata.clone(), state_file(config, NODES_FILE));
+        let found = ClusterNodes::new(Arc::clone(remote), members, settings, file);
+        nodes.push(Box::new(found));
     }
     nodes
+}
+
+/// The cluster of a gateway with ACME. Keeps the copy of its state in `metadata.dir` up to date.
+fn acme_cluster<'a>(
+    config: &'a Config,
+    remote: Arc<RemoteMetadata>,
+    gateway: &Arc<Gateway>,
+    drain: &CancellationToken,
+) -> Option<acme::Cluster<'a>> {
+    let tls = config.gateway.as_ref()?.tls.as_ref()?;
+    if !matches!(tls.identity, CertificateSource::LetsEncrypt(_)) {
+        return None;
+    }
+    let mut copies: Vec<Arc<dyn CopySource>> = vec![
+        Arc::new(MemberCopies(Arc::clone(&remote))),
+        Arc::new(NodeCopies(Arc::clone(gateway))),
+    ];
+    if let Some(file) = state_file(config, ACME_FILE).map(KeptCopy::File) {
+        file.keep(&remote, drain);
+        copies.push(Arc::new(file));
+    }
+    Some(acme::Cluster {
+        settings: config.cluster.as_ref()?,
+        metadata: remote,
+        copies,
+    })
+}
+
+fn state_file(config: &Config, name: &str) -> Option<StateFile> {
+    Some(StateFile::new(config.metadata_dir.as_ref()?, name))
 }
 
 fn server_options(

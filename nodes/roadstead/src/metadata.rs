@@ -92,7 +92,10 @@ fn identity(cluster: Option<&ClusterSettings>) -> Result<ClusterIdentity> {
     )?;
     match credentials {
         ClusterCredentials::Secret(secret) => {
-            ClusterIdentity::from_secret(secret.expose().as_bytes()).context("cluster.secret")
+            let previous = cluster.and_then(|cluster| cluster.previous_secret.as_ref());
+            let previous = previous.map(|previous| previous.expose().as_bytes());
+            ClusterIdentity::from_secrets(secret.expose().as_bytes(), previous)
+                .context("cluster.secret")
         }
         ClusterCredentials::Tls(tls) => ClusterIdentity::from_files(&IdentityFiles {
             certificate: tls.certificate.clone(),

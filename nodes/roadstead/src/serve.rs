@@ -34,6 +34,7 @@ pub(crate) mod certificates;
 mod claim_task;
 mod logins;
 mod membership;
+mod outages;
 mod startup_report;
 mod telemetry;
 
@@ -166,6 +167,7 @@ async fn serve_from(
     start_maintenance(config, content, metrics, &drain).await;
     let cluster = config.cluster.as_ref().filter(|_| role == ServerRole::Node);
     let cluster = cluster.zip(Some(shared));
+    let cluster = outages::start(config, cluster, &content.backend, &listeners, &drain)?;
     let renewal = certificates::keep(config, tls.as_ref(), cluster, metrics, signals).await?;
     wiring::health_checks::start(&config.health, driver, &health, &drain);
     let sources = DebugSources {

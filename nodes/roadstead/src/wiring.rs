@@ -1,6 +1,7 @@
 //! Connects the crates of the registry according to the configuration.
 
 pub(crate) mod acme;
+pub(crate) mod acme_copies;
 mod auth;
 pub(crate) mod cache;
 pub(crate) mod cluster;
@@ -51,15 +52,13 @@ pub(crate) async fn http_options(
 /// Signatures with which gateways and nodes trust each other's timestamps: by the cluster's secret, else by
 /// `http.secret`, if it is set.
 pub(crate) fn receipts(config: &Config) -> Option<ReceiptKey> {
-    let credentials = config
-        .cluster
-        .as_ref()
-        .and_then(|cluster| cluster.credentials.as_ref());
-    let secret = match credentials {
-        Some(ClusterCredentials::Secret(secret)) => Some(secret),
-        Some(ClusterCredentials::Tls(_)) | None => config.http.secret.as_ref(),
+    let cluster = config.cluster.as_ref();
+    let (secret, previous) = match cluster.map(|it| (&it.credentials, &it.previous_secret)) {
+        Some((Some(ClusterCredentials::Secret(secret)), previous)) => (secret, previous.as_ref()),
+        _ => (config.http.secret.as_ref()?, None),
     };
-    secret.map(|secret| ReceiptKey::of(secret.expose().as_bytes()))
+    let previous = previous.map(|previous| previous.expose().as_bytes());
+    Some(ReceiptKey::changing(secret.expose().as_bytes(), previous))
 }
 
 fn headers(config: &Config) -> Result<Vec<(HeaderName, HeaderValue)>> {

@@ -47,6 +47,21 @@ pub struct StatusResponse {
     /// The member's own clock, in milliseconds since 1970. Absent from earlier releases.
     #[prost(uint64, optional, tag = "17")]
     pub clock: ::core::option::Option<u64>,
+    /// Absent with `cluster.tls`, and from earlier releases.
+    #[prost(message, optional, tag = "30")]
+    pub secret: ::core::option::Option<SecretStatus>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SecretStatus {
+    /// Identifies the member's `cluster.secret`.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    /// Whether the member has `cluster.previoussecret`.
+    #[prost(bool, tag = "2")]
+    pub has_previous: bool,
+    /// IP addresses of the processes that have called with the previous secret in the last seconds.
+    #[prost(string, repeated, tag = "3")]
+    pub previous_callers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Certificate {
@@ -829,6 +844,51 @@ pub struct AccessTokensPiece {
     #[prost(bytes = "vec", tag = "1")]
     pub content: ::prost::alloc::vec::Vec<u8>,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CertificatesRequest {
+    /// The version that the caller knows. If it has not changed, the response is empty.
+    #[prost(uint64, optional, tag = "1")]
+    pub known: ::core::option::Option<u64>,
+    /// Milliseconds to wait for a change.
+    #[prost(uint64, tag = "2")]
+    pub wait: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CertificatesPiece {
+    /// Part of the encoded records.
+    #[prost(bytes = "vec", tag = "1")]
+    pub content: ::prost::alloc::vec::Vec<u8>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LastKnownRequest {
+    #[prost(bool, tag = "1")]
+    pub with_certificates: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LastKnownResponse {
+    /// As in `NodesResponse`.
+    #[prost(bytes = "vec", tag = "1")]
+    pub nodes: ::prost::alloc::vec::Vec<u8>,
+    #[prost(string, optional, tag = "2")]
+    pub authentication: ::core::option::Option<::prost::alloc::string::String>,
+    /// Addresses of the nodes that have announced themselves to this member.
+    #[prost(string, repeated, tag = "3")]
+    pub announced: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The encoded ACME records, if they were requested.
+    #[prost(bytes = "vec", tag = "4")]
+    pub certificates: ::prost::alloc::vec::Vec<u8>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AnnounceRequest {
+    /// The node's address for gateways.
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    /// The id of the cluster that the node's storage belongs to.
+    #[prost(string, tag = "2")]
+    pub cluster: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AnnounceResponse {}
 /// Generated client implementations.
 pub mod metadata_client {
     #![allow(
@@ -841,7 +901,7 @@ pub mod metadata_client {
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
     /// Calls of nodes. Only the leader answers. Other members answer FAILED_PRECONDITION, with the leader's address in the
-    /// trailer `roadstead-leader` if they know it. Reads are linearizable.
+    /// trailer `roadstead-leader` if they know it. Reads are linearizable. LastKnown and Announce are exceptions.
     #[derive(Debug, Clone)]
     pub struct MetadataClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -1241,6 +1301,84 @@ pub mod metadata_client {
                 );
             self.inner.server_streaming(req, path, codec).await
         }
+        /// The sealed ACME records. Earlier releases lack this call and the next two.
+        pub async fn certificates(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CertificatesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::CertificatesPiece>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/roadstead.metadata.v1.Metadata/Certificates",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("roadstead.metadata.v1.Metadata", "Certificates"),
+                );
+            self.inner.server_streaming(req, path, codec).await
+        }
+        /// Every member answers from its own log, without a quorum. NOT linearizable: the answer may be old, or contain entries
+        /// that are never committed. No write may depend on it.
+        pub async fn last_known(
+            &mut self,
+            request: impl tonic::IntoRequest<super::LastKnownRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::LastKnownResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/roadstead.metadata.v1.Metadata/LastKnown",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("roadstead.metadata.v1.Metadata", "LastKnown"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// A node serves pulls without a lease. Every member accepts this, and remembers it for some seconds. Not a log entry.
+        pub async fn announce(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AnnounceRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AnnounceResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/roadstead.metadata.v1.Metadata/Announce",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("roadstead.metadata.v1.Metadata", "Announce"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -1354,9 +1492,40 @@ pub mod metadata_server {
             tonic::Response<Self::AccessTokensStream>,
             tonic::Status,
         >;
+        /// Server streaming response type for the Certificates method.
+        type CertificatesStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::CertificatesPiece, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// The sealed ACME records. Earlier releases lack this call and the next two.
+        async fn certificates(
+            &self,
+            request: tonic::Request<super::CertificatesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<Self::CertificatesStream>,
+            tonic::Status,
+        >;
+        /// Every member answers from its own log, without a quorum. NOT linearizable: the answer may be old, or contain entries
+        /// that are never committed. No write may depend on it.
+        async fn last_known(
+            &self,
+            request: tonic::Request<super::LastKnownRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::LastKnownResponse>,
+            tonic::Status,
+        >;
+        /// A node serves pulls without a lease. Every member accepts this, and remembers it for some seconds. Not a log entry.
+        async fn announce(
+            &self,
+            request: tonic::Request<super::AnnounceRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AnnounceResponse>,
+            tonic::Status,
+        >;
     }
     /// Calls of nodes. Only the leader answers. Other members answer FAILED_PRECONDITION, with the leader's address in the
-    /// trailer `roadstead-leader` if they know it. Reads are linearizable.
+    /// trailer `roadstead-leader` if they know it. Reads are linearizable. LastKnown and Announce are exceptions.
     #[derive(Debug)]
     pub struct MetadataServer<T> {
         inner: Arc<T>,
@@ -2003,6 +2172,140 @@ pub mod metadata_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/roadstead.metadata.v1.Metadata/Certificates" => {
+                    #[allow(non_camel_case_types)]
+                    struct CertificatesSvc<T: Metadata>(pub Arc<T>);
+                    impl<
+                        T: Metadata,
+                    > tonic::server::ServerStreamingService<super::CertificatesRequest>
+                    for CertificatesSvc<T> {
+                        type Response = super::CertificatesPiece;
+                        type ResponseStream = T::CertificatesStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CertificatesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Metadata>::certificates(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CertificatesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/roadstead.metadata.v1.Metadata/LastKnown" => {
+                    #[allow(non_camel_case_types)]
+                    struct LastKnownSvc<T: Metadata>(pub Arc<T>);
+                    impl<
+                        T: Metadata,
+                    > tonic::server::UnaryService<super::LastKnownRequest>
+                    for LastKnownSvc<T> {
+                        type Response = super::LastKnownResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::LastKnownRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Metadata>::last_known(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = LastKnownSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/roadstead.metadata.v1.Metadata/Announce" => {
+                    #[allow(non_camel_case_types)]
+                    struct AnnounceSvc<T: Metadata>(pub Arc<T>);
+                    impl<T: Metadata> tonic::server::UnaryService<super::AnnounceRequest>
+                    for AnnounceSvc<T> {
+                        type Response = super::AnnounceResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AnnounceRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Metadata>::announce(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AnnounceSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

@@ -97,6 +97,19 @@ fn members_have_the_names_of_their_pods() {
 }
 
 #[test]
+fn gateways_fall_back_on_the_addresses_of_the_nodes() {
+    let objects = built();
+    let service = &objects.named("Service", "nodes")["spec"];
+    assert_eq!(service["clusterIP"], "None");
+    assert_eq!(service["selector"]["app"], "nodes");
+    let gateways = objects.configuration(objects.named("Deployment", "gateways"));
+    assert!(
+        gateways.contains("fallback:\n  - dns://nodes:5000\n"),
+        "{gateways}"
+    );
+}
+
+#[test]
 fn the_termination_grace_period_exceeds_the_drain_time() {
     let objects = built();
     for (name, setting, pause) in [

@@ -2,7 +2,7 @@
 
 use roadstead_tests::{KubernetesApi, Run};
 
-use super::objects::{Objects, deployed, template};
+use super::objects::{Objects, container, deployed, each, template};
 
 const CLUSTER: [&str; 4] = [
     "--set=cluster.enabled=true,secrets.clusterSecretRef=cluster",
@@ -78,6 +78,40 @@ fn another_storage_or_cluster_secret_is_refused_with_the_steps() {
         output.contains(nodes) && output.contains(members),
         "{output}"
     );
+    assert!(
+        output.contains("secrets.previousClusterSecretRef"),
+        "{output}"
+    );
     // The steps have deleted the nodes.
     assert!(!stops_all_nodes(&KubernetesApi::start(&[]), BUCKET));
+}
+
+#[test]
+fn the_cluster_secret_changes_in_two_rolling_upgrades() {
+    const BOTH: &str = "secrets.clusterSecretRef=new,secrets.previousClusterSecretRef=cluster";
+    let (before, between) = (installed("replicaCount=2"), installed(BOTH));
+    assert!(!stops_all_nodes(&before, BOTH));
+    for settings in [
+        "secrets.clusterSecretRef=new",
+        "secrets.clusterSecretRef=cluster",
+    ] {
+        assert!(!stops_all_nodes(&between, settings), "{settings}");
+    }
+    let both = format!("--set={BOTH}");
+    for workload in Objects::of_chart(&[&CLUSTER[..], &[&both]].concat()).workloads() {
+        let mut variables = each(&container(workload)["env"]);
+        let previous = variables.find(|it| it["name"] == "REGISTRY_CLUSTER_PREVIOUSSECRET");
+        let from = &previous.expect("the variable")["valueFrom"]["secretKeyRef"];
+        assert_eq!(from["name"], "cluster");
+    }
+    for (settings, words) in [
+        ("secrets.previousClusterSecretRef=cluster", "is the same as"),
+        (
+            "secrets.clusterSecretRef=a,secrets.previousClusterSecretRef=b",
+            "cannot connect",
+        ),
+    ] {
+        let output = upgrade(&before, settings).fails().stderr;
+        assert!(output.contains(words), "{output}");
+    }
 }

@@ -34,6 +34,7 @@ impl DocumentStore for Counted {
             document: is_new.then_some(document),
             lease: Some(1),
             unaware: 0,
+            key_change: KeyChange::None,
         })
     }
 
@@ -98,6 +99,8 @@ fn process(clock: &Clock) -> (Arc<AcmeService>, Arc<AtomicUsize>) {
         tls: tls.unwrap(),
         known: Mutex::default(),
         has_logged_failure: AtomicBool::new(false),
+        has_refreshed: AtomicBool::new(false),
+        served_until: tokio::sync::Mutex::default(),
     };
     (Arc::new(inner), requests)
 }

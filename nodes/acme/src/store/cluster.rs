@@ -1,22 +1,19 @@
 //! State in the metadata service: a record shared by all processes with the same authority and names.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use aws_lc_rs::digest::{Context, SHA256};
 use parking_lot::Mutex;
-use roadstead_metadata_client::{
-    CertificateCommand, CertificateOutcome, CertificateStatus, Command, Metadata, NodeId, Outcome,
-    RecordId, Timestamp, Unavailable,
-};
+use roadstead_metadata_client::{CertificateStatus, Metadata, NodeId, SealedRecords, Timestamp};
 use roadstead_util::random_bytes;
 use tokio::time::Instant;
 
-use super::encryption::Seal;
-use super::{DocumentStore, DocumentStoreError, StoredDocument};
-use crate::document::AcmeDocument;
+use super::keys::{RecordKeys, WriteTarget};
+use super::record_client::{FollowedRecord, RecordClient};
+use super::{DocumentStore, DocumentStoreError, KeyChange, StoredDocument};
+use crate::document::{AcmeDocument, IssuedCertificate};
 use crate::renewal::IDLE_REFRESH_INTERVAL;
 
 /// Bytes of the names and of the last error that the metadata service shows unencrypted.
@@ -27,14 +24,14 @@ const FAILURE_BYTES: usize = 500;
 const ALL_SEEN_WITHIN: Duration = IDLE_REFRESH_INTERVAL.saturating_add(Duration::from_mins(1));
 
 pub(crate) struct ClusterStore {
-    metadata: Arc<dyn Metadata>,
-    record: RecordId,
-    /// Random for each start.
-    process: NodeId,
-    seal: Seal,
+    records: RecordClient,
+    keys: RecordKeys,
     names: String,
-    /// The version that this process has adopted.
+    /// The version that this process has adopted. Versions are unique over all records, as are terms.
     adopted: AtomicU64,
+    target: Mutex<WriteTarget>,
+    has_handed_over: AtomicBool,
+    uses_spare: AtomicBool,
     /// When a process with another encryption key was last seen, or the start of this one.
     keys_agree_since: Mutex<Instant>,
 }
@@ -43,19 +40,24 @@ impl ClusterStore {
     pub(crate) fn new(
         metadata: Arc<dyn Metadata>,
         secret: &[u8],
+        previous_secret: Option<&[u8]>,
         directory: &str,
         hosts: &[String],
     ) -> Result<Self, DocumentStoreError> {
-        let process =
-            random_bytes().map_err(|error| DocumentStoreError::Unwritable(error.to_string()))?;
-        let seal = Seal::new(secret);
+        let keys = RecordKeys::new(secret, previous_secret, directory, hosts);
+        let keys = keys.map_err(unwritable)?;
         Ok(Self {
-            metadata,
-            record: record(directory, hosts),
-            process: NodeId(process),
-            seal: seal.map_err(|error| DocumentStoreError::Unwritable(error.to_string()))?,
+            records: RecordClient {
+                metadata,
+                process: NodeId(random_bytes().map_err(unwritable)?),
+                key: keys.current.id(),
+            },
+            target: Mutex::new(keys.in_main(keys.oldest(), false)),
+            keys,
             names: hosts.join(" "),
             adopted: AtomicU64::new(0),
+            has_handed_over: AtomicBool::new(false),
+            uses_spare: AtomicBool::new(false),
             keys_agree_since: Mutex::new(Instant::now()),
         })
     }
@@ -69,35 +71,85 @@ impl ClusterStore {
         since.elapsed() >= ALL_SEEN_WITHIN
     }
 
-    async fn propose(
+    /// Decrypts the main record; `None` if this process can get no key for it.
+    async fn open_main(
         &self,
-        command: CertificateCommand,
-    ) -> Result<CertificateOutcome, DocumentStoreError> {
-        let proposed = self.metadata.propose(Command::Certificates(command)).await;
-        let unavailable = |error: Unavailable| DocumentStoreError::Unavailable {
-            reason: error.to_string(),
-        };
-        match proposed.map_err(unavailable)? {
-            Outcome::Certificates(outcome) => Ok(outcome),
-            other => Err(DocumentStoreError::Unavailable {
-                reason: format!("the metadata service answered {other:?}"),
-            }),
+        sealed: &[u8],
+    ) -> Result<Option<(Vec<u8>, WriteTarget)>, DocumentStoreError> {
+        let mut handovers = SealedRecords::default();
+        if let Some(opened) = self.keys.open_main(sealed, &handovers) {
+            return Ok(Some(opened));
         }
+        let records: Vec<_> = self.keys.own().map(|own| self.keys.handover(own)).collect();
+        for record in records {
+            if let Some(wrapped) = self.records.read(record).await? {
+                handovers.documents.insert(record, wrapped);
+            }
+        }
+        Ok(self.keys.open_main(sealed, &handovers))
     }
 
-    /// Decrypts the state. Empty before the first write.
-    fn read(&self, sealed: &[u8]) -> Result<AcmeDocument, DocumentStoreError> {
-        if sealed.is_empty() {
-            return Ok(AcmeDocument::default());
+    /// Gives the previous key to the processes that will have only the new secret, if the state needs that key.
+    async fn hand_over(&self) -> Result<(), DocumentStoreError> {
+        let (seal, current) = (Arc::clone(&self.target.lock().seal), &self.keys.current);
+        let previous = self.keys.previous.as_ref();
+        if !previous.is_some_and(|previous| Arc::ptr_eq(previous, &seal))
+            || self.has_handed_over.load(Ordering::Relaxed)
+        {
+            return Ok(());
         }
-        let opened = self.seal.open(&self.record.0, sealed)?;
-        // The complete error may quote a private key.
-        serde_json::from_slice(&opened).map_err(|error| DocumentStoreError::Unavailable {
-            reason: format!(
-                "the ACME state in the metadata service is not valid (column {})",
-                error.column()
-            ),
-        })
+        let record = self.keys.handover(current);
+        let wrapped = current.wrap(&record.0, &seal).map_err(unwritable)?;
+        self.records.replace(record, wrapped).await?;
+        self.has_handed_over.store(true, Ordering::Relaxed);
+        tracing::info!("the ACME state can now be decrypted with the new cluster.secret");
+        Ok(())
+    }
+
+    async fn use_main(
+        &self,
+        main: &FollowedRecord,
+        document: Option<AcmeDocument>,
+    ) -> StoredDocument {
+        if self.uses_spare.swap(false, Ordering::Relaxed) {
+            // It has private keys. This fails while other processes use it; the last one succeeds.
+            let _in_use = self.records.replace(self.keys.spare(), Vec::new()).await;
+        }
+        let handed_over = self.hand_over().await.inspect_err(|error| {
+            tracing::warn!(%error, "the ACME state cannot be decrypted with the new cluster.secret yet; retrying");
+        });
+        let key_change = match (self.target.lock().needs_rewrite, handed_over) {
+            (true, _) => KeyChange::NeedsRewrite,
+            (false, Err(_)) => KeyChange::Waiting,
+            (false, Ok(())) => KeyChange::None,
+        };
+        stored(main, document, key_change)
+    }
+
+    /// Continues in a record of its own, so that this process gets a certificate and destroys nothing.
+    async fn use_spare(&self, adopted: u64) -> Result<StoredDocument, DocumentStoreError> {
+        // Processes with the right key need the lease.
+        self.records.leave(self.keys.main).await;
+        if !self.uses_spare.swap(true, Ordering::Relaxed) {
+            tracing::error!(
+                "the ACME state in the metadata service is encrypted with another key; without a certificate, this \
+                 process orders one with a new account. If cluster.secret was changed, set cluster.previoussecret to \
+                 the old value and restart within six minutes to keep the old account; otherwise give all processes \
+                 the same encryptionkey"
+            );
+        }
+        let (record, seal) = (self.keys.spare(), Arc::clone(&self.keys.current));
+        let spare = self.records.follow(record, adopted).await?;
+        let sealed = spare.sealed.as_ref();
+        let content = sealed.map(|it| seal.open(&record.0, it)).transpose()?;
+        *self.target.lock() = WriteTarget {
+            record,
+            seal,
+            needs_rewrite: false,
+        };
+        // While the record is empty, the process keeps the state that it has.
+        let document = content.as_deref().map(parse).transpose()?;
+        Ok(stored(&spare, document, KeyChange::Waiting))
     }
 
     fn status(&self, document: &AcmeDocument) -> CertificateStatus {
@@ -117,41 +169,34 @@ impl ClusterStore {
 #[async_trait]
 impl DocumentStore for ClusterStore {
     async fn refresh(&self) -> Result<StoredDocument, DocumentStoreError> {
-        let follow = CertificateCommand::Follow {
-            record: self.record,
-            process: self.process,
-            seen: self.adopted.load(Ordering::Relaxed),
-            key: self.seal.id(),
-        };
-        let CertificateOutcome::Followed {
-            version,
-            term: lease,
-            document,
-            unaware,
-            with_other_key,
-        } = self.propose(follow).await?
-        else {
-            return Err(DocumentStoreError::Unwritable(
-                "the record has too many processes".to_owned(),
-            ));
-        };
-        let keys_agree = self.keys_agree(with_other_key);
-        let document = match document.map(|sealed| self.read(&sealed)) {
-            // The key was changed on all processes: none can ever decrypt this state again.
-            Some(Err(DocumentStoreError::Sealed(_))) if lease.is_some() && keys_agree => {
-                tracing::warn!(
-                    "the ACME state is encrypted with a key that no process has any more; starting with a new account and order"
-                );
-                Some(AcmeDocument::default())
+        let adopted = self.adopted.load(Ordering::Relaxed);
+        let main = self.records.follow(self.keys.main, adopted).await?;
+        let keys_agree = self.keys_agree(main.with_other_key);
+        let Some(sealed) = &main.sealed else {
+            let is_lost = main.version != adopted;
+            if main.version == 0 {
+                *self.target.lock() = self.keys.in_main(self.keys.oldest(), false);
             }
-            read => read.transpose()?,
+            return Ok(self
+                .use_main(&main, is_lost.then(AcmeDocument::default))
+                .await);
         };
-        Ok(StoredDocument {
-            version,
-            document,
-            lease,
-            unaware,
-        })
+        match self.open_main(sealed).await? {
+            Some((content, target)) => {
+                let document = parse(&content)?;
+                *self.target.lock() = target;
+                Ok(self.use_main(&main, Some(document)).await)
+            }
+            // The key was changed on all processes: none can ever decrypt this state again.
+            None if main.lease.is_some() && keys_agree => {
+                tracing::warn!(
+                    "the ACME state is encrypted with a key that no process has any more; replacing it with the state of this process"
+                );
+                *self.target.lock() = self.keys.in_main(&self.keys.current, true);
+                Ok(stored(&main, None, KeyChange::NeedsRewrite))
+            }
+            None => self.use_spare(adopted).await,
+        }
     }
 
     fn adopted(&self, version: u64) {
@@ -159,46 +204,55 @@ impl DocumentStore for ClusterStore {
     }
 
     async fn write(&self, term: u64, document: &AcmeDocument) -> Result<u64, DocumentStoreError> {
-        let content = serde_json::to_vec(document);
-        let content = content.map_err(|error| DocumentStoreError::Unwritable(error.to_string()))?;
-        let sealed = self.seal.close(&self.record.0, content);
-        let write = CertificateCommand::Write {
-            record: self.record,
-            term,
-            document: sealed.map_err(|error| DocumentStoreError::Unwritable(error.to_string()))?,
-            status: self.status(document),
-        };
-        match self.propose(write).await? {
-            CertificateOutcome::Written { version } => Ok(version),
-            CertificateOutcome::Fenced => Err(DocumentStoreError::Fenced),
-            other => Err(DocumentStoreError::Unwritable(format!("{other:?}"))),
-        }
+        let WriteTarget { record, seal, .. } = self.target.lock().clone();
+        let content = serde_json::to_vec(document).map_err(unwritable)?;
+        let sealed = seal.close(&record.0, content).map_err(unwritable)?;
+        // A spare record that is left behind must not appear as an expired certificate.
+        let status = (record == self.keys.main).then(|| self.status(document));
+        let written = self
+            .records
+            .write(record, term, sealed, status.unwrap_or_default());
+        let version = written.await?;
+        self.target.lock().needs_rewrite = false;
+        Ok(version)
     }
 
     async fn leave(&self) {
-        let leave = CertificateCommand::Leave {
-            record: self.record,
-            process: self.process,
-        };
-        if let Err(error) = self.propose(leave).await {
-            tracing::debug!(%error, "ACME lease not released; it expires");
-        }
+        let record = self.target.lock().record;
+        self.records.leave(record).await;
+    }
+
+    fn certificate_in(&self, copy: &SealedRecords) -> Option<IssuedCertificate> {
+        parse(&self.keys.open_copy(copy)?).ok()?.certificate
     }
 }
 
-/// The id of the record for this authority and these names. Processes with another configuration use another record, so that
-/// neither undoes the other's work.
-fn record(directory: &str, hosts: &[String]) -> RecordId {
-    let mut digest = Context::new(&SHA256);
-    for part in std::iter::once(directory).chain(hosts.iter().map(String::as_str)) {
-        digest.update(part.as_bytes());
-        digest.update(b"\n");
+fn stored(
+    record: &FollowedRecord,
+    document: Option<AcmeDocument>,
+    key_change: KeyChange,
+) -> StoredDocument {
+    StoredDocument {
+        version: record.version,
+        document,
+        lease: record.lease,
+        unaware: record.unaware,
+        key_change,
     }
-    let mut id = [0; 16];
-    for (to, from) in id.iter_mut().zip(digest.finish().as_ref()) {
-        *to = *from;
-    }
-    RecordId(id)
+}
+
+fn parse(content: &[u8]) -> Result<AcmeDocument, DocumentStoreError> {
+    // The complete error may quote a private key.
+    serde_json::from_slice(content).map_err(|error| DocumentStoreError::Unavailable {
+        reason: format!(
+            "the ACME state in the metadata service is not valid (column {})",
+            error.column()
+        ),
+    })
+}
+
+fn unwritable(error: impl std::fmt::Display) -> DocumentStoreError {
+    DocumentStoreError::Unwritable(error.to_string())
 }
 
 fn cut(text: &str, bytes: usize) -> String {
@@ -207,99 +261,4 @@ fn cut(text: &str, bytes: usize) -> String {
 }
 
 #[cfg(test)]
-mod tests {
-    use roadstead_metadata_client::{LocalMetadata, LogLocation};
-    use roadstead_util::system_clock;
-
-    use super::*;
-
-    fn metadata() -> Arc<dyn Metadata> {
-        Arc::new(LocalMetadata::open(LogLocation::Memory, system_clock()).unwrap())
-    }
-
-    fn store(metadata: &Arc<dyn Metadata>, secret: &str) -> ClusterStore {
-        let hosts = ["a.example".to_owned()];
-        ClusterStore::new(
-            Arc::clone(metadata),
-            secret.as_bytes(),
-            "https://ca",
-            &hosts,
-        )
-        .unwrap()
-    }
-
-    fn document(tries: u32) -> AcmeDocument {
-        AcmeDocument {
-            tries,
-            ..AcmeDocument::default()
-        }
-    }
-
-    #[tokio::test]
-    async fn processes_share_the_document_and_know_whether_all_have_adopted_it() {
-        let metadata = metadata();
-        let (first, second) = (
-            store(&metadata, "one secret"),
-            store(&metadata, "one secret"),
-        );
-        let lease = first.refresh().await.unwrap().lease.unwrap();
-        assert_eq!(second.refresh().await.unwrap().lease, None);
-        let version = first.write(lease, &document(7)).await.unwrap();
-        first.adopted(version);
-        assert_eq!(first.refresh().await.unwrap().unaware, 1);
-        let seen = second.refresh().await.unwrap();
-        assert_eq!(seen.document.unwrap().tries, 7);
-        second.adopted(seen.version);
-        assert!(second.refresh().await.unwrap().document.is_none());
-        assert_eq!(first.refresh().await.unwrap().unaware, 0);
-        let refused = second.write(lease + 1, &document(8)).await;
-        assert!(matches!(refused, Err(DocumentStoreError::Fenced)));
-        first.leave().await;
-        assert!(second.refresh().await.unwrap().lease.is_some());
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn an_undecryptable_document_is_replaced_only_when_no_process_has_its_key() {
-        let metadata = metadata();
-        let old = store(&metadata, "one secret");
-        let lease = old.refresh().await.unwrap().lease.unwrap();
-        old.write(lease, &document(7)).await.unwrap();
-        let new = store(&metadata, "another secret");
-        let refused = new.refresh().await.err().unwrap();
-        assert!(
-            matches!(refused, DocumentStoreError::Sealed(_)),
-            "it does not hold the lease"
-        );
-        let third = store(&metadata, "one secret");
-        third.refresh().await.unwrap();
-        old.leave().await;
-        let refused = new.refresh().await.err().unwrap();
-        assert!(
-            matches!(refused, DocumentStoreError::Sealed(_)),
-            "another process can decrypt it"
-        );
-        third.leave().await;
-        let refused = new.refresh().await.err().unwrap();
-        assert!(
-            matches!(refused, DocumentStoreError::Sealed(_)),
-            "another process may have the old key, and refresh seldom"
-        );
-        tokio::time::advance(ALL_SEEN_WITHIN).await;
-        let seen = new.refresh().await.unwrap();
-        assert_eq!(seen.document.unwrap().tries, 0, "a new document");
-    }
-
-    #[test]
-    fn other_names_are_another_record() {
-        let hosts = |names: &[&str]| {
-            names
-                .iter()
-                .map(|name| (*name).to_owned())
-                .collect::<Vec<_>>()
-        };
-        let one = record("https://ca", &hosts(&["a", "b"]));
-        assert_eq!(one, record("https://ca", &hosts(&["a", "b"])));
-        assert_ne!(one, record("https://ca", &hosts(&["a"])));
-        assert_ne!(one, record("https://other", &hosts(&["a", "b"])));
-    }
-}
+mod tests;

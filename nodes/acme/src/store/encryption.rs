@@ -26,6 +26,7 @@ pub struct DecryptionError;
 /// repeated nonce is one in ten million million.
 pub(crate) struct Seal {
     key: RandomizedNonceKey,
+    bytes: [u8; KEY_BYTES],
     id: u64,
 }
 
@@ -36,10 +37,27 @@ impl Seal {
         prk.expand(&[SEALING], Bytes(KEY_BYTES))?.fill(&mut key)?;
         let mut id = [0; ID_BYTES];
         prk.expand(&[KEY_ID], Bytes(ID_BYTES))?.fill(&mut id)?;
+        Self::of(key, id)
+    }
+
+    fn of(bytes: [u8; KEY_BYTES], id: [u8; ID_BYTES]) -> Result<Self, Unspecified> {
         Ok(Self {
-            key: RandomizedNonceKey::new(&AES_256_GCM, &key)?,
+            key: RandomizedNonceKey::new(&AES_256_GCM, &bytes)?,
+            bytes,
             id: u64::from_be_bytes(id),
         })
+    }
+
+    /// Encrypts another key, and its id.
+    pub(crate) fn wrap(&self, about: &[u8], other: &Self) -> Result<Vec<u8>, Unspecified> {
+        self.close(about, [&other.bytes[..], &other.id.to_be_bytes()].concat())
+    }
+
+    /// The key that [`wrap`](Self::wrap) has encrypted.
+    pub(crate) fn open_wrapped(&self, about: &[u8], wrapped: &[u8]) -> Option<Self> {
+        let opened = self.open(about, wrapped).ok()?;
+        let (bytes, id) = opened.split_first_chunk()?;
+        Self::of(*bytes, id.try_into().ok()?).ok()
     }
 
     /// Identifies the key without revealing it: equal for processes with the same secret.

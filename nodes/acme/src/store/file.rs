@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 
-use super::{DocumentStore, DocumentStoreError, StoredDocument};
+use super::{DocumentStore, DocumentStoreError, KeyChange, StoredDocument};
 use crate::document::AcmeDocument;
 
 /// In a directory, beside the files of the CNCF registry.
@@ -124,6 +124,7 @@ impl DocumentStore for DocumentFile {
                 document: news.map(|line| line.document),
                 lease,
                 unaware: 0,
+                key_change: KeyChange::None,
             })
         })
         .await

@@ -64,6 +64,30 @@ fn certificates_override_the_secret() {
 }
 
 #[test]
+fn a_previous_secret_needs_a_different_current_one() {
+    const OLD: &str = "previoussecret: hunter2-as-it-was-before";
+    let file = |keys: &str| format!("version: 0.1\nstorage: inmemory\ncluster: {{{keys}}}\n");
+    let new = "secret: hunter2hunter2hunter2";
+    let cluster = load(&file(&format!("{new}, {OLD}"))).cluster.unwrap();
+    let previous = cluster.previous_secret.unwrap();
+    assert_eq!(previous.expose(), "hunter2-as-it-was-before");
+    let tls = "tls: {certificate: a.crt, key: a.key, ca: ca.crt}";
+    for (keys, words) in [
+        (OLD.to_owned(), "needs cluster.secret"),
+        (
+            format!("{new}, previous{new}"),
+            "the same as cluster.secret",
+        ),
+        (format!("{new}, previoussecret: hunter2"), "is too short"),
+        (format!("{new}, {OLD}, {tls}"), "no effect with cluster.tls"),
+    ] {
+        let reported = reported(&file(&keys));
+        let is_named = reported.contains("cluster.previoussecret") && reported.contains(words);
+        assert!(is_named && !reported.contains("hunter2"), "{reported}");
+    }
+}
+
+#[test]
 fn mistakes_name_their_settings() {
     let cases = [
         ("hunter2hunter2hunter2", "hunter2", "cluster.secret"),

@@ -12,6 +12,7 @@ mod lease_keeper;
 mod local;
 mod metered;
 mod remote;
+mod sealed_records;
 mod secrets;
 pub mod transport;
 
@@ -41,12 +42,15 @@ pub use lease_keeper::{
 };
 pub use local::{LocalMetadata, LogLocation, LogOpenError, read_state};
 pub use metered::{MeteredMetadata, ProposalMeter, ProposalSample};
-pub use remote::{AdminError, BUDGET, CLUSTER, LEADER, RemoteMetadata, RemoteOptions, RemoteStats};
+pub use remote::{
+    AdminError, BUDGET, CLUSTER, LEADER, LastKnown, RemoteMetadata, RemoteOptions, RemoteStats,
+};
 pub use roadstead_machine::{
     decode_access_tokens, decode_command, decode_nodes, decode_outcome, encode_access_tokens,
     encode_command, encode_nodes, encode_outcome,
 };
-pub use roadstead_proto::metadata::v1::{Certificate, Member, StatusResponse};
+pub use roadstead_proto::metadata::v1::{Certificate, Member, SecretStatus, StatusResponse};
+pub use sealed_records::SealedRecords;
 pub use secrets::{SigningSecret, SigningSecrets};
 
 /// The metadata service.

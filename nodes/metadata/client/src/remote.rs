@@ -2,6 +2,7 @@
 
 mod calls;
 mod group_client;
+mod last_known;
 mod leader_clock;
 mod retry;
 
@@ -23,6 +24,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::group_client::CLUSTER;
 use self::group_client::{GroupClient, MemberClient};
+pub use self::last_known::LastKnown;
 use self::leader_clock::LeaderClock;
 pub use self::retry::LEADER;
 use self::retry::admin_error;

@@ -6,6 +6,8 @@ mod connection;
 mod identity;
 mod pinned_key;
 mod refusal_stream;
+mod secret_keys;
+mod secret_use;
 
 use std::io;
 use std::time::Duration;
@@ -23,6 +25,7 @@ use refusal_stream::{RefusalStream, TlsRefusal};
 pub use accept::incoming;
 pub use connection::{Connect, MemberConnection, Transport};
 pub use identity::{ClusterIdentity, IdentityError, IdentityFiles, SHORTEST_SECRET};
+pub use secret_use::{CALLS_REMEMBERED_FOR, SecretUse};
 
 /// Timeouts of the TCP connection and of the whole connection. A running host accepts TCP within a round trip; an
 /// overloaded process takes longer for the handshake, which must not be cut off each time.

@@ -129,6 +129,19 @@ impl CertificateRecords {
         self.records.values().map(|record| &record.status)
     }
 
+    /// The sealed document of each record that has one.
+    pub fn documents(&self) -> impl Iterator<Item = (RecordId, &[u8])> {
+        let all = self.records.iter();
+        let all = all.map(|(id, record)| (*id, record.document.as_slice()));
+        all.filter(|(_, document)| !document.is_empty())
+    }
+
+    /// Grows with each write of a document.
+    pub fn version(&self) -> u64 {
+        let versions = self.records.values().map(|record| record.version);
+        versions.max().unwrap_or_default()
+    }
+
     /// Whether the record exists or can be created. When all are taken, the oldest record without followers is dropped.
     fn has_room_for(&mut self, id: RecordId, now: Timestamp) -> bool {
         if self.records.contains_key(&id) || self.records.len() < MAX_RECORDS {

@@ -29,7 +29,7 @@ use crate::propose::Proposer;
 use crate::raft_config::raft_config;
 use crate::read_barrier::ReadBarrier;
 use crate::server::{MemberFailure, MemberStartError};
-use crate::services::{ClusterService, MetadataService, PeerService};
+use crate::services::{ClusterService, LastKnownState, MetadataService, PeerService};
 use crate::store::MemberStore;
 use crate::types::Raft;
 
@@ -148,6 +148,7 @@ impl RaftMember {
             proposer,
             leases,
             reads,
+            last_known: LastKnownState::new(self.store.clone()),
             clock: Arc::clone(&self.settings.clock),
         })
         .max_decoding_message_size(MESSAGE_BYTES)

@@ -7,10 +7,11 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use roadstead_metadata_client::boot_clock;
-use roadstead_metadata_client::transport::{ClusterIdentity, incoming};
+use roadstead_metadata_client::transport::{ClusterIdentity, SecretUse, incoming};
 use roadstead_util::Clock;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
+use tonic::service::InterceptorLayer;
 
 use crate::monitor::MemberMonitor;
 use crate::raft_member::{MemberSettings, RaftMember};
@@ -149,6 +150,7 @@ impl Server {
         let member = self.member;
         let proposer = member.start_helpers(&stop);
         let serving = tonic::transport::Server::builder()
+            .layer(InterceptorLayer::new(SecretUse::of(&self.identity)))
             .add_routes(member.routes(proposer.clone(), &stop))
             .serve_with_incoming(incoming(listener, &self.identity));
         let ended = tokio::select! {

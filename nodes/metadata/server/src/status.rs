@@ -60,6 +60,7 @@ pub(crate) fn status(
         present: machine.present(clock).0,
         certificates: certificates(machine),
         clock: Some(clock.0),
+        secret: None,
     })
 }
 

@@ -6,6 +6,7 @@
 
 mod disk;
 mod log;
+mod replay;
 mod state;
 mod writer;
 

@@ -19,6 +19,9 @@ pub use acme_challenge::acme_challenge_router;
 pub use axum::Router;
 pub use client_origin::{ClientOrigin, ConnectionInfo, names_its_host};
 pub use readiness::Readiness;
-pub use receipt::{GATEWAY_REPORT, GatewayReport, RECEIPT, ReceiptKey, ReceiptRequest};
+pub use receipt::{
+    ACME_STATE_TYPE, GATEWAY_REPORT, GatewayReport, NEW_SECRET_RECEIPT, RECEIPT, ReceiptKey,
+    ReceiptRequest,
+};
 pub use tcp_keepalive::enable_tcp_keepalive;
 pub use workers::Workers;

@@ -18,10 +18,14 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use roadstead_util::{hex, unix_seconds};
 use sha2::Sha256;
 
-pub use gateway_report::{GATEWAY_REPORT, GatewayReport};
+pub use gateway_report::{ACME_STATE_TYPE, GATEWAY_REPORT, GatewayReport};
 
 /// The header of a receipt.
 pub const RECEIPT: HeaderName = HeaderName::from_static("x-roadstead-receipt");
+
+/// While the secret is changed, [`RECEIPT`] is signed with the previous one, and this header with the new one. Earlier
+/// releases refuse two values of one header.
+pub const NEW_SECRET_RECEIPT: HeaderName = HeaderName::from_static("x-roadstead-receipt-new");
 
 /// The prefix of the signed bytes, which rules out signatures made for other purposes.
 const PURPOSE: &[u8] = b"roadstead receipt 1\n";
@@ -34,7 +38,12 @@ const MAX_AGE: Duration = Duration::from_hours(24);
 
 /// Signs and verifies receipts. Cheap to clone.
 #[derive(Clone)]
-pub struct ReceiptKey(Hmac<Sha256>);
+pub struct ReceiptKey {
+    /// The only key, or that of the previous secret.
+    oldest: Hmac<Sha256>,
+    /// The key of the new secret, while there are two.
+    new: Option<Hmac<Sha256>>,
+}
 
 /// The parts of a request that a receipt covers.
 #[derive(Clone, Copy)]
@@ -48,39 +57,66 @@ pub struct ReceiptRequest<'a> {
 impl ReceiptKey {
     /// Derives the key from the shared secret.
     pub fn of(secret: &[u8]) -> Self {
-        let keyed = |key: &[u8]| {
-            Hmac::<Sha256>::new_from_slice(key).expect("an HMAC takes a key of any length")
-        };
-        let own = keyed(secret).chain_update(PURPOSE).finalize();
-        Self(keyed(&own.into_bytes()))
+        Self::changing(secret, None)
     }
 
-    /// The receipt of a request that arrived at `received_at`. `None` for a request without a credential.
+    /// Signs with both secrets, and accepts either.
+    pub fn changing(secret: &[u8], previous: Option<&[u8]>) -> Self {
+        Self {
+            oldest: derive(previous.unwrap_or(secret)),
+            new: previous.map(|_| derive(secret)),
+        }
+    }
+
+    fn keys(&self) -> impl Iterator<Item = &Hmac<Sha256>> {
+        std::iter::once(&self.oldest).chain(&self.new)
+    }
+
+    /// The headers with the receipt of a request that arrived at `received_at`. None for a request without a credential.
     pub fn write(
         &self,
         request: ReceiptRequest<'_>,
         received_at: SystemTime,
         now: SystemTime,
-    ) -> Option<HeaderValue> {
+    ) -> HeaderMap {
         if !request.headers.contains_key(AUTHORIZATION) {
-            return None;
+            return HeaderMap::new();
         }
         let times = format!("{}.{}", unix_seconds(received_at), unix_seconds(now));
-        let mac = self.mac_of(&times, request).finalize().into_bytes();
-        let mut value = HeaderValue::try_from(format!("{times}.{}", hex(&mac))).ok()?;
-        value.set_sensitive(true);
-        Some(value)
+        let signed = |(name, key): (HeaderName, &Hmac<Sha256>)| {
+            let mac = mac_of(key, &times, request).finalize().into_bytes();
+            let mut value = HeaderValue::try_from(format!("{times}.{}", hex(&mac))).ok()?;
+            value.set_sensitive(true);
+            Some((name, value))
+        };
+        let names = [RECEIPT, NEW_SECRET_RECEIPT].into_iter();
+        names.zip(self.keys()).filter_map(signed).collect()
     }
 
     /// When the request arrived, if its receipt is valid.
     pub fn read(&self, request: ReceiptRequest<'_>, now: SystemTime) -> Option<SystemTime> {
-        let mut all = request.headers.get_all(RECEIPT).iter();
+        // Nearly all requests have none.
+        if !request.headers.contains_key(RECEIPT) {
+            return None;
+        }
+        let in_header = |name| self.read_header(name, request, now);
+        in_header(RECEIPT).or_else(|| in_header(NEW_SECRET_RECEIPT))
+    }
+
+    fn read_header(
+        &self,
+        name: HeaderName,
+        request: ReceiptRequest<'_>,
+        now: SystemTime,
+    ) -> Option<SystemTime> {
+        let mut all = request.headers.get_all(name).iter();
         let (Some(only), None) = (all.next(), all.next()) else {
             return None;
         };
         let (times, hex) = only.to_str().ok()?.rsplit_once('.')?;
-        let mac = self.mac_of(times, request);
-        mac.verify_slice(&bytes(hex)?).ok()?;
+        let signature = bytes(hex)?;
+        self.keys()
+            .find(|key| mac_of(key, times, request).verify_slice(&signature).is_ok())?;
         let (received_at, signed) = times.split_once('.')?;
         let (received_at, signed) = (
             received_at.parse::<u64>().ok()?,
@@ -91,16 +127,24 @@ impl ReceiptKey {
         let is_recent = received_at <= signed && signed - received_at <= MAX_AGE.as_secs();
         (is_fresh && is_recent).then(|| UNIX_EPOCH + Duration::from_secs(received_at))
     }
+}
 
-    fn mac_of(&self, times: &str, request: ReceiptRequest<'_>) -> Hmac<Sha256> {
-        let credentials = request.headers.get_all(AUTHORIZATION).iter();
-        let head = format!("{times}\n{}\n{}", request.method, request.target);
-        let mac = self.0.clone().chain_update(head);
-        // A header, method or target contains no line end.
-        credentials.fold(mac, |mac, value| {
-            mac.chain_update(b"\n").chain_update(value.as_bytes())
-        })
-    }
+fn derive(secret: &[u8]) -> Hmac<Sha256> {
+    let keyed = |key: &[u8]| {
+        Hmac::<Sha256>::new_from_slice(key).expect("an HMAC takes a key of any length")
+    };
+    let own = keyed(secret).chain_update(PURPOSE).finalize();
+    keyed(&own.into_bytes())
+}
+
+fn mac_of(key: &Hmac<Sha256>, times: &str, request: ReceiptRequest<'_>) -> Hmac<Sha256> {
+    let credentials = request.headers.get_all(AUTHORIZATION).iter();
+    let head = format!("{times}\n{}\n{}", request.method, request.target);
+    let mac = key.clone().chain_update(head);
+    // A header, method or target contains no line end.
+    credentials.fold(mac, |mac, value| {
+        mac.chain_update(b"\n").chain_update(value.as_bytes())
+    })
 }
 
 fn bytes(hex: &str) -> Option<Vec<u8>> {
@@ -155,7 +199,7 @@ mod tests {
     fn sent_again(receipts: &ReceiptKey) -> HeaderMap {
         let mut headers = credentials("Bearer x");
         let receipt = receipts.write(get(TARGET, &headers), at(0), at(500));
-        headers.insert(RECEIPT, receipt.unwrap());
+        headers.extend(receipt);
         headers
     }
 
@@ -170,6 +214,23 @@ mod tests {
         for now in [439, 561] {
             assert_eq!(node.read(get(TARGET, &headers), at(now)), None);
         }
+    }
+
+    #[test]
+    fn during_a_change_of_the_secret_either_side_accepts_the_receipts_of_the_other() {
+        let (old, new) = (ReceiptKey::of(b"old"), ReceiptKey::of(b"new"));
+        let both = ReceiptKey::changing(b"new", Some(b"old"));
+        let accepts = |node: &ReceiptKey, gateway: &ReceiptKey| {
+            node.read(get(TARGET, &sent_again(gateway)), at(500)) == Some(at(0))
+        };
+        for other in [&old, &new, &both] {
+            assert!(accepts(other, &both) && accepts(&both, other));
+        }
+        assert!(!accepts(&new, &old) && !accepts(&ReceiptKey::of(b"other"), &both));
+        // Earlier releases read this header alone.
+        assert_eq!(sent_again(&both)[RECEIPT], sent_again(&old)[RECEIPT]);
+        let added = &sent_again(&both)["x-roadstead-receipt-new"];
+        assert_eq!(added, &sent_again(&new)[RECEIPT]);
     }
 
     #[test]
@@ -200,7 +261,7 @@ mod tests {
         for (received_at, signed, good) in [(0, day, true), (0, day + 1, false), (2, 1, false)] {
             let mut headers = credentials("Bearer x");
             let receipt = receipts.write(get(TARGET, &headers), at(received_at), at(signed));
-            headers.insert(RECEIPT, receipt.unwrap());
+            headers.extend(receipt);
             let read = receipts.read(get(TARGET, &headers), at(signed));
             assert_eq!(read, good.then(|| at(received_at)));
         }
@@ -212,7 +273,7 @@ mod tests {
         assert!(
             receipts
                 .write(get(TARGET, &HeaderMap::new()), at(0), at(1))
-                .is_none()
+                .is_empty()
         );
         let printed = format!("{:?} {receipts:?}", sent_again(&receipts));
         assert!(printed.contains("Sensitive") && !printed.contains("1790000500"));

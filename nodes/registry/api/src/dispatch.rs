@@ -18,8 +18,8 @@ use crate::request_log::RequestLog;
 use crate::route::{ApiEndpoint, PathMatch};
 use crate::state::{Api, HttpOptions};
 use crate::{
-    authorize, blobs, error, listings, login, manifests, mirror, probes, referrers, responses,
-    uploads, web_ui,
+    acme_state, authorize, blobs, error, listings, login, manifests, mirror, probes, referrers,
+    responses, uploads, web_ui,
 };
 
 const API_VERSION: http::HeaderName =
@@ -62,7 +62,9 @@ async fn respond(
     path: PathMatch,
     body: Incoming,
 ) -> Response<Body> {
-    record_gateway(api, &request, &path);
+    if record_gateway(api, &request, &path) && acme_state::is_requested(&request) {
+        return Box::pin(acme_state::answer(api)).await;
+    }
     if api.is_out_of_service(&path) {
         return error::unhealthy();
     }
@@ -108,15 +110,17 @@ async fn respond(
     write(api, request, endpoint, body).await
 }
 
-/// Gateways report their state with each health check.
-fn record_gateway(api: &Api, request: &ApiRequest, path: &PathMatch) {
+/// Gateways report their state with each health check. Returns whether the request has a valid report.
+fn record_gateway(api: &Api, request: &ApiRequest, path: &PathMatch) -> bool {
     if matches!(path, PathMatch::Endpoint(ApiEndpoint::Base))
         && let Some(key) = &api.options.receipts
         && let Some(value) = request.headers.get(GATEWAY_REPORT)
         && let Some(report) = GatewayReport::read(value, key, api.options.telemetry.now())
     {
         api.gateways.record(report);
+        return true;
     }
+    false
 }
 
 impl Api {

@@ -4,6 +4,7 @@
 //! nothing of HTTP.
 
 mod accept;
+mod acme_state;
 mod audit;
 mod authorize;
 mod blobs;

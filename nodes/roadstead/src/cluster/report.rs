@@ -3,6 +3,7 @@
 use roadstead_metadata_client::{AdminError, Certificate, StatusResponse};
 use serde_json::{Value, json};
 
+use super::secret_change;
 use super::view::{ClusterReport, GroupState, state};
 use crate::mirror::output::mirror_tables;
 use crate::table::{columns, period};
@@ -145,6 +146,7 @@ fn problems(view: &ClusterReport) -> Vec<String> {
             problems.push(format!("no certificate was issued for {names}: {failure}"));
         }
     }
+    problems.extend(secret_change::lines(view));
     problems.extend(view.retention.iter().cloned());
     if let Err(error) = &view.mirrors {
         problems.push(format!("the space of the mirrors is unknown: {error}"));
@@ -230,6 +232,7 @@ pub(super) fn json(view: &ClusterReport) -> String {
         "certificates": certificates,
         "mirrors": view.mirrors(),
         "retention_problems": view.retention,
+        "secret_change_waits_for": secret_change::obstacles(view),
         "versions": view.versions(),
         "asked": answers.collect::<Vec<_>>(),
     })

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Context as _, Result};
 use roadstead_acme::{
     Acme, AcmeOptions, AcmeStorage, CertificateEvent, ChallengeMethod, ChallengeResponses,
-    ExternalAccountBinding,
+    CopySource, ExternalAccountBinding,
 };
 use roadstead_config::{
     CertificateSource, Challenge, ClusterCredentials, ClusterSettings, LetsEncryptSettings,
@@ -57,8 +57,13 @@ pub(crate) struct CertificateRenewal {
     renewing: JoinHandle<()>,
 }
 
-/// The settings and the metadata service of a process's cluster.
-pub(crate) type Cluster<'a> = (&'a ClusterSettings, Arc<dyn Metadata>);
+/// The cluster of a process.
+pub(crate) struct Cluster<'a> {
+    pub(crate) settings: &'a ClusterSettings,
+    pub(crate) metadata: Arc<dyn Metadata>,
+    /// For a start without a quorum.
+    pub(crate) copies: Vec<Arc<dyn CopySource>>,
+}
 
 /// Where account and certificate are kept: in the metadata service of a cluster, else in a directory.
 fn storage(
@@ -66,21 +71,27 @@ fn storage(
     settings: &LetsEncryptSettings,
     cluster: Option<Cluster<'_>>,
 ) -> Result<AcmeStorage> {
-    let Some((cluster, metadata)) = cluster else {
+    let Some(cluster) = cluster else {
         return settings.cache.clone().map(AcmeStorage::Path).with_context(|| {
             format!("{setting}.cachefile is missing from the configuration; write a directory, as in /var/lib/roadstead/acme")
         });
     };
     let configured = settings.encryption_key.as_ref();
-    let secret = configured.or(match &cluster.credentials {
+    let secret = configured.or(match &cluster.settings.credentials {
         Some(ClusterCredentials::Secret(secret)) => Some(secret),
         Some(ClusterCredentials::Tls(_)) | None => None,
     });
     let secret = secret.with_context(|| {
         format!("{setting}.encryptionkey is missing from the configuration; write the same for all processes (openssl rand -base64 32)")
     })?;
-    let secret = secret.expose().as_bytes().to_vec();
-    Ok(AcmeStorage::Cluster { metadata, secret })
+    let previous = cluster.settings.previous_secret.as_ref();
+    let previous = previous.filter(|_| configured.is_none());
+    Ok(AcmeStorage::Cluster {
+        metadata: cluster.metadata,
+        secret: secret.expose().as_bytes().to_vec(),
+        previous_secret: previous.map(|previous| previous.expose().as_bytes().to_vec()),
+        copies: cluster.copies,
+    })
 }
 
 /// If `letsencrypt` is the source of the certificate, starts its renewal, and the server for HTTP-01 if one is configured.

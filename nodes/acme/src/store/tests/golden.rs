@@ -3,14 +3,23 @@
 use roadstead_metadata_client::RecordId;
 
 use super::super::encryption::Seal;
+use super::super::keys::RecordKeys;
 use super::super::*;
-use crate::document::{ChallengeResponse, IssuedCertificate, PendingOrder};
+use crate::document::{ChallengeResponse, PendingOrder};
 
 /// `tests/golden/file-1.txt`: `cachefile` with one line.
 const FILE: &str = include_str!("../../../tests/golden/file-1.txt");
 
 /// `tests/golden/sealed-1.txt`: the same state, encrypted for the metadata service.
 const SEALED: &str = include_str!("../../../tests/golden/sealed-1.txt");
+
+/// `tests/golden/handover-1.txt`: all records after the first pass of a change of the secret.
+const HANDOVER: &str = include_str!("../../../tests/golden/handover-1.txt");
+
+fn bytes(hex: &str) -> Vec<u8> {
+    let digit = |at| u8::from_str_radix(hex.get(at..at + 2).unwrap(), 16).unwrap();
+    (0..hex.trim_end().len()).step_by(2).map(digit).collect()
+}
 
 fn document() -> AcmeDocument {
     AcmeDocument {
@@ -58,9 +67,19 @@ async fn the_format_of_cachefile_is_unchanged() {
 #[test]
 fn the_encrypted_state_can_be_decrypted() {
     let seal = Seal::new(b"a secret of the cluster").unwrap();
-    let digit = |at| u8::from_str_radix(SEALED.get(at..at + 2).unwrap(), 16).unwrap();
-    let sealed: Vec<u8> = (0..SEALED.trim_end().len()).step_by(2).map(digit).collect();
-    let opened = seal.open(&RecordId([7; 16]).0, &sealed).unwrap();
+    let opened = seal.open(&RecordId([7; 16]).0, &bytes(SEALED)).unwrap();
     let read: AcmeDocument = serde_json::from_slice(&opened).unwrap();
     assert!(read == document());
+}
+
+#[test]
+fn a_copy_with_a_handover_record_opens_with_either_secret() {
+    let copy = SealedRecords::decode(&bytes(HANDOVER)).unwrap();
+    let open = |secret: &str| {
+        let keys = RecordKeys::new(secret.as_bytes(), None, "https://ca", &["a".to_owned()]);
+        keys.unwrap().open_copy(&copy)
+    };
+    assert_eq!(open("old").unwrap(), b"state");
+    assert_eq!(open("new").unwrap(), b"state");
+    assert_eq!(open("other"), None);
 }

@@ -119,6 +119,15 @@ impl GroupClient {
         self.configured.clone()
     }
 
+    /// A client of each member that is configured or was reported, for calls that need no leader.
+    pub(super) fn each_member(&self) -> Vec<MemberClient> {
+        let mut all = self.state.lock().members.clone();
+        all.retain(|addr| !self.configured.contains(addr));
+        let connections = all.iter().chain(&self.configured);
+        let connections = connections.filter_map(|addr| self.connection(addr).ok());
+        connections.map(|it| self.member_client(it)).collect()
+    }
+
     /// Calls the leader, and retries until it answers or the budget is spent.
     pub(super) async fn call<T, F>(
         &self,

@@ -4,30 +4,21 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use aws_lc_rs::hkdf::{HKDF_SHA256, KeyType, Salt};
-use aws_lc_rs::signature::Ed25519KeyPair;
-use rcgen::{CertificateParams, KeyPair, PublicKeyData as _};
 use roadstead_pem::{FileError, Pair, PairError, authorities};
 use rustls::crypto::{CryptoProvider, aws_lc_rs as provider};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::version::TLS13;
 use rustls::{ClientConfig, ServerConfig};
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName};
+use rustls_pki_types::ServerName;
 
 use super::connect_failure::PeerAuth;
 use super::pinned_key::PinnedKey;
+use super::secret_keys::{SecretKey, SecretKeys};
 
 /// Bytes of a secret at least. Any client that reaches a port sees the derived public key, and can test guesses
 /// offline.
 pub const SHORTEST_SECRET: usize = 16;
-
-/// Versioned, so that another use of the secret derives another key.
-const SALT: &[u8] = b"roadstead cluster";
-const PURPOSE: &[u8] = b"transport key, version 1";
-
-/// The name in certificates that are made from the secret. Only their key is checked.
-const NAME: &str = "cluster.roadstead.invalid";
 
 /// The operator's certificate, its key, and the authority of all processes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -60,32 +51,35 @@ pub enum IdentityError {
 pub struct ClusterIdentity {
     server: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
-    /// Whether the name in a certificate is checked, as for an operator's.
-    checks_names: bool,
+    /// None with the operator's certificates.
+    keys: Option<Arc<SecretKeys>>,
 }
 
 impl ClusterIdentity {
     /// Accepts every process with the same secret, and no other.
     pub fn from_secret(secret: &[u8]) -> Result<Self, IdentityError> {
-        if secret.len() < SHORTEST_SECRET {
-            return Err(IdentityError::ShortSecret);
-        }
-        let pair = key_pair(secret)?;
-        let chain = vec![certificate(&pair)?];
-        let key = || PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(pair.serialize_der()));
+        Self::from_secrets(secret, None)
+    }
+
+    /// Accepts every process with one of these secrets, and no other.
+    pub fn from_secrets(secret: &[u8], previous: Option<&[u8]>) -> Result<Self, IdentityError> {
         let crypto = Arc::new(provider::default_provider());
-        let pinned = PinnedKey::new(pair.subject_public_key_info(), Arc::clone(&crypto));
-        let pinned = Arc::new(pinned);
+        let derive = |secret| SecretKey::derive(secret, &crypto);
+        let keys = Arc::new(SecretKeys {
+            current: derive(secret)?,
+            previous: previous.map(derive).transpose()?,
+        });
+        let pinned = Arc::new(PinnedKey::new(Arc::clone(&keys), Arc::clone(&crypto)));
         let client_verifier: Arc<dyn ClientCertVerifier> = Arc::<PinnedKey>::clone(&pinned);
         let server = server(&crypto)?
             .with_client_cert_verifier(client_verifier)
-            .with_single_cert(chain.clone(), key())?;
+            .with_cert_resolver(Arc::<SecretKeys>::clone(&keys));
         let client = ClientConfig::builder_with_provider(crypto)
             .with_protocol_versions(&[&TLS13])?
             .dangerous()
             .with_custom_certificate_verifier(pinned)
-            .with_client_auth_cert(chain, key())?;
-        Ok(Self::of(server, client, false))
+            .with_client_cert_resolver(Arc::<SecretKeys>::clone(&keys));
+        Ok(Self::of(server, client, Some(keys)))
     }
 
     /// Accepts processes with a certificate of the same authority, for the name at which they are reached.
@@ -108,16 +102,20 @@ impl ClusterIdentity {
             .with_protocol_versions(&[&TLS13])?
             .with_root_certificates(roots)
             .with_client_auth_cert(chain, key)?;
-        Ok(Self::of(server, client, true))
+        Ok(Self::of(server, client, None))
     }
 
-    fn of(mut server: ServerConfig, mut client: ClientConfig, checks_names: bool) -> Self {
+    fn of(
+        mut server: ServerConfig,
+        mut client: ClientConfig,
+        keys: Option<Arc<SecretKeys>>,
+    ) -> Self {
         server.alpn_protocols = vec![b"h2".to_vec()];
         client.alpn_protocols = vec![b"h2".to_vec()];
         Self {
             server: Arc::new(server),
             client: Arc::new(client),
-            checks_names,
+            keys,
         }
     }
 
@@ -126,21 +124,24 @@ impl ClusterIdentity {
     }
 
     pub(super) fn auth(&self) -> PeerAuth {
-        if self.checks_names {
-            PeerAuth::Certificates
-        } else {
-            PeerAuth::Secret
+        match self.keys {
+            Some(_) => PeerAuth::Secret,
+            None => PeerAuth::Certificates,
         }
+    }
+
+    pub(super) fn secret_keys(&self) -> Option<Arc<SecretKeys>> {
+        self.keys.clone()
     }
 
     pub(super) fn client(&self) -> Arc<ClientConfig> {
         Arc::clone(&self.client)
     }
 
-    /// The name that the other process's certificate must have.
+    /// The server name of a connection. An operator's certificate must have it.
     pub(super) fn name_of(&self, host: &str) -> Option<ServerName<'static>> {
-        let name = if self.checks_names { host } else { NAME };
-        ServerName::try_from(name.to_owned()).ok()
+        let name = self.keys.as_deref().map(SecretKeys::server_name);
+        ServerName::try_from(name.unwrap_or_else(|| host.to_owned())).ok()
     }
 }
 
@@ -150,40 +151,10 @@ impl fmt::Debug for ClusterIdentity {
     }
 }
 
-fn certificate(pair: &KeyPair) -> Result<CertificateDer<'static>, IdentityError> {
-    let params = CertificateParams::new(vec![NAME.to_owned()])?;
-    Ok(params.self_signed(pair)?.der().clone())
-}
-
 fn server(
     crypto: &Arc<CryptoProvider>,
 ) -> Result<rustls::ConfigBuilder<ServerConfig, rustls::WantsVerifier>, rustls::Error> {
     ServerConfig::builder_with_provider(Arc::clone(crypto)).with_protocol_versions(&[&TLS13])
-}
-
-/// An Ed25519 key whose seed is derived from the secret with HKDF-SHA256.
-fn key_pair(secret: &[u8]) -> Result<KeyPair, IdentityError> {
-    let unspecified = |_unspecified| IdentityError::Derivation;
-    let mut seed = [0; 32];
-    Salt::new(HKDF_SHA256, SALT)
-        .extract(secret)
-        .expand(&[PURPOSE], Seed)
-        .and_then(|derived| derived.fill(&mut seed))
-        .map_err(unspecified)?;
-    let pair = Ed25519KeyPair::from_seed_unchecked(&seed)
-        .map_err(|_rejected| IdentityError::Derivation)?;
-    let document = pair.to_pkcs8v1().map_err(unspecified)?;
-    let der = PrivatePkcs8KeyDer::from(document.as_ref().to_vec());
-    Ok(KeyPair::try_from(&der)?)
-}
-
-/// Length of an Ed25519 seed.
-struct Seed;
-
-impl KeyType for Seed {
-    fn len(&self) -> usize {
-        32
-    }
 }
 
 #[cfg(test)]
@@ -196,16 +167,32 @@ impl ClusterIdentity {
         self
     }
 
+    /// Names its key neither as a client nor as a server, like earlier releases.
+    pub(super) fn of_earlier_release(secret: &[u8]) -> Self {
+        let identity = Self::from_secret(secret).unwrap();
+        let (keys, crypto) = (
+            identity.secret_keys().unwrap(),
+            provider::default_provider(),
+        );
+        let crypto = Arc::new(crypto);
+        let pinned = PinnedKey::new(Arc::clone(&keys), Arc::clone(&crypto)).without_authorities();
+        let server = server(&crypto)
+            .unwrap()
+            .with_client_cert_verifier(Arc::new(pinned))
+            .with_cert_resolver(Arc::<SecretKeys>::clone(&keys));
+        let mut client = ClientConfig::clone(&identity.client);
+        client.enable_sni = false;
+        Self::of(server, client, Some(keys))
+    }
+
     /// Presents the certificate of one secret, and signs with the key of another.
     pub(super) fn with_stolen_certificate(of: &[u8], mine: &[u8]) -> Self {
-        let (owner, thief) = (key_pair(of).unwrap(), key_pair(mine).unwrap());
+        let crypto = provider::default_provider();
+        let key = |secret| SecretKey::derive(secret, &crypto).unwrap().certified;
+        let (owner, thief) = (key(of), key(mine));
         let mut identity = Self::from_secret(of).unwrap();
         let mut client = ClientConfig::clone(&identity.client);
-        let der = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(thief.serialize_der()));
-        let key =
-            provider::sign::any_eddsa_type(&PrivatePkcs8KeyDer::from(der.secret_der().to_vec()));
-        let certified =
-            rustls::sign::CertifiedKey::new(vec![certificate(&owner).unwrap()], key.unwrap());
+        let certified = rustls::sign::CertifiedKey::new(owner.cert.clone(), Arc::clone(&thief.key));
         client.client_auth_cert_resolver =
             Arc::new(rustls::sign::SingleCertAndKey::from(certified));
         identity.client = Arc::new(client);

@@ -1,4 +1,4 @@
-//! Verifies that the other process holds the key that is derived from the cluster's secret.
+//! Verifies that the other process holds a key that is derived from a secret of the cluster.
 
 use std::sync::Arc;
 
@@ -8,24 +8,40 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
-/// Accepts any certificate with this public key, and no other.
+use super::secret_keys::{SecretKey, SecretKeys};
+
+/// Accepts any certificate with one of these public keys, and no other.
 #[derive(Debug)]
 pub(super) struct PinnedKey {
-    /// As `SubjectPublicKeyInfo`.
-    key: Vec<u8>,
+    keys: Arc<SecretKeys>,
+    authorities: Vec<DistinguishedName>,
     provider: Arc<CryptoProvider>,
 }
 
+/// As `SubjectPublicKeyInfo`.
+pub(super) fn public_key(certificate: &CertificateDer<'_>) -> Option<Vec<u8>> {
+    let parsed = webpki::EndEntityCert::try_from(certificate).ok()?;
+    Some(parsed.subject_public_key_info().to_vec())
+}
+
 impl PinnedKey {
-    pub(super) fn new(key: Vec<u8>, provider: Arc<CryptoProvider>) -> Self {
-        Self { key, provider }
+    pub(super) fn new(keys: Arc<SecretKeys>, provider: Arc<CryptoProvider>) -> Self {
+        Self {
+            authorities: keys.all().map(SecretKey::authority).collect(),
+            keys,
+            provider,
+        }
+    }
+
+    #[cfg(test)]
+    pub(super) fn without_authorities(mut self) -> Self {
+        self.authorities.clear();
+        self
     }
 
     fn check(&self, certificate: &CertificateDer<'_>) -> Result<(), Error> {
-        let bad = |_unread| Error::InvalidCertificate(CertificateError::BadEncoding);
-        let parsed = webpki::EndEntityCert::try_from(certificate).map_err(bad)?;
-        let key = parsed.subject_public_key_info();
-        if key.as_ref() == self.key {
+        let presented = public_key(certificate).ok_or(CertificateError::BadEncoding)?;
+        if self.keys.all().any(|key| key.public == presented) {
             Ok(())
         } else {
             Err(Error::InvalidCertificate(CertificateError::UnknownIssuer))
@@ -89,7 +105,7 @@ impl ServerCertVerifier for PinnedKey {
 
 impl ClientCertVerifier for PinnedKey {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        &[]
+        &self.authorities
     }
 
     fn verify_client_cert(

@@ -110,6 +110,43 @@ async fn only_the_same_secret_is_accepted() {
     );
 }
 
+#[tokio::test]
+async fn two_processes_connect_if_they_have_one_secret_in_common() {
+    const NEW: &[u8] = b"another one, as long";
+    const NEXT: &[u8] = b"and then a third secret";
+    let of = |secret, previous| ClusterIdentity::from_secrets(secret, previous).unwrap();
+    let processes = [
+        (vec![SECRET], ClusterIdentity::of_earlier_release(SECRET)),
+        (vec![SECRET], of(SECRET, None)),
+        (vec![NEW, SECRET], of(NEW, Some(SECRET))),
+        (vec![NEW], of(NEW, None)),
+        (vec![NEXT, NEW], of(NEXT, Some(NEW))),
+    ];
+    for (s, (accepted, server)) in processes.iter().enumerate() {
+        let addr = serving(server).await.to_string();
+        for (c, (offered, client)) in processes.iter().enumerate() {
+            let have_one = offered.iter().any(|secret| accepted.contains(secret));
+            let asked = ask(addr.clone(), client).await;
+            assert_eq!(asked.is_ok(), have_one, "{c} calls {s}: {asked:?}");
+        }
+    }
+}
+
+/// Processes of different releases select their keys by these names.
+#[test]
+fn the_names_of_keys_are_frozen() {
+    let both = ClusterIdentity::from_secrets(SECRET, Some(b"another one, as long")).unwrap();
+    let keys = both.secret_keys().unwrap();
+    assert_eq!(
+        keys.server_name(),
+        "6aafe494abe4f3df.37b1b80050af2f3b.cluster.roadstead.invalid"
+    );
+    assert_eq!(
+        keys.current.authority().as_ref(),
+        b"\x30\x106aafe494abe4f3df"
+    );
+}
+
 /// A client does not talk to a server with another key either.
 #[tokio::test]
 async fn a_server_with_another_secret_is_refused() {

@@ -1,5 +1,6 @@
 //! Status of a member, and changes of the group.
 
+use roadstead_metadata_client::transport::SecretUse;
 use roadstead_proto::metadata::v1 as wire;
 use roadstead_proto::metadata::v1::cluster_server::Cluster;
 use roadstead_util::Clock;
@@ -24,14 +25,13 @@ pub(crate) struct ClusterService {
 impl Cluster for ClusterService {
     async fn status(
         &self,
-        _request: Request<wire::StatusRequest>,
+        request: Request<wire::StatusRequest>,
     ) -> Result<Response<wire::StatusResponse>, Status> {
-        Ok(Response::new(status(
-            &self.raft,
-            &self.store,
-            self.started,
-            (self.clock)().into(),
-        )))
+        let clock = (self.clock)().into();
+        Ok(Response::new(wire::StatusResponse {
+            secret: SecretUse::status(&request),
+            ..status(&self.raft, &self.store, self.started, clock)
+        }))
     }
 
     /// The change continues if its caller disconnects: a partial change is worse than none.

@@ -11,7 +11,7 @@ use roadstead_machine::{
     encode_access_tokens, encode_collection, encode_invalidated, encode_nodes, encode_outcome,
     encode_session_status,
 };
-use roadstead_metadata_client::{MAX_DEFERRED, SigningSecrets};
+use roadstead_metadata_client::{MAX_DEFERRED, SealedRecords, SigningSecrets};
 use roadstead_proto::metadata::v1 as wire;
 use roadstead_proto::metadata::v1::metadata_server::Metadata;
 use roadstead_util::{Clock, millis};
@@ -21,7 +21,7 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::leases::Leases;
 use crate::propose::Proposer;
 use crate::read_barrier::ReadBarrier;
-use crate::services::status_of;
+use crate::services::{LastKnownState, status_of};
 use crate::store::MemberStore;
 
 /// Segments or staging keys in one message of a stream: far below its limit.
@@ -47,6 +47,7 @@ pub(crate) struct MetadataService {
     pub(crate) reads: ReadBarrier,
     pub(crate) clock: Clock,
     pub(crate) leases: Leases,
+    pub(crate) last_known: LastKnownState,
 }
 
 type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
@@ -335,6 +336,38 @@ impl Metadata for MetadataService {
         Ok(in_pieces(&content, |content| wire::AccessTokensPiece {
             content,
         }))
+    }
+
+    type CertificatesStream = ResponseStream<wire::CertificatesPiece>;
+
+    async fn certificates(
+        &self,
+        request: Request<wire::CertificatesRequest>,
+    ) -> Result<Response<Self::CertificatesStream>, Status> {
+        let wire::CertificatesRequest { known, wait } = request.into_inner();
+        let is_known = |machine: &Machine| Some(machine.certificates().version()) == known;
+        let encode = |machine: &Machine| Ok(SealedRecords::of(machine).encode());
+        let content = self.changed(wait, is_known, encode).await?;
+        Ok(in_pieces(&content, |content| wire::CertificatesPiece {
+            content,
+        }))
+    }
+
+    async fn last_known(
+        &self,
+        request: Request<wire::LastKnownRequest>,
+    ) -> Result<Response<wire::LastKnownResponse>, Status> {
+        let with_certificates = request.into_inner().with_certificates;
+        let answer = self.last_known.answer(with_certificates).await?;
+        Ok(Response::new(answer))
+    }
+
+    async fn announce(
+        &self,
+        request: Request<wire::AnnounceRequest>,
+    ) -> Result<Response<wire::AnnounceResponse>, Status> {
+        self.last_known.announce(request.into_inner())?;
+        Ok(Response::new(wire::AnnounceResponse {}))
     }
 
     type UnheldStream = ResponseStream<wire::UnheldPiece>;

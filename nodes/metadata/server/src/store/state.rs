@@ -28,7 +28,7 @@ pub(crate) struct SnapshotSource {
 }
 
 impl StoredState {
-    fn apply(&mut self, entry: RaftEntry) -> EntryOutcomes {
+    pub(super) fn apply(&mut self, entry: RaftEntry) -> EntryOutcomes {
         self.applied = Some(entry.log_id);
         match entry.payload {
             EntryPayload::Blank => EntryOutcomes::default(),

@@ -13,6 +13,9 @@ use super::{ReceiptKey, VALIDITY, bytes};
 /// The header of a report: its fields and their signature, separated by semicolons.
 pub const GATEWAY_REPORT: HeaderName = HeaderName::from_static("x-roadstead-gateway");
 
+/// With a report and this type in `Accept`, a gateway asks a node for its copy of the encrypted ACME state.
+pub const ACME_STATE_TYPE: &str = "application/vnd.roadstead.acme-state";
+
 /// The signed bytes of a receipt begin with a digit.
 const PURPOSE: &[u8] = b"gateway report 1\n";
 
@@ -45,15 +48,19 @@ impl GatewayReport {
             self.nodes,
             self.interval.as_secs()
         );
-        let mac = mac(key, &text).finalize().into_bytes();
-        HeaderValue::try_from(format!("{text};{}", hex(&mac))).ok()
+        let signed = |text: String, key: &Hmac<Sha256>| {
+            format!("{text};{}", hex(&mac(key, &text).finalize().into_bytes()))
+        };
+        // To a node with the previous secret alone, the signature of the new one is a further field.
+        let text = key.new.iter().fold(text, signed);
+        HeaderValue::try_from(signed(text, &key.oldest)).ok()
     }
 
     /// A recent report with a valid signature. Further fields of later releases are ignored.
     pub fn read(value: &HeaderValue, key: &ReceiptKey, now: SystemTime) -> Option<Self> {
         let value = value.to_str().ok().filter(|text| text.len() <= MAX_BYTES)?;
-        let (text, signature) = value.rsplit_once(';')?;
-        mac(key, text).verify_slice(&bytes(signature)?).ok()?;
+        let (without_last, _) = value.rsplit_once(';')?;
+        let text = verified(value, key).or_else(|| verified(without_last, key))?;
         let mut fields = text.split(';');
         if unix_seconds(now).abs_diff(fields.next()?.parse().ok()?) > VALIDITY.as_secs() {
             return None;
@@ -69,8 +76,17 @@ impl GatewayReport {
     }
 }
 
-fn mac(key: &ReceiptKey, text: &str) -> Hmac<Sha256> {
-    key.0.clone().chain_update(PURPOSE).chain_update(text)
+/// The fields before the last one, if that is their signature.
+fn verified<'a>(value: &'a str, key: &ReceiptKey) -> Option<&'a str> {
+    let (text, signature) = value.rsplit_once(';')?;
+    let signature = bytes(signature)?;
+    let mut macs = key.keys().map(|key| mac(key, text));
+    macs.any(|mac| mac.verify_slice(&signature).is_ok())
+        .then_some(text)
+}
+
+fn mac(key: &Hmac<Sha256>, text: &str) -> Hmac<Sha256> {
+    key.clone().chain_update(PURPOSE).chain_update(text)
 }
 
 #[cfg(test)]
@@ -93,9 +109,19 @@ mod tests {
             value,
             "0;a:443;1.2.3;false;2;3;5;39ce997a50e8b8815c2b4312ab7fd10745008817f71821a4da959d4cc97c3b86"
         );
-        assert_eq!(GatewayReport::read(&value, &key, now), Some(report));
+        let read = GatewayReport::read(&value, &key, now);
+        assert_eq!(read.as_ref(), Some(&report));
         assert_eq!(GatewayReport::read(&value, &key, now + VALIDITY * 2), None);
         let other = ReceiptKey::of(b"other");
         assert_eq!(GatewayReport::read(&value, &other, now), None);
+
+        let both = ReceiptKey::changing(b"secret", Some(b"other"));
+        let twice = report.write(&both, now).unwrap();
+        assert!(twice.as_bytes().starts_with(value.as_bytes()));
+        for (value, key) in [(&twice, &key), (&twice, &other), (&value, &both)] {
+            assert_eq!(GatewayReport::read(value, key, now).as_ref(), Some(&report));
+        }
+        let third = ReceiptKey::of(b"third");
+        assert_eq!(GatewayReport::read(&twice, &third, now), None);
     }
 }

@@ -1,6 +1,6 @@
 //! The output is compared character by character. It fits into 80 columns with names of usual length.
 
-use roadstead_metadata_client::{Member, Node, NodeId, Nodes, Timestamp};
+use roadstead_metadata_client::{Member, Node, NodeId, Nodes, SecretStatus, Timestamp};
 
 use super::*;
 
@@ -207,4 +207,44 @@ fn the_space_of_mirrors_is_shown_or_explained() {
     let unknown = report(Err("no answer".to_owned()));
     let problem = "the space of the mirrors is unknown: no answer";
     assert!(report_text(&unknown).contains(problem));
+}
+
+#[test]
+fn a_change_of_the_secret_shows_when_the_previous_one_can_be_removed() {
+    let secret = |id: &str, has_previous, callers: &[&str]| SecretStatus {
+        id: id.to_owned(),
+        has_previous,
+        previous_callers: callers.iter().map(|ip| (*ip).to_owned()).collect(),
+    };
+    let lines = |secrets: [Option<SecretStatus>; 3], up_seconds| {
+        let answers = (1..).zip(secrets).map(|(id, secret)| {
+            let answer = secret.map(|secret| StatusResponse {
+                secret: Some(secret),
+                up_seconds,
+                ..status(id, Some(1))
+            });
+            (id.to_string(), answer.ok_or_else(gone))
+        });
+        secret_change::lines(&ClusterReport::new(answers.collect(), Some(nodes())))
+    };
+    let (new, both) = (
+        Some(secret("new", false, &[])),
+        Some(secret("new", true, &[])),
+    );
+    assert!(lines([new.clone(), new.clone(), new.clone()], 10).is_empty());
+    assert_eq!(
+        lines([both.clone(), both, new], 10),
+        ["all running processes have the new cluster.secret: remove cluster.previoussecret"]
+    );
+    let called = Some(secret("new", true, &["10.0.0.7"]));
+    assert_eq!(
+        lines([called, Some(secret("old", false, &[])), None], 9),
+        [
+            "cluster.secret is being changed; keep cluster.previoussecret:",
+            "  member 1 started less than 10 s ago, and may not know all processes yet",
+            "  member 2 has another cluster.secret",
+            "  member 3 does not answer",
+            "  a process at 10.0.0.7 has only the previous secret",
+        ]
+    );
 }

@@ -20,6 +20,8 @@ pub const CLUSTER_ID: StorePath = StorePath::literal("/roadstead/cluster");
 pub const JOINS: StorePath = StorePath::literal("/roadstead/joins");
 /// Lets the nodes compare their password files.
 pub const USERS: StorePath = StorePath::literal("/roadstead/users");
+/// A copy of the cluster's encrypted ACME state, for processes that start without the metadata service.
+pub const CERTIFICATES: StorePath = StorePath::literal("/roadstead/certificates");
 /// Objects that test a bucket's fences.
 pub const FENCE_PROBES: StorePath = StorePath::literal("/roadstead/fence");
 /// Objects that test a bucket's conditional writes.

@@ -1,0 +1,98 @@
+//! Calls that let processes start without a quorum.
+
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::future::join_all;
+use futures::stream::FuturesUnordered;
+use roadstead_machine::decode_nodes;
+use roadstead_proto::metadata::v1 as wire;
+use roadstead_util::millis;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::RemoteMetadata;
+use super::group_client::MemberClient;
+use crate::{ClusterView, SealedRecords, Unavailable};
+
+/// Time for a member's answer, with a new connection on a busy machine.
+const ANSWER_WITHIN: Duration = Duration::from_secs(3);
+
+/// After the first answer, members that hang delay the result by this time at most.
+const OTHERS_WITHIN: Duration = Duration::from_millis(250);
+
+/// The state in the log of one member. **Not linearizable**: it may be old, or contain entries that are never committed.
+/// No write may depend on it.
+#[derive(Debug, Clone, Default)]
+pub struct LastKnown {
+    pub view: ClusterView,
+    /// Addresses of nodes that serve pulls without a lease.
+    pub announced: Vec<String>,
+    /// Only if they were requested.
+    pub certificates: Option<SealedRecords>,
+}
+
+impl RemoteMetadata {
+    /// The state of each member that answers, with or without a quorum.
+    pub async fn last_known(&self, with_certificates: bool) -> Vec<LastKnown> {
+        let ask = |mut member: MemberClient| async move {
+            let request = wire::LastKnownRequest { with_certificates };
+            let answer = member.last_known(request).await.ok()?.into_inner();
+            Some(LastKnown {
+                view: ClusterView {
+                    nodes: decode_nodes(&answer.nodes).ok()?,
+                    authentication: answer.authentication,
+                    ..ClusterView::default()
+                },
+                announced: answer.announced,
+                certificates: SealedRecords::decode(&answer.certificates),
+            })
+        };
+        let mut asked: FuturesUnordered<_> =
+            self.group.each_member().into_iter().map(ask).collect();
+        let (mut answers, mut deadline) = (Vec::new(), Instant::now() + ANSWER_WITHIN);
+        while let Ok(Some(answer)) = timeout_at(deadline, asked.next()).await {
+            if let Some(answer) = answer {
+                answers.push(answer);
+                deadline = deadline.min(Instant::now() + OTHERS_WITHIN);
+            }
+        }
+        answers
+    }
+
+    /// Tells each member that answers that a node of this cluster serves pulls at `address`.
+    pub async fn announce(&self, address: &str, cluster: &str) {
+        let tell = |mut member: MemberClient| {
+            let request = wire::AnnounceRequest {
+                address: address.to_owned(),
+                cluster: cluster.to_owned(),
+            };
+            timeout(ANSWER_WITHIN, async move { member.announce(request).await })
+        };
+        join_all(self.group.each_member().into_iter().map(tell)).await;
+    }
+
+    /// The ACME records, as confirmed by a quorum. If their version is still `known`, waits for a change for up to
+    /// `wait`, and then returns `None`.
+    pub async fn certificates(
+        &self,
+        known: Option<u64>,
+        wait: Duration,
+    ) -> Result<Option<SealedRecords>, Unavailable> {
+        let ask = |mut member: MemberClient| async move {
+            let wait = millis(wait);
+            let request = wire::CertificatesRequest { known, wait };
+            let mut pieces = member.certificates(request).await?.into_inner();
+            let mut whole = Vec::new();
+            while let Some(piece) = pieces.message().await? {
+                whole.extend(piece.content);
+            }
+            Ok(whole)
+        };
+        let whole = self.group.call_long(self.budget, wait, ask).await?;
+        if whole.is_empty() {
+            return Ok(None);
+        }
+        let unknown = || Unavailable::because("the ACME records have an unknown format");
+        SealedRecords::decode(&whole).map(Some).ok_or_else(unknown)
+    }
+}

@@ -1,0 +1,108 @@
+//! Answers without a quorum: the state in this member's own log, and the nodes that serve without a lease.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use roadstead_machine::{FormatError, MAX_NODES, Machine, encode_nodes};
+use roadstead_metadata_client::SealedRecords;
+use roadstead_proto::metadata::v1 as wire;
+use tokio::time::Instant;
+use tonic::Status;
+
+use crate::store::MemberStore;
+
+/// A replay copies the whole state, so callers share one for this time.
+const REPLAYED_FOR: Duration = Duration::from_secs(1);
+
+/// Nodes announce themselves every second, or every four while a member hangs.
+const ANNOUNCED_FOR: Duration = Duration::from_secs(10);
+
+/// Enough for the longest host name with its port.
+const TEXT_BYTES: usize = 300;
+
+/// The parts of a replayed state that are reported.
+struct Replayed {
+    at: Instant,
+    cluster: Option<String>,
+    state: wire::LastKnownResponse,
+}
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct LastKnownState {
+    store: MemberStore,
+    replayed: Arc<tokio::sync::Mutex<Option<Arc<Replayed>>>>,
+    /// By address: the node's cluster, and the time of its last call.
+    announced: Arc<Mutex<BTreeMap<String, (String, Instant)>>>,
+}
+
+impl LastKnownState {
+    pub(crate) fn new(store: MemberStore) -> Self {
+        Self {
+            store,
+            replayed: Arc::default(),
+            announced: Arc::default(),
+        }
+    }
+
+    pub(super) fn announce(&self, node: wire::AnnounceRequest) -> Result<(), Status> {
+        if node.address.len().max(node.cluster.len()) > TEXT_BYTES {
+            return Err(Status::invalid_argument("the address is too long"));
+        }
+        let mut announced = self.announced.lock();
+        announced.retain(|_, (_, at)| at.elapsed() < ANNOUNCED_FOR);
+        if announced.len() >= MAX_NODES && !announced.contains_key(&node.address) {
+            return Err(Status::out_of_range("too many nodes"));
+        }
+        announced.insert(node.address, (node.cluster, Instant::now()));
+        Ok(())
+    }
+
+    pub(super) async fn answer(
+        &self,
+        with_certificates: bool,
+    ) -> Result<wire::LastKnownResponse, Status> {
+        let replayed = self.replayed().await?;
+        let announced = self.announced.lock();
+        // A node on the storage of another cluster would be refused when it joins.
+        let serving = announced.iter().filter(|(_, (cluster, at))| {
+            Some(cluster) == replayed.cluster.as_ref() && at.elapsed() < ANNOUNCED_FOR
+        });
+        let state = &replayed.state;
+        let certificates = with_certificates.then(|| state.certificates.clone());
+        Ok(wire::LastKnownResponse {
+            nodes: state.nodes.clone(),
+            authentication: state.authentication.clone(),
+            announced: serving.map(|(address, _)| address.clone()).collect(),
+            certificates: certificates.unwrap_or_default(),
+        })
+    }
+
+    async fn replayed(&self) -> Result<Arc<Replayed>, Status> {
+        let mut last = self.replayed.lock().await;
+        if let Some(recent) = last.as_ref().filter(|it| it.at.elapsed() < REPLAYED_FOR) {
+            return Ok(Arc::clone(recent));
+        }
+        let read = self.store.read_replayed(Replayed::of).await;
+        let read = read.map_err(|error| Status::internal(error.to_string()))?;
+        let read = read.map_err(|error| Status::internal(error.to_string()))?;
+        Ok(Arc::clone(last.insert(Arc::new(read))))
+    }
+}
+
+impl Replayed {
+    fn of(machine: &Machine) -> Result<Self, FormatError> {
+        Ok(Self {
+            at: Instant::now(),
+            cluster: machine.cluster().map(|id| id.to_string()),
+            state: wire::LastKnownResponse {
+                nodes: encode_nodes(machine.nodes())?,
+                authentication: machine.authentication().map(ToOwned::to_owned),
+                announced: Vec::new(),
+                certificates: SealedRecords::of(machine).encode(),
+            },
+        })
+    }
+}

@@ -1,0 +1,77 @@
+//! A node's part in the start of other processes without a quorum.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Result;
+use roadstead_config::{ClusterSettings, Config};
+use roadstead_content::Backend;
+use roadstead_listen::Listener;
+use roadstead_metadata_client::{BUDGET, Lease, Metadata, RemoteMetadata};
+use roadstead_storage_driver::Driver;
+use roadstead_storage_driver::layout::own;
+use tokio_util::sync::CancellationToken;
+
+use crate::metadata;
+use crate::wiring::acme_copies::{KeptCopy, MemberCopies};
+use crate::wiring::{acme, listeners};
+
+/// Gateways ask the members as often.
+const ANNOUNCE_EVERY: Duration = Duration::from_secs(1);
+
+/// More than the id of a cluster has.
+const ID_BYTES: usize = 64;
+
+/// Until the drain, a node keeps the copy of the ACME state in the storage, and announces itself while it has no lease.
+/// Returns its cluster, for its own certificate.
+pub(super) fn start<'a>(
+    config: &Config,
+    cluster: Option<(&'a ClusterSettings, Arc<dyn Metadata>)>,
+    backend: &Backend,
+    listeners: &[Listener],
+    drain: &CancellationToken,
+) -> Result<Option<acme::Cluster<'a>>> {
+    let Some((settings, shared)) = cluster else {
+        return Ok(None);
+    };
+    // Its calls name no cluster: a member that has started without a quorum may not have applied its cluster's id yet.
+    let remote = Arc::new(metadata::client(config, BUDGET)?);
+    let copy = KeptCopy::Storage(Arc::clone(&backend.store));
+    if !config.storage.read_only {
+        copy.keep(&remote, drain);
+    }
+    let advertised = settings.advertise.clone();
+    let address = advertised.unwrap_or_else(|| listeners::address(listeners));
+    let (store, lease) = (Arc::clone(&backend.store), backend.lease.clone());
+    let announcing = Box::pin(announce(Arc::clone(&remote), store, lease, address));
+    let drain = drain.clone();
+    tokio::spawn(async move { drain.run_until_cancelled(announcing).await });
+    Ok(Some(acme::Cluster {
+        settings,
+        metadata: shared,
+        copies: vec![Arc::new(copy), Arc::new(MemberCopies(remote))],
+    }))
+}
+
+/// A node that has started without a quorum is in no replicated list, so gateways could not find it.
+async fn announce(
+    remote: Arc<RemoteMetadata>,
+    store: Arc<dyn Driver>,
+    lease: Lease,
+    address: String,
+) {
+    let mut cluster = None;
+    loop {
+        if !lease.is_held() {
+            if cluster.is_none() {
+                cluster = store.get(&own::CLUSTER_ID, ID_BYTES).await.ok();
+            }
+            if let Some(id) = &cluster {
+                remote
+                    .announce(&address, &String::from_utf8_lossy(id))
+                    .await;
+            }
+        }
+        tokio::time::sleep(ANNOUNCE_EVERY).await;
+    }
+}
