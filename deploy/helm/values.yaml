@@ -282,6 +282,9 @@ configData:
   version: 0.1
   log:
     formatter: json
+  # Limits for each client, at nodes and gateways (docs/limits.md). Under overload, clients share fairly without them.
+  # limits:
+  #   clients: {rate: 100/s, burst: 500, transfers: 64, dryrun: true}
   storage:
     delete:
       enabled: true

@@ -6,14 +6,14 @@ use std::sync::atomic::Ordering;
 use axum::body::Body;
 use http::{HeaderName, HeaderValue, Response, header};
 use http_body::Body as _;
+use roadstead_admission::Ticket;
 use roadstead_http_server::body::count_bytes;
 use roadstead_telemetry::access::{AccessEntry, AccessLog};
 use roadstead_telemetry::metrics::GatewayMetrics;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
+use crate::admission::is_probe;
 use crate::call::GatewayCall;
-use crate::route::RouteKind;
 
 /// nginx's status for a client that closed the connection.
 const CLIENT_CLOSED: u16 = 499;
@@ -33,7 +33,7 @@ pub(crate) struct AccessRecord {
     started_at: Instant,
     status: Option<u16>,
     written: u64,
-    in_flight: Option<OwnedSemaphorePermit>,
+    ticket: Option<Ticket>,
 }
 
 impl AccessRecord {
@@ -44,13 +44,13 @@ impl AccessRecord {
             started_at: Instant::now(),
             status: None,
             written: 0,
-            in_flight: None,
+            ticket: None,
         }
     }
 
-    /// Holds a permit until the request ends.
-    pub(crate) fn hold(&mut self, permit: OwnedSemaphorePermit) {
-        self.in_flight = Some(permit);
+    /// Holds the place until the request ends.
+    pub(crate) fn hold(&mut self, ticket: Ticket) {
+        self.ticket = Some(ticket);
     }
 
     /// Tracks the response to its end.
@@ -64,13 +64,6 @@ impl AccessRecord {
                 access_record.written += bytes;
             })
         })
-    }
-
-    fn is_probe(&self) -> bool {
-        matches!(
-            self.call.route.kind,
-            RouteKind::Root | RouteKind::Livez | RouteKind::Readyz
-        )
     }
 
     fn log(&self, status: u16) {
@@ -112,7 +105,7 @@ impl Drop for AccessRecord {
         // Without a response, the client closed the connection early.
         let status = self.status.unwrap_or(CLIENT_CLOSED);
         self.log(status);
-        if !self.is_probe() {
+        if !is_probe(&self.call) {
             let resumed = self.call.stats.resumed.load(Ordering::Relaxed);
             self.telemetry.metrics.finished(
                 self.call.method.as_str(),

@@ -10,7 +10,7 @@ use http::header::{CONTENT_LENGTH, EXPECT, HOST, TRANSFER_ENCODING};
 use http::{HeaderMap, HeaderValue, Method, Request, Version};
 use parking_lot::Mutex;
 use roadstead_http_server::body::{Body as Incoming, BodyError};
-use roadstead_http_server::{ClientOrigin, ConnectionInfo};
+use roadstead_http_server::{ClientOrigin, ConnectionInfo, RequestHandle};
 use uuid::{Builder, Uuid};
 
 use crate::headers;
@@ -33,6 +33,7 @@ pub(crate) struct GatewayCall {
     pub(crate) headers: HeaderMap,
     pub(crate) origin: ClientOrigin,
     pub(crate) connection: ConnectionInfo,
+    pub(crate) handle: RequestHandle,
     /// When the request's head arrived.
     pub(crate) received_at: SystemTime,
     pub(crate) stats: Arc<UpstreamCallStats>,
@@ -119,6 +120,7 @@ impl GatewayCall {
             headers: parts.headers,
             origin,
             connection,
+            handle: parts.extensions.remove().unwrap_or_default(),
             received_at: roadstead_util::system_clock()(),
             stats: Arc::default(),
             length,
@@ -136,15 +138,17 @@ impl GatewayCall {
         let (stats, on_error) = (Arc::clone(&self.stats), Arc::clone(&self.stats));
         let is_sending = self.has_body() && !self.expects_continue;
         Incoming::new(
-            body.into_data_stream()
-                .inspect_ok(move |piece| {
-                    let length = piece.len() as u64;
-                    stats.received.fetch_add(length, Ordering::Relaxed);
-                })
-                .map_err(move |_cut_off| {
-                    on_error.client_aborted.store(true, Ordering::Relaxed);
-                    BodyError::Aborted
-                }),
+            self.handle.watch(
+                body.into_data_stream()
+                    .inspect_ok(move |piece| {
+                        let length = piece.len() as u64;
+                        stats.received.fetch_add(length, Ordering::Relaxed);
+                    })
+                    .map_err(move |_cut_off| {
+                        on_error.client_aborted.store(true, Ordering::Relaxed);
+                        BodyError::Aborted
+                    }),
+            ),
             options.config.limits.body_idle,
             is_sending,
         )

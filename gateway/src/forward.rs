@@ -1,14 +1,17 @@
 //! The path of a request through the gateway.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::{Body, Bytes};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header};
 use http_body_util::{BodyExt as _, Limited};
+use roadstead_admission::{CLIENT, Client};
 use roadstead_http_server::body::{Body as Incoming, BodyError};
 
 use crate::Gateway;
 use crate::access_record::AccessRecord;
+use crate::admission::{self, Identity};
 use crate::buffer_budget::BufferPermit;
 use crate::call::GatewayCall;
 use crate::download::{self, ProxiedBody};
@@ -26,11 +29,12 @@ const MAX_BUFFERED_LIST: usize = 4 << 20;
 
 pub(crate) async fn answer(gateway: Arc<Gateway>, request: Request<Body>) -> Response<Body> {
     let names_its_host = roadstead_http_server::names_its_host(&request);
-    let (call, body) = GatewayCall::parse(&gateway.options, request);
+    let (mut call, body) = GatewayCall::parse(&gateway.options, request);
+    let identity = Identity::of(&gateway, &mut call);
     let call = Arc::new(call);
     let mut access_record = AccessRecord::open(&gateway.telemetry, &call);
     let mut response = if names_its_host {
-        respond(&gateway, &call, body, &mut access_record).await
+        respond(&gateway, &call, &identity, body, &mut access_record).await
     } else {
         responses::no_host()
     };
@@ -44,9 +48,14 @@ pub(crate) async fn answer(gateway: Arc<Gateway>, request: Request<Body>) -> Res
 async fn respond(
     gateway: &Arc<Gateway>,
     call: &Arc<GatewayCall>,
+    identity: &Identity,
     body: Incoming,
     access_record: &mut AccessRecord,
 ) -> Response<Body> {
+    let ticket = match admission::enter(gateway, call, &identity.client).await {
+        Ok(ticket) => ticket,
+        Err(refused) => return refused,
+    };
     match call.route.kind {
         RouteKind::Root => return responses::root(),
         RouteKind::Livez => return responses::live(),
@@ -62,13 +71,18 @@ async fn respond(
         }
         _ => {}
     }
-    let Ok(in_flight) = Arc::clone(&gateway.in_flight).try_acquire_owned() else {
-        gateway.telemetry.metrics.shed();
-        return responses::overloaded();
-    };
-    access_record.hold(in_flight);
     gateway.retries.request();
-    let response = forward(gateway, call, body).await;
+    let mut response = forward(gateway, call, body).await;
+    if let Some(client) = identity.verified_by(gateway, call, &mut response) {
+        let arrival = admission::arrival(gateway, call, &client);
+        if let Some(ticket) = gateway.admission.reassign(ticket, &arrival) {
+            access_record.hold(ticket);
+        } else {
+            response = Box::pin(in_turn(gateway, call, &client, response, access_record)).await;
+        }
+    } else {
+        access_record.hold(ticket);
+    }
     let has_unknown_length = http_body::Body::size_hint(response.body())
         .exact()
         .is_none();
@@ -77,6 +91,29 @@ async fn respond(
     } else {
         response
     }
+}
+
+/// A request has turned out to be of a client that has to wait: fresh credentials gain nothing. A read is repeated in its
+/// turn, so that it holds no node meanwhile. A write has happened, and only its response waits.
+async fn in_turn(
+    gateway: &Arc<Gateway>,
+    call: &Arc<GatewayCall>,
+    client: &Client,
+    response: Response<Body>,
+    access_record: &mut AccessRecord,
+) -> Response<Body> {
+    let written = (call.writes() || call.has_body()).then_some(response);
+    match admission::enter(gateway, call, client).await {
+        Ok(ticket) => access_record.hold(ticket),
+        Err(refused) => return written.unwrap_or(refused),
+    }
+    if let Some(response) = written {
+        return response;
+    }
+    let empty = Incoming::new(futures::stream::empty(), Duration::ZERO, false);
+    let mut response = forward(gateway, call, empty).await;
+    response.headers_mut().remove(CLIENT);
+    response
 }
 
 /// In HTTP/1.0, a body of unknown length ends when the connection closes, so an aborted one looks complete. Such a body

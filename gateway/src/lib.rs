@@ -6,6 +6,7 @@
 
 mod access_record;
 mod acme_state;
+mod admission;
 mod attempts;
 mod buffer_budget;
 mod call;
@@ -35,7 +36,7 @@ use axum::body::{Body, Bytes};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http::{Request, Response};
-use tokio::sync::Semaphore;
+use roadstead_admission::{Admission, KnownCredentials};
 use tokio_util::sync::CancellationToken;
 
 pub use access_record::GatewayTelemetry;
@@ -57,7 +58,8 @@ pub struct Gateway {
     pool: Arc<NodePool>,
     retries: RetryBudget,
     memory: BufferBudget,
-    in_flight: Arc<Semaphore>,
+    admission: Admission,
+    credentials: KnownCredentials,
     telemetry: GatewayTelemetry,
 }
 
@@ -75,9 +77,11 @@ impl Gateway {
         Arc::new(Self {
             retries: RetryBudget::new(options.settings.retries),
             memory: BufferBudget::of(options.settings.limits.memory),
-            in_flight: Arc::new(Semaphore::new(
-                options.settings.limits.requests.min(Semaphore::MAX_PERMITS),
-            )),
+            admission: Admission::new(
+                &options.config.limits.clients,
+                telemetry.metrics.admission(),
+            ),
+            credentials: KnownCredentials::default(),
             pool,
             telemetry,
             options,

@@ -21,6 +21,9 @@ use crate::upstream_node::{NodeState, SelectedNode, UpstreamNode};
 /// If no node is healthy, requests wait only if one was healthy this recently: during a restart, not an outage.
 const RECENTLY: Duration = Duration::from_secs(30);
 
+/// The interval of checks whether a busy node has room.
+const ROOM_EVERY: Duration = Duration::from_millis(20);
+
 /// The requirements of a request for its node.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct NodeCriteria {
@@ -153,8 +156,34 @@ impl NodePool {
         self.ups.send_modify(|count| *count += 1);
     }
 
-    /// Selects a node, preferably an untried one. Waits a while if all nodes have just gone down.
+    /// The concurrent requests that the nodes take together. Without a healthy node, those that may wait for one.
+    pub(crate) fn capacity(&self) -> usize {
+        let nodes = self.nodes.read();
+        let healthy = nodes.iter().filter(|node| node.is_available(false)).count();
+        healthy
+            .max(1)
+            .saturating_mul(self.options.settings.limits.per_node)
+    }
+
+    /// Selects a node, preferably an untried one. Requests are admitted within the capacity, so nodes are busy only for
+    /// a moment, or if some cannot take this request.
     pub(crate) async fn pick(
+        &self,
+        criteria: &NodeCriteria,
+        tried: &[Arc<UpstreamNode>],
+    ) -> Result<SelectedNode, NoNodeReason> {
+        let deadline = Instant::now() + self.options.settings.timeouts.wait_for_node;
+        loop {
+            match self.pick_healthy(criteria, tried).await {
+                Err(NoNodeReason::AllBusy) if Instant::now() < deadline => {}
+                selected => return selected,
+            }
+            tokio::time::sleep(ROOM_EVERY).await;
+        }
+    }
+
+    /// Waits a while if all nodes have just gone down.
+    async fn pick_healthy(
         &self,
         criteria: &NodeCriteria,
         tried: &[Arc<UpstreamNode>],

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use http::{HeaderName, HeaderValue, Response, StatusCode, header};
 use http_body::Body as _;
+use roadstead_admission::{REFUSED, Refusal};
 use roadstead_oci::{ErrorCode, ErrorDocument, ErrorEntry};
 use serde_json::json;
 
@@ -72,7 +73,11 @@ fn unavailable(detail: &str, retry_after: &str) -> Response<Body> {
 pub(crate) fn no_node(why: NoNodeReason) -> Response<Body> {
     match why {
         NoNodeReason::NoneHealthy => unavailable("no registry node is available", RETRY_AFTER),
-        NoNodeReason::AllBusy => unavailable("all registry nodes are busy", RETRY_SOON),
+        NoNodeReason::AllBusy => {
+            let mut response = unavailable("all registry nodes are busy", RETRY_SOON);
+            set(&mut response, REFUSED, "overload");
+            response
+        }
     }
 }
 
@@ -81,8 +86,18 @@ pub(crate) fn retries_exhausted() -> Response<Body> {
     unavailable("no registry node could answer", RETRY_AFTER)
 }
 
-pub(crate) fn overloaded() -> Response<Body> {
-    unavailable("too many requests at once", RETRY_SOON)
+/// The answer to a request that is not admitted.
+pub(crate) fn refused(refusal: Refusal, is_blob: bool) -> Response<Body> {
+    let (code, message) = (Refusal::code(is_blob), refusal.message());
+    let errors = ErrorDocument {
+        errors: vec![ErrorEntry::new(code, message).with_message(message.to_owned())],
+    };
+    let status = StatusCode::from_u16(code.status()).unwrap_or(StatusCode::SERVICE_UNAVAILABLE);
+    let mut response = document(status, &serde_json::to_value(&errors).unwrap_or_default());
+    for (name, value) in refusal.headers() {
+        set(&mut response, name, &value);
+    }
+    response
 }
 
 pub(crate) fn no_memory() -> Response<Body> {

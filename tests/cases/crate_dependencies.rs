@@ -16,6 +16,7 @@ const ALLOWED: &str = "
     listen: config pem
     telemetry: config http-client pem
     http-server: listen telemetry
+    admission: config http-server oci telemetry
     machine: oci
     proto:
     metadata-client: machine oci pem proto
@@ -37,9 +38,9 @@ const ALLOWED: &str = "
     mirror: config content garbage http-server metadata-client oci storage-driver telemetry upstream
     jobs: config content events garbage metadata-client mirror oci storage-driver tag-rules telemetry verify
     ui: content garbage oci storage-driver tag-rules
-    api: auth config content events http-server jobs logins metadata-client mirror oci storage-driver telemetry ui
+    api: admission auth config content events http-server jobs logins metadata-client mirror oci storage-driver telemetry ui
     roadstead: acme api auth cache clouds config content events garbage gateway http-client http-server jobs listen logins metadata-client metadata-server mirror objects pem s3 storage-driver tag-rules telemetry verify
-    gateway: config http-server metadata-client oci pem telemetry
+    gateway: admission config http-server metadata-client oci pem telemetry
     powercut:
     bench:
     mock-http:

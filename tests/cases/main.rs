@@ -17,6 +17,7 @@ mod failures;
 mod gateway;
 mod htpasswd;
 mod kubernetes;
+mod limits;
 mod load;
 mod loss;
 mod mail;

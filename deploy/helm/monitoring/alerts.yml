@@ -21,6 +21,14 @@ groups:
           summary: "{{ $value | humanizePercentage }} of the requests fail"
           description: "The log has the reasons: lines with `response completed with error` and a status of 500 or more."
 
+      - alert: RoadsteadOverloaded
+        expr: sum by (namespace, job) (rate(roadstead_admission_refused_requests_total{reason="overload"}[5m])) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Requests are refused because of overload
+          description: The log names the clients. Limit them (limits.clients), or add capacity.
+
       - alert: RoadsteadStorageSlow
         expr: |
           histogram_quantile(0.9, sum by (namespace, job, le) (rate(registry_storage_action_seconds_bucket{action="Stat"}[5m]))) > 1

@@ -72,7 +72,7 @@
 {{- end -}}
 {{- $_ := set $gateway "fallback" (list (printf "dns://%s:5000" (include "roadstead.registry" .))) -}}
 {{- $added := dict "cluster" (include "roadstead.config.cluster" . | fromJson) "gateway" $gateway "metadata" (dict "dir" "/var/lib/roadstead") -}}
-{{- merge (deepCopy .Values.cluster.gateways.configData) $added (pick .Values.configData "version" "log" "cluster" "proxies") | toYaml -}}
+{{- merge (deepCopy .Values.cluster.gateways.configData) $added (pick .Values.configData "version" "log" "cluster" "proxies" "limits") | toYaml -}}
 {{- end -}}
 
 {{- define "roadstead.config.cluster" -}}

@@ -54,6 +54,10 @@ validation:
 limits:
   manifestsize: 8388608
   bodyidle: 30s
+  requests: 1000
+  connections: 2000
+  clients:
+    {rate: 600/m, burst: 50, transfers: 32, dryrun: true, exempt: {users: [ada], networks: [10.0.0.0/8]}}
 cluster:
   metadata: [meta-1:7000]
   tls: {certificate: /c.crt, key: /c.key, ca: /ca.crt}

@@ -144,9 +144,9 @@ pub struct GatewayRetries {
 /// Settings under `gateway.limits`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GatewayLimits {
-    /// `connections`: open connections of clients. Default: as many as the limit of open files permits.
+    /// `connections`: open connections of clients. Default: `limits.connections`.
     pub connections: Option<usize>,
-    /// `requests`: concurrent requests; further ones are answered with 503. Default: 10000.
+    /// `requests`: concurrent requests; further ones wait. Default: 10000.
     pub requests: usize,
     /// `pernode`: concurrent requests at each node. Default: 2000.
     pub per_node: usize,

@@ -77,7 +77,7 @@ pub use health::{CheckSchedule, FileCheck, HealthSettings, HttpCheck, TcpCheck};
 pub use http::{DebugServer, HttpSettings};
 pub use immutable::ImmutableRule;
 pub use letsencrypt::{Challenge, ExternalAccount, LetsEncryptSettings};
-pub use limits::RequestLimits;
+pub use limits::{ClientLimits, RequestLimits};
 pub use log::{HookLevel, LogFormat, LogLevel, LogSettings, MailHook};
 pub use mirror::{AnonymousPulls, MirrorCredentials, MirrorSettings};
 pub use mistake::{Mistake, Mistakes, ValueOrigin, Warning, without_password};

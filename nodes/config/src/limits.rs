@@ -1,9 +1,12 @@
-//! `limits`: sizes of requests and pages. `limits` is Roadstead's own; the page sizes have the CNCF registry's keys.
+//! `limits`: sizes and numbers of requests, and pages. `limits` is Roadstead's own; the page sizes have the CNCF registry's keys.
 
 use std::time::Duration;
 
+use ipnet::IpNet;
+
 use crate::reader::SettingReader;
-use crate::scalar;
+use crate::scalar::{self, InvalidValue};
+use crate::trusted_proxies::network;
 
 /// The CNCF registry's limit, which all clients keep.
 const MANIFEST_SIZE: usize = 4 * 1024 * 1024;
@@ -11,6 +14,12 @@ const MANIFEST_SIZE: usize = 4 * 1024 * 1024;
 const BODY_IDLE: Duration = Duration::from_mins(2);
 /// The CNCF registry's size of pages, of the catalogue and of tags.
 const PAGE: usize = 1000;
+/// Twice the requests that a gateway sends to a node.
+const REQUESTS: usize = 4000;
+/// Bounds the memory where a process may open a million files, as in containers.
+const CONNECTIONS: usize = 16_000;
+/// Clients use three to six transfers for a pull, and the machines of a cluster share one login.
+const FEW_TRANSFERS: usize = 16;
 
 /// Settings under `limits`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,6 +28,70 @@ pub struct RequestLimits {
     pub manifest_size: usize,
     /// `bodyidle`: time limit for an upload or download without progress. Default: 2 min.
     pub body_idle: Duration,
+    /// `requests`: concurrent requests of a registry or node. Default: 4000.
+    pub requests: usize,
+    /// `connections`: open connections, if the limit of open files permits as many. Default: 16000.
+    pub connections: usize,
+    /// `clients`.
+    pub clients: ClientLimits,
+}
+
+/// Settings under `limits.clients`: limits for each client, counted in each process.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ClientLimits {
+    /// `rate`, as the time between two requests. Default: no limit.
+    pub interval: Option<Duration>,
+    /// `burst`: requests that pass at once after a pause. Default: those of one second.
+    pub burst: Option<u32>,
+    /// `transfers`: concurrent downloads and uploads of blobs. Default: no limit.
+    pub transfers: Option<usize>,
+    /// `dryrun`: clients above a limit are only logged. Default: false.
+    pub dry_run: bool,
+    /// `exempt.users`: users without these limits, also with their access tokens.
+    pub exempt_users: Vec<String>,
+    /// `exempt.networks`: addresses without these limits.
+    pub exempt_networks: Vec<IpNet>,
+}
+
+impl ClientLimits {
+    fn read(reader: &mut SettingReader<'_>) -> Self {
+        let limits = Self {
+            interval: reader.read("rate", interval_of_rate).flatten(),
+            burst: reader.read("burst", scalar::positive),
+            transfers: reader
+                .read("transfers", scalar::count)
+                .filter(|most| *most > 0),
+            dry_run: reader.flag("dryrun"),
+            exempt_users: reader.list("exempt.users", scalar::text),
+            exempt_networks: reader.list("exempt.networks", network),
+        };
+        if limits.burst.is_some() && limits.interval.is_none() {
+            reader.warning("burst", "has no effect without limits.clients.rate");
+        }
+        if limits.transfers.is_some_and(|most| most < FEW_TRANSFERS) {
+            let text = "is below 16: one pull uses up to 6, and all machines with the same login share them";
+            reader.warning("transfers", text);
+        }
+        limits
+    }
+}
+
+/// `100`, `100/s`, `600/m` or `5000/h`, also as nginx writes them (`10r/s`). Zero is no limit.
+fn interval_of_rate(text: &str) -> Result<Option<Duration>, InvalidValue> {
+    let invalid = || {
+        InvalidValue::new(
+            "is not a rate; write a whole number of requests, such as 100/s, 600/m or 5000/h",
+        )
+    };
+    let (count, unit) = text.split_once('/').unwrap_or((text, "s"));
+    let period = match unit.trim() {
+        "s" | "sec" | "second" => Duration::from_secs(1),
+        "m" | "min" | "minute" => Duration::from_mins(1),
+        "h" | "hour" => Duration::from_hours(1),
+        _ => return Err(invalid()),
+    };
+    let count = scalar::count(count.trim().trim_end_matches('r'));
+    Ok(period.checked_div(count.map_err(|_no_count| invalid())?))
 }
 
 impl Default for RequestLimits {
@@ -32,6 +105,9 @@ impl RequestLimits {
         Self {
             manifest_size: reader.read_or("limits.manifestsize", scalar::positive, MANIFEST_SIZE),
             body_idle: reader.positive_period_or("limits.bodyidle", BODY_IDLE),
+            requests: reader.read_or("limits.requests", scalar::positive, REQUESTS),
+            connections: reader.read_or("limits.connections", scalar::positive, CONNECTIONS),
+            clients: ClientLimits::read(&mut reader.below("limits.clients")),
         }
     }
 }
@@ -50,5 +126,22 @@ pub(crate) fn tags_max(reader: &mut SettingReader<'_>) -> usize {
     match reader.read("tags.maxtags", scalar::count) {
         Some(0) | None => PAGE,
         Some(max) => max,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rates_are_read_with_their_units() {
+        for text in ["10", "10/s", "10r/s", "600/m", "600 / min", "36_000/h"] {
+            let interval = interval_of_rate(text).ok();
+            assert_eq!(interval, Some(Some(Duration::from_millis(100))), "{text}");
+        }
+        assert_eq!(interval_of_rate("0").ok(), Some(None));
+        for text in ["-1", "0.5", "10/week", "/s", "fast", "10s"] {
+            assert!(interval_of_rate(text).is_err(), "{text}");
+        }
     }
 }

@@ -66,7 +66,8 @@ fn variables_work_without_a_file() {
         config.limits,
         RequestLimits {
             manifest_size: 1000,
-            body_idle: Duration::from_secs(10)
+            body_idle: Duration::from_secs(10),
+            ..RequestLimits::default()
         }
     );
 }

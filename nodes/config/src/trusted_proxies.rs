@@ -48,7 +48,7 @@ impl TrustedProxies {
 }
 
 /// A network or one address. Bits outside the mask are cleared.
-fn network(text: &str) -> Result<IpNet, InvalidValue> {
+pub(crate) fn network(text: &str) -> Result<IpNet, InvalidValue> {
     let address = || text.parse::<IpAddr>().map(IpNet::from);
     let parsed = text.parse::<IpNet>().or_else(|_not_a_network| address());
     parsed.map(|net| net.trunc()).map_err(|_neither| {

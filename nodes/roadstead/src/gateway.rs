@@ -192,14 +192,17 @@ fn server_options(
     readiness: Readiness,
 ) -> Result<http_server::ServerOptions> {
     let threads = std::thread::available_parallelism()?.get();
-    let bound = open_files::connections();
+    let connections = settings
+        .limits
+        .connections
+        .unwrap_or(config.limits.connections);
     Ok(http_server::ServerOptions {
         stalled_after: config.limits.body_idle,
         keep_alive: settings.timeouts.keep_alive,
         readiness,
         drain_within: settings.timeouts.drain,
         http2: true,
-        connections: settings.limits.connections.unwrap_or(bound).min(bound),
+        connections: connections.min(open_files::connections()),
         proxy_protocol: settings
             .proxy_protocol
             .accept

@@ -230,7 +230,7 @@ fn server_options(
         readiness: signals.readiness(config.http.lame_duck),
         drain_within: config.http.drain_timeout,
         http2: !config.http.http2_disabled,
-        connections: open_files::connections(),
+        connections: config.limits.connections.min(open_files::connections()),
         proxy_protocol: None,
         metrics: Some(metrics.clone()),
         workers: None,

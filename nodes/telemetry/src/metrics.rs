@@ -4,6 +4,7 @@
 //! the program or the configuration. Methods, which clients choose, are mapped to a list with `unknown`. DESIGN.md
 //! explains how to add a metric.
 
+mod admission;
 mod certificates;
 mod cluster;
 mod collection;
@@ -34,6 +35,7 @@ use process::process_registry;
 use registration::{Register as _, gauge_value};
 
 pub use self::http::{CompletedRequest, GaugeGuard};
+pub use admission::AdmissionMetrics;
 pub use cluster::LeaseStatus;
 pub use collection::{CollectionMetrics, Phase};
 pub use exposition::CONTENT_TYPE;
@@ -52,6 +54,7 @@ pub struct Metrics(Arc<RegistryFamilies>);
 #[derive(Debug)]
 struct RegistryFamilies {
     registry: Registry,
+    admission: AdmissionMetrics,
     cluster: cluster::ClusterMetrics,
     collection: CollectionMetrics,
     verify: VerifyMetrics,
@@ -78,6 +81,7 @@ impl Metrics {
 connections: registry.add("roadstead_open_connections", "Open client connections"),
 upload_sessions: registry.add("roadstead_upload_sessions", "Open upload sessions"),
 doubtful_settings: registry.add("roadstead_doubtful_settings", "Doubtful settings in a section of the configuration, which therefore removes nothing"),
+            admission: AdmissionMetrics::new(&mut registry),
             cluster: cluster::ClusterMetrics::new(&mut registry),
             collection: CollectionMetrics::new(&mut registry),
             verify: VerifyMetrics::new(&mut registry),
@@ -96,6 +100,11 @@ doubtful_settings: registry.add("roadstead_doubtful_settings", "Doubtful setting
     /// Counts an open connection until the guard is dropped.
     pub fn connection_opened(&self) -> GaugeGuard {
         GaugeGuard::new(self.0.connections.clone())
+    }
+
+    /// The metrics of overload and of the limits for clients.
+    pub fn admission(&self) -> AdmissionMetrics {
+        self.0.admission.clone()
     }
 
     /// The metrics of the garbage collection.

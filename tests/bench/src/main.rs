@@ -6,6 +6,7 @@
 mod cluster;
 mod content;
 mod figures;
+mod greedy;
 mod http;
 mod link;
 mod machine;
@@ -347,7 +348,11 @@ fn field<'a>(
     images: &'a [(ServerKind, Images)],
 ) -> Vec<(&'a ServerKind, &'a Images)> {
     let takes_part = |program: &&ServerKind| match program {
-        ServerKind::Cluster => matches!(row.field(), Field::Clusters | Field::ClusterAlone),
+        ServerKind::Cluster => matches!(
+            row.field(),
+            Field::Clusters | Field::ClusterAlone | Field::Ours
+        ),
+        ServerKind::Reference if row.field() == Field::Ours => false,
         ServerKind::Roadstead | ServerKind::Reference => {
             !matches!(row.field(), Field::Proxies | Field::ClusterAlone)
         }

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use crate::cluster;
 use crate::figures::{self, real, real_of};
+use crate::greedy::neighbour::{self, Neighbour};
 use crate::link;
 use crate::machine;
 use crate::mix::Mix;
@@ -86,6 +87,8 @@ pub(crate) struct Sample {
     pub(crate) others: f64,
     /// Requests to the store per unit.
     pub(crate) asked_store: Option<f64>,
+    /// Of the row with a greedy client.
+    pub(crate) neighbour: Option<Neighbour>,
 }
 
 impl Bench {
@@ -130,7 +133,7 @@ impl Bench {
         if row.work == Work::IdleConnections {
             setting.connections += self.idle_connections();
         }
-        let server = Server::start(program, setting).with_context(what)?;
+        let server = start(row, program, setting).with_context(what)?;
         if row.field() == Field::Mirrors && row.warms_up() {
             let blob = root.join(data(&images.seeds.large).trim_start_matches('/'));
             self.fill_cache(&server, &path, &blob).with_context(what)?;
@@ -259,6 +262,7 @@ impl Bench {
             Work::ProxiedManifest { .. } => work::ask(server, ("GET", path), PUSHERS * 2, time),
             Work::Images(flow) => work::images(server, flow, PUSHERS, time),
             Work::Failover => cluster::failover(server, &self.roadstead, round),
+            Work::Greedy => neighbour::measure(target, self.sizes, time, self.is_quick),
             Work::Start | Work::Mix { .. } => Ok(WorkDone::default()),
         }
     }
@@ -299,8 +303,21 @@ impl Bench {
             resident: mebibytes(resident),
             others: 0.0,
             asked_store: None,
+            neighbour: None,
         })
     }
+}
+
+/// Starts the server of a row.
+fn start(row: &Row, program: &ServerKind, setting: ServerOptions<'_>) -> Result<Server> {
+    let mut server = Server::start(program, setting)?;
+    if row.work == Work::Greedy && *program == ServerKind::Cluster {
+        let (gateway, target) = cluster::gateway(&server, setting)?;
+        server.processes.insert(0, gateway);
+        server.target = target;
+        server.others.clear();
+    }
+    Ok(server)
 }
 
 /// A snapshot of the resources of the server, of this program, and of the machine.
@@ -342,6 +359,7 @@ impl Snapshot {
             resident: mebibytes(self.server.resident),
             others: (others / machine).max(0.0),
             asked_store: None,
+            neighbour: done.neighbour,
         }
     }
 }
@@ -385,6 +403,7 @@ fn path(row: &Row, program: &ServerKind, seeds: &Seeds, sizes: Sizes) -> String 
         | Work::Images(_)
         | Work::Start
         | Work::Failover
+        | Work::Greedy
         | Work::ImagesAgain
         | Work::Handshakes { .. }
         | Work::IdleConnections

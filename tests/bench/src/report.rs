@@ -110,6 +110,11 @@ impl Report {
                 );
             }
         }
+        text.extend(
+            self.lines
+                .iter()
+                .filter_map(|line| self.beside_greedy(line)),
+        );
         if self.lines.iter().any(|line| line.noisy) {
             text.push_str(
                 "\nnoisy: others took more than a tenth of the machine, or the rounds disagree by more than a quarter. \
@@ -117,6 +122,24 @@ impl Report {
             );
         }
         text
+    }
+
+    /// The failures of all rounds and both p99s, if the line is of the row with a greedy client.
+    fn beside_greedy(&self, line: &Line) -> Option<String> {
+        let samples = self
+            .samples
+            .iter()
+            .filter(|sample| sample.row == line.row && sample.server == line.server);
+        let rounds = samples.filter_map(|sample| sample.neighbour);
+        let usual = Quartiles::of(rounds.clone().map(|round| round.usual_p99))?.median;
+        Some(format!(
+            "\n{}, beside a greedy client: {} failures; p99 {} ms, {} times the usual {} ms.\n",
+            line.server,
+            rounds.map(|round| round.failures).sum::<usize>(),
+            short(line.rate.median),
+            short(line.rate.median / usual),
+            short(usual),
+        ))
     }
 }
 
@@ -205,6 +228,7 @@ mod tests {
             resident: 5.0,
             others: 0.0,
             asked_store: None,
+            neighbour: None,
         }
     }
 

@@ -80,6 +80,8 @@ pub(crate) enum Work {
     Start,
     /// Kills the leader of the metadata service, and waits for a push to each node.
     Failover,
+    /// An ordinary client beside a greedy one.
+    Greedy,
     ProxiedPull {
         tls: bool,
     },
@@ -111,6 +113,8 @@ pub(crate) enum Field {
     Clusters,
     /// A cluster alone: no peer supports clusters.
     ClusterAlone,
+    /// A cluster behind a gateway, and a single Roadstead.
+    Ours,
     /// The servers that this program configures, as mirrors of a Roadstead.
     Mirrors,
     Proxies,
@@ -127,6 +131,7 @@ impl Row {
     pub(crate) fn field(&self) -> Field {
         match self.work {
             Work::Failover => Field::ClusterAlone,
+            Work::Greedy => Field::Ours,
             Work::TlsPull | Work::Handshakes { .. } | Work::IdleConnections => Field::Tls,
             _ if self.place == ImageStore::Bucket => Field::Buckets,
             _ if self.place == ImageStore::Cluster => Field::Clusters,
@@ -171,6 +176,7 @@ impl Row {
                 | Work::ImagesAgain
                 | Work::Mix { .. }
                 | Work::Failover
+                | Work::Greedy
         )
     }
 

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use crate::content::{ACCEPT, Blob, Image};
 use crate::figures::real_of;
+use crate::greedy::neighbour::Neighbour;
 use crate::http::{Body, Connection, Target};
 use crate::process::pause;
 use crate::registry::Client;
@@ -29,6 +30,7 @@ pub(crate) struct WorkDone {
     pub(crate) latencies: Vec<f64>,
     /// Set where the rate is not the average of the whole work.
     pub(crate) rate: Option<f64>,
+    pub(crate) neighbour: Option<Neighbour>,
 }
 
 /// Runs this many concurrent clients, each with its number, and collects their results.
@@ -268,7 +270,7 @@ fn counted(latencies: &[Vec<f64>], wall: Duration) -> WorkDone {
         units: real_of(latencies.len()),
         wall,
         latencies,
-        rate: None,
+        ..WorkDone::default()
     }
 }
 

@@ -23,7 +23,9 @@ fn every_row_of_buckets_is_measured() {
 
 #[test]
 fn every_row_of_clusters_is_measured() {
-    measured(&["cluster-"]);
+    let printed = measured(&["cluster-"]);
+    let unharmed = printed.matches("beside a greedy client: 0 failures; p99 ");
+    assert_eq!(unharmed.count(), 2, "{printed}");
 }
 
 #[test]
@@ -59,8 +61,8 @@ fn rows() -> Vec<String> {
     names.map(str::to_owned).collect()
 }
 
-/// Runs the rows with this prefix.
-fn measured(chosen: &[&str]) {
+/// Runs the rows with this prefix, and returns the output.
+fn measured(chosen: &[&str]) -> String {
     let program = Path::new(env!("CARGO_BIN_EXE_roadstead-bench"));
     let roadstead = program.with_file_name("roadstead");
     assert!(
@@ -116,4 +118,5 @@ fn measured(chosen: &[&str]) {
         );
         assert_eq!(picture.contains(&format!("{row}: ")), servers.len() > 1);
     }
+    printed.into_owned()
 }

@@ -103,7 +103,7 @@ fn a_stopped_node_costs_no_request_and_returns_automatically() {
 }
 
 #[test]
-fn requests_above_the_limit_are_refused() {
+fn a_stalled_upload_gives_up_the_only_place() {
     let (registry, addr) = node();
     let gateway = Gateway::open(&[addr], "  limits: {requests: 1}\n");
     gateway.wait_until(addr, "up");
@@ -117,12 +117,14 @@ fn requests_above_the_limit_are_refused() {
     // A client of the gateway itself might get the single allowed request.
     let figure = format!("roadstead_gateway_node_in_flight_requests{{node=\"{addr}\"}}");
     wait_until("the upload began", SOON, || gateway.metric(&figure) > 0.5);
-    let refused = gateway.client().get("/v2/").expect_status(503);
-    refused.expect_header("retry-after");
     gateway.client().get("/readyz").expect_status(200);
-    drop(busy);
-    wait_until("requests are accepted again", SOON, || {
-        gateway.client().get("/v2/").status == 200
-    });
+    let other = gateway.client().call("GET", "/v2/");
+    other
+        .header("x-forwarded-for", "192.0.2.1")
+        .send()
+        .expect_status(200);
+    let ended = busy.receive();
+    assert!(ended.is_empty() || ended.starts_with(b"HTTP/1.1 408 "));
+    assert!(gateway.metric("roadstead_admission_ended_transfers_total") > 0.5);
     drop(registry);
 }

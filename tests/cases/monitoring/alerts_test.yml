@@ -34,6 +34,8 @@ tests:
       - {series: 'roadstead_gateway_node_up{job="r", instance="gateway", node="a"}', values: '1x480'}
       - {series: 'roadstead_gateway_node_up{job="r", instance="other", node="a"}', values: '0x480'}
       - {series: 'roadstead_gateway_shed_total{job="r"}', values: '3x480'}
+      - {series: 'roadstead_admission_refused_requests_total{job="r", reason="limit"}', values: '0+9x480'}
+      - {series: 'roadstead_admission_refused_requests_total{job="r", reason="overload"}', values: '0x100 5x380'}
     promql_expr_test:
       - expr: sum by (alertname) (count_over_time(ALERTS{alertstate="firing"}[2h]))
         eval_time: 2h
@@ -49,6 +51,7 @@ tests:
       - {series: 'registry_storage_action_seconds_bucket{job="r", action="Stat", le="1"}', values: '0+10x320'}
       - {series: 'registry_storage_action_seconds_bucket{job="r", action="Stat", le="10"}', values: '0+100x320'}
       - {series: 'registry_storage_action_seconds_bucket{job="r", action="Stat", le="+Inf"}', values: '0+100x320'}
+      - {series: 'roadstead_admission_refused_requests_total{job="r", reason="overload"}', values: '0+1x320'}
       - {series: 'roadstead_doubtful_settings{job="r", section="retention"}', values: '1x320'}
       - {series: 'roadstead_certificate_expiry_timestamp_seconds{job="r", certificate="/tls.crt"}', values: '864000x320'}
       - {series: 'registry_notifications_pending_total{job="r", endpoint="ci"}', values: '0+10x320'}
@@ -61,6 +64,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="RoadsteadDown"}', value: 1}
           - {labels: '{alertname="RoadsteadErrors"}', value: 1}
+          - {labels: '{alertname="RoadsteadOverloaded"}', value: 1}
           - {labels: '{alertname="RoadsteadStorageSlow"}', value: 1}
           - {labels: '{alertname="RoadsteadDoubtfulSettings"}', value: 1}
           - {labels: '{alertname="RoadsteadCertificateExpires"}', value: 1}

@@ -146,6 +146,16 @@ fn each_key_sets_its_field() {
     let limits = RequestLimits {
         manifest_size: 8 << 20,
         body_idle: Duration::from_secs(30),
+        requests: 1000,
+        connections: 2000,
+        clients: crate::ClientLimits {
+            interval: Some(Duration::from_millis(100)),
+            burst: Some(50),
+            transfers: Some(32),
+            dry_run: true,
+            exempt_users: vec!["ada".to_owned()],
+            exempt_networks: vec!["10.0.0.0/8".parse().unwrap()],
+        },
     };
     assert_eq!(loaded.config.limits, limits);
     let cluster = loaded.config.cluster.unwrap();

@@ -10,6 +10,7 @@ mod http_service;
 mod http_stream;
 mod poll_on_wake;
 mod proxy_protocol;
+mod request_handle;
 mod response_body;
 
 use std::sync::Arc;
@@ -30,6 +31,7 @@ use connection_limit::ConnectionLimiter;
 use http_connection::HttpBuilders;
 pub use http_service::HttpService;
 use http_service::SharedService;
+pub use request_handle::{RequestHandle, WaitingRequest};
 pub use response_body::FileBody;
 
 use crate::Readiness;
@@ -59,7 +61,7 @@ pub struct ServerOptions {
     /// The time after that for requests under way to finish.
     pub drain_within: Duration,
     pub http2: bool,
-    /// The limit of open connections. At the limit, the server closes idle connections; if none is idle, new ones wait.
+    /// The limit of open connections. At the limit, the server closes idle and waiting ones; without any, new ones wait.
     pub connections: usize,
     /// The addresses of proxies that begin each connection with a PROXY header. The server closes connections from
     /// other addresses. `None`: connections have no PROXY header.

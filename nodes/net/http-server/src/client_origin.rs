@@ -60,6 +60,14 @@ impl ClientOrigin {
     }
 }
 
+/// The address by which a client is counted. For IPv6 it is the /64, in which a machine chooses its addresses freely.
+pub fn client_network(address: IpAddr) -> IpAddr {
+    match address.to_canonical() {
+        IpAddr::V6(address) => IpAddr::V6((address.to_bits() & (u128::MAX << 64)).into()),
+        address @ IpAddr::V4(_) => address,
+    }
+}
+
 /// Whether the request has exactly one `Host` header, as HTTP/1.1 requires (RFC 9112, section 3.2).
 pub fn names_its_host<B>(request: &Request<B>) -> bool {
     let hosts = request.headers().get_all(header::HOST).iter().count();

@@ -14,10 +14,12 @@ mod sendfile;
 mod tcp_keepalive;
 mod workers;
 
-pub use accept::{DrainOutcome, FileBody, HttpService, ServerOptions, serve};
+pub use accept::{
+    DrainOutcome, FileBody, HttpService, RequestHandle, ServerOptions, WaitingRequest, serve,
+};
 pub use acme_challenge::acme_challenge_router;
 pub use axum::Router;
-pub use client_origin::{ClientOrigin, ConnectionInfo, names_its_host};
+pub use client_origin::{ClientOrigin, ConnectionInfo, client_network, names_its_host};
 pub use readiness::Readiness;
 pub use receipt::{
     ACME_STATE_TYPE, GATEWAY_REPORT, GatewayReport, NEW_SECRET_RECEIPT, RECEIPT, ReceiptKey,

@@ -1,10 +1,11 @@
-//! The path of a request: parse, authorize, call a handler, respond.
+//! The path of a request: parse, authorize, admit, call a handler, respond.
 
 use std::sync::Arc;
 
 use axum::body::Body;
 use axum::extract::Request;
 use http::{HeaderValue, Method, Response};
+use roadstead_admission::RequestKind;
 use roadstead_config::ProbeMode;
 use roadstead_content::client;
 use roadstead_http_server::body::Body as Incoming;
@@ -12,6 +13,7 @@ use roadstead_http_server::{GATEWAY_REPORT, GatewayReport};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
+use crate::admission::{self, Exit};
 use crate::error::ErrorResponse;
 use crate::request::ApiRequest;
 use crate::request_log::RequestLog;
@@ -42,12 +44,14 @@ pub(crate) async fn answer(api: Arc<Api>, request: Request) -> Response<Body> {
     let path = mirror::route(&api, &mut request, path);
     let namespace = mirror::namespace(&request);
     let request_log = RequestLog::open(&api, &request, &path);
+    let exit = Exit::of(&request, &path);
     let mut response = if has_host {
         let responding = std::pin::pin!(respond(&api, request, path, body));
         tracing::Instrument::instrument(responding, request_log.span()).await
     } else {
         responses::no_host()
     };
+    exit.pass(&api, &mut response).await;
     if let Some(namespace) = namespace {
         mirror::answer_for(&namespace, &mut response);
     }
@@ -77,7 +81,10 @@ async fn respond(
         return responses::options(endpoint.methods());
     }
     if login::is_token_request(api, &request) {
-        return Box::pin(login::answer(api, request, body)).await;
+        return match admission::enter(api, &request, RequestKind::Other, false).await {
+            Ok(()) => Box::pin(login::answer(api, request, body)).await,
+            Err(refused) => refused.into_response(),
+        };
     }
     if let Err(denied) = authorize::admit(api, &mut request, &path).await {
         return denied.into_response();
@@ -92,6 +99,9 @@ async fn respond(
         PathMatch::UnknownNamespace(namespace) => return mirror::unknown_namespace(&namespace),
         PathMatch::NotFound => return responses::page_not_found(),
     };
+    if let Err(refused) = admission::enter_endpoint(api, &request, &endpoint).await {
+        return refused.into_response();
+    }
     if let Some(refused) = refuse(api, &request, &endpoint) {
         return refused;
     }

@@ -5,6 +5,7 @@
 
 mod accept;
 mod acme_state;
+mod admission;
 mod audit;
 mod authorize;
 mod blobs;

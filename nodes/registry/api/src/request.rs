@@ -12,10 +12,13 @@ use futures::TryStreamExt as _;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, Method, Uri, Version, header};
 use percent_encoding::percent_decode_str;
+use roadstead_admission::{Client, Ticket};
 use roadstead_auth::{Granted, RequiredAccess, VisibleRepositories};
 use roadstead_config::Config;
 use roadstead_http_server::body::{Body as Incoming, BodyError};
-use roadstead_http_server::{ClientOrigin, ConnectionInfo, ReceiptKey, ReceiptRequest};
+use roadstead_http_server::{
+    ClientOrigin, ConnectionInfo, ReceiptKey, ReceiptRequest, RequestHandle,
+};
 use roadstead_mirror::MirroredRepository;
 use roadstead_oci::Name;
 use uuid::{Builder, Uuid};
@@ -58,12 +61,16 @@ pub(crate) struct ApiRequest {
 }
 
 /// Facts about a request that become known while it is answered.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct RequestFacts {
     /// The authenticated user.
     pub(crate) user: OnceLock<String>,
     /// Received bytes of the body.
     pub(crate) received: AtomicU64,
+    pub(crate) handle: RequestHandle,
+    /// The client in whose share the request counts, and its place there.
+    pub(crate) client: OnceLock<Client>,
+    pub(crate) ticket: OnceLock<Ticket>,
 }
 
 /// A request for another registry's repository.
@@ -81,7 +88,7 @@ impl ApiRequest {
         telemetry: &RequestTelemetry,
         request: Request,
     ) -> (Self, Incoming) {
-        let (parts, body) = request.into_parts();
+        let (mut parts, body) = request.into_parts();
         let decoded = percent_decode_str(parts.uri.path()).decode_utf8();
         let decoded = decoded.unwrap_or_default();
         let path = path_below(&config.http.prefix, &decoded);
@@ -108,12 +115,18 @@ impl ApiRequest {
             (None, _) => String::new(),
         };
         let received_at = receipts.and_then(|key| received_at(key, telemetry.now(), &parts));
-        let facts = Arc::<RequestFacts>::default();
+        let facts = Arc::new(RequestFacts {
+            user: OnceLock::new(),
+            received: AtomicU64::new(0),
+            handle: parts.extensions.remove().unwrap_or_default(),
+            client: OnceLock::new(),
+            ticket: OnceLock::new(),
+        });
         let request = Self {
             method: parts.method,
             version: parts.version,
             id: id(),
-            facts: Arc::clone(&facts),
+            facts,
             path,
             clean_path,
             query: Query::parse(parts.uri.query().unwrap_or_default()),
@@ -128,7 +141,7 @@ impl ApiRequest {
             mirrored: None,
             granted: None,
         };
-        let body = incoming(&request, body, config.limits.body_idle, facts);
+        let body = incoming(&request, body, config.limits.body_idle);
         (request, body)
     }
 
@@ -228,24 +241,21 @@ fn path_below(prefix: &str, path: &str) -> String {
         .to_owned()
 }
 
-fn incoming(
-    request: &ApiRequest,
-    body: Body,
-    idle: Duration,
-    facts: Arc<RequestFacts>,
-) -> Incoming {
+fn incoming(request: &ApiRequest, body: Body, idle: Duration) -> Incoming {
     let is_sending =
         !http_body::Body::is_end_stream(&body) && request.header(header::EXPECT).is_none();
-    Incoming::new(
-        body.into_data_stream()
-            .inspect_ok(move |piece| {
+    // The rest of an unwanted body is read after the response, and must not keep the request's place.
+    let facts = Arc::downgrade(&request.facts);
+    let pieces = body
+        .into_data_stream()
+        .inspect_ok(move |piece| {
+            if let Some(facts) = facts.upgrade() {
                 let length = piece.len() as u64;
                 facts.received.fetch_add(length, Ordering::Relaxed);
-            })
-            .map_err(|_cut_off| BodyError::Aborted),
-        idle,
-        is_sending,
-    )
+            }
+        })
+        .map_err(|_cut_off| BodyError::Aborted);
+    Incoming::new(request.facts.handle.watch(pieces), idle, is_sending)
 }
 
 /// Whether the client has this content already. Clients write the digest with quotes or without; `*` matches any

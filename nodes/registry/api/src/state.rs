@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use http::HeaderValue;
+use roadstead_admission::Admission;
 use roadstead_auth::Authenticator;
 use roadstead_events::Notifier;
 use roadstead_http_server::{Readiness, ReceiptKey};
 use roadstead_jobs::Dispatcher;
+use roadstead_telemetry::metrics::Metrics;
 
 use crate::gateways::Gateways;
 use crate::health::Health;
@@ -40,6 +42,7 @@ pub struct HttpOptions {
 pub(crate) struct Api {
     pub(crate) registry: Arc<Registry>,
     pub(crate) options: HttpOptions,
+    pub(crate) admission: Admission,
     pub(crate) manifest_bodies: ManifestBodies,
     pub(crate) lists: ListResponses,
     pub(crate) gateways: Gateways,
@@ -47,7 +50,12 @@ pub(crate) struct Api {
 
 impl Api {
     pub(crate) fn new(registry: Arc<Registry>, options: HttpOptions) -> Self {
+        let metrics = options.telemetry.metrics.as_ref().map(Metrics::admission);
         Self {
+            admission: Admission::new(
+                &registry.config().limits.clients,
+                metrics.unwrap_or_default(),
+            ),
             manifest_bodies: ManifestBodies::for_manifests(registry.config().limits.manifest_size),
             registry,
             options,

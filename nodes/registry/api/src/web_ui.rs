@@ -18,6 +18,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use futures::FutureExt as _;
 use http::{HeaderName, Method, Response, StatusCode, header};
+use roadstead_admission::{REFUSED, RequestKind};
 use roadstead_content::RegistryError;
 use roadstead_http_server::body::Body as Incoming;
 use roadstead_ui::{Asset, CONTENT_SECURITY_POLICY, Frame, MessageView, PagePath, render};
@@ -81,6 +82,10 @@ pub(crate) async fn answer(
     }
     let admitted = session::admit(api, &mut request).await;
     let frame = session::frame(api, &request);
+    if let Err(refused) = crate::admission::enter(api, &request, kind(&request, &path), false).await
+    {
+        return failure(&frame, refused);
+    }
     let answered = match (&path, admitted) {
         (PagePath::Login, _) => session::log_in(api, &request, &frame, body).await,
         (PagePath::Logout, _) => session::log_out(api, &request, &frame, body).boxed().await,
@@ -100,6 +105,22 @@ pub(crate) async fn answer(
         )),
     };
     answered.unwrap_or_else(|error| error_response(&frame, &path, error))
+}
+
+/// Views of content read many objects. The status must not wait behind them while the storage hangs.
+fn kind(request: &ApiRequest, path: &PagePath) -> RequestKind {
+    match path {
+        PagePath::Repositories(_)
+        | PagePath::Repository(_)
+        | PagePath::Image(..)
+        | PagePath::Usage
+        | PagePath::Retention
+            if request.is_read() && request.granted.is_some() =>
+        {
+            RequestKind::List
+        }
+        _ => RequestKind::Other,
+    }
 }
 
 async fn visit(
@@ -184,7 +205,7 @@ fn failure(frame: &Frame, error: ErrorResponse) -> Response<Body> {
         _ => ("This did not work", detail.unwrap_or_default()),
     };
     let mut response = message(frame, parts.status, title, &text);
-    for name in [header::RETRY_AFTER, header::WWW_AUTHENTICATE] {
+    for name in [header::RETRY_AFTER, header::WWW_AUTHENTICATE, REFUSED] {
         if let Some(value) = parts.headers.remove(&name) {
             response.headers_mut().insert(name, value);
         }

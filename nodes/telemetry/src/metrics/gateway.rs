@@ -8,6 +8,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
+use super::admission::AdmissionMetrics;
 use super::certificates::CertificateMetrics;
 use super::exposition;
 use super::http::durations;
@@ -22,6 +23,7 @@ pub struct GatewayMetrics(Arc<GatewayFamilies>);
 #[derive(Debug)]
 struct GatewayFamilies {
     registry: Registry,
+    admission: AdmissionMetrics,
     certificates: CertificateMetrics,
     requests: Family<StatusOfMethodLabels, Counter>,
     durations: Histograms<MethodLabels>,
@@ -39,6 +41,7 @@ impl GatewayMetrics {
     pub fn new(version: &str, started: SystemTime) -> Self {
         let mut registry = process_registry(version, started, Arc::default());
         Self(Arc::new(GatewayFamilies {
+            admission: AdmissionMetrics::new(&mut registry),
             certificates: CertificateMetrics::new(&mut registry),
             retries: registry.add("roadstead_gateway_retries", "Retries on another node"),
             shed: registry.add(
@@ -73,6 +76,11 @@ impl GatewayMetrics {
             ),
             registry,
         }))
+    }
+
+    /// The metrics of overload and of the limits for clients.
+    pub fn admission(&self) -> AdmissionMetrics {
+        self.0.admission.clone()
     }
 
     /// Records a completed or aborted request.

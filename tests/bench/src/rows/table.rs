@@ -271,6 +271,13 @@ pub(crate) const ROWS: &[Row] = &[
     )
     .on(ImageStore::Cluster),
     Row {
+        name: "cluster-greedy",
+        what: "p99 beside a client with 4,000 stalled downloads and a request loop; 3 nodes behind a gateway",
+        unit: Unit::Answer,
+        work: Work::Greedy,
+        place: ImageStore::Cluster,
+    },
+    Row {
         name: "cluster-failover",
         what: "the leader killed: until all 3 nodes have acknowledged a push",
         unit: Unit::Answer,

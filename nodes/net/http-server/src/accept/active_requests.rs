@@ -6,14 +6,17 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use bytes::Buf as _;
 use http::Response;
 use http_body::{Body as _, Frame, SizeHint};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
+use super::request_handle::{RequestHandle, SharedConnection};
 use super::response_body::{BodyChunk, ResponseBody};
 
 /// Checks per timeout.
@@ -21,7 +24,7 @@ const CHECKS: u32 = 4;
 
 /// The requests of one connection. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(super) struct ActiveRequests(Arc<Mutex<RequestActivity>>);
+pub(super) struct ActiveRequests(Arc<Mutex<RequestActivity>>, Arc<SharedConnection>);
 
 #[derive(Debug)]
 struct RequestActivity {
@@ -41,16 +44,33 @@ struct SendingBody {
     body: Option<ResponseBody>,
     /// Since when the client could have read the next chunk; `None` while the body itself has none.
     readable_since: Option<Instant>,
+    handle: RequestHandle,
 }
 
 impl ActiveRequests {
+    #[cfg(test)]
     pub(super) fn new() -> Self {
-        Self(Arc::new(Mutex::new(RequestActivity {
+        Self::on(SharedConnection::default())
+    }
+
+    pub(super) fn on(connection: SharedConnection) -> Self {
+        let activity = RequestActivity {
             requests: 0,
             total: 0,
             idle_since: Instant::now(),
             bodies: Vec::new(),
-        })))
+        };
+        Self(Arc::new(Mutex::new(activity)), Arc::new(connection))
+    }
+
+    pub(super) fn connection(&self) -> &SharedConnection {
+        &self.1
+    }
+
+    /// Whether there are requests, and all of them wait to be admitted.
+    pub(super) fn are_waiting(&self) -> bool {
+        let waiting = self.1.waiting.load(Ordering::Relaxed);
+        waiting > 0 && waiting >= self.0.lock().requests
     }
 
     /// How long the connection has had no request; `None` while there is one.
@@ -70,14 +90,17 @@ impl ActiveRequests {
         state.requests += 1;
         state.total += 1;
         drop(state);
-        ActiveRequest(self.clone())
+        ActiveRequest(self.clone(), RequestHandle::on(&self.1))
     }
 
-    /// Drops bodies that the client has not read for this long. Returns when all requests of the connection are
-    /// stalled: the caller closes it.
+    /// Drops bodies that the client has not read for this long, and those that were ended. Returns when all requests of
+    /// the connection are stalled: the caller closes it.
     pub(super) async fn all_stalled(&self, allowed: Duration) {
         loop {
-            sleep(allowed / CHECKS).await;
+            tokio::select! {
+                () = sleep(allowed / CHECKS) => {}
+                () = self.1.ended.notified() => {}
+            }
             if self.drop_stalled(allowed) {
                 return;
             }
@@ -101,7 +124,7 @@ fn drop_if_stalled(sending: &Mutex<SendingBody>, allowed: Duration) -> bool {
     let is_stalled = sending
         .readable_since
         .is_some_and(|since| since.elapsed() >= allowed);
-    let dropped = if is_stalled {
+    let dropped = if is_stalled || sending.handle.is_ended() {
         sending.body.take()
     } else {
         None
@@ -114,9 +137,18 @@ fn drop_if_stalled(sending: &Mutex<SendingBody>, allowed: Duration) -> bool {
 
 /// A request under way.
 #[derive(Debug)]
-pub(super) struct ActiveRequest(ActiveRequests);
+pub(super) struct ActiveRequest(ActiveRequests, RequestHandle);
 
 impl ActiveRequest {
+    pub(super) fn handle(&self) -> RequestHandle {
+        self.1.clone()
+    }
+
+    /// Whether another client needs the connection's permit.
+    pub(super) fn is_evicted(&self) -> bool {
+        self.0.connection().evicted.is_cancelled()
+    }
+
     /// The response, tracked to its end.
     pub(super) fn watch(self, response: Response<ResponseBody>) -> Response<TrackedBody> {
         response.map(|body| {
@@ -126,7 +158,9 @@ impl ActiveRequest {
             let sending = Arc::new(Mutex::new(SendingBody {
                 body: Some(body),
                 readable_since: Some(Instant::now()),
+                handle: self.handle(),
             }));
+            self.1.wait_for_client();
             (self.0).0.lock().bodies.push(Arc::clone(&sending));
             TrackedBody(Some(BodyTracker {
                 sending,
@@ -178,6 +212,13 @@ impl http_body::Body for TrackedBody {
         };
         let polled = Pin::new(body).poll_frame(context);
         sending.readable_since = polled.is_ready().then(Instant::now);
+        if let Poll::Ready(Some(Ok(frame))) = &polled {
+            let bytes = frame.data_ref().map_or(0, BodyChunk::remaining);
+            sending.handle.moved(bytes);
+            sending.handle.wait_for_client();
+        } else {
+            sending.handle.moved(0);
+        }
         polled
     }
 
@@ -257,6 +298,21 @@ mod tests {
         assert!(active_requests.idle_for().is_none());
         drop(answer);
         assert!(active_requests.idle_for().is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_ended_response_is_dropped_at_once() {
+        let active_requests = ActiveRequests::new();
+        let ((endless, alive), request) = (endless(Duration::ZERO), active_requests.start());
+        let handle = request.handle();
+        let mut answer = request.watch(endless);
+        assert!(next(answer.body_mut()).await);
+        sleep(ALLOWED / 2).await;
+        assert_eq!(handle.stalled_for(), ALLOWED / 2);
+        handle.end();
+        active_requests.all_stalled(ALLOWED).await;
+        assert_eq!(handle.stalled_for(), ALLOWED / 2, "no time has passed");
+        assert!(alive.upgrade().is_none());
     }
 
     #[tokio::test(start_paused = true)]

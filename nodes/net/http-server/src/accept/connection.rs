@@ -37,6 +37,7 @@ pub(super) struct Connection {
 
 impl Connection {
     pub(super) fn new(permit: ConnectionPermit, peer: Peer, context: Arc<ServerContext>) -> Self {
+        permit.opened_by(peer);
         Self {
             permit,
             peer,
@@ -71,6 +72,7 @@ impl Connection {
         match self.unless_closing(Box::pin(reading)).await {
             Some(Ok((stream, peer))) => {
                 self.peer = peer;
+                self.permit.opened_by(peer);
                 Box::pin(self.tls_handshake(stream)).await;
             }
             Some(Err(error)) => {

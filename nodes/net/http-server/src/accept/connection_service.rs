@@ -34,7 +34,8 @@ impl hyper::service::Service<Request<Incoming>> for ConnectionService {
     type Future = ResponseFuture;
 
     fn call(&self, mut request: Request<Incoming>) -> ResponseFuture {
-        let active_request = Some(self.active_requests.start());
+        let active_request = self.active_requests.start();
+        request.extensions_mut().insert(active_request.handle());
         request.extensions_mut().insert(self.connection);
         let is_http1 = request.version() <= Version::HTTP_11;
         let is_refused = !is_http1 && header_bytes(&request) > HEADER_BYTES;
@@ -46,7 +47,7 @@ impl hyper::service::Service<Request<Incoming>> for ConnectionService {
         };
         ResponseFuture {
             response,
-            active_request,
+            active_request: Some(active_request),
             // HTTP/2 puts each chunk into frames in memory, so `sendfile` cannot be used.
             files: self.files.clone().filter(|_| is_http1),
             drain: is_http1.then(|| self.drain.clone()),
@@ -83,8 +84,12 @@ impl Future for ResponseFuture {
             ResponseState::Awaited(response) => ready!(Pin::new(response).poll(context))?,
             ResponseState::Refused(limit) => limit.response(),
         };
-        let is_drained = this.drain.as_ref();
-        if is_drained.is_some_and(CancellationToken::is_cancelled) {
+        let is_evicted = this
+            .active_request
+            .as_ref()
+            .is_some_and(ActiveRequest::is_evicted);
+        let drain = this.drain.as_ref();
+        if drain.is_some_and(|drain| is_evicted || drain.is_cancelled()) {
             let close = HeaderValue::from_static("close");
             response.headers_mut().insert(header::CONNECTION, close);
         }

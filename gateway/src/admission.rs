@@ -1,0 +1,141 @@
+//! The admission of a request: see [`roadstead_admission`].
+//!
+//! The gateway verifies no credentials. A request with unknown ones counts for its address until the node's response
+//! names its client.
+
+use axum::body::Body;
+use http::{HeaderValue, Method, Response, StatusCode, header};
+use roadstead_admission::{
+    Arrival, CLIENT, Client, Credential, IDENTIFY, REFUSED, Refusal, RequestKind, Ticket,
+};
+
+use crate::Gateway;
+use crate::call::GatewayCall;
+use crate::responses;
+use crate::route::RouteKind;
+
+/// The client of a request, as far as it is known before a node answers.
+#[derive(Debug)]
+pub(crate) struct Identity {
+    pub(crate) client: Client,
+    credential: Option<Credential>,
+}
+
+impl Identity {
+    /// Asks the node to name the client, unless it is known.
+    pub(crate) fn of(gateway: &Gateway, call: &mut GatewayCall) -> Self {
+        let (known, address) = (&gateway.credentials, call.origin.client);
+        let mut credential = known.credential(call.headers.get_all(header::AUTHORIZATION));
+        if credential.is_none() && !call.route.is_api {
+            // The session of the web UI.
+            credential = known.credential(call.headers.get_all(header::COOKIE));
+        }
+        let client = match credential {
+            Some(credential) => known.client(credential, address),
+            None if is_probe(call) || is_ping(call) || is_token_request(call) => None,
+            None => Some(Client::anonymous(address)),
+        };
+        let client = client.unwrap_or_else(|| {
+            call.headers.insert(IDENTIFY, HeaderValue::from_static("1"));
+            Client::unverified(address)
+        });
+        Self { client, credential }
+    }
+
+    /// Learns from the response. Returns the client to whose share the request has to move.
+    pub(crate) fn verified_by(
+        &self,
+        gateway: &Gateway,
+        call: &GatewayCall,
+        response: &mut Response<Body>,
+    ) -> Option<Client> {
+        let (named, status) = (response.headers_mut().remove(CLIENT), response.status());
+        if let Some(credential) = self
+            .credential
+            .filter(|_| status == StatusCode::UNAUTHORIZED)
+        {
+            gateway.credentials.forget(credential);
+            return None;
+        }
+        if !self.client.is_unverified() || is_token_request(call) {
+            return None;
+        }
+        let Some(named) = named else {
+            // A node of an earlier release names no client.
+            return (status.as_u16() < 400).then(|| Client::anonymous(call.origin.client));
+        };
+        let client = Client::from_header(&named, call.origin.client);
+        if let Some(credential) = self.credential {
+            gateway.credentials.learn(credential, &client);
+        }
+        (!response.headers().contains_key(REFUSED)).then_some(client)
+    }
+}
+
+/// Waits until the request may be answered.
+pub(crate) async fn enter(
+    gateway: &Gateway,
+    call: &GatewayCall,
+    client: &Client,
+) -> Result<Ticket, Response<Body>> {
+    let admitted = gateway
+        .admission
+        .admit(&arrival(gateway, call, client))
+        .await;
+    admitted.map_err(|refusal| {
+        if refusal == Refusal::Overload {
+            gateway.telemetry.metrics.shed();
+        }
+        responses::refused(refusal, is_blob(call))
+    })
+}
+
+pub(crate) fn arrival<'a>(
+    gateway: &Gateway,
+    call: &'a GatewayCall,
+    client: &'a Client,
+) -> Arrival<'a> {
+    // Lists are the nodes' work, and they share it out.
+    let kind = if is_probe(call) {
+        RequestKind::HealthCheck
+    } else if call.route.session.is_some() {
+        RequestKind::BegunUpload
+    } else if matches!(call.method, Method::GET | Method::POST) && is_blob(call) {
+        RequestKind::Transfer
+    } else {
+        RequestKind::Other
+    };
+    let limits = gateway.options.settings.limits;
+    Arrival {
+        client,
+        address: call.origin.client,
+        kind,
+        handle: &call.handle,
+        capacity: limits.requests.min(gateway.pool.capacity()),
+    }
+}
+
+pub(crate) fn is_probe(call: &GatewayCall) -> bool {
+    matches!(
+        call.route.kind,
+        RouteKind::Root | RouteKind::Livez | RouteKind::Readyz
+    )
+}
+
+fn path(call: &GatewayCall) -> &str {
+    call.target.split('?').next().unwrap_or_default()
+}
+
+/// `/v2/`, with which clients find out how to log in.
+fn is_ping(call: &GatewayCall) -> bool {
+    call.route.is_api && path(call).ends_with("/v2/")
+}
+
+fn is_token_request(call: &GatewayCall) -> bool {
+    !call.route.is_api && path(call).ends_with("/auth/token")
+}
+
+fn is_blob(call: &GatewayCall) -> bool {
+    let mut segments = path(call).trim_end_matches('/').rsplit('/');
+    call.route.session.is_some() || call.route.is_api && segments.nth(1) == Some("blobs")
+}

@@ -1,0 +1,122 @@
+//! The admission of a request, once its client is known: see [`roadstead_admission`].
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use axum::body::Body;
+use http::{Method, Response, header};
+use roadstead_admission::{Arrival, CLIENT, Client, IDENTIFY, Refusal, RequestKind};
+
+use crate::error::ErrorResponse;
+use crate::request::{ApiRequest, RequestFacts};
+use crate::route::{ApiEndpoint, PathMatch};
+use crate::state::Api;
+
+/// Waits until a request for this endpoint may be handled.
+pub(crate) async fn enter_endpoint(
+    api: &Api,
+    request: &ApiRequest,
+    endpoint: &ApiEndpoint,
+) -> Result<(), ErrorResponse> {
+    let (kind, is_blob) = match endpoint {
+        // The web UI enters by itself, when it knows its visitor.
+        _ if is_health_check(request, endpoint) || endpoint.admits_itself() => return Ok(()),
+        ApiEndpoint::Blob { .. } if request.method != Method::GET => (RequestKind::Other, true),
+        ApiEndpoint::Blob { .. } | ApiEndpoint::Uploads { .. } => (RequestKind::Transfer, true),
+        ApiEndpoint::Upload { .. } => (RequestKind::BegunUpload, true),
+        _ if endpoint.is_list() => (RequestKind::List, false),
+        _ => (RequestKind::Other, false),
+    };
+    enter(api, request, kind, is_blob).await
+}
+
+/// Waits until the request may be handled. It keeps its place until its response is sent.
+pub(crate) async fn enter(
+    api: &Api,
+    request: &ApiRequest,
+    kind: RequestKind,
+    is_blob: bool,
+) -> Result<(), ErrorResponse> {
+    let (facts, address) = (&request.facts, request.via.client);
+    let client = facts.client.get_or_init(|| match &request.granted {
+        Some(granted) => Client::verified(granted.user(), granted.token(), address),
+        None => Client::unverified(address),
+    });
+    let arrival = arrival(api, facts, client, address, kind);
+    let ticket = api.admission.admit(&arrival).await.map_err(|refusal| {
+        let error = ErrorResponse::new(Refusal::code(is_blob), refusal.message());
+        let headers = refusal.headers().into_iter();
+        let error = headers.fold(error, |error, (name, value)| error.with_header(name, value));
+        error.with_message(refusal.message())
+    })?;
+    let _once = facts.ticket.set(ticket);
+    Ok(())
+}
+
+fn arrival<'a>(
+    api: &Api,
+    facts: &'a RequestFacts,
+    client: &'a Client,
+    address: Option<IpAddr>,
+    kind: RequestKind,
+) -> Arrival<'a> {
+    Arrival {
+        client,
+        address,
+        kind,
+        handle: &facts.handle,
+        capacity: api.registry.config().limits.requests,
+    }
+}
+
+/// A probe, or a gateway's check of this node.
+fn is_health_check(request: &ApiRequest, endpoint: &ApiEndpoint) -> bool {
+    endpoint.is_probe()
+        || *endpoint == ApiEndpoint::Base
+            && request.header(header::USER_AGENT) == Some("roadstead-gateway")
+            && !request.headers.contains_key(header::AUTHORIZATION)
+}
+
+/// The last step of each request, prepared before its handler takes it.
+#[derive(Debug)]
+pub(crate) struct Exit {
+    facts: Arc<RequestFacts>,
+    address: Option<IpAddr>,
+    /// The kind of the request if it never enters.
+    kind: RequestKind,
+    names_client: bool,
+}
+
+impl Exit {
+    pub(crate) fn of(request: &ApiRequest, path: &PathMatch) -> Self {
+        Self {
+            facts: Arc::clone(&request.facts),
+            address: request.via.client,
+            kind: match path {
+                PathMatch::Endpoint(endpoint) if is_health_check(request, endpoint) => {
+                    RequestKind::HealthCheck
+                }
+                _ => RequestKind::Answered,
+            },
+            names_client: request.headers.contains_key(IDENTIFY),
+        }
+    }
+
+    /// Names the client to a gateway that asks. Paces a loop of requests that never entered, such as denied ones.
+    pub(crate) async fn pass(self, api: &Api, response: &mut Response<Body>) {
+        let Some(client) = self.facts.client.get() else {
+            let client = Client::unverified(self.address);
+            let arrival = arrival(api, &self.facts, &client, self.address, self.kind);
+            let _never_refused = api.admission.admit(&arrival).await;
+            return;
+        };
+        if let Some(ticket) = self.facts.ticket.get() {
+            ticket.answered();
+        }
+        if self.names_client
+            && let Some(name) = client.to_header()
+        {
+            response.headers_mut().insert(CLIENT, name);
+        }
+    }
+}

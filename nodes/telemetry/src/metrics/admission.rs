@@ -1,0 +1,92 @@
+//! `roadstead_admission_*`: requests that wait or are refused, in a registry or a gateway.
+
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+
+use super::GaugeGuard;
+use super::labels::{Labels, labels};
+use super::registration::Register as _;
+
+/// The metrics of overload and of the limits for clients. The default is not exported. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub struct AdmissionMetrics {
+    waiting: Gauge,
+    paced: Counter,
+    ended: Counter,
+    over_limit: Family<Labels, Counter>,
+    refused: Family<Labels, Counter>,
+}
+
+impl AdmissionMetrics {
+    pub(super) fn new(registry: &mut Registry) -> Self {
+        let metrics = Self {
+            waiting: registry.add(
+                "roadstead_admission_waiting_requests",
+                "Requests that wait because of overload or a client's limit",
+            ),
+            paced: registry.add(
+                "roadstead_admission_paced_requests",
+                "Requests of request loops that were delayed in favour of other clients",
+            ),
+            ended: registry.add(
+                "roadstead_admission_ended_transfers",
+                "Stalled transfers that were ended to make room",
+            ),
+            over_limit: registry.add(
+                "roadstead_admission_over_limit_requests",
+                "Requests above a client's limit, also in a dry run",
+            ),
+            refused: registry.add(
+                "roadstead_admission_refused_requests",
+                "Requests that were refused because of overload or a client's limit",
+            ),
+        };
+        // Created at the start, so that a rate begins at zero.
+        for limit in ["rate", "transfers"] {
+            drop(
+                metrics
+                    .over_limit
+                    .get_or_create(&labels(&[("limit", limit)])),
+            );
+        }
+        for reason in ["limit", "overload"] {
+            drop(
+                metrics
+                    .refused
+                    .get_or_create(&labels(&[("reason", reason)])),
+            );
+        }
+        metrics
+    }
+
+    /// Counts a waiting request until the guard is dropped.
+    pub fn waiting(&self) -> GaugeGuard {
+        GaugeGuard::new(self.waiting.clone())
+    }
+
+    /// Counts a delayed request of a request loop.
+    pub fn paced(&self) {
+        self.paced.inc();
+    }
+
+    /// Counts a stalled transfer that was ended.
+    pub fn ended(&self) {
+        self.ended.inc();
+    }
+
+    /// Counts a request above the limit `rate` or `transfers`.
+    pub fn over_limit(&self, limit: &'static str) {
+        self.over_limit
+            .get_or_create(&labels(&[("limit", limit)]))
+            .inc();
+    }
+
+    /// Counts a refusal for the reason `limit` or `overload`.
+    pub fn refused(&self, reason: &'static str) {
+        self.refused
+            .get_or_create(&labels(&[("reason", reason)]))
+            .inc();
+    }
+}
