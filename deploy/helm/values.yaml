@@ -64,7 +64,7 @@ cluster:
         scaleDown: {stabilizationWindowSeconds: 600}
     resources:
       requests: {cpu: 250m, memory: 128Mi}
-      # gateway.limits.memory, and memory for connections.
+      # Enough for the default gateway.limits: see "Memory" in docs/gateway.md.
       limits: {memory: 768Mi}
     # Longer than 10 s, gateway.timeouts.lameduck and gateway.timeouts.drain together.
     terminationGracePeriodSeconds: 90
@@ -243,6 +243,7 @@ serviceAccount:
   name: ""
   annotations: {}
 
+# With the default `limits`, a memory limit of 1Gi is enough: see "Memory" in docs/running.md.
 resources:
   requests: {cpu: 100m, memory: 128Mi}
 podAnnotations: {}

@@ -156,3 +156,5 @@ limits:
   manifestsize: 4194304
   # Longest pause within a request's or answer's body.
   bodyidle: 2m
+  # Bytes for the buffers of all transfers.
+  memory: 167772160

@@ -48,9 +48,10 @@ gateway:
   #-   accept: true
 
   limits:
-    # Bytes that are kept for retries: of each upload, and of all uploads.
+    # Bytes of each upload that are kept for retries.
     chunk: 33554432
-    memory: 268435456
+    # Bytes for the buffers of all transfers.
+    memory: 134217728
 
 #- # The nodes of a cluster, instead of or beside `upstreams`.
 #- cluster:

@@ -1,6 +1,7 @@
 //! Connections to nodes: TCP, optionally with a PROXY header and TLS, and HTTP on top.
 
 mod connection;
+mod socket;
 mod tls;
 
 use std::io;
@@ -12,20 +13,26 @@ use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use ppp::{v1, v2};
 use roadstead_config::{GatewaySettings, ProxyProtocolVersion};
+use roadstead_util::{BUFFERS, Reservation};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 
 pub(crate) use connection::UpstreamConnection;
 pub use tls::{ClientTls, UpstreamTlsError};
 
 use crate::discovery::NodeInfo;
+use connection::RequestSender;
+use socket::{NodeStream, SocketClass};
 
-/// The maximum read size. Large reads allow large writes; small responses use small buffers.
+/// The maximum read size. Large reads allow large writes; small and slow responses use small buffers.
 const BUFFER: usize = 512 * 1024;
 
 /// HTTP/2: how much a node may send ahead of the client, and per frame. A connection carries one request at a time.
 const WINDOW: u32 = 1 << 20;
 const FRAME: u32 = 256 * 1024;
+
+/// The same without memory for that window: two of the smallest frames.
+const SMALL_WINDOW: u32 = 2 * SMALL_FRAME;
+const SMALL_FRAME: u32 = 16 * 1024;
 
 /// Connects to nodes.
 #[derive(Debug, Clone)]
@@ -82,7 +89,8 @@ impl UpstreamConnector {
         to: &NodeInfo,
         client: Option<SocketAddr>,
     ) -> io::Result<UpstreamConnection> {
-        let mut stream = TcpStream::connect((to.host.as_str(), to.port)).await?;
+        let class = SocketClass::next();
+        let mut stream = class.connect(&to.host, to.port).await?;
         // Requests are written completely: Nagle's algorithm would only delay them.
         stream.set_nodelay(true)?;
         roadstead_http_server::enable_tcp_keepalive(&stream);
@@ -91,42 +99,56 @@ impl UpstreamConnector {
             stream.write_all(&header).await?;
         }
         match &self.tls {
-            None => self.handshake(stream).await,
+            None => {
+                self.handshake(NodeStream::new(stream, |it| it, class))
+                    .await
+            }
             Some(tls) => {
                 let stream = tls.connect(stream, &to.server_name).await?;
-                self.handshake(stream).await
+                self.handshake(NodeStream::new(stream, |it| it.get_ref().0, class))
+                    .await
             }
         }
     }
 
-    async fn handshake<S>(&self, stream: S) -> io::Result<UpstreamConnection>
+    async fn handshake<S>(&self, stream: NodeStream<S>) -> io::Result<UpstreamConnection>
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
+        let is_narrow = stream.is_narrow();
         let stream = TokioIo::new(stream);
+        let mut memory = BUFFERS.for_connection();
         if self.http2 {
+            // The library cannot change a window later.
+            let (window, frame) = if !is_narrow && memory.resize_if_plenty(WINDOW as usize) {
+                (WINDOW, FRAME)
+            } else {
+                (SMALL_WINDOW, SMALL_FRAME)
+            };
             let (sender, connection) = http2::Builder::new(TokioExecutor::new())
-                .initial_stream_window_size(WINDOW)
+                .initial_stream_window_size(window)
                 .initial_connection_window_size(WINDOW)
-                .max_frame_size(FRAME)
+                .max_frame_size(frame)
                 .handshake(stream)
                 .await
                 .map_err(io::Error::other)?;
-            tokio::spawn(watched(connection));
+            tokio::spawn(watched(connection, memory));
             let scheme = self.tls.as_ref().map_or(Scheme::HTTP, |_| Scheme::HTTPS);
-            return Ok(UpstreamConnection::Http2(sender, scheme));
+            let sender = RequestSender::Http2(sender, scheme);
+            return Ok(UpstreamConnection { sender, is_narrow });
         }
         let (sender, connection) = http1::Builder::new()
             .max_buf_size(BUFFER)
             .handshake(stream)
             .await
             .map_err(io::Error::other)?;
-        tokio::spawn(watched(connection));
-        Ok(UpstreamConnection::Http1(sender))
+        tokio::spawn(watched(connection, memory));
+        let sender = RequestSender::Http1(sender);
+        Ok(UpstreamConnection { sender, is_narrow })
     }
 }
 
-async fn watched(connection: impl Future<Output = hyper::Result<()>>) {
+async fn watched(connection: impl Future<Output = hyper::Result<()>>, _window: Reservation) {
     if let Err(error) = connection.await {
         tracing::debug!(%error, "connection to a node closed with an error");
     }

@@ -3,16 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::{Body, Bytes};
+use axum::body::Body;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header};
-use http_body_util::{BodyExt as _, Limited};
+use http_body_util::BodyExt as _;
 use roadstead_admission::{CLIENT, Client};
-use roadstead_http_server::body::{Body as Incoming, BodyError};
+use roadstead_http_server::body::{Body as Incoming, BodyError, CollectedBytes};
+use roadstead_util::SMALL_BUFFER;
 
 use crate::Gateway;
 use crate::access_record::AccessRecord;
 use crate::admission::{self, Identity};
-use crate::buffer_budget::BufferPermit;
 use crate::call::GatewayCall;
 use crate::download::{self, ProxiedBody};
 use crate::headers::REQUEST_ID;
@@ -20,9 +20,6 @@ use crate::replay::{pass_on, replay};
 use crate::responses::{self, API_VERSION};
 use crate::route::RouteKind;
 use crate::upload;
-
-/// Bodies up to this length are always buffered.
-const SMALL: u64 = 64 * 1024;
 
 /// The maximum size of a body that is buffered to find its length.
 const MAX_BUFFERED_LIST: usize = 4 << 20;
@@ -87,7 +84,7 @@ async fn respond(
         .exact()
         .is_none();
     if call.version == Version::HTTP_10 && has_unknown_length {
-        with_content_length(gateway, response).await
+        with_content_length(response).await
     } else {
         response
     }
@@ -118,25 +115,30 @@ async fn in_turn(
 
 /// In HTTP/1.0, a body of unknown length ends when the connection closes, so an aborted one looks complete. Such a body
 /// is buffered until its length is known. Nodes omit the length only for lists.
-async fn with_content_length(gateway: &Gateway, response: Response<Body>) -> Response<Body> {
-    let timeout = gateway.options.settings.timeouts.wait_for_node;
-    let Some(_permit) = gateway.memory.reserve(MAX_BUFFERED_LIST, timeout).await else {
-        return responses::no_memory();
-    };
-    let (parts, body) = response.into_parts();
-    match Limited::new(body, MAX_BUFFERED_LIST).collect().await {
-        Ok(collected) => Response::from_parts(parts, Body::from(collected.to_bytes())),
-        Err(_broken_or_too_long) => responses::retries_exhausted(),
+async fn with_content_length(response: Response<Body>) -> Response<Body> {
+    let (parts, mut body) = response.into_parts();
+    let mut collected = CollectedBytes::default();
+    while let Some(frame) = body.frame().await {
+        let Ok(frame) = frame else {
+            return responses::retries_exhausted();
+        };
+        if frame.data_ref().is_some_and(|piece| !collected.push(piece)) {
+            return responses::no_memory();
+        }
+        if collected.length() > MAX_BUFFERED_LIST {
+            return responses::retries_exhausted();
+        }
     }
+    Response::from_parts(parts, Body::from(collected.into_bytes()))
 }
 
 /// Forwards the request to a node.
 async fn forward(
     gateway: &Arc<Gateway>,
     call: &Arc<GatewayCall>,
-    body: Incoming,
+    mut body: Incoming,
 ) -> Response<Body> {
-    let kind = &call.route.kind;
+    let (kind, limits) = (&call.route.kind, &gateway.options.config.limits);
     let result = match kind {
         RouteKind::Blob => return download::blob(gateway, call).await,
         RouteKind::UploadChunk | RouteKind::UploadFinish | RouteKind::MonolithicUpload(_)
@@ -145,10 +147,12 @@ async fn forward(
             return upload::forward(gateway, call, body).await;
         }
         _ if !call.has_body() => replay(gateway, call, None).await,
-        _ if can_be_buffered(call, gateway.options.config.limits.manifest_size) => {
-            match buffer_body(gateway, call, body).await {
-                Ok((body, _permit)) => replay(gateway, call, Some(body)).await,
-                Err(response) => Err(response),
+        // A short body waits here, without a reservation or a node. The node sees a longer one at once, and may refuse it.
+        _ if may_be_short(call, limits.manifest_size) => {
+            match body.peek_whole(SMALL_BUFFER, Duration::MAX).await {
+                Ok(Some(whole)) => replay(gateway, call, Some(whole)).await,
+                Ok(None) => return upload::forward(gateway, call, body).await,
+                Err(error) => Err(body_error(&error)),
             }
         }
         _ => pass_on(gateway, call, body).await,
@@ -159,40 +163,13 @@ async fn forward(
     }
 }
 
-/// Whether the body is small, or a manifest.
-fn can_be_buffered(call: &GatewayCall, manifest: usize) -> bool {
+/// Whether the body is short, or a manifest that a node may accept.
+fn may_be_short(call: &GatewayCall, manifest: usize) -> bool {
     let is_manifest = call.route.kind == RouteKind::ManifestPut;
     match call.length {
-        Some(length) => length <= SMALL || (is_manifest && length <= manifest as u64),
+        Some(length) => length <= SMALL_BUFFER as u64 || (is_manifest && length <= manifest as u64),
         None => is_manifest,
     }
-}
-
-/// Reads the whole body into memory. The memory is reserved before the first byte, since a request with a reservation
-/// must not wait for more. A body of unknown length that exceeds the manifest limit is refused here: no node would
-/// accept it.
-async fn buffer_body(
-    gateway: &Gateway,
-    call: &GatewayCall,
-    mut body: Incoming,
-) -> Result<(Bytes, BufferPermit), Response<Body>> {
-    let limit = gateway.options.config.limits.manifest_size;
-    let most = call.length.and_then(|length| usize::try_from(length).ok());
-    let timeout = gateway.options.settings.timeouts.wait_for_node;
-    let permit = gateway.memory.reserve(most.unwrap_or(limit), timeout).await;
-    let permit = permit.ok_or_else(responses::no_memory)?;
-    let mut collected = Vec::new();
-    while let Some(piece) = body.next().await.map_err(|error| body_error(&error))? {
-        if collected.len() + piece.len() > most.unwrap_or(limit) {
-            return Err(responses::error(
-                StatusCode::PAYLOAD_TOO_LARGE,
-                roadstead_oci::ErrorCode::ManifestInvalid,
-                "the manifest is too large",
-            ));
-        }
-        collected.extend_from_slice(&piece);
-    }
-    Ok((collected.into(), permit))
 }
 
 pub(crate) fn body_error(error: &BodyError) -> Response<Body> {

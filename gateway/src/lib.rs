@@ -8,7 +8,6 @@ mod access_record;
 mod acme_state;
 mod admission;
 mod attempts;
-mod buffer_budget;
 mod call;
 mod connector;
 mod discovery;
@@ -47,7 +46,6 @@ pub use redirect::redirect_router;
 pub use responses::debug_router;
 pub use state_file::StateFile;
 
-use buffer_budget::BufferBudget;
 use pool::NodePool;
 use retry_budget::RetryBudget;
 
@@ -57,7 +55,6 @@ pub struct Gateway {
     options: GatewayOptions,
     pool: Arc<NodePool>,
     retries: RetryBudget,
-    memory: BufferBudget,
     admission: Admission,
     credentials: KnownCredentials,
     telemetry: GatewayTelemetry,
@@ -76,7 +73,6 @@ impl Gateway {
         pool.follow(nodes, drain);
         Arc::new(Self {
             retries: RetryBudget::new(options.settings.retries),
-            memory: BufferBudget::of(options.settings.limits.memory),
             admission: Admission::new(
                 &options.config.limits.clients,
                 telemetry.metrics.admission(),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use axum::body::{Body, Bytes};
 use http::{Method, Request, Response, StatusCode};
+use roadstead_http_server::WriteGate;
 use roadstead_http_server::body::Body as Incoming;
 
 use crate::Gateway;
@@ -94,8 +95,13 @@ pub(crate) async fn pass_on(
 }
 
 fn streamed(body: Incoming) -> Body {
-    Body::from_stream(futures::stream::unfold(body, async |mut body| {
-        let piece = body.next().await.transpose()?;
-        Some((piece, body))
-    }))
+    let state = (body, WriteGate::default());
+    Body::from_stream(futures::stream::unfold(
+        state,
+        async |(mut body, mut gate)| {
+            std::future::poll_fn(|context| gate.poll_open(context)).await;
+            let piece = body.next().await.transpose()?;
+            Some((piece.map(|piece| gate.track(piece, false)), (body, gate)))
+        },
+    ))
 }

@@ -7,6 +7,7 @@ use http::{HeaderName, HeaderValue, Response, StatusCode, header};
 use http_body::Body as _;
 use roadstead_admission::{REFUSED, Refusal};
 use roadstead_oci::{ErrorCode, ErrorDocument, ErrorEntry};
+use roadstead_util::BUFFERS;
 use serde_json::json;
 
 use crate::Gateway;
@@ -101,7 +102,8 @@ pub(crate) fn refused(refusal: Refusal, is_blob: bool) -> Response<Body> {
 }
 
 pub(crate) fn no_memory() -> Response<Body> {
-    unavailable("too many uploads at once", RETRY_AFTER)
+    let detail = "no memory for a long list over HTTP/1.0: try again, or use HTTP/1.1";
+    unavailable(detail, RETRY_AFTER)
 }
 
 /// For the access log: the client has closed the connection.
@@ -208,6 +210,6 @@ impl Gateway {
             let metrics = &self.telemetry.metrics;
             metrics.set_in_flight(node.name(), node.in_flight());
         }
-        self.telemetry.metrics.memory(self.memory.used());
+        self.telemetry.metrics.memory(BUFFERS.content());
     }
 }

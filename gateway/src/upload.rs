@@ -19,6 +19,7 @@ use http::header::{CONTENT_LENGTH, CONTENT_RANGE, LOCATION, RANGE};
 use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode};
 use roadstead_http_server::body::Body as Incoming;
 use roadstead_oci::{Algorithm, ContentRange, Digest};
+use roadstead_util::BUFFERS;
 
 use crate::Gateway;
 use crate::attempts::{Attempts, is_retryable};
@@ -37,20 +38,22 @@ use source::UploadSource;
 
 const UPLOAD_UUID: HeaderName = HeaderName::from_static("docker-upload-uuid");
 
-/// Forwards a request with bytes of an upload.
+/// Forwards a request with bytes of an upload, or with a long manifest.
 pub(crate) async fn forward(
     gateway: &Arc<Gateway>,
     call: &Arc<GatewayCall>,
     body: Incoming,
 ) -> Response<Body> {
+    // Over HTTP/2, the library does not report `100 Continue`. The client of a manifest has had it already.
+    let expects_continue =
+        call.expects_continue && !body.is_sending() && !gateway.pool.connector.http2;
     let upload = UploadForwarder {
         gateway: Arc::clone(gateway),
         call: Arc::clone(call),
         source: UploadSource::of(body),
-        buffer: UploadBuffer::new(&gateway.memory),
+        buffer: UploadBuffer::new(&BUFFERS),
         location: UploadLocation::of(&call.target),
-        // Over HTTP/2, the library does not report `100 Continue`.
-        expects_continue: call.expects_continue && !gateway.pool.connector.http2,
+        expects_continue,
     };
     match upload.forward().await {
         Ok(response) => response.map(|body| Body::new(ProxiedBody::unchanged(gateway, body))),
@@ -74,6 +77,7 @@ impl UploadForwarder {
         let is_short = self.call.length.is_some_and(|length| length <= chunk);
         let range = self.call.headers.get(CONTENT_RANGE).cloned();
         match (&self.call.route.kind, range) {
+            (RouteKind::ManifestPut, _) => self.send_whole().await,
             (RouteKind::UploadChunk, None) => self.send_chunks().await,
             (RouteKind::UploadChunk, Some(range)) if !is_short => {
                 if self.matches_state(&range) {
@@ -111,7 +115,8 @@ impl UploadForwarder {
     async fn send_whole(mut self) -> ForwardResult {
         let options = self.feed_options(false);
         let (method, target) = (self.call.method.clone(), self.call.target.clone());
-        let mut headers = vec![(CONTENT_LENGTH, self.call.length.unwrap_or_default().into())];
+        let length = self.call.length.map(HeaderValue::from);
+        let mut headers = Vec::from_iter(length.map(|length| (CONTENT_LENGTH, length)));
         let range = self.call.headers.get(CONTENT_RANGE).cloned();
         headers.extend(range.map(|range| (CONTENT_RANGE, range)));
         let call = Arc::clone(&self.call);

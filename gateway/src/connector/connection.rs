@@ -8,7 +8,14 @@ use hyper::body::Incoming;
 use hyper::client::conn::{TrySendError, http1, http2};
 
 #[derive(Debug)]
-pub(crate) enum UpstreamConnection {
+pub(crate) struct UpstreamConnection {
+    pub(super) sender: RequestSender,
+    /// Whether its socket has a small receive buffer.
+    pub(super) is_narrow: bool,
+}
+
+#[derive(Debug)]
+pub(super) enum RequestSender {
     Http1(http1::SendRequest<Body>),
     Http2(http2::SendRequest<Body>, Scheme),
 }
@@ -19,9 +26,9 @@ impl UpstreamConnection {
         &mut self,
         request: Request<Body>,
     ) -> Result<Response<Incoming>, TrySendError<Request<Body>>> {
-        match self {
-            Self::Http1(sender) => sender.try_send_request(request).await,
-            Self::Http2(sender, scheme) => {
+        match &mut self.sender {
+            RequestSender::Http1(sender) => sender.try_send_request(request).await,
+            RequestSender::Http2(sender, scheme) => {
                 sender.try_send_request(for_http2(request, scheme)).await
             }
         }
@@ -29,17 +36,20 @@ impl UpstreamConnection {
 
     /// Whether the connection can take a request now.
     pub(crate) fn is_ready(&self) -> bool {
-        match self {
-            Self::Http1(sender) => sender.is_ready(),
-            Self::Http2(sender, _) => sender.is_ready(),
+        match &self.sender {
+            RequestSender::Http1(sender) => sender.is_ready(),
+            RequestSender::Http2(sender, _) => sender.is_ready(),
         }
     }
 
-    /// Whether the connection is closed.
+    /// Whether the connection is closed, or should be: a narrow one is kept only while new ones would be narrow, too.
     pub(crate) fn is_closed(&self) -> bool {
-        match self {
-            Self::Http1(sender) => sender.is_closed(),
-            Self::Http2(sender, _) => sender.is_closed(),
+        if self.is_narrow && !super::socket::is_crowded() {
+            return true;
+        }
+        match &self.sender {
+            RequestSender::Http1(sender) => sender.is_closed(),
+            RequestSender::Http2(sender, _) => sender.is_closed(),
         }
     }
 }

@@ -82,9 +82,6 @@ impl UploadForwarder {
             (FeedEnd::ClientError(error), ChunkResult::Acknowledged(_)) => {
                 ChunkResult::Final(Err(body_error(&error)))
             }
-            (FeedEnd::NoMemory, ChunkResult::Acknowledged(_)) => {
-                ChunkResult::Final(Err(responses::no_memory()))
-            }
             (_, result) => result,
         }
     }

@@ -1,36 +1,41 @@
 //! The buffer for bytes of an upload that no node has acknowledged.
 
 use std::collections::VecDeque;
-use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
-
-use crate::buffer_budget::{BufferBudget, BufferPermit};
+use roadstead_util::{BufferBudget, Reservation, UNRESERVED};
+use tokio::time::Instant;
 
 /// Shorter chunks are copied, since they may be slices that keep a large buffer in memory.
 const COPY_BELOW: usize = 64 * 1024;
 
-/// An upload with fewer buffered bytes is not cut short for others.
+/// The memory of a chunk beside its bytes.
+const CHUNK_OVERHEAD: usize = 128;
+
+/// A fast upload with fewer buffered bytes is not cut short for others.
 const MIN_CHUNK: usize = 1 << 20;
+
+/// Without any memory, an upload with fewer buffered bytes goes on without a buffer: each request costs a node a sync.
+const MIN_REQUEST: usize = 256 * 1024;
 
 #[derive(Debug)]
 pub(super) struct UploadBuffer {
-    memory: BufferBudget,
+    budget: &'static BufferBudget,
     chunks: VecDeque<Bytes>,
     length: usize,
-    permit: Option<BufferPermit>,
-    /// Whether memory ran out, so that the body cannot be repeated.
-    is_disabled: bool,
+    memory: Reservation,
+    /// The bytes of the request so far, once they are no longer buffered and cannot be repeated.
+    unbuffered: Option<usize>,
 }
 
 impl UploadBuffer {
-    pub(super) fn new(memory: &BufferBudget) -> Self {
+    pub(super) fn new(budget: &'static BufferBudget) -> Self {
         Self {
-            memory: memory.clone(),
+            budget,
             chunks: VecDeque::new(),
             length: 0,
-            permit: None,
-            is_disabled: false,
+            memory: budget.for_content(),
+            unbuffered: None,
         }
     }
 
@@ -44,61 +49,62 @@ impl UploadBuffer {
 
     /// Whether all bytes can be sent again.
     pub(super) fn is_repeatable(&self) -> bool {
-        !self.is_disabled
+        self.unbuffered.is_none()
     }
 
-    /// Whether a node should acknowledge the buffered bytes. With little free memory, this is the case earlier.
+    /// Whether a node should acknowledge the bytes so far. With little free memory, this is the case earlier. The next
+    /// request is buffered again.
     pub(super) fn is_full(&self, chunk: usize) -> bool {
-        self.length >= chunk || (self.length >= MIN_CHUNK && self.memory.free() < self.length)
+        let length = self.unbuffered.unwrap_or(self.length);
+        let is_short = !self.is_repeatable() || self.budget.free() < length;
+        length >= chunk || (length >= MIN_CHUNK && is_short)
     }
 
-    /// Whether the chunk is old and others may need the memory.
-    pub(super) fn is_old(&self, for_long: bool) -> bool {
-        for_long && self.memory.free() < self.memory.used()
+    pub(super) fn is_worth_a_request(&self) -> bool {
+        self.length >= MIN_REQUEST
     }
 
-    /// Waits for memory for the first chunk. An upload with buffered bytes must not wait.
-    pub(super) async fn reserve(&self, chunk: &Bytes, within: Duration) -> Option<BufferPermit> {
-        self.memory.reserve(chunk.len(), within).await
-    }
-
-    /// Buffers a chunk if there is memory, and returns the chunk to send.
-    pub(super) fn try_push(&mut self, chunk: Bytes) -> Result<Bytes, Bytes> {
-        match self.memory.try_reserve(chunk.len()) {
-            Some(permit) => Ok(self.push(chunk, permit)),
-            None => Err(chunk),
+    /// Returns when others need the memory of a request that began at that time.
+    pub(super) async fn wanted_back(&self, since: Instant) {
+        if self.memory.bytes() == 0 {
+            std::future::pending::<()>().await;
         }
+        self.budget.wanted_back(since).await;
     }
 
-    pub(super) fn push(&mut self, chunk: Bytes, more: BufferPermit) -> Bytes {
+    /// Buffers a chunk, and returns the chunk to send. Fails without memory for it, unless the buffer is disabled.
+    pub(super) fn try_push(&mut self, chunk: Bytes) -> Result<Bytes, Bytes> {
+        if let Some(unbuffered) = &mut self.unbuffered {
+            *unbuffered = unbuffered.saturating_add(chunk.len());
+            return Ok(chunk);
+        }
+        let needed = self.length + chunk.len() + (self.chunks.len() + 1) * CHUNK_OVERHEAD;
+        if needed > UNRESERVED && !self.memory.resize(needed) {
+            return Err(chunk);
+        }
         let chunk = if chunk.len() < COPY_BELOW {
             Bytes::copy_from_slice(&chunk)
         } else {
             chunk
         };
-        match &mut self.permit {
-            Some(permit) => permit.join(more),
-            None => self.permit = Some(more),
-        }
         self.length += chunk.len();
         self.chunks.push_back(chunk.clone());
-        chunk
+        Ok(chunk)
     }
 
-    /// Drops the buffered bytes, and buffers no more.
+    /// Drops the buffered bytes, and buffers no more of this request.
     pub(super) fn disable(&mut self) {
+        let length = self.length;
         self.clear();
-        self.is_disabled = true;
+        self.unbuffered = Some(length);
     }
 
     /// Empties the buffer after an acknowledgement.
     pub(super) fn clear(&mut self) {
-        self.chunks.clear();
-        self.permit = None;
-        self.length = 0;
+        *self = Self::new(self.budget);
     }
 
-    /// Drops the first bytes, which a node has stored. Their memory is released with the rest.
+    /// Drops the first bytes, which a node has stored.
     pub(super) fn drop_first(&mut self, mut bytes: usize) {
         self.length -= bytes.min(self.length);
         while let Some(first) = self.chunks.front_mut() {
@@ -118,8 +124,8 @@ mod tests {
 
     #[test]
     fn acknowledged_bytes_are_dropped_from_the_front() {
-        let memory = BufferBudget::of(1 << 20);
-        let mut buffer = UploadBuffer::new(&memory);
+        static BUDGET: BufferBudget = BufferBudget::new(1 << 20);
+        let mut buffer = UploadBuffer::new(&BUDGET);
         for chunk in ["abc", "de", "f"] {
             buffer.try_push(Bytes::from(chunk)).unwrap();
         }
@@ -128,18 +134,17 @@ mod tests {
         assert_eq!((rest, buffer.length()), (vec![&b"e"[..], b"f"], 2));
         buffer.drop_first(2);
         assert_eq!((buffer.chunks().count(), buffer.length()), (0, 0));
-        buffer.clear();
-        assert_eq!(memory.used(), 0);
     }
 
     #[test]
-    fn chunks_are_shorter_with_little_free_memory() {
-        let memory = BufferBudget::of(8 << 20);
-        let mut buffer = UploadBuffer::new(&memory);
+    fn chunks_are_shorter_with_little_free_memory_and_unbuffered_without_any() {
+        static BUDGET: BufferBudget = BufferBudget::new(8 << 20);
+        let mut buffer = UploadBuffer::new(&BUDGET);
         let chunk = Bytes::from(vec![0; 1 << 20]);
         buffer.try_push(chunk.clone()).unwrap();
         assert!(!buffer.is_full(8 << 20));
-        let others = memory.try_reserve(7 << 19).unwrap();
+        let mut others = BUDGET.for_content();
+        others.charge(7 << 19);
         buffer.try_push(chunk.clone()).unwrap();
         assert!(!buffer.is_full(8 << 20));
         buffer.try_push(chunk.clone()).unwrap();
@@ -147,8 +152,14 @@ mod tests {
             buffer.is_full(8 << 20),
             "less memory is free than this upload has buffered"
         );
-        let rest = memory.try_reserve(memory.free()).unwrap();
-        assert!(buffer.try_push(chunk).is_err());
-        drop((others, rest));
+        others.charge(8 << 20);
+        buffer.clear();
+        assert!(buffer.try_push(chunk.clone()).is_err());
+        buffer.disable();
+        buffer.try_push(chunk).unwrap();
+        assert!(buffer.is_full(8 << 20) && !buffer.is_repeatable());
+        buffer.clear();
+        drop(others);
+        assert!(buffer.is_repeatable() && BUDGET.used() == 0);
     }
 }

@@ -1,9 +1,10 @@
 //! Streams a request body while it arrives, and repeats it from the buffer.
 
-use std::task::Poll;
+use std::task::{Poll, ready};
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
+use roadstead_http_server::WriteGate;
 use roadstead_http_server::body::BodyError;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
@@ -12,13 +13,10 @@ use super::UploadSource;
 use super::buffer::UploadBuffer;
 
 /// Chunks queued for a connection.
-const QUEUED_CHUNKS: usize = 2;
+const QUEUED_CHUNKS: usize = 1;
 
 /// The maximum wait for `100 Continue`: a proxy in front of the node may not forward it.
 const CONTINUE_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// A chunk that is open for this long ends if other uploads need memory.
-const OLD_AFTER: Duration = Duration::from_secs(2);
 
 enum FeedItem {
     Chunk(Bytes),
@@ -35,18 +33,23 @@ pub(super) struct Feeder(mpsc::Sender<FeedItem>);
 
 pub(super) fn body() -> (Feeder, Body) {
     let (sender, mut receiver) = mpsc::channel(QUEUED_CHUNKS);
-    let mut was_woken = false;
-    let chunks = futures::stream::poll_fn(move |context| match receiver.poll_recv(context) {
-        Poll::Ready(Some(FeedItem::Chunk(chunk))) => Poll::Ready(Some(Ok(chunk))),
-        Poll::Ready(Some(FeedItem::End)) => Poll::Ready(None),
-        Poll::Ready(None) => Poll::Ready(Some(Err(Aborted))),
-        Poll::Pending => {
-            // hyper reads a response only after another poll of the body, and the node may refuse the body, or wait for
-            // it, before it is sent.
-            if !std::mem::replace(&mut was_woken, true) {
-                context.waker().wake_by_ref();
+    let (mut was_woken, mut gate) = (false, WriteGate::default());
+    let chunks = futures::stream::poll_fn(move |context| {
+        ready!(gate.poll_open(context));
+        match receiver.poll_recv(context) {
+            Poll::Ready(Some(FeedItem::Chunk(chunk))) => {
+                Poll::Ready(Some(Ok(gate.track(chunk, false))))
             }
-            Poll::Pending
+            Poll::Ready(Some(FeedItem::End)) => Poll::Ready(None),
+            Poll::Ready(None) => Poll::Ready(Some(Err(Aborted))),
+            Poll::Pending => {
+                // hyper reads a response only after another poll of the body, and the node may refuse the body, or wait
+                // for it, before it is sent.
+                if !std::mem::replace(&mut was_woken, true) {
+                    context.waker().wake_by_ref();
+                }
+                Poll::Pending
+            }
         }
     });
     (Feeder(sender), Body::from_stream(chunks))
@@ -63,8 +66,6 @@ pub(super) enum FeedEnd {
     ClientError(BodyError),
     /// The node stopped reading.
     NodeStalled,
-    /// There is no memory for the next chunk.
-    NoMemory,
 }
 
 /// How a body is streamed.
@@ -113,7 +114,7 @@ impl Feeder {
         let end = end.unwrap_or_else(|stalled| stalled);
         let ends_cleanly = match &end {
             FeedEnd::Complete | FeedEnd::Full => true,
-            FeedEnd::ClientError(_) | FeedEnd::NoMemory => options.in_chunks,
+            FeedEnd::ClientError(_) => options.in_chunks,
             FeedEnd::NodeStalled => false,
         };
         if ends_cleanly && let Err(stalled) = self.end(options.idle).await {
@@ -133,18 +134,25 @@ impl Feeder {
             self.send(chunk.clone(), options.idle).await?;
         }
         loop {
-            let may_end = options.in_chunks && buffer.length() > 0;
-            if may_end
-                && (buffer.is_full(options.chunk) || buffer.is_old(opened.elapsed() >= OLD_AFTER))
-            {
+            if options.in_chunks && buffer.is_full(options.chunk) {
                 return Ok(FeedEnd::Full);
             }
-            match source.has_more().await {
-                Ok(true) => {}
-                Ok(false) => return Ok(FeedEnd::Complete),
-                Err(error) => return Ok(FeedEnd::ClientError(error)),
+            let has_more = tokio::select! {
+                biased;
+                has_more = source.has_more() => Some(has_more),
+                () = buffer.wanted_back(opened) => None,
+            };
+            match has_more {
+                Some(Ok(true)) => {}
+                Some(Ok(false)) => return Ok(FeedEnd::Complete),
+                Some(Err(error)) => return Ok(FeedEnd::ClientError(error)),
+                None if options.in_chunks => return Ok(FeedEnd::Full),
+                None => {
+                    buffer.disable();
+                    continue;
+                }
             }
-            match source.buffer_next(buffer, options).await? {
+            match source.buffer_next(buffer, options) {
                 Some(chunk) => self.send(chunk, options.idle).await?,
                 None => return Ok(FeedEnd::Full),
             }

@@ -4,7 +4,7 @@ use axum::body::Bytes;
 use roadstead_http_server::body::{Body as Incoming, BodyError};
 
 use super::buffer::UploadBuffer;
-use super::feed::{FeedEnd, FeedOptions};
+use super::feed::FeedOptions;
 
 pub(super) struct UploadSource {
     body: Incoming,
@@ -47,33 +47,20 @@ impl UploadSource {
 
     /// Buffers the next chunk, and returns it for sending. `None` if memory is short: the buffered bytes should be
     /// acknowledged first.
-    pub(super) async fn buffer_next(
+    pub(super) fn buffer_next(
         &mut self,
         buffer: &mut UploadBuffer,
         options: FeedOptions,
-    ) -> Result<Option<Bytes>, FeedEnd> {
-        let Some(chunk) = self.next.take() else {
-            return Ok(None);
-        };
-        if !buffer.is_repeatable() {
-            return Ok(Some(chunk));
-        }
-        match buffer.try_push(chunk) {
-            Ok(chunk) => Ok(Some(chunk)),
-            Err(chunk) if !options.in_chunks => {
-                buffer.disable();
-                Ok(Some(chunk))
-            }
-            Err(chunk) if buffer.length() > 0 => {
+    ) -> Option<Bytes> {
+        match buffer.try_push(self.next.take()?) {
+            Ok(chunk) => Some(chunk),
+            Err(chunk) if options.in_chunks && buffer.is_worth_a_request() => {
                 self.next = Some(chunk);
-                Ok(None)
+                None
             }
             Err(chunk) => {
-                self.next = Some(chunk.clone());
-                let permit = buffer.reserve(&chunk, options.idle).await;
-                let permit = permit.ok_or(FeedEnd::NoMemory)?;
-                self.next = None;
-                Ok(Some(buffer.push(chunk, permit)))
+                buffer.disable();
+                buffer.try_push(chunk).ok()
             }
         }
     }

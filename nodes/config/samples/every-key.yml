@@ -54,6 +54,7 @@ validation:
 limits:
   manifestsize: 8388608
   bodyidle: 30s
+  memory: 33554432
   requests: 1000
   connections: 2000
   clients:

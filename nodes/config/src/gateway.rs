@@ -144,16 +144,16 @@ pub struct GatewayRetries {
 /// Settings under `gateway.limits`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GatewayLimits {
-    /// `connections`: open connections of clients. Default: `limits.connections`.
+    /// `connections`: open connections of clients. Default: a fifth more than `requests`, and at least 6500.
     pub connections: Option<usize>,
-    /// `requests`: concurrent requests; further ones wait. Default: 10000.
+    /// `requests`: concurrent requests; further ones wait. Default: 5400, whose memory fits into 768 MiB.
     pub requests: usize,
     /// `pernode`: concurrent requests at each node. Default: 2000.
     pub per_node: usize,
     /// `chunk`: bytes of one upload that are buffered until a node has stored them. Default: 32 MiB, more than most
     /// layers have.
     pub chunk: usize,
-    /// `memory`: bytes of all uploads that are buffered. Default: 256 MiB.
+    /// `memory`: bytes for the buffers of all transfers. Default: 128 MiB, or `chunk` if that is more.
     pub memory: usize,
 }
 
@@ -280,13 +280,13 @@ impl GatewayLimits {
         let chunk = |text: &str| scalar::within(text, SMALLEST_CHUNK, 1 << 30);
         let chunk = reader.read_or("chunk", chunk, 32 << 20);
         let memory = |text: &str| scalar::within(text, SMALLEST_CHUNK, 1 << 40);
-        let memory = reader.read_or("memory", memory, 256 << 20);
+        let memory = reader.read_or("memory", memory, chunk.max(128 << 20));
         if chunk > memory {
             reader.mistake("chunk", "is more than limits.memory has room for");
         }
         Self {
             connections: reader.read("connections", scalar::positive),
-            requests: reader.read_or("requests", scalar::positive, 10_000),
+            requests: reader.read_or("requests", scalar::positive, 5400),
             per_node: reader.read_or("pernode", scalar::positive, 2000),
             chunk,
             memory,

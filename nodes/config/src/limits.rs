@@ -12,12 +12,16 @@ use crate::trusted_proxies::network;
 const MANIFEST_SIZE: usize = 4 * 1024 * 1024;
 /// Longer than the timeouts of clients, short enough that dead connections do not accumulate.
 const BODY_IDLE: Duration = Duration::from_mins(2);
+/// With the fixed costs of its connections and requests, a node stays below 1 GiB.
+const MEMORY: usize = 160 << 20;
+/// Holds one part of an upload to a bucket.
+const LEAST_MEMORY: usize = 16 << 20;
 /// The CNCF registry's size of pages, of the catalogue and of tags.
 const PAGE: usize = 1000;
-/// Twice the requests that a gateway sends to a node.
-const REQUESTS: usize = 4000;
+/// More than a gateway sends to a node, and few enough for a node of 1 GiB.
+const REQUESTS: usize = 3000;
 /// Bounds the memory where a process may open a million files, as in containers.
-const CONNECTIONS: usize = 16_000;
+const CONNECTIONS: usize = 10_240;
 /// Clients use three to six transfers for a pull, and the machines of a cluster share one login.
 const FEW_TRANSFERS: usize = 16;
 
@@ -28,9 +32,11 @@ pub struct RequestLimits {
     pub manifest_size: usize,
     /// `bodyidle`: time limit for an upload or download without progress. Default: 2 min.
     pub body_idle: Duration,
-    /// `requests`: concurrent requests of a registry or node. Default: 4000.
+    /// `memory`: bytes for the buffers of all transfers of a registry. Default: 160 MiB.
+    pub memory: usize,
+    /// `requests`: concurrent requests of a registry or node. Default: 3000.
     pub requests: usize,
-    /// `connections`: open connections, if the limit of open files permits as many. Default: 16000.
+    /// `connections`: open connections, if the limit of open files permits as many. Default: 10240.
     pub connections: usize,
     /// `clients`.
     pub clients: ClientLimits,
@@ -102,9 +108,11 @@ impl Default for RequestLimits {
 
 impl RequestLimits {
     pub(crate) fn read(reader: &mut SettingReader<'_>) -> Self {
+        let memory = |text: &str| scalar::within(text, LEAST_MEMORY, 1 << 40);
         Self {
             manifest_size: reader.read_or("limits.manifestsize", scalar::positive, MANIFEST_SIZE),
             body_idle: reader.positive_period_or("limits.bodyidle", BODY_IDLE),
+            memory: reader.read_or("limits.memory", memory, MEMORY),
             requests: reader.read_or("limits.requests", scalar::positive, REQUESTS),
             connections: reader.read_or("limits.connections", scalar::positive, CONNECTIONS),
             clients: ClientLimits::read(&mut reader.below("limits.clients")),

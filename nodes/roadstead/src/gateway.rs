@@ -17,6 +17,7 @@ use roadstead_metadata_client::{BUDGET, RemoteMetadata};
 use roadstead_telemetry::log::LogHandle;
 use roadstead_telemetry::metrics::GatewayMetrics;
 use roadstead_telemetry::startup;
+use roadstead_util::BUFFERS;
 use tokio_util::sync::CancellationToken;
 
 use crate::serve::certificates::{RELOAD_EVERY, reload_periodically};
@@ -30,6 +31,10 @@ const ACME: &str = "gateway.tls.letsencrypt";
 /// Files in `metadata.dir`, which a node on the same machine may use, too.
 const NODES_FILE: &str = "gateway-nodes.json";
 const ACME_FILE: &str = "gateway-certificates";
+
+/// By default a fifth more connections than requests, and at least those of the default `limits.requests`: each takes
+/// memory, and idle ones are closed at the limit.
+const CONNECTIONS: usize = 6500;
 
 pub(crate) fn run(path: Option<PathBuf>) -> Result<ExitCode> {
     let loaded = configuration::load_for_gateway(path)?;
@@ -48,6 +53,7 @@ pub(crate) fn run(path: Option<PathBuf>) -> Result<ExitCode> {
 }
 
 async fn serve(config: &Config, settings: &GatewaySettings, log: LogHandle) -> Result<ExitCode> {
+    BUFFERS.set_limit(settings.limits.memory);
     tokio::spawn(memory::return_periodically());
     let signals = signals::listen(log)?;
     let drain = signals.drain.clone();
@@ -192,17 +198,15 @@ fn server_options(
     readiness: Readiness,
 ) -> Result<http_server::ServerOptions> {
     let threads = std::thread::available_parallelism()?.get();
-    let connections = settings
-        .limits
-        .connections
-        .unwrap_or(config.limits.connections);
+    let (limits, bound) = (settings.limits, open_files::connections());
+    let default = CONNECTIONS.max(limits.requests.saturating_add(limits.requests / 5));
     Ok(http_server::ServerOptions {
         stalled_after: config.limits.body_idle,
         keep_alive: settings.timeouts.keep_alive,
         readiness,
         drain_within: settings.timeouts.drain,
         http2: true,
-        connections: connections.min(open_files::connections()),
+        connections: limits.connections.unwrap_or(default).min(bound),
         proxy_protocol: settings
             .proxy_protocol
             .accept

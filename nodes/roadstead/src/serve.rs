@@ -79,6 +79,7 @@ fn run_logged(config: Config, process: ServerProcess, log: LogHandle) -> Result<
         .enable_all()
         .max_blocking_threads(disk_threads)
         .build()?;
+    roadstead_util::BUFFERS.set_limit(config.limits.memory);
     runtime.spawn(memory::return_periodically());
     runtime.block_on(serve(config, process, log))
 }

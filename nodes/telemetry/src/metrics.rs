@@ -31,7 +31,7 @@ use prometheus_client::registry::Registry;
 
 use crate::access::AccessLog;
 use labels::{Labels, labels};
-use process::process_registry;
+use process::{BufferCollector, process_registry};
 use registration::{Register as _, gauge_value};
 
 pub use self::http::{CompletedRequest, GaugeGuard};
@@ -76,6 +76,7 @@ impl Metrics {
     pub fn new(version: &str, started: SystemTime) -> Self {
         let access_log = Arc::<OnceLock<AccessLog>>::default();
         let mut registry = process_registry(version, started, Arc::clone(&access_log));
+        registry.register_collector(Box::new(BufferCollector));
 
         Self(Arc::new(RegistryFamilies {
 connections: registry.add("roadstead_open_connections", "Open client connections"),

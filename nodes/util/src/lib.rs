@@ -1,6 +1,7 @@
 //! Small mechanisms that several crates need, one of each. Nothing here knows the registry.
 
 mod backoff;
+mod buffers;
 mod bytes;
 mod clock;
 mod error_chain;
@@ -9,6 +10,7 @@ mod single_flight;
 mod size;
 
 pub use backoff::{Backoff, jitter};
+pub use buffers::{BUFFERS, BufferBudget, LargeBuffers, Reservation, SMALL_BUFFER, UNRESERVED};
 pub use bytes::{hex, random_bytes};
 pub use clock::{
     Clock, TimeSource, from_unix_seconds, millis, since_epoch, system_clock, unix_seconds,

@@ -1,5 +1,6 @@
 //! Responses that clients request but do not read.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use roadstead_oci::{Algorithm, Digest};
@@ -12,19 +13,19 @@ const HELD: u64 = 192 << 20;
 
 /// Requests the path repeatedly over HTTP/2 on connections with closed windows, and waits for all response heads.
 /// Returns the statuses while the bodies are pending.
-fn asked_slowly<T>(
-    registry: &Registry,
+pub(super) fn asked_slowly<T>(
+    addr: SocketAddr,
     path: &str,
     connections: usize,
     check: impl Fn(&[http::StatusCode]) -> T,
 ) -> T {
     const STREAMS: usize = 100;
-    let uri = format!("http://{}{path}", registry.addr());
+    let uri = format!("http://{addr}{path}");
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     runtime.block_on(async {
         let mut answers = Vec::new();
         for _ in 0..connections {
-            let stream = tokio::net::TcpStream::connect(registry.addr()).await;
+            let stream = tokio::net::TcpStream::connect(addr).await;
             let mut builder = h2::client::Builder::new();
             builder.initial_window_size(0);
             let (mut client, connection) = builder
@@ -78,7 +79,7 @@ fn unread_large_manifests_take_little_memory() {
     let manifest = large_manifest("x", None);
     push_large(&registry, "large", "x", &manifest);
     let before = resident(registry.pid());
-    asked_slowly(&registry, "/v2/large/manifests/x", 3, |statuses| {
+    asked_slowly(registry.addr(), "/v2/large/manifests/x", 3, |statuses| {
         assert!(statuses.iter().all(|status| *status == 200));
     });
     let took = peak(registry.pid()) - before;
@@ -98,7 +99,7 @@ fn unread_long_lists_take_little_memory_and_then_further_requests_get_a_retryabl
     push_large(&registry, "listed", "x", &manifest);
     let path = format!("/v2/listed/referrers/{subject}");
     let before = resident(registry.pid());
-    asked_slowly(&registry, &path, 1, |statuses| {
+    asked_slowly(registry.addr(), &path, 1, |statuses| {
         let of = |wanted: u16| statuses.iter().filter(|status| **status == wanted).count();
         // On a slow machine, the last ones wait too long for their turn among the client's lists.
         assert_eq!(of(200) + of(503) + of(429), 100, "{statuses:?}");

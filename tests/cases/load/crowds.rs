@@ -22,7 +22,7 @@ const EACH: u64 = 2;
 const BESIDES: u64 = 256;
 
 /// As many connections as the system's file limit allows, up to this number.
-fn room_for(connections: usize) -> usize {
+pub(super) fn room_for(connections: usize) -> usize {
     let wanted = connections as u64 * EACH + BESIDES;
     let enough = Some(wanted);
     let limits = getrlimit(Resource::Nofile);
@@ -48,7 +48,7 @@ fn room_for(connections: usize) -> usize {
 }
 
 /// Reads the head of a response, and a body of that length, which is returned.
-fn answer(stream: &mut TcpStream, length: usize) -> Vec<u8> {
+pub(super) fn answer(stream: &mut TcpStream, length: usize) -> Vec<u8> {
     let (mut received, mut buffer) = (Vec::new(), [0; 16 * 1024]);
     loop {
         let read = stream.read(&mut buffer).expect("an answer");

@@ -170,7 +170,7 @@ pub(super) const KEYS: &[KeyRow] = &[
     used("access.identities[].{issuer,actions[]}"),
     used("proxies.trusted[]"),
     used("probes.{root,requests}"),
-    used("limits.{manifestsize,bodyidle,requests,connections}"),
+    used("limits.{manifestsize,bodyidle,memory,requests,connections}"),
     used("limits.clients.{rate,burst,transfers,dryrun,exempt.networks[]}"),
     used("limits.clients.exempt.users[]").text(),
     used("cluster.{metadata[],advertise}"),

@@ -146,6 +146,7 @@ fn each_key_sets_its_field() {
     let limits = RequestLimits {
         manifest_size: 8 << 20,
         body_idle: Duration::from_secs(30),
+        memory: 32 << 20,
         requests: 1000,
         connections: 2000,
         clients: crate::ClientLimits {

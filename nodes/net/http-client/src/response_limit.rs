@@ -1,14 +1,18 @@
 //! A limit on the bytes that a server sends in response to a request.
 //!
 //! A server can send interim responses (`100 Continue`) without end. The HTTP library reads them all, even after the
-//! request was given up.
+//! request was given up. Reads are small until a fast response has reserved large buffers.
 
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use hyper_util::client::legacy::connect::{Connected, Connection};
+use roadstead_util::LargeBuffers;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+/// Two of the HTTP library's largest reads: one waits for the consumer while the next is made.
+const LARGE_READS: usize = 1 << 20;
 
 /// A connection that fails when a response is longer than the limit.
 #[derive(Debug)]
@@ -16,6 +20,7 @@ pub(crate) struct ResponseLimit<S> {
     stream: S,
     limit: u64,
     left: u64,
+    large: LargeBuffers,
 }
 
 impl<S> ResponseLimit<S> {
@@ -24,6 +29,7 @@ impl<S> ResponseLimit<S> {
             stream,
             limit,
             left: limit,
+            large: LargeBuffers::new(LARGE_READS),
         }
     }
 
@@ -45,7 +51,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for ResponseLimit<S> {
             return Poll::Ready(Err(io::Error::other("the response is too long")));
         }
         let before = buffer.filled().len();
-        let read = Pin::new(&mut self.stream).poll_read(context, buffer);
+        let this = &mut *self;
+        let read = this.large.poll_read(&mut this.stream, context, buffer);
         let bytes = buffer.filled().len() - before;
         self.left = self.left.saturating_sub(bytes as u64);
         read

@@ -10,6 +10,7 @@ mod http_service;
 mod http_stream;
 mod poll_on_wake;
 mod proxy_protocol;
+mod read_ahead;
 mod request_handle;
 mod response_body;
 

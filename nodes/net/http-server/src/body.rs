@@ -5,10 +5,12 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt as _};
 use http_body::{Frame, SizeHint};
+use roadstead_util::{BUFFERS, Reservation, UNRESERVED};
+use tokio::time::Instant;
 
 /// Why a body ended early.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -65,26 +67,35 @@ impl Body {
         Ok(self.front.is_none())
     }
 
-    /// All bytes, if there are at most `limit` and they arrive in this time. They stay in the body either way.
+    /// All bytes, if there are at most `limit`, they arrive in this time, and the budget has room for them meanwhile.
+    /// They stay in the body either way.
     pub async fn peek_whole(
         &mut self,
         limit: usize,
         within: Duration,
     ) -> Result<Option<Bytes>, BodyError> {
-        let mut arrived = BytesMut::new();
+        let (mut arrived, since) = (CollectedBytes::default(), Instant::now());
         let reading = async {
-            while arrived.len() <= limit {
-                match self.next().await? {
-                    Some(piece) => arrived.extend_from_slice(&piece),
-                    None => return Ok(true),
+            loop {
+                let piece = tokio::select! {
+                    biased;
+                    piece = self.next() => piece?,
+                    () = BUFFERS.wanted_back(since), if arrived.length() > UNRESERVED => {
+                        return Ok(false);
+                    }
+                };
+                let Some(piece) = piece else {
+                    return Ok(true);
+                };
+                if !arrived.push(&piece) || arrived.length() > limit {
+                    return Ok(false);
                 }
             }
-            Ok(false)
         };
         let is_whole = tokio::time::timeout(within, reading)
             .await
             .unwrap_or(Ok(false))?;
-        let arrived = arrived.freeze();
+        let arrived = arrived.into_bytes();
         self.front = (!arrived.is_empty()).then(|| arrived.clone());
         Ok(is_whole.then_some(arrived))
     }
@@ -141,6 +152,48 @@ async fn linger(mut pieces: BoxStream<'static, Result<Bytes, BodyError>>) {
 impl fmt::Debug for Body {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Body")
+    }
+}
+
+/// The pieces of a body in one buffer, whose memory is reserved as they arrive.
+#[derive(Debug)]
+pub struct CollectedBytes {
+    bytes: Vec<u8>,
+    memory: Reservation,
+}
+
+impl Default for CollectedBytes {
+    fn default() -> Self {
+        Self {
+            bytes: Vec::new(),
+            memory: BUFFERS.for_content(),
+        }
+    }
+}
+
+impl CollectedBytes {
+    pub fn length(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// Appends a piece. False if the budget has no room for it: the caller must stop collecting.
+    pub fn push(&mut self, piece: &[u8]) -> bool {
+        self.bytes.extend_from_slice(piece);
+        self.length() <= UNRESERVED || self.memory.resize(self.bytes.len())
+    }
+
+    /// The memory stays reserved until the last reference is dropped.
+    pub fn into_bytes(self) -> Bytes {
+        if self.memory.bytes() == 0 {
+            return self.bytes.into();
+        }
+        Bytes::from_owner(self)
+    }
+}
+
+impl AsRef<[u8]> for CollectedBytes {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
     }
 }
 

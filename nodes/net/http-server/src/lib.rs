@@ -12,7 +12,9 @@ mod readiness;
 mod receipt;
 mod sendfile;
 mod tcp_keepalive;
+mod unsent;
 mod workers;
+mod write_gate;
 
 pub use accept::{
     DrainOutcome, FileBody, HttpService, RequestHandle, ServerOptions, WaitingRequest, serve,
@@ -26,4 +28,6 @@ pub use receipt::{
     ReceiptRequest,
 };
 pub use tcp_keepalive::enable_tcp_keepalive;
+pub use unsent::{MANY_UNSENT, limit_unsent};
 pub use workers::Workers;
+pub use write_gate::WriteGate;

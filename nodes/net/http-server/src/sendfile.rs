@@ -18,8 +18,11 @@ use std::task::{Context, Poll, ready};
 use bytes::Buf;
 use parking_lot::Mutex;
 use roadstead_listen::Stream;
+use roadstead_util::LargeBuffers;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
+
+use crate::unsent::{MANY_UNSENT, limit_unsent};
 
 /// The file parts that a connection has to send. Cheap to clone.
 #[derive(Debug, Clone, Default)]
@@ -135,6 +138,8 @@ pub(crate) struct SendfileStream {
     stream: Stream,
     files: FileParts,
     unwritten: PendingWrites,
+    /// For unsent bytes in the kernel.
+    large: LargeBuffers,
 }
 
 /// Whether a connection has bytes that its socket has not taken. Cheap to clone.
@@ -157,6 +162,7 @@ impl SendfileStream {
             stream,
             files: FileParts::default(),
             unwritten: PendingWrites::default(),
+            large: LargeBuffers::new(MANY_UNSENT),
         }
     }
 
@@ -166,6 +172,16 @@ impl SendfileStream {
 
     pub(crate) fn unwritten(&self) -> PendingWrites {
         self.unwritten.clone()
+    }
+
+    /// Tells the kernel whether the connection has large buffers.
+    fn limit_unsent(&mut self) {
+        let is_large = self.large.is_reserved();
+        match &mut self.stream {
+            Stream::Tcp(socket) => limit_unsent(socket, is_large),
+            Stream::KernelTls(tls) => limit_unsent(tls.socket_to_write(), is_large),
+            Stream::Unix(_) => {}
+        }
     }
 
     /// Sends as much of the part as the socket takes.
@@ -250,7 +266,13 @@ impl AsyncRead for SendfileStream {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.get_mut().stream).poll_read(context, buffer)
+        let this = self.get_mut();
+        // An idle connection is read again when it leaves the library, or answers a ping.
+        if this.large.is_idle() && !this.unwritten.any() {
+            this.large.release();
+            this.limit_unsent();
+        }
+        Pin::new(&mut this.stream).poll_read(context, buffer)
     }
 }
 
@@ -271,6 +293,13 @@ impl AsyncWrite for SendfileStream {
         let this = self.get_mut();
         let written = this.poll_write_any(context, slices);
         this.unwritten.record(&written);
+        if let Poll::Ready(Ok(bytes)) = &written {
+            let was_large = this.large.is_reserved();
+            this.large.record(*bytes);
+            if this.large.is_reserved() != was_large {
+                this.limit_unsent();
+            }
+        }
         written
     }
 

@@ -1,12 +1,17 @@
 //! Reading the bodies of pushed manifests, which must be in memory as a whole, in bounded memory.
+//!
+//! A body takes memory as it arrives. If the budget has no room, or wants it back from a slow client, the body is staged
+//! in the storage, and read from there when it is complete.
 
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::TryStreamExt as _;
 use http::header;
-use roadstead_content::RegistryError;
+use roadstead_content::{RegistryError, stage_up_to};
 use roadstead_http_server::body::Body;
 use roadstead_oci::ErrorCode;
+use roadstead_storage_driver::{Driver, StagedUpload, StoreError};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
@@ -15,7 +20,8 @@ use crate::error::ErrorResponse;
 /// Smaller manifests, nearly all, need no permit.
 const SMALL: usize = 256 * 1024;
 
-/// KiB of larger manifests in memory at a time. A parsed manifest takes up to five times its size.
+/// KiB of larger manifests that are processed at a time. A parsed manifest takes up to five times its size. Only
+/// complete ones get a permit, so no request waits for a client.
 const LARGE_AT_ONCE: u32 = 16 * 1024;
 
 /// Time that a request waits for memory before it is refused.
@@ -23,6 +29,11 @@ const MEMORY_WITHIN: Duration = Duration::from_secs(20);
 
 /// Time in which a manifest must arrive, even if it does so steadily: slow clients must not occupy the memory.
 const ARRIVES_WITHIN: Duration = Duration::from_mins(2);
+
+enum ArrivedBody {
+    InMemory(Bytes),
+    Staged(StagedUpload),
+}
 
 /// Reads bodies of manifests.
 #[derive(Debug)]
@@ -40,42 +51,65 @@ impl ManifestBodies {
         }
     }
 
-    /// Reads a body up to the limit. The permit covers its memory until it is dropped. `announced` is the length that
-    /// the client announced.
+    /// Reads a body up to the limit. The permit covers the memory for its parsing until it is dropped.
     pub(crate) async fn read(
         &self,
+        store: &dyn Driver,
         body: Body,
-        announced: Option<u64>,
     ) -> Result<(Bytes, Option<SemaphorePermit<'_>>), ErrorResponse> {
-        timeout(ARRIVES_WITHIN, self.collect(body, announced))
-            .await
-            .unwrap_or_else(|_elapsed| {
-                let detail = format!("the manifest did not arrive within {ARRIVES_WITHIN:?}");
-                Err(ErrorResponse::new(ErrorCode::ManifestInvalid, detail)
-                    .with_status(http::StatusCode::REQUEST_TIMEOUT))
-            })
+        let Ok(arrived) = timeout(ARRIVES_WITHIN, self.receive(store, body)).await else {
+            let detail = format!("the manifest did not arrive within {ARRIVES_WITHIN:?}");
+            return Err(ErrorResponse::new(ErrorCode::ManifestInvalid, detail)
+                .with_status(http::StatusCode::REQUEST_TIMEOUT));
+        };
+        match arrived? {
+            ArrivedBody::InMemory(bytes) if bytes.len() <= SMALL => Ok((bytes, None)),
+            ArrivedBody::InMemory(bytes) => {
+                let permit = self.permit(bytes.len()).await?;
+                Ok((bytes, Some(permit)))
+            }
+            ArrivedBody::Staged(staged) => {
+                let read = self.read_staged(store, &staged).await;
+                if let Err(error) = store.discard(&[staged.staging_key]).await {
+                    tracing::warn!(%error, "could not remove a staged manifest; the periodic purge of uploads removes it");
+                }
+                read.map(|(bytes, permit)| (bytes, Some(permit)))
+            }
+        }
     }
 
-    async fn collect(
+    async fn receive(
         &self,
+        store: &dyn Driver,
         mut body: Body,
-        announced: Option<u64>,
-    ) -> Result<(Bytes, Option<SemaphorePermit<'_>>), ErrorResponse> {
-        let (mut whole, mut permit) = (Vec::new(), None);
-        while let Some(piece) = body.next().await.map_err(RegistryError::from)? {
-            let length = whole.len() + piece.len();
-            if length > self.limit {
-                return Err(RegistryError::ManifestTooLarge { limit: self.limit }.into());
-            }
-            if length > SMALL && permit.is_none() {
-                // The whole length at once: with permits taken step by step, requests could block each other.
-                let maximum = announced.map_or(self.limit, |length| {
-                    usize::try_from(length).unwrap_or(self.limit)
-                });
-                permit = Some(self.permit(maximum).await?);
-            }
-            whole.extend_from_slice(&piece);
+    ) -> Result<ArrivedBody, RegistryError> {
+        let limit = self.limit;
+        // The caller's timeout ends a slow body.
+        if let Some(bytes) = body.peek_whole(limit, Duration::MAX).await? {
+            return Ok(ArrivedBody::InMemory(bytes));
         }
+        let staged = Box::pin(stage_up_to(store, "manifest", &mut body, limit as u64)).await?;
+        let staged = staged.ok_or(RegistryError::ManifestTooLarge { limit })?;
+        Ok(ArrivedBody::Staged(staged))
+    }
+
+    async fn read_staged(
+        &self,
+        store: &dyn Driver,
+        staged: &StagedUpload,
+    ) -> Result<(Bytes, SemaphorePermit<'_>), ErrorResponse> {
+        let length = usize::try_from(staged.length).unwrap_or(self.limit);
+        let permit = self.permit(length).await?;
+        let reading = async {
+            let opened = store.open_staged(&staged.staging_key).await?;
+            let mut pieces = opened.object.read(0..staged.length);
+            let mut whole = Vec::with_capacity(length);
+            while let Some(piece) = pieces.try_next().await? {
+                whole.extend_from_slice(&piece);
+            }
+            Ok::<_, StoreError>(whole)
+        };
+        let whole = reading.await.map_err(RegistryError::from)?;
         Ok((whole.into(), permit))
     }
 
@@ -95,6 +129,8 @@ impl ManifestBodies {
 
 #[cfg(test)]
 mod tests {
+    use roadstead_storage_driver::MemoryDriver;
+
     use super::*;
 
     fn body(pieces: usize, piece: usize, every: Duration) -> Body {
@@ -111,14 +147,16 @@ mod tests {
         let permit = budget.large.try_acquire_many(LARGE_AT_ONCE - 1).unwrap();
         assert_eq!(
             budget
-                .read(body(2, 1000, Duration::ZERO), None)
+                .read(&MemoryDriver::new(), body(2, 1000, Duration::ZERO))
                 .await
                 .unwrap()
                 .0
                 .len(),
             2000
         );
-        let large = budget.read(body(1, SMALL + 1, Duration::ZERO), None).await;
+        let large = budget
+            .read(&MemoryDriver::new(), body(1, SMALL + 1, Duration::ZERO))
+            .await;
         assert!(
             format!("{large:?}").contains("UNAVAILABLE"),
             "a large manifest is refused"
@@ -126,7 +164,7 @@ mod tests {
         drop(permit);
         assert_eq!(
             budget
-                .read(body(1, SMALL + 1, Duration::ZERO), None)
+                .read(&MemoryDriver::new(), body(1, SMALL + 1, Duration::ZERO))
                 .await
                 .unwrap()
                 .0
@@ -139,7 +177,7 @@ mod tests {
     async fn a_manifest_that_arrives_too_slowly_is_refused() {
         let budget = ManifestBodies::for_manifests(4 << 20);
         let dripped = budget
-            .read(body(1000, 1, Duration::from_secs(5)), None)
+            .read(&MemoryDriver::new(), body(1000, 1, Duration::from_secs(5)))
             .await;
         assert!(format!("{dripped:?}").contains("408"));
     }
@@ -149,7 +187,7 @@ mod tests {
         let budget = ManifestBodies::for_manifests(10);
         assert_eq!(
             budget
-                .read(body(2, 5, Duration::ZERO), None)
+                .read(&MemoryDriver::new(), body(2, 5, Duration::ZERO))
                 .await
                 .unwrap()
                 .0
@@ -157,7 +195,13 @@ mod tests {
             10
         );
         assert!(
-            format!("{:?}", budget.read(body(11, 1, Duration::ZERO), None).await).contains("413")
+            format!(
+                "{:?}",
+                budget
+                    .read(&MemoryDriver::new(), body(11, 1, Duration::ZERO))
+                    .await
+            )
+            .contains("413")
         );
     }
 }

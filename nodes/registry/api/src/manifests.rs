@@ -169,7 +169,6 @@ async fn put(
     body: Incoming,
 ) -> HandlerResult {
     let limit = api.registry.config().limits.manifest_size;
-    let too_large = || RegistryError::ManifestTooLarge { limit };
     let tags = request
         .query
         .all("tag")
@@ -180,9 +179,10 @@ async fn put(
     refuse_unstorable(&api.registry.config().storage.driver, reference, &tags)?;
     let length = request.content_length();
     if length.is_some_and(|length| length > limit as u64) {
-        return Err(too_large().into());
+        return Err(RegistryError::ManifestTooLarge { limit }.into());
     }
-    let (bytes, _room) = api.manifest_bodies.read(body, length).await?;
+    let store = &*api.registry.content.backend.store;
+    let (bytes, _room) = api.manifest_bodies.read(store, body).await?;
     let client = request.other_end.address;
     refuse_abandoned(&api.registry.content.backend, client).await?;
     let content_type = request.header(header::CONTENT_TYPE);

@@ -2,16 +2,19 @@
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use roadstead_http_server::body::{Body, BodyError};
-use roadstead_oci::Hasher;
+use roadstead_oci::{Algorithm, Hasher};
 use roadstead_storage_driver::{Driver, StagedUpload, StoreError, UploadWriter};
+use roadstead_util::{BUFFERS, Reservation, SMALL_BUFFER, UNRESERVED};
+use tokio::time::Instant;
 
 use crate::error::RegistryError;
 
-/// Bytes that are hashed and written together. A transfer holds two batches.
+/// Bytes that are hashed and written together. A transfer holds two batches, or two small ones if the
+/// budget has no room.
 const BATCH: usize = 512 * 1024;
 
-/// Pieces of the first batch: each takes memory of its own, however short it is.
-const PIECES: usize = 1024;
+/// The least memory of a piece in the first batch: however short it is, it keeps a buffer of the HTTP library.
+const PIECE: usize = SMALL_BUFFER / 2;
 
 /// A body that was stored.
 #[derive(Debug)]
@@ -52,6 +55,22 @@ pub(crate) async fn receive(
     Ok((stage.finish().await?, received))
 }
 
+/// Stores a body outside of any session. `None` if it is longer than the limit.
+pub async fn stage_up_to(
+    store: &dyn Driver,
+    hint: &str,
+    body: &mut Body,
+    limit: u64,
+) -> Result<Option<StagedUpload>, RegistryError> {
+    let (mut stage, hasher) = (store.stage(hint).await?, Hasher::new(Algorithm::CANONICAL));
+    let received = write(&mut *stage, hasher, BodyBatch::default(), body, limit).await?;
+    if received.length > limit {
+        return Ok(None);
+    }
+    received.end?;
+    Ok(Some(stage.finish().await?))
+}
+
 fn check(
     expected: Option<u64>,
     length: u64,
@@ -79,10 +98,7 @@ async fn write(
         length: 0,
         end: Ok(()),
     };
-    let mut copier = BatchCopier {
-        rest: std::mem::take(&mut batch.rest),
-        spare: None,
-    };
+    let mut copier = BatchCopier::new(std::mem::take(&mut batch.rest));
     loop {
         received.length += batch.bytes as u64;
         if let Some(end) = batch.end {
@@ -93,11 +109,18 @@ async fn write(
         if received.length > limit {
             return Ok(received);
         }
+        if batch.is_paused {
+            received.hasher = absorb(stage, received.hasher, batch.pieces).await?;
+            (batch, copier) = (BodyBatch::default(), BatchCopier::new(Bytes::new()));
+            stage.release_memory().await?;
+            batch.end = body.is_empty().await.err().map(Err);
+            continue;
+        }
         let absorbed = absorb(stage, received.hasher, batch.pieces.clone());
         // A failing store ends this without waiting for a slow client.
         let next;
         (received.hasher, next) =
-            tokio::try_join!(absorbed, async { Ok(copier.next(body).await) })?;
+            tokio::try_join!(absorbed, async { Ok(copier.next(body, batch.bytes).await) })?;
         copier.take_back(batch);
         batch = next;
     }
@@ -111,23 +134,40 @@ struct BodyBatch {
     rest: Bytes,
     /// Set in the last batch.
     end: Option<Result<(), BodyError>>,
+    /// The client is slow and memory is short: the transfer frees all of its memory before it waits for more.
+    is_paused: bool,
+    /// For the pieces of the first batch.
+    memory: Option<Reservation>,
+}
+
+impl BodyBatch {
+    /// The next piece for this batch, which began at that time. `None` if the batch ends.
+    async fn receive(&mut self, body: &mut Body, since: Instant) -> Option<Bytes> {
+        tokio::select! {
+            biased;
+            piece = body.next() => match piece {
+                Ok(Some(piece)) => return Some(piece),
+                ended => self.end = Some(ended.map(drop)),
+            },
+            () = BUFFERS.wanted_back(since) => self.is_paused = true,
+        }
+        None
+    }
 }
 
 /// Gathers the first batch without copying: most bodies end within it.
 async fn gather(body: &mut Body) -> BodyBatch {
-    let mut batch = BodyBatch::default();
-    while batch.bytes < BATCH && batch.pieces.len() < PIECES {
-        match body.next().await {
-            Ok(Some(mut piece)) => {
-                let now = piece.split_to(piece.len().min(BATCH - batch.bytes));
-                batch.bytes += now.len();
-                batch.pieces.push(now);
-                batch.rest = piece;
-            }
-            Ok(None) => batch.end = Some(Ok(())),
-            Err(error) => batch.end = Some(Err(error)),
-        }
-        if batch.end.is_some() {
+    let (mut batch, since, mut held) = (BodyBatch::default(), Instant::now(), 0);
+    while batch.bytes < BATCH
+        && let Some(mut piece) = batch.receive(body, since).await
+    {
+        held += piece.len().max(PIECE);
+        let now = piece.split_to(piece.len().min(BATCH - batch.bytes));
+        batch.bytes += now.len();
+        batch.pieces.push(now);
+        batch.rest = piece;
+        let memory = batch.memory.get_or_insert_with(|| BUFFERS.for_content());
+        if held > UNRESERVED && !memory.resize_if_plenty(held) {
             break;
         }
     }
@@ -141,32 +181,40 @@ struct BatchCopier {
     rest: Bytes,
     /// The memory of the batch before the last.
     spare: Option<BytesMut>,
+    memory: Reservation,
 }
 
 impl BatchCopier {
-    async fn next(&mut self, body: &mut Body) -> BodyBatch {
-        let mut buffer = self
-            .spare
-            .take()
-            .unwrap_or_else(|| BytesMut::with_capacity(BATCH));
-        let mut end = None;
-        while buffer.len() < BATCH && end.is_none() {
+    fn new(rest: Bytes) -> Self {
+        Self {
+            rest,
+            spare: None,
+            memory: BUFFERS.for_content(),
+        }
+    }
+
+    /// `before` is the length of the last batch: a client gets large ones after it has filled a small one.
+    async fn next(&mut self, body: &mut Body, before: usize) -> BodyBatch {
+        let is_large = before >= UNRESERVED && self.memory.resize_if_plenty(2 * BATCH);
+        let size = if is_large { BATCH } else { UNRESERVED };
+        let spare = self.spare.take().filter(|_| is_large);
+        let mut buffer = spare.unwrap_or_else(|| BytesMut::with_capacity(size));
+        let (mut batch, since) = (BodyBatch::default(), Instant::now());
+        while buffer.len() < size {
             if self.rest.is_empty() {
-                match body.next().await {
-                    Ok(Some(piece)) => self.rest = piece,
-                    Ok(None) => end = Some(Ok(())),
-                    Err(error) => end = Some(Err(error)),
-                }
+                // Even an empty piece keeps its buffer.
+                self.rest = Bytes::new();
+                let Some(piece) = batch.receive(body, since).await else {
+                    break;
+                };
+                self.rest = piece;
             }
-            let now = self.rest.len().min(BATCH - buffer.len());
+            let now = self.rest.len().min(size - buffer.len());
             buffer.put(self.rest.split_to(now));
         }
-        BodyBatch {
-            bytes: buffer.len(),
-            pieces: vec![buffer.freeze()],
-            rest: Bytes::new(),
-            end,
-        }
+        batch.bytes = buffer.len();
+        batch.pieces = vec![buffer.freeze()];
+        batch
     }
 
     /// The store may keep the bytes: then their memory cannot be reused.
@@ -227,7 +275,7 @@ mod tests {
     use std::time::Duration;
 
     use futures::StreamExt as _;
-    use roadstead_oci::{Algorithm, Digest};
+    use roadstead_oci::Digest;
     use roadstead_storage_driver::{MemoryDriver, UploadStore as _};
 
     use super::*;
@@ -274,15 +322,12 @@ mod tests {
         let mut body = body(&content, 100_000);
         let first = gather(&mut body).await;
         assert_eq!((first.bytes, first.rest.is_empty()), (BATCH, false));
-        let mut copier = BatchCopier {
-            rest: first.rest.clone(),
-            spare: None,
-        };
+        let mut copier = BatchCopier::new(first.rest.clone());
         copier.take_back(first);
         let mut buffers = std::collections::BTreeSet::new();
         let mut before = BodyBatch::default();
         for _ in 0..5 {
-            let batch = copier.next(&mut body).await;
+            let batch = copier.next(&mut body, BATCH).await;
             assert_eq!((batch.bytes, batch.pieces.len()), (BATCH, 1));
             buffers.insert(batch.pieces[0].as_ptr());
             copier.take_back(std::mem::replace(&mut before, batch));

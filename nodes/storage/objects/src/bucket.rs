@@ -16,8 +16,9 @@ use crate::{ObjectInfo, ObjectKeys, ObjectLocks};
 pub const AT_ONCE: usize = 16;
 /// Finished staged objects in memory, so that publishing one needs no HEAD: a few hundred bytes each.
 const REMEMBERED: NonZeroUsize = NonZeroUsize::new(4096).expect("is not zero");
-/// The most memory for parts in flight, of all uploads together; or one part, if that is larger.
-const IN_FLIGHT: u64 = 256 << 20;
+/// The most memory for parts that are read from the store and joined, of all uploads together; or one part, if that is
+/// larger.
+const JOINED: u64 = 128 << 20;
 const UNIT: u64 = 1 << 20;
 
 /// The properties of a store that the driver adapts to.
@@ -53,7 +54,7 @@ pub struct Bucket {
 
 impl Bucket {
     pub fn new(profile: ServiceProfile, keys: ObjectKeys) -> Self {
-        let memory_units = units(IN_FLIGHT.max(profile.part_size as u64));
+        let memory_units = units(JOINED.max(profile.part_size as u64));
         Self {
             profile,
             keys,
@@ -65,7 +66,7 @@ impl Bucket {
         }
     }
 
-    /// Waits until a part of that size fits into memory.
+    /// Waits until a part of that size can be joined in memory. The store's pace frees it, never a client's.
     pub async fn reserve_memory(&self, bytes: u64) -> OwnedSemaphorePermit {
         let units = units(bytes).min(self.memory_units);
         let permit = Arc::clone(&self.memory).acquire_many_owned(units).await;

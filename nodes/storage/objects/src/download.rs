@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, stream};
 use roadstead_storage_driver::{ByteStream, StoreError};
-use roadstead_util::Backoff;
+use roadstead_util::{BUFFERS, Backoff, Reservation, UNRESERVED};
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 use tokio::time::Instant;
 
@@ -21,8 +21,8 @@ use crate::Failure;
 
 /// The largest piece of a stream.
 const PIECE: usize = 256 << 10;
-/// Pieces read ahead of the consumer: 2 MiB of each paced part.
-const AHEAD: usize = 8;
+/// Pieces of a paced part that wait for the consumer. The connection and the kernel read further ahead.
+const AHEAD: usize = 1;
 /// The range of a request that is read at the pace of its consumer. Most layers are smaller.
 const PACED_PART: u64 = 32 << 20;
 /// The range of a request that is read into memory before its turn.
@@ -36,7 +36,7 @@ const EARLY_AFTER: u64 = 16 << 20;
 /// Bytes for each millisecond that a consumer waits, below which early parts help. With a faster store, processors are
 /// the limit.
 const SLOW_BELOW: u128 = 512 << 10;
-/// Early parts of all downloads: 64 MiB. A download that gets none goes on with one connection.
+/// Early parts of all downloads: 64 MiB, if the budget for buffers has room. A download that gets none goes on with one connection.
 static EARLY_PARTS: Semaphore = Semaphore::const_new(8);
 /// Broken connections in a row without a byte, before the read fails.
 pub(crate) const BREAKS: u32 = 4;
@@ -78,7 +78,7 @@ struct PartedDownload {
 }
 
 struct DownloadPart {
-    pieces: mpsc::Receiver<Result<Bytes, StoreError>>,
+    pieces: mpsc::Receiver<Result<(Bytes, Reservation), StoreError>>,
     /// Bytes that the consumer has not taken.
     left: u64,
     _memory: Option<SemaphorePermit<'static>>,
@@ -109,7 +109,8 @@ impl PartedDownload {
         let began = Instant::now();
         let piece = part.pieces.recv().await;
         self.waited += began.elapsed();
-        let piece = piece.ok_or_else(|| invalid(&*self.object, "was cut off").into_error())??;
+        let (piece, _memory) =
+            piece.ok_or_else(|| invalid(&*self.object, "was cut off").into_error())??;
         part.left -= piece.len() as u64;
         self.taken += piece.len() as u64;
         if part.left == 0 {
@@ -130,7 +131,10 @@ impl PartedDownload {
             return;
         }
         if u128::from(self.taken) < self.waited.as_millis() * SLOW_BELOW {
-            if let Ok(memory) = self.early_parts.try_acquire() {
+            let needed = usize::try_from(EARLY_PART).unwrap_or(usize::MAX);
+            // Its pieces are charged as they arrive.
+            let has_room = BUFFERS.for_connection().resize_if_plenty(needed);
+            if has_room && let Ok(memory) = self.early_parts.try_acquire() {
                 self.request(EARLY_PART, EARLY_PIECES, Some(memory));
             }
         } else if self.parts.len() == 1 && current.left < EARLY_PART && current.pieces.is_empty() {
@@ -153,7 +157,7 @@ impl PartedDownload {
 }
 
 /// Sends pieces to the consumer of a stream.
-type PieceSender = mpsc::Sender<Result<Bytes, StoreError>>;
+type PieceSender = mpsc::Sender<Result<(Bytes, Reservation), StoreError>>;
 
 /// Reads until the range is complete, or the consumer is gone.
 async fn pump(mut object: Arc<dyn ObjectVersion>, range: Range<u64>, pieces: PieceSender) {
@@ -198,6 +202,7 @@ async fn read_on(
     end: u64,
     pieces: &PieceSender,
 ) -> Result<(), Failure> {
+    let is_early = pieces.max_capacity() > AHEAD;
     let mut body = object.request(*at..end).await?;
     while let Some(read) = body.next().await {
         let mut read = read?;
@@ -207,7 +212,11 @@ async fn read_on(
         while !read.is_empty() {
             let piece = read.split_to(read.len().min(PIECE));
             let length = piece.len() as u64;
-            if pieces.send(Ok(piece)).await.is_err() {
+            let mut memory = BUFFERS.for_connection();
+            if is_early || piece.len() > UNRESERVED {
+                memory.charge(piece.len());
+            }
+            if pieces.send(Ok((piece, memory))).await.is_err() {
                 return Ok(());
             }
             *at += length;

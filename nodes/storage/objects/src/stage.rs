@@ -1,16 +1,33 @@
 //! Writing an upload: one object if it is small, else equal parts of a large one.
 
+mod spill;
+
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::{Buf as _, Bytes, BytesMut};
 use roadstead_storage_driver::{StagedUpload, StoreError, UploadWriter};
+use roadstead_util::{BUFFERS, Reservation, UNRESERVED};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
 
 use crate::{Failure, LargeUpload, ObjectInfo, ObjectService, Part, SentPart, remove};
+use spill::SpilledBytes;
 
-/// A buffer that grows beyond this is reserved for a whole part.
+/// A buffer that grows beyond this gets the addresses for a whole part. They take memory only when they are written.
 const GROWN: usize = 1 << 20;
+
+/// A part that has been filling for this long is spilled if memory is short: its client is slow.
+const SLOW_AFTER: Duration = Duration::from_secs(5);
+
+/// Tries to get memory, and the pause between them. Among fast uploads, a part in flight ends sooner than a spill would.
+const MEMORY_TRIES: u32 = 10;
+const MEMORY_PAUSE: Duration = Duration::from_millis(20);
+
+/// The memory of a part until it is sent: reserved as it arrived, and for joining it with spilled bytes.
+type PartMemory = (Reservation, Option<OwnedSemaphorePermit>);
 
 /// The parts of one object, each sent by a task. Dropping this cancels them.
 #[derive(Debug, Default)]
@@ -49,13 +66,17 @@ impl PartTasks {
     }
 }
 
-/// An upload in progress, with its last part in memory.
+/// An upload in progress, with its last part in memory as far as the budget has room.
 #[derive(Debug)]
 pub(crate) struct ObjectStage {
     service: Arc<dyn ObjectService>,
     staging_key: String,
     key: String,
+    /// The current part: its beginning in the store, and the rest in memory since that time.
+    spilled: SpilledBytes,
     tail: BytesMut,
+    tail_since: Instant,
+    memory: Reservation,
     length: u64,
     /// `None` while one part holds all.
     large: Option<LargeUpload>,
@@ -73,7 +94,10 @@ impl ObjectStage {
             service: Arc::clone(service),
             staging_key,
             key: key.ok_or(StoreError::Damaged)?,
+            spilled: SpilledBytes::new(service),
             tail: BytesMut::new(),
+            tail_since: Instant::now(),
+            memory: BUFFERS.for_content(),
             length: 0,
             large: None,
             parts: 0,
@@ -86,19 +110,72 @@ impl ObjectStage {
     async fn append(&mut self, mut piece: Bytes) -> Result<(), Failure> {
         let size = self.service.bucket().profile.part_size;
         while !piece.is_empty() {
-            if self.tail.len() >= size {
+            if self.part_length() >= size {
                 self.send_tail(false).await?;
             }
-            let free = size - self.tail.len();
-            if self.tail.len() > GROWN && self.tail.capacity() < size {
+            let free = size - self.part_length();
+            let taken = free.min(piece.len());
+            let has_room = self.reserve(self.tail.len() + taken).await?;
+            if self.tail.is_empty() {
+                self.tail_since = Instant::now();
+            } else if self.tail.len() > GROWN {
                 self.tail.reserve(free);
             }
-            let taken = free.min(piece.len());
             self.tail.extend_from_slice(&piece[..taken]);
             piece.advance(taken);
             self.length += taken as u64;
+            if !has_room || (BUFFERS.is_short() && self.tail_since.elapsed() > SLOW_AFTER) {
+                self.spill().await?;
+            }
         }
         Ok(())
+    }
+
+    fn part_length(&self) -> usize {
+        self.spilled.length() + self.tail.len()
+    }
+
+    /// Reserves memory for a tail of this length. Without room, it waits for the store at most, never for a client.
+    async fn reserve(&mut self, length: usize) -> Result<bool, Failure> {
+        if length <= UNRESERVED {
+            return Ok(true);
+        }
+        for _ in 0..MEMORY_TRIES {
+            if self.memory.resize(length) {
+                return Ok(true);
+            }
+            match self.tasks.running.len() {
+                0 => sleep(MEMORY_PAUSE).await,
+                own_parts => self.tasks.wait_below(own_parts).await?,
+            }
+        }
+        Ok(false)
+    }
+
+    /// Moves the tail to the store, unless it is short.
+    async fn spill(&mut self) -> Result<(), Failure> {
+        if self.tail.len() > UNRESERVED {
+            let key = format!("{}-{}", self.key, self.length);
+            let tail = std::mem::take(&mut self.tail).freeze();
+            self.spilled.push(key, tail).await?;
+            self.memory.release();
+        }
+        Ok(())
+    }
+
+    /// The bytes of the current part. The next one begins.
+    async fn take_part(&mut self) -> Result<(Bytes, PartMemory), Failure> {
+        let length = self.part_length() as u64;
+        let spilled = std::mem::replace(&mut self.spilled, SpilledBytes::new(&self.service));
+        let mut memory = std::mem::replace(&mut self.memory, BUFFERS.for_content());
+        let tail = std::mem::take(&mut self.tail).freeze();
+        if spilled.length() == 0 {
+            return Ok((tail, (memory, None)));
+        }
+        let joining = self.service.bucket().reserve_memory(2 * length).await;
+        let whole = spilled.join(&tail).await?;
+        memory.release();
+        Ok((whole, (memory, Some(joining))))
     }
 
     async fn send_tail(&mut self, is_last: bool) -> Result<(), Failure> {
@@ -107,15 +184,14 @@ impl ObjectStage {
             Some(upload) => upload.clone(),
             none => none.insert(service.begin_large(&self.key).await?).clone(),
         };
-        let length = self.tail.len() as u64;
+        let (content, memory) = self.take_part().await?;
         let part = Part {
             index: self.parts,
-            offset: self.length - length,
-            content: std::mem::take(&mut self.tail).freeze(),
+            offset: self.length - content.len() as u64,
+            content,
             is_last,
         };
         self.parts += 1;
-        let memory = service.bucket().reserve_memory(length).await;
         let window = service.bucket().profile.parallel_parts;
         let send = async move {
             let sent = service.send_part(&upload, part).await;
@@ -136,8 +212,7 @@ impl ObjectStage {
             let service = Arc::clone(&self.service);
             return service.complete(upload, parts, self.length).await;
         }
-        let content = std::mem::take(&mut self.tail).freeze();
-        let _memory = self.service.bucket().reserve_memory(self.length).await;
+        let (content, _memory) = self.take_part().await?;
         let put = self.service.put_part_sized(&self.key, content);
         put.await.map(Some)
     }
@@ -150,6 +225,10 @@ impl UploadWriter for ObjectStage {
             self.append(piece).await.map_err(Failure::writing)?;
         }
         Ok(())
+    }
+
+    async fn release_memory(&mut self) -> Result<(), StoreError> {
+        self.spill().await.map_err(Failure::writing)
     }
 
     async fn finish(mut self: Box<Self>) -> Result<StagedUpload, StoreError> {

@@ -13,7 +13,7 @@ use super::certificates::CertificateMetrics;
 use super::exposition;
 use super::http::durations;
 use super::labels::{Labels, Method, MethodLabels, StatusOfMethodLabels, labels};
-use super::process::process_registry;
+use super::process::{BufferCollector, process_registry};
 use super::registration::{Histograms, Register as _, gauge_value};
 
 /// The metrics of a gateway. A handle, cheap to clone.
@@ -40,6 +40,7 @@ impl GatewayMetrics {
     /// `started` is the start time of the process.
     pub fn new(version: &str, started: SystemTime) -> Self {
         let mut registry = process_registry(version, started, Arc::default());
+        registry.register_collector(Box::new(BufferCollector));
         Self(Arc::new(GatewayFamilies {
             admission: AdmissionMetrics::new(&mut registry),
             certificates: CertificateMetrics::new(&mut registry),

@@ -10,12 +10,12 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::Registry;
-use roadstead_util::since_epoch;
+use roadstead_util::{BUFFERS, since_epoch};
 use rustix::param::{clock_ticks_per_second, page_size};
 use rustix::process::{Resource, getrlimit};
 
 use super::labels::{Labels, labels};
-use super::registration::Register as _;
+use super::registration::{Register as _, gauge_value};
 use crate::access::AccessLog;
 
 /// A registry with the metrics of every process: `process_*` and its version.
@@ -34,6 +34,22 @@ pub(super) fn process_registry(
         registry.add("roadstead_build_info", "1, with the version as a label");
     build.get_or_create(&labels(&[("version", version)])).set(1);
     registry
+}
+
+/// Exports the budget for buffers, of processes that transfer content.
+#[derive(Debug)]
+pub(super) struct BufferCollector;
+
+impl Collector for BufferCollector {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let out = &mut encoder;
+        let used = ConstGauge::new(gauge_value(BUFFERS.used()));
+        let help = "Memory that is reserved for the buffers of transfers";
+        write(out, "roadstead_buffer_bytes", help, &used)?;
+        let limit = ConstGauge::new(gauge_value(BUFFERS.limit()));
+        let help = "The limit of that memory: limits.memory, or gateway.limits.memory";
+        write(out, "roadstead_buffer_limit_bytes", help, &limit)
+    }
 }
 
 /// Exports values that are kept outside the metrics registry.

@@ -141,6 +141,8 @@ const FAMILIES: &[(&str, &str, &str)] = &[
         "reason",
     ),
     ("roadstead_admission_waiting_requests", "gauge", ""),
+    ("roadstead_buffer_bytes", "gauge", ""),
+    ("roadstead_buffer_limit_bytes", "gauge", ""),
     ("roadstead_build_info", "gauge", "version"),
     ("roadstead_cache_bytes", "gauge", ""),
     ("roadstead_cache_evictions", "gauge", ""),

@@ -7,7 +7,7 @@
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Buf as _;
@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep};
 
 use super::request_handle::{RequestHandle, SharedConnection};
 use super::response_body::{BodyChunk, ResponseBody};
+use crate::WriteGate;
 
 /// Checks per timeout.
 const CHECKS: u32 = 4;
@@ -165,6 +166,7 @@ impl ActiveRequest {
             TrackedBody(Some(BodyTracker {
                 sending,
                 request: self,
+                gate: WriteGate::default(),
             }))
         })
     }
@@ -188,6 +190,7 @@ pub(super) struct TrackedBody(Option<BodyTracker>);
 struct BodyTracker {
     sending: Arc<Mutex<SendingBody>>,
     request: ActiveRequest,
+    gate: WriteGate,
 }
 
 /// The error of a dropped body.
@@ -203,14 +206,16 @@ impl http_body::Body for TrackedBody {
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<BodyChunk>, axum::Error>>> {
-        let Some(tracker) = &self.0 else {
+        let Some(tracker) = &mut self.get_mut().0 else {
             return Poll::Ready(None);
         };
         let mut sending = tracker.sending.lock();
         let Some(body) = &mut sending.body else {
             return Poll::Ready(Some(Err(axum::Error::new(StalledClient))));
         };
-        let polled = Pin::new(body).poll_frame(context);
+        ready!(tracker.gate.poll_open(context));
+        let polled = Pin::new(&mut *body).poll_frame(context);
+        let is_last = body.is_end_stream();
         sending.readable_since = polled.is_ready().then(Instant::now);
         if let Poll::Ready(Some(Ok(frame))) = &polled {
             let bytes = frame.data_ref().map_or(0, BodyChunk::remaining);
@@ -219,7 +224,13 @@ impl http_body::Body for TrackedBody {
         } else {
             sending.handle.moved(0);
         }
-        polled
+        let gate = &mut tracker.gate;
+        polled.map_ok(|frame| {
+            frame.map_data(|chunk| match chunk {
+                BodyChunk::Memory(bytes) => BodyChunk::Memory(gate.track(bytes, is_last)),
+                file @ BodyChunk::File(_) => file,
+            })
+        })
     }
 
     fn is_end_stream(&self) -> bool {

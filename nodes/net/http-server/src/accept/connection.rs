@@ -15,6 +15,7 @@ use super::http_stream::HttpStream;
 use super::{ServerContext, proxy_protocol};
 use crate::sendfile::{FileParts, PendingWrites, SendfileStream};
 use crate::tcp_keepalive::enable_tcp_keepalive;
+use crate::unsent::limit_unsent;
 
 /// The timeout for the rest of a request's headers.
 pub(super) const HEADER_TIMEOUT: Duration = Duration::from_secs(75);
@@ -52,6 +53,7 @@ impl Connection {
         let _counted = metrics.as_ref().map(Metrics::connection_opened);
         if let Stream::Tcp(socket) = &stream {
             enable_tcp_keepalive(socket);
+            limit_unsent(socket, false);
         }
         let Some(stream) = self.kernel_handshake(stream).await else {
             return;
@@ -142,7 +144,7 @@ impl Connection {
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let mut http_stream = HttpStream::new(stream, self.peer);
+        let mut http_stream = HttpStream::new(stream, self.peer, self.files.is_none());
         if !self.wait_for_request(&mut http_stream).await {
             return;
         }

@@ -7,13 +7,16 @@ use std::task::{Context, Poll, ready};
 use http::{HeaderValue, Request, Response, Version, header};
 use hyper::body::Incoming;
 use roadstead_listen::Peer;
+use roadstead_util::Reservation;
 use tokio_util::sync::CancellationToken;
 
 use super::active_requests::{ActiveRequest, ActiveRequests, TrackedBody};
 use super::header_limit::{HEADER_BYTES, HeaderLimit, header_bytes};
 use super::http_service::{ServiceFuture, SharedService};
+use super::read_ahead::ReadAhead;
 use super::response_body::ResponseBody;
 use crate::ConnectionInfo;
+use crate::body::count_bytes;
 use crate::sendfile::FileParts;
 
 /// The service behind a connection, with the connection's details.
@@ -21,6 +24,7 @@ use crate::sendfile::FileParts;
 pub(super) struct ConnectionService {
     pub(super) service: SharedService,
     pub(super) active_requests: ActiveRequests,
+    pub(super) read_ahead: ReadAhead,
     pub(super) peer: Peer,
     pub(super) connection: ConnectionInfo,
     pub(super) files: Option<FileParts>,
@@ -33,7 +37,11 @@ impl hyper::service::Service<Request<Incoming>> for ConnectionService {
     type Error = Infallible;
     type Future = ResponseFuture;
 
-    fn call(&self, mut request: Request<Incoming>) -> ResponseFuture {
+    fn call(&self, request: Request<Incoming>) -> ResponseFuture {
+        let (parts, incoming) = request.into_parts();
+        let request = Request::from_parts(parts, ());
+        let (body, head) = self.read_ahead.request(incoming, || header_bytes(&request));
+        let mut request = request.map(|()| body);
         let active_request = self.active_requests.start();
         request.extensions_mut().insert(active_request.handle());
         request.extensions_mut().insert(self.connection);
@@ -48,6 +56,7 @@ impl hyper::service::Service<Request<Incoming>> for ConnectionService {
         ResponseFuture {
             response,
             active_request: Some(active_request),
+            head: Some(head).filter(|head| head.bytes() > 0),
             // HTTP/2 puts each chunk into frames in memory, so `sendfile` cannot be used.
             files: self.files.clone().filter(|_| is_http1),
             drain: is_http1.then(|| self.drain.clone()),
@@ -60,6 +69,8 @@ impl hyper::service::Service<Request<Incoming>> for ConnectionService {
 pub(super) struct ResponseFuture {
     response: ResponseState,
     active_request: Option<ActiveRequest>,
+    /// The memory of a large head, which handlers keep until their response is sent.
+    head: Option<Reservation>,
     files: Option<FileParts>,
     drain: Option<CancellationToken>,
 }
@@ -92,6 +103,9 @@ impl Future for ResponseFuture {
         if drain.is_some_and(|drain| is_evicted || drain.is_cancelled()) {
             let close = HeaderValue::from_static("close");
             response.headers_mut().insert(header::CONNECTION, close);
+        }
+        if let Some(head) = this.head.take() {
+            response = response.map(|body| count_bytes(body, head, |_, _| {}));
         }
         let response = ResponseBody::of(response, this.files.as_ref());
         let Some(active_request) = this.active_request.take() else {

@@ -128,7 +128,8 @@ impl Connection {
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let http1 = self.context.http_builders.http1(head_timeout);
-        let mut serving = http1.serve_connection(TokioIo::new(http_stream), self.service());
+        let service = self.service(&http_stream);
+        let mut serving = http1.serve_connection(TokioIo::new(http_stream), service);
         let mut rare_events = PollOnWake::new(self.closing());
         let result = loop {
             let ended = tokio::select! {
@@ -169,7 +170,9 @@ impl Connection {
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let http2 = &self.context.http_builders.http2;
-        let mut serving = pin!(http2.serve_connection(TokioIo::new(http_stream), self.service()));
+        let service = self.service(&http_stream);
+        let http_stream = TokioIo::new(http_stream.for_http2());
+        let mut serving = pin!(http2.serve_connection(http_stream, service));
         let idle = idle_timeout(&self.permit, self.context.options.keep_alive);
         let rare_events = async {
             tokio::select! {
@@ -198,10 +201,11 @@ impl Connection {
         }
     }
 
-    fn service(&self) -> ConnectionService {
+    fn service<S>(&self, http_stream: &HttpStream<S>) -> ConnectionService {
         ConnectionService {
             service: self.context.service.clone(),
             active_requests: self.permit.active_requests.clone(),
+            read_ahead: http_stream.read_ahead(),
             peer: self.peer,
             connection: ConnectionInfo {
                 address: self.peer.address(),

@@ -7,12 +7,11 @@ use std::sync::Arc;
 use axum::body::Body;
 use futures::future::BoxFuture;
 use http::{Request, Response};
-use hyper::body::Incoming;
 use tower::{Service, ServiceExt as _};
 
 /// A router, or any other HTTP service.
 pub trait HttpService:
-    Service<Request<Incoming>, Response = Response<Body>, Error = Infallible, Future: Send + Unpin>
+    Service<Request<Body>, Response = Response<Body>, Error = Infallible, Future: Send + Unpin>
     + Clone
     + Send
     + Sync
@@ -21,12 +20,8 @@ pub trait HttpService:
 }
 
 impl<S> HttpService for S where
-    S: Service<
-            Request<Incoming>,
-            Response = Response<Body>,
-            Error = Infallible,
-            Future: Send + Unpin,
-        > + Clone
+    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible, Future: Send + Unpin>
+        + Clone
         + Send
         + Sync
         + 'static
@@ -37,7 +32,7 @@ pub(super) type ServiceFuture = BoxFuture<'static, Result<Response<Body>, Infall
 
 /// A service of any type, so that the server is compiled once and not for each of them.
 #[derive(Clone)]
-pub(super) struct SharedService(Arc<dyn Fn(Request<Incoming>) -> ServiceFuture + Send + Sync>);
+pub(super) struct SharedService(Arc<dyn Fn(Request<Body>) -> ServiceFuture + Send + Sync>);
 
 impl SharedService {
     pub(super) fn new(service: impl HttpService) -> Self {
@@ -46,7 +41,7 @@ impl SharedService {
         }))
     }
 
-    pub(super) fn call(&self, request: Request<Incoming>) -> ServiceFuture {
+    pub(super) fn call(&self, request: Request<Body>) -> ServiceFuture {
         (self.0)(request)
     }
 }

@@ -1,5 +1,5 @@
 //! The connection as the HTTP library sees it. Bytes that were read already come first, and the library's refusals get
-//! a body.
+//! a body. Reads and writes take little memory unless the connection has reserved more.
 //!
 //! The library refuses a head that it cannot read with a bare status. That response is recognised when it is written,
 //! and replaced.
@@ -12,9 +12,14 @@ use std::time::Duration;
 use axum::body::Bytes;
 use bytes::Buf as _;
 use roadstead_listen::{HTTP2_PREFACE, Peer, identifies_http};
+use roadstead_util::LargeBuffers;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 
-use super::header_limit::HeaderLimit;
+use super::header_limit::{HEADER_BYTES, HeaderLimit};
+use super::read_ahead::ReadAhead;
+
+/// HTTP/1: the library's largest reads, of which it holds two and the handler one.
+const LARGE_READS: usize = 3 * HEADER_BYTES;
 
 /// A client that is still sending a refused request sees the response only if the server reads on: so many bytes, for
 /// so long.
@@ -28,6 +33,11 @@ pub(super) struct HttpStream<S> {
     /// Bytes that were read, and are read again.
     prefix: Bytes,
     replacement: Option<ReplacedResponse>,
+    /// `None` for HTTP/2, whose reads do not grow beyond a frame.
+    large_reads: Option<LargeBuffers>,
+    read_ahead: ReadAhead,
+    /// Whether this process encrypts.
+    encrypts: bool,
 }
 
 /// A response that replaces the library's.
@@ -39,19 +49,34 @@ struct ReplacedResponse {
 }
 
 impl<S> HttpStream<S> {
-    pub(super) fn new(stream: S, peer: Peer) -> Self {
+    pub(super) fn new(stream: S, peer: Peer, encrypts: bool) -> Self {
         Self {
             stream,
             peer,
             prefix: Bytes::new(),
             replacement: None,
+            large_reads: Some(LargeBuffers::new(LARGE_READS)),
+            read_ahead: ReadAhead::new(),
+            encrypts,
         }
     }
 
+    pub(super) fn for_http2(mut self) -> Self {
+        self.large_reads = None;
+        self
+    }
+
+    pub(super) fn read_ahead(&self) -> ReadAhead {
+        self.read_ahead.clone()
+    }
+
     /// Copies the bytes: even none of them would keep the library's whole buffer.
-    pub(super) fn with_prefix(self, prefix: &[u8]) -> Self {
-        let prefix = Bytes::copy_from_slice(prefix);
-        Self { prefix, ..self }
+    pub(super) fn with_prefix(mut self, prefix: &[u8]) -> Self {
+        self.prefix = Bytes::copy_from_slice(prefix);
+        if let Some(large) = self.large_reads.as_mut().filter(|_| prefix.is_empty()) {
+            large.release();
+        }
+        self
     }
 
     pub(super) fn prefix(&self) -> &[u8] {
@@ -60,6 +85,23 @@ impl<S> HttpStream<S> {
 }
 
 impl<S: AsyncRead + Unpin> HttpStream<S> {
+    fn poll_read_stream(
+        &mut self,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let large = self.large_reads.as_ref().filter(|it| it.is_reserved());
+        let reserved = large.map_or(0, |_| LARGE_READS);
+        ready!(self.read_ahead.poll_room(context, reserved));
+        let before = buffer.filled().len();
+        ready!(match &mut self.large_reads {
+            Some(large) => large.poll_read(&mut self.stream, context, buffer),
+            None => Pin::new(&mut self.stream).poll_read(context, buffer),
+        })?;
+        self.read_ahead.record_read(buffer.filled().len() - before);
+        Poll::Ready(Ok(()))
+    }
+
     /// Waits for the next byte, which is read again later. False on a timeout, an error or the end of the stream.
     pub(super) async fn wait_for_byte(&mut self, within: Duration) -> bool {
         if !self.prefix.is_empty() {
@@ -133,6 +175,17 @@ impl<S: AsyncWrite + Unpin> HttpStream<S> {
         Poll::Ready(Ok(replaced))
     }
 
+    /// Ready when the connection should get more bytes. rustls would take 64 KiB for a client that reads nothing.
+    fn poll_writable(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.encrypts {
+            ready!(Pin::new(&mut self.stream).poll_flush(context))?;
+        }
+        if self.large_reads.is_none() {
+            self.read_ahead.record_http2_write();
+        }
+        Poll::Ready(Ok(()))
+    }
+
     /// Whether these bytes are the library's own refusal of a head.
     fn replaces(&mut self, bytes: &[u8]) -> bool {
         if self.replacement.is_some() {
@@ -157,7 +210,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for HttpStream<S> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         if self.prefix.is_empty() {
-            return Pin::new(&mut self.stream).poll_read(context, buffer);
+            return self.poll_read_stream(context, buffer);
         }
         let length = self.prefix.len().min(buffer.remaining());
         buffer.put_slice(&self.prefix.split_to(length));
@@ -174,6 +227,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for HttpStream<S> {
         if self.replaces(bytes) {
             return self.poll_write_replacement(context);
         }
+        ready!(self.poll_writable(context))?;
         Pin::new(&mut self.stream).poll_write(context, bytes)
     }
 
@@ -187,6 +241,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for HttpStream<S> {
         {
             return self.poll_write_replacement(context);
         }
+        ready!(self.poll_writable(context))?;
         Pin::new(&mut self.stream).poll_write_vectored(context, slices)
     }
 

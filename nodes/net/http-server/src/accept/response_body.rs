@@ -13,6 +13,7 @@ use axum::body::{Body, Bytes};
 use bytes::Buf;
 use http::Response;
 use http_body::{Body as _, Frame, SizeHint};
+use roadstead_util::{LargeBuffers, UNRESERVED};
 use rustix::io::{Errno, ReadWriteFlags, preadv2};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -21,6 +22,9 @@ use crate::sendfile::{FilePart, FileParts};
 
 /// The size of one chunk of a file. A client that reads nothing is noticed when a chunk times out.
 const CHUNK_SIZE: u64 = 256 * 1024;
+
+/// The same for a chunk that is read from the disk, with a reservation.
+const LARGE_READ: usize = 256 * 1024;
 
 /// The size of a cached chunk for a client that took the last [`PACE_BYTES`] within [`PACE_TIME`]. Each chunk costs three
 /// system calls, and ends with a short segment.
@@ -81,6 +85,7 @@ impl ResponseBody {
                     files: files.clone(),
                     reading: None,
                     pace: ChunkPace::new(Instant::now()),
+                    large: LargeBuffers::new(LARGE_READ),
                     _replaced: body,
                 }))
             }
@@ -98,6 +103,7 @@ pub(super) struct FileChunks {
     /// A chunk that is being read from the disk.
     reading: Option<JoinHandle<io::Result<Bytes>>>,
     pace: ChunkPace,
+    large: LargeBuffers,
     /// Dropped when the response ends: its creator waits for that.
     _replaced: Body,
 }
@@ -165,6 +171,12 @@ impl FileChunks {
                 continue;
             }
             let file = Arc::clone(file);
+            let size = if self.large.is_allowed() {
+                size
+            } else {
+                size.min(UNRESERVED)
+            };
+            self.large.record(size);
             self.reading = Some(tokio::task::spawn_blocking(move || {
                 read(&file, start, size)
             }));

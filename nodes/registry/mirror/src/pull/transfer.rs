@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use roadstead_metadata_client::Segment;
 use roadstead_oci::{Digest, Hasher, Name};
 use roadstead_upstream::PullError;
+use roadstead_util::{BUFFERS, Reservation};
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::time::Instant;
 
@@ -83,9 +84,12 @@ pub(super) struct RegisteredTransfer {
 }
 
 impl RegisteredTransfer {
-    /// Permission to receive more while a segment is stored. `None` with many downloads.
-    fn read_ahead(&self) -> Option<SemaphorePermit<'_>> {
-        self.transfers.read_ahead.try_acquire().ok()
+    /// Permission to receive more while a segment is stored. `None` with many downloads, or without memory.
+    fn read_ahead(&self) -> Option<(SemaphorePermit<'_>, Reservation)> {
+        let permit = self.transfers.read_ahead.try_acquire().ok()?;
+        let mut memory = BUFFERS.for_connection();
+        let has_room = memory.resize_if_plenty(segments::READ_AHEAD);
+        has_room.then_some((permit, memory))
     }
 }
 

@@ -61,6 +61,11 @@ pub trait UploadWriter: Send + fmt::Debug {
     /// Appends all pieces. After an error or a dropped future, the stage is unusable.
     async fn write(&mut self, pieces: Vec<Bytes>) -> Result<(), StoreError>;
 
+    /// Frees the memory of bytes that were written and are not stored yet: the client has paused, and memory is short.
+    async fn release_memory(&mut self) -> Result<(), StoreError> {
+        Ok(())
+    }
+
     /// Makes the bytes durable and closes the segment: it is never written again.
     async fn finish(self: Box<Self>) -> Result<StagedUpload, StoreError>;
 }

@@ -1,4 +1,4 @@
-//! Reading a file in pieces, one piece ahead of the consumer.
+//! Reading a file in small pieces; for a fast consumer in large ones, one piece ahead of it.
 
 use std::fs::{File, Metadata};
 use std::ops::Range;
@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::StreamExt as _;
+use roadstead_util::{LargeBuffers, UNRESERVED};
 use rustix::buffer::spare_capacity;
 use tokio::task::{JoinError, JoinHandle};
 
@@ -13,12 +14,8 @@ use super::cached;
 use crate::driver::{ByteStream, FileContent, OpenFile};
 use crate::error::StoreError;
 
-/// Bytes of one piece. With one piece read ahead, a download holds two.
-const PIECE: u64 = 256 * 1024;
-
-/// The size of the first piece, with nothing read ahead: the HTTP server may ask for one before the client reads, and a
-/// client can leave very many downloads unread.
-const FIRST: u64 = 64 * 1024;
+/// Bytes of a large piece. With one piece read ahead, a download holds two.
+const PIECE: usize = 256 * 1024;
 
 /// Drops a file from the kernel's page cache, so that the next read tells what the disk holds.
 pub async fn drop_cached_pages(file: Arc<File>) {
@@ -63,7 +60,7 @@ impl FileContent for FileObject {
             file: self.file,
             range,
             ahead: None,
-            began: false,
+            large: LargeBuffers::new(2 * PIECE),
         };
         futures::stream::unfold(reader, PieceReader::next).boxed()
     }
@@ -74,30 +71,38 @@ struct PieceReader {
     /// The range that is not requested from the disk yet.
     range: Range<u64>,
     ahead: Option<JoinHandle<Result<Bytes, StoreError>>>,
-    began: bool,
+    large: LargeBuffers,
 }
 
 impl PieceReader {
     async fn next(mut self) -> Option<(Result<Bytes, StoreError>, Self)> {
-        if !self.began {
-            self.began = true;
-            if let Some(piece) = self.at_hand() {
-                return Some((Ok(piece), self));
-            }
-            let first = self.fetch(FIRST)?;
-            let piece = self.checked(first.await);
-            return Some((piece, self));
+        let is_large = self.large.is_allowed();
+        if !is_large
+            && self.ahead.is_none()
+            && let Some(piece) = self.at_hand()
+        {
+            self.large.record(piece.len());
+            // Without a pause, a consumer that never waits would keep its thread.
+            tokio::task::coop::consume_budget().await;
+            return Some((Ok(piece), self));
         }
-        let current = self.ahead.take().or_else(|| self.fetch(PIECE))?;
-        self.ahead = self.fetch(PIECE);
+        let most = if is_large { PIECE } else { UNRESERVED };
+        let current = self.ahead.take().or_else(|| self.fetch(most))?;
+        if is_large {
+            self.ahead = self.fetch(most);
+        }
         let piece = self.checked(current.await);
+        self.large.record(piece.as_ref().map_or(0, Bytes::len));
         Some((piece, self))
     }
 
-    /// The first piece, if no disk needs to be waited for: a small blob then costs no other thread (see DESIGN.md).
+    /// A small piece, if no disk needs to be waited for: a small blob then costs no other thread (see DESIGN.md).
     fn at_hand(&mut self) -> Option<Bytes> {
+        if self.range.is_empty() {
+            return None;
+        }
         let start = self.range.start;
-        let end = self.range.end.min(start + FIRST);
+        let end = self.range.end.min(start + UNRESERVED as u64);
         let bytes = cached::read(&self.file, start, usize::try_from(end - start).ok()?)?;
         self.range.start = end;
         Some(bytes)
@@ -116,12 +121,12 @@ impl PieceReader {
         piece
     }
 
-    fn fetch(&mut self, most: u64) -> Option<JoinHandle<Result<Bytes, StoreError>>> {
+    fn fetch(&mut self, most: usize) -> Option<JoinHandle<Result<Bytes, StoreError>>> {
         if self.range.is_empty() {
             return None;
         }
         let start = self.range.start;
-        let end = self.range.end.min(start + most);
+        let end = self.range.end.min(start + most as u64);
         self.range.start = end;
         let file = Arc::clone(&self.file);
         Some(tokio::task::spawn_blocking(move || {

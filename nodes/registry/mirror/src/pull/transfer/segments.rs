@@ -27,7 +27,7 @@ const LAST: u64 = 1 << 20;
 
 /// Bytes that are received while a segment is synced and recorded, which takes about as long as they do in a fast
 /// network.
-const READ_AHEAD: usize = 4 << 20;
+pub(super) const READ_AHEAD: usize = 4 << 20;
 
 /// The upstream registry ends a download that is silent for long, so the bodies here never time out.
 const NEVER: Duration = Duration::from_hours(24);

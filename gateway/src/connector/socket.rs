@@ -1,0 +1,144 @@
+//! The socket of a connection to a node, with small buffers until a fast transfer needs large ones.
+
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Poll, ready};
+
+use roadstead_http_server::limit_unsent;
+use roadstead_util::LargeBuffers;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::{TcpSocket, TcpStream, lookup_host};
+
+/// Connections whose buffers the kernel chooses: 128 KiB or more for each stalled download.
+const CROWDED_FROM: usize = 256;
+
+/// The receive buffer of further ones, which the kernel doubles. It must be set before the handshake, which announces
+/// the window.
+const NARROW: u32 = 16 * 1024;
+
+/// The same after a transfer has proved fast: enough for the largest window that such a handshake permits, 64 KiB.
+const WIDENED: usize = 128 * 1024;
+
+/// Open connections to nodes.
+static OPEN: AtomicUsize = AtomicUsize::new(0);
+
+/// Whether new connections get narrow sockets.
+pub(super) fn is_crowded() -> bool {
+    OPEN.load(Ordering::Relaxed) >= CROWDED_FROM
+}
+
+/// Counts a connection until it is dropped.
+#[derive(Debug)]
+pub(super) struct SocketClass {
+    pub(super) is_narrow: bool,
+}
+
+impl SocketClass {
+    pub(super) fn next() -> Self {
+        let is_narrow = OPEN.fetch_add(1, Ordering::Relaxed) >= CROWDED_FROM;
+        Self { is_narrow }
+    }
+
+    pub(super) async fn connect(&self, host: &str, port: u16) -> io::Result<TcpStream> {
+        if !self.is_narrow {
+            return TcpStream::connect((host, port)).await;
+        }
+        let mut failure = io::Error::new(io::ErrorKind::NotFound, "the node's name has no address");
+        for address in lookup_host((host, port)).await? {
+            let connecting = async {
+                let socket = if address.is_ipv4() {
+                    TcpSocket::new_v4()?
+                } else {
+                    TcpSocket::new_v6()?
+                };
+                socket.set_recv_buffer_size(NARROW)?;
+                limit_unsent(&socket, false);
+                socket.connect(address).await
+            };
+            match connecting.await {
+                Ok(stream) => return Ok(stream),
+                Err(error) => failure = error,
+            }
+        }
+        Err(failure)
+    }
+}
+
+impl Drop for SocketClass {
+    fn drop(&mut self) {
+        OPEN.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// A connection, with or without TLS, that reads in small pieces until it has large buffers.
+#[derive(Debug)]
+pub(super) struct NodeStream<S> {
+    stream: S,
+    socket: fn(&S) -> &TcpStream,
+    class: SocketClass,
+    large: LargeBuffers,
+}
+
+impl<S> NodeStream<S> {
+    pub(super) fn new(stream: S, socket: fn(&S) -> &TcpStream, class: SocketClass) -> Self {
+        Self {
+            stream,
+            socket,
+            class,
+            // One piece waits for the client while the next is read.
+            large: LargeBuffers::new(2 * super::BUFFER),
+        }
+    }
+
+    pub(super) fn is_narrow(&self) -> bool {
+        self.class.is_narrow
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for NodeStream<S> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        ready!(this.large.poll_read(&mut this.stream, context, buffer))?;
+        if this.class.is_narrow && this.large.is_reserved() {
+            this.class.is_narrow = false;
+            let socket = socket2::SockRef::from((this.socket)(&this.stream));
+            let _only_slower = socket.set_recv_buffer_size(WIDENED);
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for NodeStream<S> {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.get_mut().stream).poll_write(context, bytes)
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.get_mut().stream).poll_write_vectored(context, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.get_mut().stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.get_mut().stream).poll_shutdown(context)
+    }
+}
