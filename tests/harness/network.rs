@@ -160,6 +160,26 @@ impl NetworkHost {
         other.route("del", self);
     }
 
+    /// Drops the packets from this host to a TCP port of the other, also on open connections. The other host can still
+    /// call this one.
+    #[track_caller]
+    pub fn block_calls(&self, to: &Self, port: u16) {
+        self.rule("add", to, port);
+    }
+
+    /// Ends [`block_calls`](Self::block_calls).
+    #[track_caller]
+    pub fn allow_calls(&self, to: &Self, port: u16) {
+        self.rule("del", to, port);
+    }
+
+    #[track_caller]
+    fn rule(&self, verb: &str, to: &Self, port: u16) {
+        let addr = to.addr;
+        let line = format!("ip rule {verb} to {addr} ipproto tcp dport {port} blackhole");
+        in_space(self.holder.pid(), &line);
+    }
+
     #[track_caller]
     fn route(&self, verb: &str, other: &Self) {
         let line = format!("ip route {verb} blackhole {}/32", other.addr);
@@ -234,6 +254,9 @@ mod tests {
         one.cut(&two);
         assert!(!reaches(&one, &two) && !reaches(&two, &one));
         one.heal(&two);
+        one.block_calls(&two, 7);
+        assert!(!reaches(&one, &two) && reaches(&two, &one));
+        one.allow_calls(&two, 7);
         assert!(reaches(&one, &two) && reaches(&two, &one));
     }
 }

@@ -107,7 +107,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The metadata member {{ $labels.instance }} knows no leader
-          description: It cannot reach the others, or waits to be added. Of three members, the next loss stops pushes.
+          description: The leader cannot call it, or it waits to be added. Of three members, the next loss stops pushes.
 
       - alert: RoadsteadMemberBehind
         expr: roadstead_raft_member_behind_entries > 1000

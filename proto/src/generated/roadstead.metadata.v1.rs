@@ -86,6 +86,12 @@ pub struct Member {
     /// Last log entry that the member is known to have; only the leader reports it.
     #[prost(uint64, optional, tag = "4")]
     pub matched: ::core::option::Option<u64>,
+    /// Why the leader's calls to the member fail; only the leader reports it.
+    #[prost(string, optional, tag = "5")]
+    pub unreachable: ::core::option::Option<::prost::alloc::string::String>,
+    /// The member has just asked the answering one for a pre-vote or for readmission, so it runs.
+    #[prost(bool, tag = "6")]
+    pub calls: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AddMemberRequest {
@@ -2382,6 +2388,51 @@ pub struct RaftRequest {
 pub struct RaftResponse {
     #[prost(bytes = "vec", tag = "1")]
     pub response: ::prost::alloc::vec::Vec<u8>,
+    /// Only in answers to Append. Absent from earlier releases.
+    #[prost(message, optional, tag = "2")]
+    pub callers: ::core::option::Option<Callers>,
+}
+/// The processes that have called the service Metadata of a member in the last seconds.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Callers {
+    /// Ids of the nodes that asked to renew their lease.
+    #[prost(bytes = "vec", repeated, tag = "1")]
+    pub nodes: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    /// Whether there was any call.
+    #[prost(bool, tag = "2")]
+    pub any: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PreVoteRequest {
+    #[prost(message, optional, tag = "1")]
+    pub to: ::core::option::Option<Addressee>,
+    /// The caller, its address in the group, and its last log entry.
+    #[prost(message, optional, tag = "2")]
+    pub from: ::core::option::Option<Addressee>,
+    #[prost(string, tag = "3")]
+    pub addr: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "4")]
+    pub last_log: ::core::option::Option<LogPosition>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LogPosition {
+    #[prost(uint64, tag = "1")]
+    pub term: u64,
+    #[prost(uint64, tag = "2")]
+    pub leader: u64,
+    #[prost(uint64, tag = "3")]
+    pub index: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PreVoteResponse {
+    #[prost(bool, tag = "1")]
+    pub granted: bool,
+    /// The member leads, or has just heard a leader.
+    #[prost(bool, tag = "2")]
+    pub has_leader: bool,
+    /// The member has called the caller back at its address. It tries that only if it grants the pre-vote.
+    #[prost(bool, tag = "3")]
+    pub reaches_caller: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SnapshotPiece {
@@ -2396,6 +2447,9 @@ pub struct SnapshotPiece {
 pub struct StandRequest {
     #[prost(message, optional, tag = "1")]
     pub to: ::core::option::Option<Addressee>,
+    /// The term that has ended: a member that knows a later leader ignores the call. Absent from earlier releases.
+    #[prost(uint64, optional, tag = "2")]
+    pub term: ::core::option::Option<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StandResponse {}
@@ -2537,6 +2591,31 @@ pub mod peer_client {
                 .insert(GrpcMethod::new("roadstead.metadata.v1.Peer", "Append"));
             self.inner.unary(req, path, codec).await
         }
+        /// Whether the member would vote for the caller. Changes nothing. Unknown to earlier releases.
+        pub async fn pre_vote(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PreVoteRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PreVoteResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/roadstead.metadata.v1.Peer/PreVote",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("roadstead.metadata.v1.Peer", "PreVote"));
+            self.inner.unary(req, path, codec).await
+        }
         pub async fn vote(
             &mut self,
             request: impl tonic::IntoRequest<super::RaftRequest>,
@@ -2580,7 +2659,7 @@ pub mod peer_client {
                 .insert(GrpcMethod::new("roadstead.metadata.v1.Peer", "Snapshot"));
             self.inner.client_streaming(req, path, codec).await
         }
-        /// Starts an election at once, because the leader is about to stop.
+        /// Starts an election at once, without a pre-vote, because the leader has resigned.
         pub async fn stand(
             &mut self,
             request: impl tonic::IntoRequest<super::StandRequest>,
@@ -2629,6 +2708,11 @@ pub mod peer_server {
             &self,
             request: tonic::Request<super::RaftRequest>,
         ) -> std::result::Result<tonic::Response<super::RaftResponse>, tonic::Status>;
+        /// Whether the member would vote for the caller. Changes nothing. Unknown to earlier releases.
+        async fn pre_vote(
+            &self,
+            request: tonic::Request<super::PreVoteRequest>,
+        ) -> std::result::Result<tonic::Response<super::PreVoteResponse>, tonic::Status>;
         async fn vote(
             &self,
             request: tonic::Request<super::RaftRequest>,
@@ -2638,7 +2722,7 @@ pub mod peer_server {
             &self,
             request: tonic::Request<tonic::Streaming<super::SnapshotPiece>>,
         ) -> std::result::Result<tonic::Response<super::RaftResponse>, tonic::Status>;
-        /// Starts an election at once, because the leader is about to stop.
+        /// Starts an election at once, without a pre-vote, because the leader has resigned.
         async fn stand(
             &self,
             request: tonic::Request<super::StandRequest>,
@@ -2792,6 +2876,49 @@ pub mod peer_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = AppendSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/roadstead.metadata.v1.Peer/PreVote" => {
+                    #[allow(non_camel_case_types)]
+                    struct PreVoteSvc<T: Peer>(pub Arc<T>);
+                    impl<T: Peer> tonic::server::UnaryService<super::PreVoteRequest>
+                    for PreVoteSvc<T> {
+                        type Response = super::PreVoteResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PreVoteRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Peer>::pre_vote(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PreVoteSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

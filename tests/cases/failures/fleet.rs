@@ -24,7 +24,7 @@ pub(super) use super::machine::Machine;
 pub(super) const DEADLINE: Duration = Duration::from_mins(2);
 
 const SECRET: &str = "hunter2hunter2hunter2";
-const METADATA_PORT: u16 = 7000;
+pub(super) const METADATA_PORT: u16 = 7000;
 const NODE_PORT: u16 = 5000;
 pub(super) const MEMBERS: [u64; 3] = [1, 2, 3];
 pub(super) const NODES: usize = 3;

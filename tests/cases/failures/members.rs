@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use roadstead_tests::wait_until;
+use roadstead_tests::{wait_for, wait_until};
 use tokio::time::Instant;
 
 use super::drill::{Cost, Drill};
-use super::fleet::{DEADLINE, EntryPoint, MEMBERS, NODES, Store};
+use super::fleet::{DEADLINE, EntryPoint, Fleet, MEMBERS, METADATA_PORT, NODES, Store};
 use super::record::Kind;
 
 /// Longer than the leader waits for a silent node.
@@ -52,6 +52,74 @@ fn a_lost_member_costs_latency() {
         );
     }
     drill.check();
+}
+
+#[test]
+fn members_that_cannot_be_called_cost_latency() {
+    let mut fleet = Fleet::start(Store::Filesystem, FRONT);
+    // Without load the member's log stays as long as the others', so it could win an election.
+    let before = leader_and_term(&fleet);
+    let misplaced = fleet.follower();
+    listen_on_a_wrong_address(&mut fleet, misplaced);
+    wait_until("the status names the member", DEADLINE, || {
+        fleet.status().is_some_and(|status| {
+            let mut members = status["group"]["members"].as_array().into_iter().flatten();
+            members.any(|member| member["id"] == misplaced && member["unreachable"].is_string())
+        })
+    });
+    let mut drill = Drill::of(fleet, 9);
+    drill.fault("a follower returns", Cost::Latency, |drill| {
+        drill.fleet.member(misplaced).variables.clear();
+        drill.fleet.member(misplaced).restart();
+        wait_until("the follower knows the leader", DEADLINE, || {
+            drill.fleet.status().is_some_and(|status| {
+                let mut asked = status["asked"].as_array().into_iter().flatten();
+                asked.all(|member| member["leader"].is_u64())
+            })
+        });
+    });
+    assert_eq!(leader_and_term(&drill.fleet), before);
+    let (former, _) = before;
+    drill.fault("the leader hidden from the nodes", Cost::Latency, |drill| {
+        let fleet = &drill.fleet;
+        let leader = &fleet.members[&former].host;
+        for node in &fleet.nodes {
+            node.host.block_calls(leader, METADATA_PORT);
+        }
+        fleet.leader(Some(former));
+        drill.assert_progress("the leader was hidden from the nodes");
+        for node in &fleet.nodes {
+            node.host.allow_calls(leader, METADATA_PORT);
+        }
+    });
+    assert!(drill.fleet.member(former).has_logged("but not this leader"));
+    drill.check();
+}
+
+fn leader_and_term(fleet: &Fleet) -> (u64, u64) {
+    wait_for("a member leads", DEADLINE, || {
+        let group = &fleet.status()?["group"];
+        Some((group["leader"].as_u64()?, group["term"].as_u64()?))
+    })
+}
+
+/// Restarts a follower on an address that the others do not know. It must cause no election, and be reported.
+pub(super) fn listen_on_a_wrong_address(fleet: &mut Fleet, id: u64) {
+    let before = leader_and_term(fleet);
+    let wrong = format!("127.0.0.1:{METADATA_PORT}");
+    fleet.member(id).variables = vec![("REGISTRY_METADATA_ADDR".to_owned(), wrong)];
+    fleet.member(id).restart();
+    wait_until("the member reports its fault", DEADLINE, || {
+        let status = fleet.status().expect("the group keeps its leader");
+        let group = &status["group"];
+        assert!(
+            group["leader"] == before.0 && group["term"] == before.1,
+            "{status}"
+        );
+        fleet
+            .member(id)
+            .has_logged("its calls do not reach this member")
+    });
 }
 
 #[test]

@@ -10,6 +10,7 @@ use roadstead_tests::wait_for;
 
 use super::drill::{Cost, Drill};
 use super::fleet::{DEADLINE, EntryPoint, Fleet, MEMBERS, NODES, Store};
+use super::members::{leader_killed, listen_on_a_wrong_address};
 
 #[test]
 #[ignore = "needs an earlier release: docs/testing.md"]
@@ -23,10 +24,35 @@ fn clients_see_no_failure_during_an_upgrade_on_a_bucket() {
     upgrade(Store::Bucket);
 }
 
-fn upgrade(store: Store) {
+#[test]
+#[ignore = "needs an earlier release: docs/testing.md"]
+fn members_of_two_releases_keep_and_replace_their_leader() {
+    let mut fleet = Fleet::start_as(&earlier(), Store::Filesystem, EntryPoint::Gateways);
+    let first = fleet.follower();
+    fleet.member(first).restart_as(&built("roadstead"));
+    fleet.members_follow();
+    listen_on_a_wrong_address(&mut fleet, first);
+    fleet.member(first).variables.clear();
+    fleet.member(first).restart();
+    let mut drill = Drill::of(fleet, 10);
+    for id in MEMBERS.into_iter().filter(|id| *id != first) {
+        for _ in 0..2 {
+            leader_killed(&mut drill);
+        }
+        drill.fault("a member upgraded", Cost::Latency, |drill| {
+            drill.fleet.member(id).restart_as(&built("roadstead"));
+        });
+    }
+    drill.check();
+}
+
+fn earlier() -> PathBuf {
     let old = std::env::var_os("ROADSTEAD_OLD_BIN").map(PathBuf::from);
-    let old = old.expect("ROADSTEAD_OLD_BIN names the earlier program");
-    let new = built("roadstead");
+    old.expect("ROADSTEAD_OLD_BIN names the earlier program")
+}
+
+fn upgrade(store: Store) {
+    let (old, new) = (earlier(), built("roadstead"));
     let fleet = Fleet::start_as(&old, store, EntryPoint::Gateways);
     let mut drill = Drill::of(fleet, 8);
     drill.fault("members upgraded", Cost::Latency, |drill| {

@@ -1,17 +1,16 @@
-//! A leader that stops asks a follower to start an election, which saves the election timeout.
-//!
-//! A follower refuses to vote within the lease of a leader that it has just heard. So the leader stops its heartbeats
-//! first, for the duration of that lease, which is shorter than an election timeout.
+//! Transfers leadership: the leader resigns and asks a follower to start an election, which saves the election timeout.
 
 use std::time::Duration;
 
+use openraft::CommittedLeaderId;
+use openraft::raft::VoteRequest;
 use roadstead_proto::metadata::v1 as wire;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
-use crate::peer_network::{Lane, PeerNetwork};
+use crate::peer_network::{Lane, PeerNetwork, addressee};
 use crate::propose::Proposer;
 use crate::raft_config::FOLLOWER_LEASE;
-use crate::types::{Raft, RaftMetrics};
+use crate::types::{LogId, Raft, RaftMetrics, Vote};
 
 /// Followers lag by a round trip. Slower ones are not awaited.
 const CATCH_UP_WITHIN: Duration = Duration::from_millis(500);
@@ -19,46 +18,86 @@ const CATCH_UP_WITHIN: Duration = Duration::from_millis(500);
 /// The last heartbeat may still be in flight.
 const ROUND_TRIP: Duration = Duration::from_millis(50);
 
+/// Members refuse to vote within the lease of a leader that they have just heard, and a leader within its first one.
+const LEASE_OVER: Duration = FOLLOWER_LEASE.saturating_add(ROUND_TRIP);
+
 /// An election while all members are running.
 const ELECTED_WITHIN: Duration = Duration::from_secs(3);
 
-/// Returns when another member leads, or when no follower can.
-pub(crate) async fn hand_over(raft: &Raft, proposer: &Proposer, network: &PeerNetwork) {
+/// Up to this many voters, the leader and its heir are a majority.
+const TWO_SUFFICE: usize = 3;
+
+/// Ends this member's leadership of `term`. Returns whether it has ended.
+///
+/// openraft 0.9 has no call for that, but a leader follows as soon as it grants a higher vote. Votes are ordered by term,
+/// then by id: this one is for no real member, and lower than every vote of the next term, so it deposes no successor.
+/// Granting a vote that is never counted is safe whatever the log.
+pub(crate) async fn resign(raft: &Raft, term: u64) -> bool {
+    let vote = Vote::new(term, u64::MAX);
+    let any_log = LogId::new(CommittedLeaderId::new(u64::MAX, u64::MAX), 0);
+    for pause in [Duration::ZERO, LEASE_OVER] {
+        sleep(pause).await;
+        let answer = raft.vote(VoteRequest::new(vote, Some(any_log))).await;
+        if answer.is_ok_and(|answer| answer.vote >= vote) {
+            return true;
+        }
+    }
+    false
+}
+
+/// Hands over to a follower that answers and passes `is_heir`. Returns when another member leads, or when none can.
+pub(crate) async fn hand_over(
+    raft: &Raft,
+    proposer: &Proposer,
+    network: &PeerNetwork,
+    is_heir: impl Fn(u64) -> bool,
+) {
     let metrics = raft.metrics().borrow().clone();
-    let voters = metrics.membership_config.voter_ids();
-    let others: Vec<u64> = voters.filter(|id| *id != metrics.id).collect();
-    if metrics.current_leader != Some(metrics.id) || others.is_empty() {
+    let (me, term) = (metrics.id, metrics.current_term);
+    let voters: Vec<u64> = metrics.membership_config.voter_ids().collect();
+    let mut heirs = voters.clone();
+    heirs.retain(|id| *id != me && is_heir(*id) && network.contacts.callers_of(*id).is_some());
+    if !metrics.state.is_leader() || heirs.is_empty() {
         return;
     }
-    let Some(heir) = caught_up(raft, &others).await else {
+    let _paused = proposer.pause();
+    let Some(heir) = caught_up(raft, &heirs).await else {
         return;
     };
     let Some(member) = metrics.membership_config.membership().get_node(&heir) else {
         return;
     };
-    let to = Some(wire::Addressee {
-        id: heir,
-        incarnation: member.incarnation.to_vec(),
-    });
-    let Ok(mut peer) = network.peer(&member.addr, Lane::Raft) else {
+    let Ok(peer) = network.peer(&member.addr, Lane::Raft) else {
         return;
     };
     tracing::info!(heir, "handing over leadership");
-    proposer.close();
-    raft.runtime_config().heartbeat(false);
-    tokio::time::sleep(FOLLOWER_LEASE + ROUND_TRIP).await;
-    if let Err(error) = peer.stand(wire::StandRequest { to }).await {
-        tracing::warn!(%error, heir, "could not hand over leadership; the other members elect a leader after a timeout");
+    if !resign(raft, term).await {
         return;
     }
-    let me = metrics.id;
-    let another = |metrics: &RaftMetrics| metrics.current_leader.is_some_and(|leader| leader != me);
-    let mut seen = raft.metrics();
-    if !matches!(
-        timeout(ELECTED_WITHIN, seen.wait_for(another)).await,
-        Ok(Ok(_))
-    ) {
-        tracing::warn!(heir, "no new leader within 3 s of the hand-over");
+    let elect_heir = || {
+        let (mut peer, mut seen) = (peer.clone(), raft.server_metrics());
+        let to = Some(addressee(heir, member));
+        async move {
+            let term = Some(term);
+            peer.stand(wire::StandRequest { to, term }).await?;
+            let elected = seen.wait_for(|now| now.current_leader.is_some_and(|id| id != me));
+            let _elected_or_stopped = elected.await.is_ok();
+            Ok::<_, tonic::Status>(())
+        }
+    };
+    // The first attempt fails if the heir cannot call this member. The second one has the votes of the other followers.
+    let lease_over = sleep(LEASE_OVER);
+    if voters.len() <= TWO_SUFFICE && matches!(timeout(LEASE_OVER, elect_heir()).await, Ok(Ok(())))
+    {
+        return;
+    }
+    lease_over.await;
+    match timeout(ELECTED_WITHIN, elect_heir()).await {
+        Ok(Ok(())) => {}
+        Ok(Err(error)) => {
+            tracing::warn!(%error, heir, "could not hand over leadership; the other members elect a leader after a timeout");
+        }
+        Err(_elapsed) => tracing::warn!(heir, "no new leader within 3 s of the hand-over"),
     }
 }
 

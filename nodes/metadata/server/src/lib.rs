@@ -4,7 +4,10 @@
 //! [`Server::build`] opens the disk, [`Server::run`] serves until the member is drained or its disk fails.
 
 mod bootstrap;
+mod callers;
 mod commit_notice;
+mod contacts;
+mod election;
 mod hand_over;
 mod import;
 mod lagging_follower;
@@ -22,6 +25,7 @@ mod services;
 #[path = "../tests/simulation/simulation.rs"]
 mod simulation;
 mod status;
+mod step_down;
 mod store;
 mod types;
 

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use tonic::Status;
 
 use crate::peer_network::{Lane, PeerNetwork};
-use crate::propose::refusal;
+use crate::propose::{LeaderError, refusal};
 use crate::read_barrier::ReadBarrier;
 use crate::services::status_of;
 #[cfg(test)]
@@ -233,6 +233,11 @@ impl MembershipAdmin {
         let lock = lock.map_err(busy)?;
         let leads = self.reads.confirm().await;
         leads.map_err(|refusal| status_of(&refusal))?;
+        // A leader that has removed itself leads until openraft's next tick, but must not change the group again.
+        let me = self.raft.metrics().borrow().id;
+        if self.member(me).is_none() {
+            return Err(status_of(&LeaderError::NotLeader(None)));
+        }
         Ok(lock)
     }
 

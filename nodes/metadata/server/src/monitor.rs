@@ -5,11 +5,9 @@ use std::fmt;
 use openraft::ServerState;
 use roadstead_telemetry::metrics::{MemberMetrics, RaftRole, RaftStatus};
 
+use crate::contacts::Contacts;
 use crate::store::MemberStore;
 use crate::types::Raft;
-
-/// A leader without a quorum for this long is unhealthy. Several elections fit into it.
-const QUORUM_WITHIN_MILLIS: u64 = 5_000;
 
 /// Reads the state of a running member. Cheap to clone.
 #[derive(Clone)]
@@ -17,14 +15,21 @@ pub struct MemberMonitor {
     raft: Raft,
     store: MemberStore,
     metrics: MemberMetrics,
+    contacts: Contacts,
 }
 
 impl MemberMonitor {
-    pub(crate) fn new(raft: Raft, store: MemberStore, metrics: MemberMetrics) -> Self {
+    pub(crate) fn new(
+        raft: Raft,
+        store: MemberStore,
+        metrics: MemberMetrics,
+        contacts: Contacts,
+    ) -> Self {
         Self {
             raft,
             store,
             metrics,
+            contacts,
         }
     }
 
@@ -45,18 +50,13 @@ impl MemberMonitor {
         if self.store.is_blank() {
             return Some("not a member of a group yet".to_owned());
         }
-        let Some(leader) = metrics.current_leader else {
-            return Some("no known leader".to_owned());
-        };
-        let heard = metrics.millis_since_quorum_ack;
-        if leader == metrics.id && heard.is_none_or(|since| since > QUORUM_WITHIN_MILLIS) {
-            return Some("this member leads, but reaches no quorum".to_owned());
-        }
-        None
+        let leader = self.contacts.leader(&metrics);
+        leader.is_none().then(|| "no known leader".to_owned())
     }
 
     fn status(&self) -> RaftStatus {
         let metrics = self.raft.metrics().borrow().clone();
+        let leader = self.contacts.leader(&metrics);
         let last_log = metrics.last_log_index.unwrap_or(0);
         let replication = metrics.replication.unwrap_or_default();
         let others = replication.iter().filter(|(id, _)| **id != metrics.id);
@@ -75,7 +75,7 @@ impl MemberMonitor {
                 role(metrics.state)
             },
             term: metrics.current_term,
-            leader: metrics.current_leader,
+            leader,
             last_log,
             applied: metrics.last_applied.map_or(0, |log_id| log_id.index),
             snapshot: metrics.snapshot.map_or(0, |log_id| log_id.index),

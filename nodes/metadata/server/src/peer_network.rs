@@ -27,6 +27,7 @@ use tokio::time::sleep_until;
 use tonic::Status;
 
 use crate::commit_notice::SentCommands;
+use crate::contacts::Contacts;
 use crate::lagging_follower::{FollowerLag, is_just_behind};
 #[cfg(test)]
 use crate::simulation::{Mutant, is};
@@ -38,9 +39,6 @@ const RETRY_AFTER: Duration = Duration::from_millis(200);
 
 /// Bytes of a snapshot in one message.
 const PIECE: usize = 1 << 20;
-
-/// Unanswered appends in a row before a warning: heartbeats of some seconds.
-const AWAY_AFTER: u32 = 20;
 
 type CallError = RPCError<u64, Member, RaftError<u64>>;
 
@@ -58,14 +56,12 @@ pub(crate) struct PeerNetwork {
     store: MemberStore,
     metrics: MemberMetrics,
     connections: Arc<Mutex<HashMap<(String, Lane), MemberConnection>>>,
-    missed: Arc<Mutex<HashMap<u64, MissedCalls>>>,
+    pub(crate) contacts: Contacts,
 }
 
-/// Unanswered calls to a member since its last answer.
-#[derive(Debug, Default)]
-struct MissedCalls {
-    calls: u32,
-    error: String,
+pub(crate) fn addressee(id: u64, member: &Member) -> wire::Addressee {
+    let incarnation = member.incarnation.to_vec();
+    wire::Addressee { id, incarnation }
 }
 
 impl PeerNetwork {
@@ -79,31 +75,7 @@ impl PeerNetwork {
             store,
             metrics,
             connections: Arc::default(),
-            missed: Arc::default(),
-        }
-    }
-
-    /// Counts a call until it is answered, and warns once when too many are open.
-    fn record_call(&self, id: u64, addr: &str) {
-        let mut missed = self.missed.lock();
-        let calls_to_member = missed.entry(id).or_default();
-        calls_to_member.calls = calls_to_member.calls.saturating_add(1);
-        if calls_to_member.calls == AWAY_AFTER {
-            let error = calls_to_member.error.as_str();
-            tracing::warn!(member = id, addr, error, "a member does not answer");
-        }
-    }
-
-    fn record_answer(&self, id: u64, addr: &str, failed: Option<&Status>) {
-        let mut missed = self.missed.lock();
-        if let Some(status) = failed {
-            let calls_to_member = missed.entry(id).or_default();
-            status.message().clone_into(&mut calls_to_member.error);
-            return;
-        }
-        let calls_to_member = missed.remove(&id).unwrap_or_default();
-        if calls_to_member.calls >= AWAY_AFTER {
-            tracing::info!(member = id, addr, "a member answers again");
+            contacts: Contacts::default(),
         }
     }
 
@@ -143,10 +115,7 @@ impl RaftNetworkFactory<TypeConfig> for PeerNetwork {
         PeerConnection {
             network: self.clone(),
             addr: node.addr.clone(),
-            to: wire::Addressee {
-                id: target,
-                incarnation: node.incarnation.to_vec(),
-            },
+            to: addressee(target, node),
             acknowledged: None,
             lag: FollowerLag::default(),
         }
@@ -260,10 +229,16 @@ impl PeerConnection {
         &self,
         request: wire::RaftRequest,
     ) -> Result<AppendEntriesResponse<u64>, CallError> {
-        self.network.record_call(self.to.id, &self.addr);
-        let called = self.client()?.append(request).await;
-        self.network
-            .record_answer(self.to.id, &self.addr, called.as_ref().err());
+        let (contacts, id) = (&self.network.contacts, self.to.id);
+        contacts.record_append(id, &self.addr);
+        let mut called = self.client()?.append(request).await;
+        match &mut called {
+            Ok(response) => {
+                let callers = response.get_mut().callers.take();
+                contacts.record_answer(id, &self.addr, callers.unwrap_or_default());
+            }
+            Err(status) => contacts.record_failure(id, status),
+        }
         answer(called)
     }
 

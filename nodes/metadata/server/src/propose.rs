@@ -1,7 +1,7 @@
 //! Batches proposals: waiting ones share a log entry, and so one sync on every member.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use openraft::TryAsRef;
 use openraft::error::{ForwardToLeader, RaftError};
@@ -53,7 +53,8 @@ struct Proposal {
 pub(crate) struct Proposer {
     seen: watch::Receiver<openraft::RaftMetrics<u64, Member>>,
     queue: mpsc::Sender<Proposal>,
-    is_closed: Arc<AtomicBool>,
+    /// The number of [`PauseGuard`]s.
+    pauses: Arc<AtomicUsize>,
     is_importing: Arc<AtomicBool>,
 }
 
@@ -67,17 +68,32 @@ impl Drop for ImportGuard {
     }
 }
 
+/// Refuses proposals until it is dropped, so that the log does not grow while leadership is handed over.
+#[derive(Debug)]
+pub(crate) struct PauseGuard(Arc<AtomicUsize>);
+
+impl Drop for PauseGuard {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
 impl Proposer {
     /// Starts the batching task.
     pub(crate) fn start(raft: Raft, clock: Clock, metrics: MemberMetrics) -> Self {
         let (queue, proposals) = mpsc::channel(QUEUE);
         let seen = raft.metrics();
-        let log = RaftLog { raft, metrics };
+        let pauses = Arc::<AtomicUsize>::default();
+        let log = RaftLog {
+            raft,
+            metrics,
+            pauses: Arc::clone(&pauses),
+        };
         tokio::spawn(batches(log, clock, proposals));
         Self {
             seen,
             queue,
-            is_closed: Arc::default(),
+            pauses,
             is_importing: Arc::default(),
         }
     }
@@ -99,9 +115,14 @@ impl Proposer {
         }
     }
 
-    /// Refuses further proposals: this member is about to give up leadership.
-    pub(crate) fn close(&self) {
-        self.is_closed.store(true, Ordering::Relaxed);
+    /// Refuses proposals, also queued ones, until the returned guard is dropped.
+    pub(crate) fn pause(&self) -> PauseGuard {
+        self.pauses.fetch_add(1, Ordering::Relaxed);
+        PauseGuard(Arc::clone(&self.pauses))
+    }
+
+    pub(crate) fn is_paused(&self) -> bool {
+        self.pauses.load(Ordering::Relaxed) > 0
     }
 
     /// Logs a command with the given size. `None`: it was applied after `until`, and had no effect.
@@ -111,7 +132,7 @@ impl Proposer {
         bytes: usize,
         until: Timestamp,
     ) -> Result<Option<Outcome>, LeaderError> {
-        if self.is_closed.load(Ordering::Relaxed) {
+        if self.is_paused() {
             return Err(LeaderError::NotLeader(None));
         }
         let is_importing = self.is_importing.load(Ordering::Relaxed);
@@ -141,6 +162,7 @@ impl Proposer {
 struct RaftLog {
     raft: Raft,
     metrics: MemberMetrics,
+    pauses: Arc<AtomicUsize>,
 }
 
 async fn batches(log: RaftLog, clock: Clock, mut proposals: mpsc::Receiver<Proposal>) {
@@ -179,15 +201,20 @@ async fn commit(log: RaftLog, at: Timestamp, batch: Vec<Proposal>, _slot: OwnedS
         })
         .unzip();
     let proposals = commands.len();
-    match log.raft.client_write(LogPayload::Commands(commands)).await {
+    let written = if log.pauses.load(Ordering::Relaxed) > 0 {
+        Err(LeaderError::NotLeader(None))
+    } else {
+        let written = log.raft.client_write(LogPayload::Commands(commands)).await;
+        written.map_err(|error| refusal(&error))
+    };
+    match written {
         Ok(written) => {
             log.metrics.batch(proposals);
             for (answer, outcome) in answers.into_iter().zip(written.data.0) {
                 let _proposer_gone = answer.send(Ok(outcome));
             }
         }
-        Err(error) => {
-            let refusal = refusal(&error);
+        Err(refusal) => {
             for answer in answers {
                 let _proposer_gone = answer.send(Err(refusal.clone()));
             }

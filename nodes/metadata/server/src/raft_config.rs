@@ -9,10 +9,13 @@ use openraft::{Config, ConfigError, SnapshotPolicy};
 /// is as large as an election timeout of three heartbeats allows.
 const HEARTBEAT: u64 = 250;
 
-/// A follower starts an election after the leader's lease ([`ELECTION_MAX`]) and a random time between these values. So
-/// a lost leader costs 0.9 to 1.2 seconds, and a disk may be as slow without an election.
+/// openraft uses the first as the timeout of a request for a vote, and the second as the leader's lease.
 const ELECTION_MIN: u64 = 300;
 const ELECTION_MAX: u64 = 600;
+
+/// A follower asks for pre-votes after the leader's lease and one to two times this. So a lost leader costs 0.9 to 1.2
+/// seconds, and a disk may be as slow without an election.
+pub(crate) const ELECTION_TIMEOUT: Duration = Duration::from_millis(ELECTION_MIN);
 
 /// A follower does not vote for another member within this time after a heartbeat.
 pub(crate) const FOLLOWER_LEASE: Duration = Duration::from_millis(ELECTION_MAX);
@@ -33,6 +36,8 @@ pub(crate) fn raft_config() -> Result<Config, ConfigError> {
         heartbeat_interval: HEARTBEAT,
         election_timeout_min: ELECTION_MIN,
         election_timeout_max: ELECTION_MAX,
+        // `ElectionTimer` starts them, after a pre-vote.
+        enable_elect: false,
         max_payload_entries: MESSAGE_ENTRIES,
         install_snapshot_timeout: SNAPSHOT_WITHIN,
         max_in_snapshot_log_to_keep: KEEP,

@@ -19,6 +19,8 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::{Request, Status};
 
 use crate::bootstrap::Bootstrap;
+use crate::callers::Callers;
+use crate::election::ElectionTimer;
 use crate::hand_over::hand_over;
 use crate::import::Import;
 use crate::leases::Leases;
@@ -30,6 +32,7 @@ use crate::raft_config::raft_config;
 use crate::read_barrier::ReadBarrier;
 use crate::server::{MemberFailure, MemberStartError};
 use crate::services::{ClusterService, LastKnownState, MetadataService, PeerService};
+use crate::step_down::StepDown;
 use crate::store::MemberStore;
 use crate::types::Raft;
 
@@ -48,6 +51,7 @@ pub(crate) struct RaftMember {
     pub(crate) store: MemberStore,
     pub(crate) raft: Raft,
     network: PeerNetwork,
+    callers: Callers,
     metrics: MemberMetrics,
     started: Instant,
 }
@@ -70,6 +74,7 @@ impl RaftMember {
             store,
             raft,
             network,
+            callers: Callers::default(),
             metrics,
             started: Instant::now(),
         })
@@ -77,7 +82,13 @@ impl RaftMember {
 
     /// Metrics and health, also while the member runs.
     pub(crate) fn monitor(&self) -> MemberMonitor {
-        MemberMonitor::new(self.raft.clone(), self.store.clone(), self.metrics.clone())
+        let (raft, store) = (self.raft.clone(), self.store.clone());
+        MemberMonitor::new(
+            raft,
+            store,
+            self.metrics.clone(),
+            self.network.contacts.clone(),
+        )
     }
 
     /// Starts the member's background tasks, until `stop`.
@@ -105,16 +116,33 @@ impl RaftMember {
             };
             spawn_until(stop, import.run(state));
         }
+        let elections = ElectionTimer {
+            id: self.settings.id,
+            incarnation: self.store.incarnation(),
+            raft: self.raft.clone(),
+            network: self.network.clone(),
+            proposer: proposer.clone(),
+        };
+        spawn_until(stop, elections.run());
+        let step_down = StepDown {
+            raft: self.raft.clone(),
+            network: self.network.clone(),
+            proposer: proposer.clone(),
+            callers: self.callers.clone(),
+        };
+        spawn_until(stop, step_down.run());
         proposer
     }
 
     /// The gRPC services.
     pub(crate) fn routes(&self, proposer: Proposer, stop: &CancellationToken) -> Routes {
         let reads = ReadBarrier::start(self.raft.clone());
+        let (check, callers) = (check_cluster(self.store.clone()), self.callers.clone());
+        let admit = move |request| check(request).inspect(|_| callers.record_call());
         Routes::new(self.peer_service())
             .add_service(InterceptedService::new(
                 self.metadata_service(proposer, reads.clone(), stop),
-                check_cluster(self.store.clone()),
+                admit,
             ))
             .add_service(self.cluster_service(reads))
     }
@@ -124,6 +152,8 @@ impl RaftMember {
             id: self.settings.id,
             raft: self.raft.clone(),
             store: self.store.clone(),
+            network: self.network.clone(),
+            callers: self.callers.clone(),
         })
         .max_decoding_message_size(PEER_MESSAGE_BYTES)
         .max_encoding_message_size(PEER_MESSAGE_BYTES)
@@ -147,6 +177,7 @@ impl RaftMember {
             store: self.store.clone(),
             proposer,
             leases,
+            callers: self.callers.clone(),
             reads,
             last_known: LastKnownState::new(self.store.clone()),
             clock: Arc::clone(&self.settings.clock),
@@ -160,6 +191,7 @@ impl RaftMember {
         ClusterServer::new(ClusterService {
             raft: self.raft.clone(),
             store: self.store.clone(),
+            contacts: self.network.contacts.clone(),
             group: MembershipAdmin::new(self.raft.clone(), self.network.clone(), reads, configured),
             started: self.started,
             clock: Arc::clone(&self.settings.clock),
@@ -169,7 +201,7 @@ impl RaftMember {
     /// Hands over leadership, while the member keeps serving.
     pub(crate) async fn drained(&self, drain: &CancellationToken, proposer: &Proposer) {
         drain.cancelled().await;
-        hand_over(&self.raft, proposer, &self.network).await;
+        hand_over(&self.raft, proposer, &self.network, |_any| true).await;
     }
 
     pub(crate) async fn fails(&self) -> MemberFailure {

@@ -4,6 +4,7 @@ use roadstead_machine::{Machine, Timestamp, encode_nodes};
 use roadstead_proto::metadata::v1 as wire;
 use tokio::time::Instant;
 
+use crate::contacts::Contacts;
 use crate::store::MemberStore;
 use crate::types::Raft;
 
@@ -11,6 +12,7 @@ use crate::types::Raft;
 pub(crate) fn status(
     raft: &Raft,
     store: &MemberStore,
+    contacts: &Contacts,
     started: Instant,
     clock: Timestamp,
 ) -> wire::StatusResponse {
@@ -30,6 +32,10 @@ pub(crate) fn status(
         addr: member.addr.clone(),
         voter: voters.contains(id),
         matched: matched_of(id),
+        unreachable: contacts
+            .failure_of(*id)
+            .filter(|_| metrics.state.is_leader()),
+        calls: contacts.has_called(*id),
     });
     let failed = store.failure().borrow().clone();
     let stopped = metrics
@@ -42,7 +48,7 @@ pub(crate) fn status(
         id: metrics.id,
         version: env!("CARGO_PKG_VERSION").to_owned(),
         term: metrics.current_term,
-        leader: metrics.current_leader,
+        leader: contacts.leader(&metrics),
         last_log: metrics.last_log_index,
         applied: metrics.last_applied.map(|log_id| log_id.index),
         snapshot: metrics.snapshot.map(|log_id| log_id.index),

@@ -151,6 +151,15 @@ fn problems(view: &ClusterReport) -> Vec<String> {
     if let Err(error) = &view.mirrors {
         problems.push(format!("the space of the mirrors is unknown: {error}"));
     }
+    for member in view.members() {
+        if let Some(failure) = view.one_way(member) {
+            problems.push(format!(
+                "member {} runs, but the leader cannot call it at {}: {failure}\n  \
+                 It does not count for the quorum. Check its metadata.addr, DNS and firewalls.",
+                member.id, member.addr
+            ));
+        }
+    }
     for (addr, answer) in &view.answers {
         match answer {
             Err(error) => problems.push(format!("{addr}: {error}")),
@@ -187,6 +196,7 @@ pub(super) fn json(view: &ClusterReport) -> String {
                 "addr": member.addr,
                 "role": view.role(member),
                 "answers": status.is_some(),
+                "unreachable": view.one_way(member),
                 "behind": view.behind(member),
                 "applied": status.and_then(|status| status.applied),
                 "up_seconds": status.map(|status| status.up_seconds),

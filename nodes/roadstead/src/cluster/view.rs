@@ -123,6 +123,15 @@ impl ClusterReport {
         Some(last.saturating_sub(member.matched?))
     }
 
+    /// Why the leader cannot call a member that runs: it answers this command, or calls the leader.
+    pub(super) fn one_way<'a>(&self, member: &'a Member) -> Option<&'a str> {
+        let status = self.status_of(member.id);
+        let answers = status.is_some_and(|status| !status.blank && status.failure.is_empty());
+        let failure = member.unreachable.as_deref();
+        // A blank member refuses the leader's calls until it is readmitted.
+        failure.filter(|_| answers || (member.calls && status.is_none()))
+    }
+
     /// The certificates that are ordered for the cluster.
     pub(super) fn certificates(&self) -> &[Certificate] {
         self.best().map_or(&[], |best| &best.certificates)

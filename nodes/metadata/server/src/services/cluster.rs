@@ -7,6 +7,7 @@ use roadstead_util::Clock;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
+use crate::contacts::Contacts;
 use crate::membership::{MembershipAdmin, incarnation};
 use crate::status::status;
 use crate::store::MemberStore;
@@ -16,6 +17,7 @@ use crate::types::{Member, Raft};
 pub(crate) struct ClusterService {
     pub(crate) raft: Raft,
     pub(crate) store: MemberStore,
+    pub(crate) contacts: Contacts,
     pub(crate) group: MembershipAdmin,
     pub(crate) started: Instant,
     pub(crate) clock: Clock,
@@ -30,7 +32,7 @@ impl Cluster for ClusterService {
         let clock = (self.clock)().into();
         Ok(Response::new(wire::StatusResponse {
             secret: SecretUse::status(&request),
-            ..status(&self.raft, &self.store, self.started, clock)
+            ..status(&self.raft, &self.store, &self.contacts, self.started, clock)
         }))
     }
 
@@ -60,6 +62,7 @@ impl Cluster for ClusterService {
         request: Request<wire::RejoinRequest>,
     ) -> Result<Response<wire::RejoinResponse>, Status> {
         let rejoin = request.into_inner();
+        self.contacts.record_call_from(rejoin.id);
         let member = Member {
             addr: rejoin.addr,
             incarnation: incarnation(&rejoin.incarnation)?,

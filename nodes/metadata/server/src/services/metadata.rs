@@ -18,6 +18,7 @@ use roadstead_util::{Clock, millis};
 use tokio::time::{Instant, sleep};
 use tonic::{Request, Response, Status, Streaming};
 
+use crate::callers::Callers;
 use crate::leases::Leases;
 use crate::propose::Proposer;
 use crate::read_barrier::ReadBarrier;
@@ -48,6 +49,7 @@ pub(crate) struct MetadataService {
     pub(crate) clock: Clock,
     pub(crate) leases: Leases,
     pub(crate) last_known: LastKnownState,
+    pub(crate) callers: Callers,
 }
 
 type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
@@ -225,6 +227,7 @@ impl Metadata for MetadataService {
         let wire::RenewRequest { node, epoch } = request.into_inner();
         let node = node.as_slice().try_into().map(NodeId);
         let node = node.map_err(|_length| Status::invalid_argument("a node's id has 16 bytes"))?;
+        self.callers.record_renewal(node);
         let known = |machine: &Machine| (machine.nodes().clone(), machine.secret_since());
         let (nodes, secret_since) = self.read(known).await?;
         let renewal = self.leases.renew(node, epoch, received_at, &nodes);

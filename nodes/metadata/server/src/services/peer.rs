@@ -1,6 +1,7 @@
 //! Raft calls from other members. Each call names the incarnation of the receiver's disk. A member that lost its disk
 //! refuses them, so it never votes without the log that it had acknowledged.
 
+use openraft::raft::{AppendEntriesResponse, VoteResponse};
 use openraft::storage::Snapshot;
 use roadstead_proto::metadata::v1 as wire;
 use roadstead_proto::metadata::v1::peer_server::Peer;
@@ -8,6 +9,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tonic::{Request, Response, Status, Streaming};
 
+use crate::callers::Callers;
+use crate::election::{VoterState, answer_pre_vote};
+use crate::peer_network::PeerNetwork;
 #[cfg(test)]
 use crate::simulation::{Mutant, is};
 use crate::store::MemberStore;
@@ -21,6 +25,8 @@ pub(crate) struct PeerService {
     pub(crate) id: u64,
     pub(crate) raft: Raft,
     pub(crate) store: MemberStore,
+    pub(crate) network: PeerNetwork,
+    pub(crate) callers: Callers,
 }
 
 impl PeerService {
@@ -61,7 +67,8 @@ fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Status> {
 
 fn answer(response: &impl Serialize) -> Result<Response<wire::RaftResponse>, Status> {
     let response = encode(response).map_err(|error| Status::internal(error.to_string()))?;
-    Ok(Response::new(wire::RaftResponse { response }))
+    let callers = None;
+    Ok(Response::new(wire::RaftResponse { response, callers }))
 }
 
 fn failed(error: impl std::fmt::Display) -> Status {
@@ -86,7 +93,23 @@ impl Peer for PeerService {
         request: Request<wire::RaftRequest>,
     ) -> Result<Response<wire::RaftResponse>, Status> {
         let rpc = self.received(request)?;
-        answer(&self.raft.append_entries(rpc).await.map_err(failed)?)
+        let appended = self.raft.append_entries(rpc).await.map_err(failed)?;
+        if !matches!(appended, AppendEntriesResponse::HigherVote(_)) {
+            self.network.contacts.record_call_from_leader();
+        }
+        let mut response = answer(&appended)?;
+        response.get_mut().callers = Some(self.callers.recent());
+        Ok(response)
+    }
+
+    async fn pre_vote(
+        &self,
+        request: Request<wire::PreVoteRequest>,
+    ) -> Result<Response<wire::PreVoteResponse>, Status> {
+        let request = request.into_inner();
+        self.check(request.to.as_ref())?;
+        let answered = answer_pre_vote(&self.raft, &self.network, request).await;
+        answered.map(Response::new)
     }
 
     async fn vote(
@@ -94,6 +117,12 @@ impl Peer for PeerService {
         request: Request<wire::RaftRequest>,
     ) -> Result<Response<wire::RaftResponse>, Status> {
         let rpc = self.received(request)?;
+        // openraft's lease binds only followers. Members of earlier releases ask without a pre-vote.
+        if let Some(state) = VoterState::of(&self.raft).await
+            && state.leads
+        {
+            return answer(&VoteResponse::new(state.vote, state.last_log, false));
+        }
         answer(&self.raft.vote(rpc).await.map_err(failed)?)
     }
 
@@ -122,8 +151,14 @@ impl Peer for PeerService {
         &self,
         request: Request<wire::StandRequest>,
     ) -> Result<Response<wire::StandResponse>, Status> {
-        self.check(request.into_inner().to.as_ref())?;
-        self.raft.trigger().elect().await.map_err(failed)?;
+        let wire::StandRequest { to, term } = request.into_inner();
+        self.check(to.as_ref())?;
+        let vote = self.raft.server_metrics().borrow().vote;
+        let has_successor =
+            vote.is_committed() && term.is_some_and(|term| term < vote.leader_id.term);
+        if !has_successor {
+            self.raft.trigger().elect().await.map_err(failed)?;
+        }
         Ok(Response::new(wire::StandResponse {}))
     }
 }

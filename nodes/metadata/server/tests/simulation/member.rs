@@ -16,9 +16,13 @@ use super::net::{Net, Process};
 use super::{Mutant, chance, truth};
 use crate::raft_member::{MemberSettings, RaftMember};
 use crate::store::MemberStore;
+use crate::types::Vote;
 
 /// The time at which simulations begin, in milliseconds since 1970.
 pub(super) const BEGINNING: Timestamp = Timestamp(1_700_000_000_000);
+
+/// Longest write of a healthy disk, in milliseconds.
+pub(super) const FAST_DISK: u64 = 4;
 
 /// A monotonic clock that runs a little fast or slow.
 pub(super) fn elapsed() -> BootClock {
@@ -54,7 +58,7 @@ impl Member {
             address: format!("m{id}:1"),
             disk: Disk::new(super::is(Mutant::LyingDisks)),
             skew: Arc::default(),
-            pace: Arc::new(AtomicU64::new(4)),
+            pace: Arc::new(AtomicU64::new(FAST_DISK)),
             import: None,
             running: None,
         }
@@ -178,6 +182,23 @@ impl Member {
         let running = self.running.as_ref()?;
         let term = running.member.raft.metrics().borrow().current_term;
         Some(term)
+    }
+
+    pub(super) fn vote(&self) -> Option<Vote> {
+        let running = self.running.as_ref()?;
+        let vote = running.member.raft.metrics().borrow().vote;
+        Some(vote)
+    }
+
+    /// Whether the member runs and votes, with a fast disk.
+    pub(super) fn is_healthy(&self) -> bool {
+        self.is_voter() && !self.is_draining() && self.pace.load(Ordering::Relaxed) <= FAST_DISK
+    }
+
+    /// The answer of `/readyz`.
+    pub(super) fn is_ready(&self) -> bool {
+        let running = self.running.as_ref();
+        running.is_some_and(|running| running.member.monitor().problem().is_none())
     }
 
     pub(super) fn check(&self) {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use http::{Request, Response};
+use http::{Request, Response, Uri};
 use http_body_util::{BodyExt as _, Full};
 use parking_lot::{Mutex, MutexGuard};
 use roadstead_metadata_client::transport::{Connect, InvalidAddress, MemberConnection, Transport};
@@ -24,6 +24,9 @@ use super::{Mutant, chance, is};
 
 /// Time until a silent connection is closed.
 const GIVEN_UP: Range<u64> = 1_000..4_000;
+
+/// The longest delay of a message, in milliseconds.
+const HELD: u64 = 8_000;
 
 type Answer = Result<Response<Body>, BoxError>;
 
@@ -44,7 +47,7 @@ impl Process {
 }
 
 /// The current state of the network.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct NetworkFaults {
     pub(super) delay: Range<u64>,
     /// Percentage of messages that are lost, delayed for seconds, or delivered twice.
@@ -64,13 +67,28 @@ impl NetworkFaults {
     }
 }
 
+/// How calls in one direction fail, while calls in the other direction get their answers.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Block {
+    /// At once, as with a wrong listening address.
+    Refuse,
+    /// By timeout, as with a firewall or an outdated DNS record.
+    Drop,
+}
+
 struct State {
     /// Bytes per millisecond of each connection; unlimited if absent.
     rate: Option<u64>,
     listening: BTreeMap<String, (Process, Routes)>,
     /// Pairs of sender and receiver that are cut off.
     cut: BTreeSet<(String, String)>,
+    /// Pairs of caller and receiver whose calls fail.
+    blocked: BTreeMap<(String, String), Block>,
     faults: NetworkFaults,
+    /// Messages of past faults may arrive until then.
+    held_until: Instant,
+    /// Members that know no pre-vote.
+    earlier: BTreeSet<String>,
     /// Calls that were sent, by receiver.
     calls: BTreeMap<String, u32>,
 }
@@ -84,7 +102,10 @@ impl Net {
             rate: None,
             listening: BTreeMap::new(),
             cut: BTreeSet::new(),
+            blocked: BTreeMap::new(),
             faults: NetworkFaults::calm(),
+            held_until: Instant::now(),
+            earlier: BTreeSet::new(),
             calls: BTreeMap::new(),
         })))
     }
@@ -113,8 +134,40 @@ impl Net {
         }
     }
 
+    /// Fails the calls from one group of processes to another.
+    pub(super) fn block(&self, from: &[String], to: &[String], block: Block) {
+        let mut state = self.state();
+        for one in from {
+            let pairs = to.iter().map(|other| ((one.clone(), other.clone()), block));
+            state.blocked.extend(pairs);
+        }
+    }
+
     pub(super) fn mend(&self) {
-        self.state().cut.clear();
+        let mut state = self.state();
+        state.cut.clear();
+        state.blocked.clear();
+    }
+
+    /// Whether a call arrives and its answer returns.
+    pub(super) fn can_call(&self, from: &str, to: &str) -> bool {
+        let state = self.state();
+        let there = (from.to_owned(), to.to_owned());
+        let back = (to.to_owned(), from.to_owned());
+        let is_cut = state.cut.contains(&there) || state.cut.contains(&back);
+        !is_cut && !state.blocked.contains_key(&there)
+    }
+
+    /// Whether no message is lost or late.
+    pub(super) fn is_calm(&self) -> bool {
+        let state = self.state();
+        let is_late = Instant::now() < state.held_until || is(Mutant::IgnoresDeadlines);
+        state.faults == NetworkFaults::calm() && !is_late
+    }
+
+    /// From now on the member answers a pre-vote as an unknown call.
+    pub(super) fn hide_pre_vote(&self, address: &str) {
+        self.state().earlier.insert(address.to_owned());
     }
 
     pub(super) fn calls_to(&self, address: &str) -> u32 {
@@ -145,22 +198,32 @@ impl Net {
         } = self.state().faults.clone();
         // Late proposals must be frequent for this mutant to be detected.
         let least = if is(Mutant::IgnoresDeadlines) { 5 } else { 0 };
-        let held = chance::percent(held.max(least)).then(|| chance::millis(0..8_000));
+        let held = chance::percent(held.max(least)).then(|| chance::millis(0..HELD));
+        if let Some(held) = held {
+            let mut state = self.state();
+            state.held_until = state.held_until.max(Instant::now() + held);
+        }
         sleep(held.unwrap_or_else(|| chance::millis(delay))).await;
         let is_cut = self.state().cut.contains(&(from.to_owned(), to.to_owned()));
         !is_cut && !chance::percent(lost)
     }
 
-    async fn deliver(self, from: Process, to: String, request: Request<Full<Bytes>>) -> Answer {
+    async fn deliver(self, from: Process, to: String, mut request: Request<Full<Bytes>>) -> Answer {
         let lost = || BoxError::from(Status::unavailable("the connection broke"));
         if from.crashed.is_cancelled() {
             return Err(lost());
         }
-        if !self.travels(&from.name, &to).await {
+        let pair = (from.name.clone(), to.clone());
+        let block = self.state().blocked.get(&pair).copied();
+        if matches!(block, Some(Block::Drop)) || !self.travels(&from.name, &to).await {
             sleep(chance::millis(GIVEN_UP)).await;
             return Err(lost());
         }
+        if self.state().earlier.contains(&to) && request.uri().path().ends_with("/PreVote") {
+            *request.uri_mut() = Uri::from_static("/roadstead.metadata.v1.Peer/Unknown");
+        }
         let listening = self.state().listening.get(&to).cloned();
+        let listening = listening.filter(|_| block.is_none());
         let Some((process, routes)) = listening.filter(|(one, _)| !one.crashed.is_cancelled())
         else {
             return Err(BoxError::from(Status::unavailable("connection refused")));

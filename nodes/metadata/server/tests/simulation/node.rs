@@ -178,6 +178,12 @@ impl Node {
         });
     }
 
+    /// Whether the node holds its lease and will renew it.
+    pub(super) fn renews(&self) -> bool {
+        let runs = |running: &Running| *running.pause.0.lock() < Some(Instant::now());
+        self.holds() && !self.is_ending() && self.running.as_ref().is_some_and(runs)
+    }
+
     pub(super) fn holds(&self) -> bool {
         let Some(running) = &self.running else {
             return false;

@@ -11,8 +11,10 @@ mod member;
 mod net;
 mod node;
 mod operator;
+mod partitions;
 mod runtime;
 mod snapshots;
+mod stability;
 mod truth;
 mod work;
 mod world;
@@ -64,6 +66,8 @@ pub(crate) enum Mutant {
     ProposesBeforeImport,
     /// Snapshots and heartbeats share a connection.
     SharedConnection,
+    /// A member starts an election without asking the others.
+    SkipsPreVote,
 }
 
 thread_local! {
@@ -323,6 +327,11 @@ fn removals_that_lose_the_quorum_are_detected() {
 #[test]
 fn proposals_before_an_import_are_detected() {
     finds(Mutant::ProposesBeforeImport);
+}
+
+#[test]
+fn elections_without_a_pre_vote_are_detected() {
+    finds(Mutant::SkipsPreVote);
 }
 
 #[test]

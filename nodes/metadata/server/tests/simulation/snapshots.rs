@@ -44,6 +44,8 @@ struct Sent {
     lasted: Duration,
     /// Terms with a leader during the transfer.
     terms: Vec<u64>,
+    /// Whether the receiver knew no leader for a while, after it had heard one.
+    has_missed_heartbeats: bool,
 }
 
 async fn send() -> Sent {
@@ -68,11 +70,13 @@ async fn send() -> Sent {
     let (begun, mut from, mut terms) = (Instant::now(), SEGMENTS, vec![before]);
     let goal = world.members[leader].applied();
     let has_arrived = |world: &World| world.members[away].applied() >= goal;
+    let mut was_ready = Vec::new();
     while !has_arrived(&world) && begun.elapsed() < SOON {
         append(&remote, from).await;
         from += 1;
         terms.extend(world.leader().map(|(_, term)| term));
         terms.dedup();
+        was_ready.push(world.members[away].is_ready());
         sleep(Duration::from_millis(50)).await;
     }
     world.net.close();
@@ -80,6 +84,7 @@ async fn send() -> Sent {
         has_arrived: has_arrived(&world),
         lasted: begun.elapsed(),
         terms,
+        has_missed_heartbeats: was_ready.windows(2).any(|two| two == [true, false]),
     }
 }
 
@@ -90,6 +95,7 @@ fn a_snapshot_delays_no_heartbeat() {
             has_arrived,
             lasted,
             terms,
+            has_missed_heartbeats,
         } = on_a_thread(seed, None, send);
         assert!(has_arrived, "seed {seed}: no snapshot in {terms:?}");
         assert!(
@@ -97,16 +103,13 @@ fn a_snapshot_delays_no_heartbeat() {
             "the transfer was too short: {lasted:?}"
         );
         assert_eq!(terms.len(), 1, "seed {seed}: {terms:?}");
+        assert!(!has_missed_heartbeats, "seed {seed}");
     }
 }
 
 #[test]
 fn snapshots_that_delay_heartbeats_are_detected() {
-    let found = (0..2).any(|seed| {
-        on_a_thread(seed, Some(Mutant::SharedConnection), send)
-            .terms
-            .len()
-            > 1
-    });
-    assert!(found, "no leader was lost");
+    let sent = |seed| on_a_thread(seed, Some(Mutant::SharedConnection), send);
+    let found = (0..2).any(|seed| sent(seed).has_missed_heartbeats);
+    assert!(found, "no heartbeat was missed");
 }

@@ -9,10 +9,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::link_cache::Store;
-use super::member::{BEGINNING, Member};
-use super::net::{Net, NetworkFaults};
+use super::member::{BEGINNING, FAST_DISK, Member};
+use super::net::{Block, Net, NetworkFaults};
 use super::node::Node;
 use super::operator::Operator;
+use super::stability::Stability;
 use super::work::{Sessions, origin};
 use super::{chance, truth};
 
@@ -29,6 +30,7 @@ enum Scheduled {
     LeaveMember(usize),
     StartNode(usize),
     CrashNode(usize),
+    BlockCalls(usize),
     Mend,
     Clear,
     Hasten(usize),
@@ -41,7 +43,8 @@ pub(super) struct World {
     pub(super) nodes: Vec<Node>,
     pub(super) sessions: Sessions,
     links: Store,
-    operator: Operator,
+    pub(super) operator: Operator,
+    stability: Stability,
     /// Members of the first group.
     peers: BTreeMap<u64, String>,
     later: Vec<(Instant, Scheduled)>,
@@ -65,9 +68,7 @@ impl World {
             world.sessions.begins_with(known);
         }
         world.start_members().await;
-        for node in &mut world.nodes {
-            node.start(&world.net, &world.sessions, &world.links);
-        }
+        world.start_nodes(world.nodes.len());
         truth::look(|truth| truth.clocks_are_right = chance::one_in(2));
         world
     }
@@ -95,6 +96,7 @@ impl World {
                 .collect(),
             sessions: Sessions::default(),
             links: Store::default(),
+            stability: Stability::default(),
             peers,
             later: Vec::new(),
         }
@@ -110,6 +112,20 @@ impl World {
         self.members[member].start(&self.net, &self.peers).await;
     }
 
+    pub(super) fn start_nodes(&mut self, count: usize) {
+        for node in &mut self.nodes[..count] {
+            node.start(&self.net, &self.sessions, &self.links);
+        }
+    }
+
+    /// Lets a member act as an earlier release until it restarts: openraft's timer starts its elections.
+    pub(super) fn downgrade(&self, at: usize) {
+        let member = &self.members[at];
+        self.net.hide_pre_vote(&member.address);
+        let running = member.running.as_ref().expect("a running member");
+        running.member.raft.runtime_config().elect(true);
+    }
+
     pub(super) fn addresses(&self) -> Vec<String> {
         self.peers.values().cloned().collect()
     }
@@ -122,9 +138,12 @@ impl World {
     }
 
     /// Checks the invariants.
-    pub(super) fn check(&self) {
+    pub(super) fn check(&mut self) {
         self.members.iter().for_each(Member::check);
         self.nodes.iter().for_each(Node::check);
+        let mut stability = std::mem::take(&mut self.stability);
+        stability.check(self);
+        self.stability = stability;
     }
 
     /// Runs the events that are due.
@@ -171,6 +190,7 @@ impl World {
                 }
             }
             Scheduled::CrashNode(at) => self.nodes[at].crash(),
+            Scheduled::BlockCalls(at) => self.block_calls(at),
             Scheduled::Mend => {
                 truth::event(format_args!("the network is whole"));
                 self.net.mend();
@@ -179,7 +199,7 @@ impl World {
                 truth::event(format_args!("the network is calm"));
                 self.net.set_faults(NetworkFaults::calm());
             }
-            Scheduled::Hasten(at) => self.members[at].pace.store(4, Ordering::Relaxed),
+            Scheduled::Hasten(at) => self.members[at].pace.store(FAST_DISK, Ordering::Relaxed),
             Scheduled::SetRight(at) => self.members[at].skew.store(0, Ordering::Relaxed),
         }
     }
@@ -196,7 +216,7 @@ impl World {
         self.later.clear();
         self.operator.end();
         for at in 0..self.members.len() {
-            self.members[at].pace.store(4, Ordering::Relaxed);
+            self.members[at].pace.store(FAST_DISK, Ordering::Relaxed);
             self.members[at].skew.store(0, Ordering::Relaxed);
             if self.members[at].is_draining() {
                 self.members[at].crash(false);

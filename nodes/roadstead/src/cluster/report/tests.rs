@@ -10,6 +10,7 @@ fn member(id: u64, matched: Option<u64>) -> Member {
         addr: format!("meta-{id}.example.com:7000"),
         voter: true,
         matched,
+        ..Member::default()
     }
 }
 
@@ -146,6 +147,35 @@ fn a_leader_needs_a_member_that_confirms_it() {
     let table = report_text(&ClusterReport::new(reported.collect(), None));
     assert!(table.starts_with("NO LEADER: 3 of 3"), "{table}");
     assert!(!table.contains("leader  "), "{table}");
+}
+
+#[test]
+fn a_member_that_runs_and_cannot_be_called_is_named() {
+    let report = |calls, third| {
+        let mut leader = status(1, Some(1));
+        leader.members[2].unreachable = Some("connection refused".to_owned());
+        leader.members[2].calls = calls;
+        let reported = vec![
+            ("meta-1".to_owned(), Ok(leader)),
+            ("meta-3".to_owned(), third),
+        ];
+        ClusterReport::new(reported, Some(Nodes::new()))
+    };
+    let named = "\
+member 3 runs, but the leader cannot call it at meta-3.example.com:7000: connection refused
+  It does not count for the quorum. Check its metadata.addr, DNS and firewalls.";
+    for view in [
+        report(true, Err(gone())),
+        report(false, Ok(status(3, None))),
+    ] {
+        assert!(report_text(&view).contains(named), "{}", report_text(&view));
+        let reported: Value = serde_json::from_str(&json(&view)).unwrap();
+        let members = &reported["group"]["members"];
+        assert_eq!(members[2]["unreachable"], "connection refused");
+        assert_eq!(members[1]["unreachable"], Value::Null);
+    }
+    let stopped = report_text(&report(false, Err(gone())));
+    assert!(!stopped.contains("runs"), "{stopped}");
 }
 
 #[test]

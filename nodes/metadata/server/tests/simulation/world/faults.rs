@@ -3,15 +3,20 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::{Member, NODES, NetworkFaults, Scheduled, World, chance, truth};
+use super::{Block, Member, NODES, NetworkFaults, Scheduled, World, chance, truth};
 
 impl World {
     /// Injects a random fault.
     pub(crate) fn fault(&mut self) {
         let member = usize::try_from(chance::within(0..self.members.len() as u64)).unwrap_or(0);
         let node = usize::try_from(chance::within(0..NODES)).unwrap_or(0);
-        match chance::within(0..115) {
-            100.. => self.regroup(member),
+        match chance::within(0..130) {
+            125.. => self.flap(member),
+            115..125 => {
+                self.block_calls(member);
+                self.put_off(chance::millis(300..18_000), Scheduled::Mend);
+            }
+            100..115 => self.regroup(member),
             0..18 => self.crash(member),
             18..22 => self.lose_power(),
             22..27 => {
@@ -40,6 +45,10 @@ impl World {
         let loses_disk = self.can_lose_disk(member) && chance::one_in(3);
         self.members[member].crash(loses_disk);
         self.put_off(chance::millis(50..6_000), Scheduled::StartMember(member));
+        // The operator mistakes the failed member for another one.
+        if loses_disk && chance::one_in(2) {
+            self.regroup((member + 1) % self.peers.len());
+        }
     }
 
     /// A member may lose its disk only if all data has its full number of copies, and the other members can readmit it.
@@ -109,6 +118,32 @@ impl World {
             self.net.cut(&others, &one);
         }
         self.put_off(chance::millis(300..18_000), Scheduled::Mend);
+    }
+
+    /// Fails the calls to a member, from most members, most nodes, or both. Its own calls work.
+    pub(super) fn block_calls(&self, member: usize) {
+        let members = self.members.iter().map(|other| other.address.clone());
+        let nodes = self.nodes.iter().map(|node| node.name().to_owned());
+        let mut from: Vec<String> = match chance::within(0..4) {
+            0 => members.collect(),
+            1 => nodes.collect(),
+            _ => members.chain(nodes).collect(),
+        };
+        from.retain(|_| chance::percent(90));
+        let to = [self.members[member].address.clone()];
+        let block = chance::pick(&[Block::Refuse, Block::Drop]).unwrap_or(Block::Drop);
+        truth::event(format_args!("{block:?} calls from {from:?} to {to:?}"));
+        self.net.block(&from, &to, block);
+    }
+
+    fn flap(&mut self, member: usize) {
+        let mut after = Duration::ZERO;
+        for _ in 0..3 {
+            self.put_off(after, Scheduled::BlockCalls(member));
+            after += chance::millis(300..3_000);
+            self.put_off(after, Scheduled::Mend);
+            after += chance::millis(100..1_500);
+        }
     }
 
     fn storm(&mut self) {

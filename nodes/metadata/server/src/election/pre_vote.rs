@@ -1,0 +1,154 @@
+//! Both sides of a pre-vote: the question whether a member would vote for the caller.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use openraft::CommittedLeaderId;
+use openraft::raft::{VoteRequest, VoteResponse};
+use roadstead_proto::metadata::v1 as wire;
+use tokio::time::timeout;
+use tonic::{Code, Status};
+
+use super::VoterState;
+use crate::membership::MembershipAdmin;
+use crate::peer_network::{Lane, PeerNetwork, addressee};
+#[cfg(test)]
+use crate::simulation::{Mutant, is};
+use crate::types::{EncodingError, LogId, Member, Raft, Vote, decode, encode};
+
+/// A member grants pre-votes this long after the lease of its leader: later than a single lost heartbeat would cause, and
+/// a little before the first member asks.
+const GRANTS_AFTER: Duration = Duration::from_millis(200);
+
+/// A connection and a round trip on a busy machine.
+const CALL_BACK_WITHIN: Duration = Duration::from_millis(400);
+
+/// The same in both directions.
+const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+
+/// The result of one round of pre-votes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum PreVoteResult {
+    Granted,
+    /// Granted by a majority only together with members that cannot call the candidate.
+    GrantedOneWay,
+    OthersHaveLeader,
+    NoMajority,
+}
+
+/// Asks all other voters whether they would vote for this member.
+pub(super) async fn ask_all(
+    network: &PeerNetwork,
+    state: &VoterState,
+    id: u64,
+    candidate: &Member,
+) -> PreVoteResult {
+    #[cfg(test)]
+    if is(Mutant::SkipsPreVote) {
+        return PreVoteResult::Granted;
+    }
+    let question = |voter, member: &Member| wire::PreVoteRequest {
+        to: Some(addressee(voter, member)),
+        from: Some(addressee(id, candidate)),
+        addr: candidate.addr.clone(),
+        last_log: state.last_log.map(|last| wire::LogPosition {
+            term: last.leader_id.term,
+            leader: last.leader_id.node_id,
+            index: last.index,
+        }),
+    };
+    let mut answers = FuturesUnordered::new();
+    for (voter, member) in state.voters().filter(|(voter, _)| *voter != id) {
+        let asking = ask(network, state, &member.addr, question(voter, member));
+        answers.push(async move { (voter, timeout(ANSWER_WITHIN, asking).await) });
+    }
+    let (mut granted, mut both_ways) = (BTreeSet::from([id]), BTreeSet::from([id]));
+    let mut others_have_leader = false;
+    while !is_quorum(state, &both_ways) {
+        match answers.next().await {
+            Some((voter, Ok(Ok(answer)))) => {
+                others_have_leader |= answer.has_leader;
+                granted.extend(answer.granted.then_some(voter));
+                both_ways.extend((answer.granted && answer.reaches_caller).then_some(voter));
+            }
+            Some(_unanswered) => {}
+            None if is_quorum(state, &granted) => return PreVoteResult::GrantedOneWay,
+            None if others_have_leader => return PreVoteResult::OthersHaveLeader,
+            None => return PreVoteResult::NoMajority,
+        }
+    }
+    PreVoteResult::Granted
+}
+
+/// During a change of the group, a quorum needs a majority of the old voters and one of the new ones.
+fn is_quorum(state: &VoterState, members: &BTreeSet<u64>) -> bool {
+    let is_majority =
+        |voters: &BTreeSet<u64>| voters.intersection(members).count() > voters.len() / 2;
+    state.membership.get_joint_config().iter().all(is_majority)
+}
+
+/// A member of an earlier release knows no pre-vote. It gets a request for a vote that is lower than any other, and its
+/// refusal shows its own vote and log. That vote stays committed until its leader falls silent.
+async fn ask(
+    network: &PeerNetwork,
+    state: &VoterState,
+    addr: &str,
+    question: wire::PreVoteRequest,
+) -> Result<wire::PreVoteResponse, Status> {
+    let (mut peer, to) = (network.peer(addr, Lane::Raft)?, question.to.clone());
+    match peer.pre_vote(question).await {
+        Err(status) if status.code() == Code::Unimplemented => {}
+        answer => return answer.map(tonic::Response::into_inner),
+    }
+    let unfit = |error: EncodingError| Status::internal(error.to_string());
+    let request = encode(&VoteRequest::new(Vote::default(), None)).map_err(unfit)?;
+    let refusal = peer.vote(wire::RaftRequest { to, request }).await?;
+    let refusal: VoteResponse<u64> = decode(&refusal.into_inner().response).map_err(unfit)?;
+    // Without the last change of the group it may take itself for a learner, which never gives up its leader.
+    let has_leader = refusal.vote.is_committed() && refusal.last_log_id >= state.membership_log;
+    Ok(wire::PreVoteResponse {
+        granted: !has_leader && state.last_log >= refusal.last_log_id,
+        has_leader,
+        reaches_caller: true,
+    })
+}
+
+/// Whether this member would vote for the caller now.
+pub(crate) async fn answer_pre_vote(
+    raft: &Raft,
+    network: &PeerNetwork,
+    request: wire::PreVoteRequest,
+) -> Result<wire::PreVoteResponse, Status> {
+    let from = request.from;
+    let from = from.ok_or_else(|| Status::invalid_argument("the candidate is missing"))?;
+    network.contacts.record_call_from(from.id);
+    let last_log = request
+        .last_log
+        .map(|last| LogId::new(CommittedLeaderId::new(last.term, last.leader), last.index));
+    let answer = decide(raft, last_log).await?;
+    if !answer.granted {
+        return Ok(answer);
+    }
+    let calling = MembershipAdmin::identify(network, &request.addr);
+    let found = timeout(CALL_BACK_WITHIN, calling).await;
+    let reaches_caller = matches!(found, Ok(Ok(found)) if found.incarnation == from.incarnation);
+    // A leader may have called meanwhile.
+    Ok(wire::PreVoteResponse {
+        reaches_caller,
+        ..decide(raft, last_log).await?
+    })
+}
+
+/// A leader refuses in any case: without a quorum it resigns by itself.
+async fn decide(raft: &Raft, last_log: Option<LogId>) -> Result<wire::PreVoteResponse, Status> {
+    let state = VoterState::of(raft).await;
+    let state = state.ok_or_else(|| Status::unavailable("this member is stopping"))?;
+    let is_bound = state.leads || !state.left_of(GRANTS_AFTER).is_zero();
+    Ok(wire::PreVoteResponse {
+        granted: !is_bound && last_log >= state.last_log,
+        has_leader: is_bound && state.vote.is_committed(),
+        reaches_caller: false,
+    })
+}
