@@ -38,6 +38,7 @@ x-node: &node
     interval: 5s
     timeout: 6s
     retries: 3
+  # Only the order of the start: a node must not wait for healthy members, since it serves pulls without them.
   depends_on: [meta-1, meta-2, meta-3, redis]
 
 x-gateway: &gateway

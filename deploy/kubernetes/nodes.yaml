@@ -143,8 +143,8 @@ spec:
           ports:
             - {name: registry, containerPort: 5000}
             - {name: debug, containerPort: 5001}
-          # The port opens when the storage is free: 40 s after a crash of its last user. In a cluster, a node also waits for the
-          # metadata service.
+          # The port opens when the storage is free: 40 s after a crash of its last user. A node of a cluster needs the metadata
+          # service only at the first installation.
           startupProbe:
             httpGet: {path: /livez, port: registry, scheme: HTTP}
             periodSeconds: 2

@@ -5,6 +5,7 @@ mod addresses;
 mod alone;
 mod balanced;
 mod bucket;
+mod cold;
 mod copies;
 mod deleted;
 mod earlier;

@@ -36,7 +36,7 @@ use roadstead_util::Clock;
 
 pub use challenge_responses::ChallengeResponses;
 pub use service::Acme;
-pub use store::{DecryptionError, DocumentStoreError};
+pub use store::{DecryptionError, DocumentStoreError, Seal};
 
 /// Called with each event, for metrics.
 pub type OnCertificateEvent = Arc<dyn Fn(CertificateEvent) + Send + Sync>;

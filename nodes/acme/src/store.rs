@@ -16,7 +16,7 @@ pub(crate) use cluster::ClusterStore;
 pub(crate) use file::DocumentFile;
 
 use crate::document::{AcmeDocument, IssuedCertificate};
-pub use encryption::DecryptionError;
+pub use encryption::{DecryptionError, Seal};
 
 /// Stores the state. One process at a time holds the lease to order and to write.
 #[async_trait]

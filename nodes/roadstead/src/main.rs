@@ -167,7 +167,7 @@ enum RoadsteadCommand {
     /// credentials of the processes. It must be the same for all nodes; a node with another one is refused, and the error
     /// names the setting. Any number of nodes work behind any load balancer, and each may fail at any time.
     ///
-    /// The node waits for the metadata service if it is not available. SIGTERM and SIGINT stop it as with `serve`.
+    /// Without a quorum of the metadata service, the node serves pulls and joins later. SIGTERM and SIGINT stop it as with `serve`.
     Registry {
         /// The configuration file.
         config: Option<PathBuf>,

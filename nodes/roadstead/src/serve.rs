@@ -22,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::debug::{self, DebugSources};
 use crate::signals::{self, Signals};
+use crate::wiring::cluster::StartingNode;
 use crate::wiring::storage::{self, OpenStorage};
 use crate::wiring::{self, cluster, listeners, notifications};
 use crate::{configuration, log, memory, open_files, process};
@@ -112,15 +113,10 @@ async fn serve(config: Config, process: ServerProcess, log: LogHandle) -> Result
     };
     let mut store = store?;
     let _lock = store.lock.take();
-    let claim = store.claim.clone();
-    let claim = claim.map(|claim| ClaimTask::start(claim, signals.drain.clone()));
+    let claim = ClaimTask::start(&mut store, drain);
     let served = serve_from(store, &config, process, tls, &telemetry, signals).await;
     // The claim is released after a failed start, too, so that the next start need not wait for it.
-    let code = match (claim, role) {
-        (Some(claim), ServerRole::Alone) => claim.release().await,
-        (Some(claim), ServerRole::Node) => claim.leave().await,
-        (None, _) => ExitCode::SUCCESS,
-    };
+    let code = claim.end().await;
     log::finish_access_log(telemetry.access_log).await;
     if served? == DrainOutcome::Complete {
         tracing::info!("stopped: nothing was cut off");
@@ -137,18 +133,19 @@ async fn serve_from(
     signals: Signals,
 ) -> Result<DrainOutcome> {
     let (drain, role, metrics) = (signals.drain.clone(), process.role, &telemetry.metrics);
-    let driver = telemetry.metered_storage(store.driver);
-    let lease = store.claim.as_ref().map(Claim::lease);
-    let cache = wiring::cache::build(config, metrics.clone(), lease, role).await?;
-    let shared = Arc::clone(&store.metadata);
-    let metadata = telemetry.metered_metadata(store.metadata);
-    let backend = Backend::open(Arc::clone(&driver), metadata, config.clone(), cache).await?;
+    let backend = open_backend(&store, config, role, telemetry).await?;
+    let driver = Arc::clone(&backend.store);
+    let shared = store.node.as_ref().map(StartingNode::metadata);
+    // The log of a single registry is closed when its last reference is dropped.
+    drop(store.metadata);
     let upstreams = upstreams(config, metrics).await?;
     let log = logins::read_only_log(config, role).await?;
     let (deliveries, events) = notifications::build(config, process.file.as_deref(), store.events)?;
     let listeners = listeners::bind_http(&config.http, process.inherited).await?;
-    let (backend, mut membership) =
-        ClusterMembership::join(store.node, backend, config, &listeners).await?;
+    let mut membership = ClusterMembership::start(store.node, &backend, &listeners, &drain).await;
+    if membership.has_failed_to_start {
+        return membership.leave().await.map(|()| DrainOutcome::Complete);
+    }
     let content = Content::new(backend);
     let registry = Arc::new(Registry::new(content, &upstreams, metrics.retention(), log).await);
     let notifier = notifications::notifier(config, &process.instance, &listeners, events.clone());
@@ -161,13 +158,12 @@ async fn serve_from(
     let api = wiring::http_options(config, ready, &registry, requests, notifier, commands).await?;
     let rules = api.authenticator.access_rules();
     access_reload::start(process.file.as_deref(), config, rules, &drain)?;
-    logins::start(config, role, &registry, &api, &drain).await;
+    logins::start(role, &registry, &api, membership.cold.as_ref(), &drain).await;
     // Scripts send commands as soon as the log says that the registry listens.
     let socket = open_socket(config, role);
     startup_report::log(config, role, &listeners, process.file.is_some());
     start_maintenance(config, content, metrics, &drain).await;
-    let cluster = config.cluster.as_ref().filter(|_| role == ServerRole::Node);
-    let cluster = cluster.zip(Some(shared));
+    let cluster = config.cluster.as_ref().zip(shared);
     let cluster = outages::start(config, cluster, &content.backend, &listeners, &drain)?;
     let renewal = certificates::keep(config, tls.as_ref(), cluster, metrics, signals).await?;
     wiring::health_checks::start(&config.health, driver, &health, &drain);
@@ -176,7 +172,7 @@ async fn serve_from(
         health,
         metrics: metrics.clone(),
         events,
-        lease_reader: membership.as_mut().and_then(|it| it.lease_reader.take()),
+        lease_reader: membership.lease_reader.take(),
     };
     debug::serve(config.http.debug.as_ref(), sources, drain.clone()).await?;
     let jobs = jobs.start(socket).await?;
@@ -189,12 +185,29 @@ async fn serve_from(
     if let Some(renewal) = renewal {
         renewal.leave().await;
     }
-    if let Some(membership) = membership {
-        membership.leave().await;
-    }
+    let left = membership.leave().await;
     finish(registry, store.local_log).await;
     end_deliveries(&delivered, deliveries).await;
-    Ok(drained)
+    left.map(|()| drained)
+}
+
+async fn open_backend(
+    store: &OpenStorage,
+    config: &Config,
+    role: ServerRole,
+    telemetry: &Telemetry,
+) -> Result<Backend> {
+    let lease = match &store.node {
+        Some(node) => Some(node.claim_lease.clone()),
+        None => store.claim.as_ref().map(Claim::lease),
+    };
+    let cache = wiring::cache::build(config, telemetry.metrics.clone(), lease, role).await?;
+    let driver = telemetry.metered_storage(Arc::clone(&store.driver));
+    let metadata = telemetry.metered_metadata(Arc::clone(&store.metadata));
+    Ok(match role {
+        ServerRole::Alone => Backend::open(driver, metadata, config.clone(), cache).await?,
+        ServerRole::Node => Backend::of_node(driver, metadata, config.clone(), cache).await?,
+    })
 }
 
 /// Ends the mirrors' downloads that a crash has interrupted. `log` has the upload sessions of a single registry: in a

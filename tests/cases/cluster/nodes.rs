@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use roadstead_tests::process::Process;
-use roadstead_tests::registry::built;
+use roadstead_tests::registry::{announced, built};
 use roadstead_tests::{Client, ObjectStore, Repository, Run, scratch, wait_for};
 use rustix::process::Signal;
 use serde_json::Value;
@@ -16,6 +16,9 @@ use crate::metadata::group::{Group, SECRET};
 
 /// The longest wait of any case. A lease alone takes ten seconds.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(90);
+
+/// A node that starts without a quorum serves within this time.
+const COLD_WITHIN: Duration = Duration::from_secs(5);
 
 const ORDINARY: &str = "http:\n  addr: 127.0.0.1:0\n";
 
@@ -214,12 +217,34 @@ impl Cluster {
         command
     }
 
-    fn launch(&self, config: &Path, n: usize) -> Node {
+    /// Starts a node in the directory of node `n`, and does not wait for it.
+    pub(crate) fn spawn(&self, config: &Path, n: usize) -> Process {
         let lives = std::fs::read_dir(self.home.path())
             .expect("a directory")
             .count();
         let log = self.home.path().join(format!("node-{n}-{lives}.log"));
-        let mut process = Process::start(self.prepared(config, n), &log);
+        Process::start(self.prepared(config, n), &log)
+    }
+
+    /// Adds a node while there is no quorum.
+    pub(crate) fn add_cold(&mut self, keys: &str) -> &Node {
+        let n = self.nodes.len();
+        let mut process = self.spawn(&self.node_with(keys, None), n);
+        let addr = process.wait_for_log("the node listens", COLD_WITHIN, announced);
+        self.nodes.push(Node { process, addr });
+        &self.nodes[n]
+    }
+
+    /// Waits until a node has ended with an error, and returns its output.
+    pub(crate) fn failure(&mut self, n: usize) -> String {
+        let process = &mut self.nodes[n].process;
+        let ended = wait_for("the node ends", DEADLINE, || process.ended());
+        assert_eq!(ended.code(), Some(1), "{}", process.log());
+        process.log()
+    }
+
+    fn launch(&self, config: &Path, n: usize) -> Node {
+        let mut process = self.spawn(config, n);
         let addr = process.wait_for_log("the node listens", DEADLINE, |log| {
             let (_, rest) = log.split_once("listening on ")?;
             let end = rest.find(|c: char| !c.is_ascii_digit() && c != '.' && c != ':')?;

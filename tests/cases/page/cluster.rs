@@ -17,8 +17,9 @@ fn a_login_and_its_forms_are_valid_at_every_node() {
         "auth: {{htpasswd: {{realm: r, path: '{}'}}}}",
         file.display()
     );
+    let keys = format!("http:\n  addr: 127.0.0.1:0\n{auth}\n");
     for _ in 0..2 {
-        cluster.add_with(&format!("http:\n  addr: 127.0.0.1:0\n{auth}\n"), None);
+        cluster.add_with(&keys, None);
     }
     let [one, other] = [0, 1].map(|n| cluster.node(n).client());
     let ann = Visitor::log_in(one, "ann", "secret");
@@ -36,7 +37,23 @@ fn a_login_and_its_forms_are_valid_at_every_node() {
         cookie: ann.cookie,
     };
     there.get("/ui/").expect_status(200);
+
+    cluster.stop_metadata();
+    let cold = Visitor {
+        client: cluster.add_cold(&keys).client(),
+        cookie: there.cookie.clone(),
+    };
+    cold.get("/ui/-/status").expect_status(200);
+    let new_login = Visitor::log_in(cold.client.clone(), "ann", "secret");
+    let at_running = Visitor {
+        client: there.client.clone(),
+        cookie: new_login.cookie,
+    };
+    at_running.get("/ui/-/status").expect_status(200);
+
     there.submit(&page, "/ui/-/logout", &[]).expect_status(303);
+    assert_eq!(cold.get("/ui/").status, there.get("/ui/").status);
+    assert_ne!(cold.get("/ui/").status, 200, "the session has ended");
 }
 
 #[test]

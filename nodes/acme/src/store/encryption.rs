@@ -24,14 +24,14 @@ pub struct DecryptionError;
 
 /// AES-256-GCM with random nonces. States are written a few times in weeks: after a hundred million writes, the chance of a
 /// repeated nonce is one in ten million million.
-pub(crate) struct Seal {
+pub struct Seal {
     key: RandomizedNonceKey,
     bytes: [u8; KEY_BYTES],
     id: u64,
 }
 
 impl Seal {
-    pub(crate) fn new(secret: &[u8]) -> Result<Self, Unspecified> {
+    pub fn new(secret: &[u8]) -> Result<Self, Unspecified> {
         let prk = Salt::new(HKDF_SHA256, SALT).extract(secret);
         let mut key = [0; KEY_BYTES];
         prk.expand(&[SEALING], Bytes(KEY_BYTES))?.fill(&mut key)?;
@@ -61,12 +61,12 @@ impl Seal {
     }
 
     /// Identifies the key without revealing it: equal for processes with the same secret.
-    pub(crate) fn id(&self) -> u64 {
+    pub fn id(&self) -> u64 {
         self.id
     }
 
     /// `about` is authenticated but not included: [`open`](Self::open) needs the same.
-    pub(crate) fn close(&self, about: &[u8], mut content: Vec<u8>) -> Result<Vec<u8>, Unspecified> {
+    pub fn close(&self, about: &[u8], mut content: Vec<u8>) -> Result<Vec<u8>, Unspecified> {
         let aad = Aad::from(about);
         let nonce = self.key.seal_in_place_append_tag(aad, &mut content)?;
         let mut sealed = vec![FORM];
@@ -75,7 +75,7 @@ impl Seal {
         Ok(sealed)
     }
 
-    pub(crate) fn open(&self, about: &[u8], sealed: &[u8]) -> Result<Vec<u8>, DecryptionError> {
+    pub fn open(&self, about: &[u8], sealed: &[u8]) -> Result<Vec<u8>, DecryptionError> {
         let [FORM, rest @ ..] = sealed else {
             return Err(DecryptionError);
         };

@@ -1,6 +1,7 @@
 //! A node's lease: how long it may write without asking the metadata service again.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -11,6 +12,8 @@ use crate::boot_clock::{BootClock, boot_clock};
 #[derive(Debug, Clone)]
 pub struct Lease {
     elapsed: BootClock,
+    /// Counts as not held, whatever the state: see [`Self::pending`].
+    is_pending: Arc<AtomicBool>,
     state: Arc<Mutex<HeldLeaseState>>,
 }
 
@@ -31,6 +34,7 @@ impl Lease {
     pub fn unlimited() -> Self {
         Self {
             elapsed: boot_clock(),
+            is_pending: Arc::default(),
             state: Arc::new(Mutex::new(HeldLeaseState {
                 epoch: 0,
                 until: None,
@@ -38,6 +42,27 @@ impl Lease {
                 is_draining: false,
                 is_renounced: false,
             })),
+        }
+    }
+
+    /// For a node that serves before it has joined. It is not held before [`Self::confirm`], since the node has further
+    /// checks to pass after it has joined.
+    pub fn pending() -> Self {
+        let lease = Self::none(boot_clock());
+        lease.is_pending.store(true, Ordering::SeqCst);
+        lease
+    }
+
+    /// Lets a pending lease count.
+    pub fn confirm(&self) {
+        self.is_pending.store(false, Ordering::SeqCst);
+    }
+
+    /// The same lease for its keeper, to which it counts at once.
+    pub(crate) fn for_keeper(&self) -> Self {
+        Self {
+            is_pending: Arc::default(),
+            ..self.clone()
         }
     }
 
@@ -54,6 +79,9 @@ impl Lease {
     /// The epoch, while the lease is held. If it is the same at the start and the end of a request, the lease was not
     /// interrupted.
     pub fn epoch(&self) -> Option<u64> {
+        if self.is_pending.load(Ordering::SeqCst) {
+            return None;
+        }
         let HeldLeaseState { epoch, until, .. } = *self.state.lock();
         until
             .is_none_or(|until| (self.elapsed)() < until)
@@ -114,7 +142,19 @@ impl Lease {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::sync::atomic::{AtomicU64, Ordering};
+    use std::sync::atomic::AtomicU64;
+
+    #[test]
+    fn a_pending_lease_is_held_only_when_it_is_renewed_and_confirmed() {
+        let pending = Lease::pending();
+        let (kept, clone) = (pending.for_keeper(), pending.clone());
+        kept.renew(7, boot_clock()(), Duration::from_hours(1));
+        assert_eq!((kept.epoch(), clone.epoch()), (Some(7), None));
+        pending.confirm();
+        assert_eq!(clone.epoch(), Some(7));
+        kept.end();
+        assert!(!clone.is_held() && !clone.is_unlimited());
+    }
 
     #[test]
     fn a_lease_counts_from_the_request() {

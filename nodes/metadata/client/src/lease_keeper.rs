@@ -120,11 +120,24 @@ impl LeaseKeeper {
         elapsed: BootClock,
         hooks: LeaseHooks,
     ) -> Result<Self, JoinError> {
+        let lease = Lease::none(Arc::clone(&elapsed));
+        Self::join_for(&lease, metadata, node, description, elapsed, hooks).await
+    }
+
+    /// As [`Self::join`], and renews a [pending](Lease::pending) lease.
+    pub async fn join_for(
+        lease: &Lease,
+        metadata: Arc<dyn Metadata>,
+        node: NodeId,
+        description: NodeDescription,
+        elapsed: BootClock,
+        hooks: LeaseHooks,
+    ) -> Result<Self, JoinError> {
         let mut keeper = Self {
             node,
             description,
             metadata,
-            lease: Lease::none(Arc::clone(&elapsed)),
+            lease: lease.for_keeper(),
             elapsed,
             epoch: 0,
             hooks,

@@ -69,7 +69,9 @@ pub(crate) fn login_needed(api: &Api, request: &ApiRequest, name: &Name) -> Opti
 pub(crate) fn denial_response(request: &ApiRequest, denied: Denied) -> ErrorResponse {
     let length = credentials(request).map_or(0, |credential| credential.len());
     if length <= MAX_HEADER {
-        telemetry::unauthorized(&denied.to_string());
+        if !request.is_gateway_check() {
+            telemetry::unauthorized(&denied.to_string());
+        }
         return ErrorResponse::from(denied);
     }
     let why = format!(

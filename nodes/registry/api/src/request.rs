@@ -150,6 +150,13 @@ impl ApiRequest {
         self.headers.get(name).and_then(|value| value.to_str().ok())
     }
 
+    /// Whether a gateway checks this node's health: every few seconds, and without credentials.
+    pub(crate) fn is_gateway_check(&self) -> bool {
+        matches!(self.path.as_str(), "/v2/" | "/readyz")
+            && self.header(header::USER_AGENT) == Some("roadstead-gateway")
+            && !self.headers.contains_key(header::AUTHORIZATION)
+    }
+
     /// The announced length of the body.
     pub(crate) fn content_length(&self) -> Option<u64> {
         self.header(header::CONTENT_LENGTH)

@@ -42,6 +42,7 @@ pub(crate) struct RequestLog {
     id: Uuid,
     /// With the port, if the client connected directly.
     remote: String,
+    is_gateway_check: bool,
     _in_flight: Option<GaugeGuard>,
     /// Set once there is a response.
     answer: Option<LoggedResponse>,
@@ -106,6 +107,7 @@ impl RequestLog {
             },
             id: request.id,
             remote,
+            is_gateway_check: request.is_gateway_check(),
             answer: None,
         };
         traces::continue_from(&request_log.span, &request.headers);
@@ -146,6 +148,10 @@ impl RequestLog {
     }
 
     fn log(&self, answer: &LoggedResponse) {
+        // Passed checks would fill the log of an idle node. The access log has them.
+        if self.is_gateway_check && matches!(answer.status, 200 | 401) {
+            return;
+        }
         let content_type = answer.content_type.as_ref();
         let response = request::ResponseFields {
             status: answer.status,

@@ -59,11 +59,34 @@ impl Backend {
         config: Config,
         cache: Cache,
     ) -> Result<Self, Unavailable> {
+        Self::build(store, metadata, config, cache, false).await
+    }
+
+    /// The backend of a node that has yet to join its cluster. It asks neither the metadata service nor the storage.
+    /// Without `http.secret`, it signs with a secret of its own until its keys are updated.
+    pub async fn of_node(
+        store: Arc<dyn Driver>,
+        metadata: Arc<dyn Metadata>,
+        config: Config,
+        cache: Cache,
+    ) -> Result<Self, Unavailable> {
+        let backend = Self::build(store, metadata, config, cache, true).await?;
+        Ok(backend.with_lease(Lease::pending()))
+    }
+
+    async fn build(
+        store: Arc<dyn Driver>,
+        metadata: Arc<dyn Metadata>,
+        config: Config,
+        cache: Cache,
+        is_node: bool,
+    ) -> Result<Self, Unavailable> {
         let keys = match &config.http.secret {
             Some(secret) => SigningKeys::new(secret.expose().as_bytes()),
+            None if is_node => SigningKeys::new(&crate::upload_token::random::<32>()),
             None => SigningKeys::adopt(&*metadata).await?,
         };
-        if !config.storage.read_only {
+        if !config.storage.read_only && !is_node {
             // Nodes of a cluster begin other epochs when they join.
             let begun = store.begin_epoch(SINGLE_NODE_EPOCH).await;
             begun.map_err(Unavailable::because)?;

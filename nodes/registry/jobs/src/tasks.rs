@@ -20,6 +20,9 @@ use crate::retention::{Retention, RetentionCommand, RetentionJob};
 use crate::scheduler::{Requests, Scheduler, queue};
 use crate::verification::Verification;
 
+/// Short, since a tag that is pushed before a copy of the storage is recorded counts as copied.
+const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
 /// The jobs of a server before their start.
 #[derive(Debug)]
 pub struct Jobs {
@@ -85,7 +88,11 @@ impl Jobs {
         }
         let content = Arc::clone(&dispatcher.repairer.content);
         tasks.spawn(account(content, metrics, served.clone()));
-        dispatcher.retention.record_copy().await;
+        if backend.lease.is_held() {
+            dispatcher.retention.record_copy().await;
+        } else {
+            tasks.spawn(record_copy_after_joining(dispatcher.clone()));
+        }
 
         let scheduler = Scheduler {
             lease: backend.lease.clone(),
@@ -110,6 +117,17 @@ impl Jobs {
         tasks.spawn(responder::serve_collect(dispatcher, interval));
         Ok(RunningJobs { served, tasks })
     }
+}
+
+/// A node that starts without a quorum may write to the storage only when it has joined.
+async fn record_copy_after_joining(dispatcher: Dispatcher) {
+    let recording = async {
+        while !dispatcher.backend().lease.is_held() {
+            tokio::time::sleep(LEASE_POLL_INTERVAL).await;
+        }
+        dispatcher.retention.record_copy().await;
+    };
+    dispatcher.drain.run_until_cancelled(recording).await;
 }
 
 /// Saves the times of pulls, and counts the space of quotas.

@@ -3,7 +3,8 @@
 //!
 //! A node that does not know a token asks the metadata service before it refuses it, so a new token is valid at all
 //! nodes at once. A revocation reaches the nodes in a fraction of a second. A node that has lost the metadata service
-//! accepts the tokens that it knows for [`TRUSTED_FOR`], so that pulls go on.
+//! accepts the tokens that it knows for [`TRUSTED_FOR`], so that pulls go on; so does a node that starts without it, with
+//! the tokens of the storage.
 
 mod admin;
 mod files;
@@ -24,7 +25,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use parking_lot::{MutexGuard, RwLock, RwLockReadGuard};
 use roadstead_auth::{
-    AccessToken, AccessTokenStore, AccountSource, TokensUnavailable, UserAccounts,
+    AccessToken, AccessTokenStore, AccountSource, TokensUnavailable, UserAccounts, access_token_id,
 };
 use roadstead_config::AccessAction;
 use roadstead_metadata_client::{
@@ -81,6 +82,8 @@ struct TokenCacheState {
 struct KnownTokens {
     /// Absent before the first answer.
     logged: Option<Arc<AccessTokens>>,
+    /// At a node that started without a quorum: the hashes that the log had, by id.
+    saved_hashes: Option<HashMap<[u8; 16], [u8; 32]>>,
     /// The tokens are at least as new as this.
     confirmed: Option<Instant>,
     /// Whether both the log and the storage were read. Before that no token is known: either may have its revocation.
@@ -112,6 +115,15 @@ impl AccessTokenCache {
     pub fn admin(&self) -> AccessTokenAdmin {
         let files = self.0.is_writable.then(|| self.0.files.clone());
         AccessTokenAdmin::new(Arc::clone(&self.0.metadata), files)
+    }
+
+    /// Lets the storage alone count until the metadata service answers. `hashes` are those that the log had: they verify
+    /// the bearer tokens of other nodes. To be called before [`Self::follow`].
+    pub fn begin_without_log(&self, hashes: &[[u8; 32]]) {
+        let by_id = hashes.iter().map(|hash| (access_token_id(hash), *hash));
+        let mut known = self.0.known.write();
+        known.saved_hashes = Some(by_id.collect());
+        known.confirmed = Some(Instant::now());
     }
 
     /// Follows the changes until `ended`, and records the days on which tokens are used. `begun` is dropped after the
@@ -208,10 +220,12 @@ impl AccessTokenCache {
     }
 
     fn merge(&self, known: &mut KnownTokens) {
-        let Some((logged, stored)) = known.logged.as_ref().zip(self.0.files.last()) else {
+        let empty = || known.lacks_log().then(Arc::default);
+        let logged = known.logged.clone().or_else(empty);
+        let Some((logged, stored)) = logged.zip(self.0.files.last()) else {
             return;
         };
-        let mut list = TokenList::merged(logged, stored);
+        let mut list = TokenList::merged(&logged, stored);
         for (id, record) in known.list.iter() {
             if let Some(revocation) = &record.revoked {
                 list.revoke(id, revocation);
@@ -295,13 +309,22 @@ impl AccessTokenStore for AccessTokenCache {
 }
 
 impl KnownTokens {
+    /// Whether the storage alone counts.
+    fn lacks_log(&self) -> bool {
+        self.logged.is_none() && self.saved_hashes.is_some()
+    }
+
     fn replace(&mut self, list: TokenList) {
         let mut tokens = HashMap::new();
         for (id, record) in list.iter() {
             if self.is_complete {
                 log_change(id, record, self.tokens.get(&id.0));
             }
-            tokens.insert(id.0, Arc::new(token(id, record)));
+            let mut token = token(id, record);
+            if let Some(hash) = self.saved_hashes.as_ref().and_then(|all| all.get(&id.0)) {
+                token.hash = *hash;
+            }
+            tokens.insert(id.0, Arc::new(token));
         }
         self.tokens = tokens;
         (self.list, self.is_complete) = (Arc::new(list), true);

@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::ServerRole;
 use crate::token::log;
+use crate::wiring::cluster::ColdNode;
 use crate::wiring::storage;
 
 /// A start waits this long for the tokens. After that, clients with a token get 503 until they are read.
@@ -35,16 +36,20 @@ pub(super) async fn read_only_log(
 
 /// Follows the access tokens, and lets `roadstead token` change them where this process has their log.
 pub(super) async fn start(
-    config: &Config,
     role: ServerRole,
     registry: &Registry,
     http: &HttpOptions,
+    cold: Option<&ColdNode>,
     drain: &CancellationToken,
 ) {
     let Some(users) = http.authenticator.accounts() else {
         return;
     };
-    let backend = &registry.content.backend;
+    let (backend, config) = (&registry.content.backend, registry.config());
+    if let Some(cold) = cold {
+        let tokens = &registry.logins.access_tokens;
+        tokens.begin_without_log(&cold.token_hashes);
+    }
     if role == ServerRole::Alone
         && !config.storage.read_only
         && let Some(directory) = storage::log_directory(config)

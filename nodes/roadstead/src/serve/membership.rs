@@ -1,56 +1,126 @@
-//! The membership of a node in its cluster.
+//! The membership of a node in its cluster. It joins in the background, so that it can serve pulls without a quorum.
 
-use anyhow::Result;
-use roadstead_config::Config;
+use anyhow::{Context as _, Result};
 use roadstead_content::Backend;
 use roadstead_listen::Listener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use crate::debug::LeaseReader;
-use crate::wiring::cluster::JoiningNode;
+use crate::wiring::cluster::{ColdNode, JoiningNode, StartingNode};
+use crate::wiring::listeners;
 
-/// The task that renews the membership.
+/// The tasks of a membership. A single registry has none.
+#[derive(Default)]
 pub(super) struct ClusterMembership {
     ended: CancellationToken,
-    renewing: JoinHandle<()>,
+    tasks: Vec<JoinHandle<Result<()>>>,
+    /// The node was refused or stopped before it could serve.
+    pub(super) has_failed_to_start: bool,
+    /// Set if the node serves before it has joined.
+    pub(super) cold: Option<ColdNode>,
     /// For the metrics of the debug server.
     pub(super) lease_reader: Option<LeaseReader>,
 }
 
+/// The state of the task that joins.
+struct MembershipTask {
+    backend: Backend,
+    /// The node's address for gateways.
+    address: String,
+    joined: CancellationToken,
+    drain: CancellationToken,
+    /// Releases the lease.
+    ended: CancellationToken,
+}
+
 impl ClusterMembership {
-    /// Joins the cluster, if the registry is a node of one.
-    pub(super) async fn join(
-        node: Option<JoiningNode>,
-        backend: Backend,
-        config: &Config,
+    /// Waits until the node has joined, or may serve pulls without a quorum. A later refusal begins the drain.
+    pub(super) async fn start(
+        node: Option<StartingNode>,
+        backend: &Backend,
         listeners: &[Listener],
-    ) -> Result<(Backend, Option<Self>)> {
+        drain: &CancellationToken,
+    ) -> Self {
+        let mut membership = Self::default();
         let Some(node) = node else {
-            return Ok((backend, None));
+            return membership;
         };
-        let member = node.join(&backend, config, listeners).await?;
-        let lease_reader = Some(node.lease_reader(member.lease()));
-        let backend = backend.with_lease(member.lease());
-        let ended = CancellationToken::new();
-        let renewing = tokio::spawn(member.keep(ended.clone()));
-        let joined = Self {
-            ended,
-            renewing,
-            lease_reader,
+        membership.lease_reader = Some(node.lease_reader(backend.lease.clone()));
+        let cluster = backend.config.cluster.as_ref();
+        let advertised = cluster.and_then(|cluster| cluster.advertise.clone());
+        let (joined, mut cold_start) = (CancellationToken::new(), node.cold_start);
+        let task = MembershipTask {
+            backend: backend.clone(),
+            address: advertised.unwrap_or_else(|| listeners::address(listeners)),
+            joined: joined.clone(),
+            drain: drain.clone(),
+            ended: membership.ended.clone(),
         };
-        if let Err(refused) = node.confirm_storage().await {
-            joined.leave().await;
-            return Err(refused);
+        membership.tasks.push(tokio::spawn(task.run(node.claiming)));
+        tokio::select! {
+            biased;
+            () = drain.cancelled() => membership.has_failed_to_start = true,
+            () = joined.cancelled() => {}
+            () = cold_start.is_due() => membership.cold = cold_start.begin(&backend.keys),
         }
-        Ok((backend, Some(joined)))
+        if let Some(cold) = membership.cold.clone() {
+            let watching = watch_storage(cold, joined, drain.clone());
+            membership.tasks.push(tokio::spawn(watching));
+        }
+        membership
     }
 
-    /// To be called when no request is served any more.
-    pub(super) async fn leave(self) {
+    /// To be called when no request is served any more. Fails if the node was refused.
+    pub(super) async fn leave(self) -> Result<()> {
         self.ended.cancel();
-        if let Err(error) = self.renewing.await {
-            tracing::error!(%error, "could not leave the cluster");
+        for task in self.tasks {
+            task.await.context("could not leave the cluster")??;
+        }
+        Ok(())
+    }
+}
+
+impl MembershipTask {
+    /// Joins, and renews the lease until the end.
+    async fn run(self, claiming: impl Future<Output = Result<JoiningNode>>) -> Result<()> {
+        let _no_node_without_this_task = self.drain.clone().drop_guard();
+        let joining = Box::pin(async {
+            let node = claiming.await?;
+            let keeper = node.join(&self.backend, &self.address).await?;
+            anyhow::Ok((node, keeper))
+        });
+        let Some(joined) = self.drain.run_until_cancelled(joining).await else {
+            return Ok(());
+        };
+        let (node, keeper) = joined?;
+        let confirming = Box::pin(async {
+            let confirming = node.confirm_storage(&self.backend);
+            let confirmed = self.drain.run_until_cancelled(confirming).await;
+            match &confirmed {
+                Some(Ok(())) => self.joined.cancel(),
+                Some(Err(_)) => self.ended.cancel(),
+                None => {}
+            }
+            confirmed.unwrap_or(Ok(()))
+        });
+        let (confirmed, ()) = tokio::join!(confirming, keeper.keep(self.ended.clone()));
+        confirmed
+    }
+}
+
+/// Begins the drain if another server takes over the storage before this node has joined.
+async fn watch_storage(
+    cold: ColdNode,
+    joined: CancellationToken,
+    drain: CancellationToken,
+) -> Result<()> {
+    tokio::select! {
+        () = joined.cancelled() => Ok(()),
+        () = drain.cancelled() => Ok(()),
+        taken = cold.until_storage_is_taken() => {
+            drain.cancel();
+            Err(taken)
         }
     }
 }

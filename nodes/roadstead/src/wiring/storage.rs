@@ -11,7 +11,7 @@ use roadstead_storage_driver::claim::{Claim, ClaimError, Claimant, ClaimedDriver
 use roadstead_storage_driver::{Driver, FilesystemDriver, MemoryDriver};
 use roadstead_util::system_clock;
 
-use super::cluster::JoiningNode;
+use super::cluster::StartingNode;
 use super::notifications;
 use crate::configuration::{DEFAULT_ROOT, program_name};
 pub(crate) use bucket::BucketLocation;
@@ -39,7 +39,7 @@ pub(crate) struct OpenStorage {
     /// The log of upload sessions, if it is in this process: to be closed at the end.
     pub(crate) local_log: Option<Arc<LocalMetadata>>,
     /// The node, which has yet to join its cluster.
-    pub(crate) node: Option<JoiningNode>,
+    pub(crate) node: Option<StartingNode>,
     /// A claim on storage without locks: to be renewed while the registry serves, and released after that.
     pub(crate) claim: Option<Claim>,
     /// The lock on a storage root: to be held while the registry serves.

@@ -108,17 +108,28 @@ struct LeaseState {
 }
 
 impl ClaimLease {
-    fn begun(renewed: Instant) -> Self {
+    /// Not held until a claim renews it: see [`Claim::with_lease`].
+    pub fn pending() -> Self {
         Self(Arc::new(LeaseState {
-            renewed: Mutex::new(Some(renewed)),
+            renewed: Mutex::new(None),
             wanted: Notify::new(),
         }))
     }
 
+    fn begun(renewed: Instant) -> Self {
+        let lease = Self::pending();
+        lease.set(Some(renewed));
+        lease
+    }
+
     /// Whether a recent beat succeeded.
     pub fn is_held(&self) -> bool {
-        let renewed = *self.0.renewed.lock();
-        renewed.is_some_and(|renewed| renewed.elapsed() < HELD_FOR)
+        self.renewed()
+            .is_some_and(|renewed| renewed.elapsed() < HELD_FOR)
+    }
+
+    fn renewed(&self) -> Option<Instant> {
+        *self.0.renewed.lock()
     }
 
     fn set(&self, renewed: Option<Instant>) {
@@ -144,20 +155,40 @@ impl Claim {
         Ok(record::read(store).await?.is_some())
     }
 
+    /// Whether the store's claim is that of `owner`; false if there is none. Fails for another's claim, and writes nothing.
+    pub async fn is_made_by(store: &dyn Driver, owner: &str) -> Result<bool, ClaimError> {
+        match record::read(store).await? {
+            Some(other) if other.owner != owner => Err(ClaimError::InUse { host: other.host }),
+            found => Ok(found.is_some()),
+        }
+    }
+
+    /// Fails or waits as [`Self::take`] does, but leaves the claim as it is.
+    pub async fn wait_until_free(
+        store: &dyn Driver,
+        claimant: &Claimant,
+    ) -> Result<(), ClaimError> {
+        match wait_out(store, claimant).await? {
+            Some((_, Some(question))) => Ok(question.withdraw(store).await?),
+            _ => Ok(()),
+        }
+    }
+
     /// Claims the store. Waits for an owner that may be dead.
     pub async fn take(store: Arc<dyn Driver>, claimant: Claimant) -> Result<Self, ClaimError> {
+        let expired = wait_out(&*store, &claimant).await?;
+        if let Some((other, _)) = &expired {
+            tracing::warn!(
+                host = other.host,
+                "taking over the storage from a server that did not give it up"
+            );
+        }
         let Claimant {
             owner,
             instance,
             host,
             liveness,
         } = claimant;
-        let mut other = record::read(&*store).await?;
-        other = other.filter(|other| owner.as_ref() != Some(&other.owner));
-        let question = match &other {
-            Some(other) => wait_out(&*store, other, &host).await?,
-            None => None,
-        };
         let record = ClaimRecord {
             owner: owner.unwrap_or_else(|| instance.clone()),
             instance,
@@ -168,7 +199,7 @@ impl Claim {
         let begun = Instant::now();
         record::write(&*store, &record).await?;
         sleep(SETTLE).await;
-        if let (Some(question), Some(other)) = (question, other)
+        if let Some((other, Some(question))) = expired
             && question.is_answered(&*store).await?
         {
             // The owner was only paused, and answered in the last moment.
@@ -191,6 +222,13 @@ impl Claim {
     /// For guarding writes.
     pub fn lease(&self) -> ClaimLease {
         self.lease.clone()
+    }
+
+    /// From now on renews `lease`, which guards a driver that was needed before the claim was taken.
+    #[must_use]
+    pub fn with_lease(self, lease: ClaimLease) -> Self {
+        lease.set(self.lease.renewed());
+        Self { lease, ..self }
     }
 
     /// Keeps the claim while it is polled. Ends only when another server has taken the store.
@@ -271,19 +309,23 @@ fn no_answer() -> ClaimError {
     ClaimError::Store(StoreError::Io { what, source })
 }
 
-/// Waits until `other` is certainly gone, or alive. Returns the question that `other` left unanswered; the next owner of the
-/// claim removes it.
+/// Waits until another owner is certainly gone, or alive. Returns its claim if that has expired, with the question that it
+/// left unanswered; the next owner of the claim removes the question.
 async fn wait_out(
     store: &dyn Driver,
-    other: &ClaimRecord,
-    host: &str,
-) -> Result<Option<LivenessQuestion>, ClaimError> {
+    claimant: &Claimant,
+) -> Result<Option<(ClaimRecord, Option<LivenessQuestion>)>, ClaimError> {
+    let is_own = |found: &ClaimRecord| claimant.owner.as_ref() == Some(&found.owner);
+    let Some(other) = record::read(store).await?.filter(|found| !is_own(found)) else {
+        return Ok(None);
+    };
     let (question, left) = if other.answers {
-        (Some(LivenessQuestion::ask(store, host).await?), DEAD_AFTER)
+        let question = LivenessQuestion::ask(store, &claimant.host).await?;
+        (Some(question), DEAD_AFTER)
     } else {
         (None, DEAD_AFTER.saturating_sub(age(store).await?))
     };
-    let began = Instant::now();
+    let (began, mut was_own) = (Instant::now(), false);
     if !left.is_zero() {
         tracing::info!(
             host = other.host,
@@ -298,17 +340,16 @@ async fn wait_out(
         };
         match record::read(store).await? {
             None => return Ok(None),
-            Some(found) if found != *other || is_answered => {
+            // Another node of this cluster has taken over. Until the next poll it may still give the claim back.
+            Some(found) if is_own(&found) && was_own => return Ok(None),
+            Some(found) if is_own(&found) => was_own = true,
+            Some(found) if found != other || is_answered || was_own => {
                 return Err(ClaimError::InUse { host: found.host });
             }
             Some(_) => {}
         }
     }
-    tracing::warn!(
-        host = other.host,
-        "taking over the storage from a server that did not give it up"
-    );
-    Ok(question)
+    Ok(Some((other, question)))
 }
 
 /// The age of the present claim by the store's clock, which the modification time of a new file tells.

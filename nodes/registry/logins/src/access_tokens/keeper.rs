@@ -20,7 +20,8 @@ use super::{AccessTokenCache, receipt};
 /// Changes arrive through the log. This finds files that were lost or restored meanwhile.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
-/// After a failure, and in a read-only registry, which learns of revocations by the storage alone.
+/// After a failure, and in a process that learns of revocations by the storage alone: a read-only registry, or a node that
+/// has not joined yet.
 const SHORT_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The interval of checks of the htpasswd file, while users own tokens.
@@ -43,7 +44,7 @@ impl AccessTokenCache {
             drop(begun.take());
             let pause = match &kept {
                 Ok(true) => ABSENT_AFTER,
-                Ok(false) if self.0.is_writable => CHECK_INTERVAL,
+                Ok(false) if self.0.is_writable && !self.known().lacks_log() => CHECK_INTERVAL,
                 Ok(false) | Err(_) => SHORT_CHECK_INTERVAL,
             };
             if let Err(error) = &kept
@@ -75,6 +76,10 @@ impl AccessTokenCache {
 
     /// Returns whether an owner's absence needs another check.
     pub(super) async fn keep_once(&self, users: &AccountSource) -> Result<bool, AccessTokenError> {
+        if self.known().lacks_log() {
+            self.load().await?;
+            return Ok(false);
+        }
         let known = self.known().logged.clone();
         let logged = match known {
             Some(logged) => logged,

@@ -122,6 +122,38 @@ async fn without_the_metadata_service_tokens_are_trusted_for_a_limited_time() {
 }
 
 #[tokio::test]
+async fn without_the_log_the_storage_counts_and_saved_hashes_complete_it() {
+    let (store, clock) = (Arc::new(MemoryDriver::new()), roadstead_util::system_clock);
+    let node = || {
+        AccessTokenCache::new(
+            metadata(),
+            Arc::<MemoryDriver>::clone(&store),
+            true,
+            clock(),
+        )
+    };
+    let new = |name: &str| NewAccessToken {
+        actions: vec!["pull".to_owned()],
+        ..robot(name)
+    };
+    let (admin, cold, (users, _file)) = (node().admin(), node(), users());
+    let saved = admin.create(new("saved")).await.unwrap();
+    let later = admin.create(new("later")).await.unwrap();
+    cold.begin_without_log(&[saved.secret.hash()]);
+    cold.keep_once(&users).await.unwrap();
+    let known = |created: &CreatedAccessToken| cold.get(created.id.0).unwrap().unwrap();
+    assert_eq!(known(&saved).hash, saved.secret.hash());
+    assert_ne!(known(&later).hash, later.secret.hash());
+
+    admin.revoke("saved", None, "ann", clock()()).await.unwrap();
+    cold.keep_once(&users).await.unwrap();
+    assert!(known(&saved).is_revoked && !known(&later).is_revoked);
+    tokio::time::pause();
+    tokio::time::advance(TRUSTED_FOR + Duration::from_mins(1)).await;
+    assert_eq!(cold.get(later.id.0), Err(TokensUnavailable));
+}
+
+#[tokio::test]
 async fn invalid_tokens_are_not_created() {
     let admin = AccessTokenAdmin::new(metadata(), None);
     let unlimited = NewAccessToken {

@@ -62,6 +62,10 @@ impl Evictor {
         };
         let mut own = OwnReports::default();
         while let Some(()) = cancelled.run_until_cancelled(sleep(interval)).await {
+            // A node that has not joined yet may not write to the storage.
+            if backend.lease.last_renewal().is_none() {
+                continue;
+            }
             if let Err(error) = self
                 .caches
                 .exchange_reports(&*backend.store, &mut own)

@@ -26,13 +26,19 @@ impl Interceptor for ClaimGuard {
             return Ok(());
         }
         self.0.want();
-        let source = io::Error::new(
-            io::ErrorKind::TimedOut,
-            "another server may have taken over; writes resume when the claim is confirmed",
-        );
+        let (what, why) = match self.0.renewed() {
+            Some(_) => (
+                "the claim on the storage has lapsed",
+                "another server may have taken over; writes resume when the claim is confirmed",
+            ),
+            None => (
+                "this server has no claim on the storage",
+                "it is stopping, or has not joined its cluster yet",
+            ),
+        };
         Err(StoreError::Io {
-            what: "the claim on the storage has lapsed".to_owned(),
-            source,
+            what: what.to_owned(),
+            source: io::Error::new(io::ErrorKind::TimedOut, why),
         })
     }
 }

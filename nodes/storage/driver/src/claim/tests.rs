@@ -276,6 +276,53 @@ async fn nodes_of_two_releases_keep_one_claim() {
     assert!(nodes[1].lease().is_held() && !kept[1].is_finished());
 }
 
+/// The nodes begin to wait at different times, so the first takes over while the others wait.
+#[tokio::test(start_paused = true)]
+async fn nodes_that_wait_for_an_old_claim_all_get_the_new_one() {
+    for liveness in [Liveness::Renews, Liveness::Answers] {
+        let store = store();
+        let node = async |cluster: &str, delay: u64| {
+            sleep(Duration::from_secs(delay)).await;
+            let claimant = Claimant {
+                liveness,
+                ..claimant(Some(cluster), cluster)
+            };
+            Claim::take(Arc::clone(&store), claimant).await
+        };
+        node("old", 0).await.unwrap();
+        let (first, second, third, stranger) = tokio::join!(
+            node("new", 0),
+            node("new", 1),
+            node("new", 20),
+            node("other", 20)
+        );
+        for claim in [first, second, third] {
+            assert!(claim.unwrap().lease().is_held());
+        }
+        assert!(matches!(stranger, Err(ClaimError::InUse { host }) if host == "host-of-new"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pending_lease_admits_writes_once_a_claim_renews_it() {
+    let (store, lease) = (store(), ClaimLease::pending());
+    let guarded = ClaimedDriver::new(Arc::clone(&store), lease.clone());
+    let refused = guarded.put(put("early")).await.unwrap_err();
+    assert!(refused.to_string().contains("has no claim"), "{refused}");
+    assert!(!Claim::is_made_by(&*store, "a").await.unwrap());
+
+    let claim = take(&store, Some("a"), "1").await.unwrap();
+    let claim = claim.with_lease(lease);
+    guarded.put(put("claimed")).await.unwrap();
+    timeout(HELD_FOR * 2, claim.keep()).await.unwrap_err();
+    guarded.put(put("renewed")).await.unwrap();
+
+    let other = claimant(Some("b"), "2");
+    Claim::wait_until_free(&*store, &other).await.unwrap();
+    assert!(Claim::is_made_by(&*store, "a").await.unwrap());
+    Claim::is_made_by(&*store, "b").await.unwrap_err();
+}
+
 #[tokio::test(start_paused = true)]
 async fn an_unknown_claim_file_is_an_error() {
     let store = store();

@@ -18,6 +18,8 @@ pub const STORE_ID: StorePath = StorePath::literal("/roadstead/store");
 pub const CLUSTER_ID: StorePath = StorePath::literal("/roadstead/cluster");
 /// Proofs that a joining node has the cluster's storage.
 pub const JOINS: StorePath = StorePath::literal("/roadstead/joins");
+/// The state that a node needs to serve pulls before it has joined.
+pub const COLD_START: StorePath = StorePath::literal("/roadstead/cold-start");
 /// Lets the nodes compare their password files.
 pub const USERS: StorePath = StorePath::literal("/roadstead/users");
 /// A copy of the cluster's encrypted ACME state, for processes that start without the metadata service.

@@ -1,0 +1,189 @@
+//! Identifies the cluster, and claims the storage for it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow, bail};
+use bytes::Bytes;
+use roadstead_config::{Config, DriverKind};
+use roadstead_metadata_client::{
+    ClusterCommand, ClusterId, ClusterOutcome, Command, Metadata, NodeId, Outcome, RemoteMetadata,
+};
+use roadstead_storage_driver::claim::{
+    Claim, ClaimError, ClaimLease, Claimant, ClaimedDriver, Liveness,
+};
+use roadstead_storage_driver::layout::own;
+use roadstead_storage_driver::{Driver, Put, StoreError, StorePath};
+use tokio::sync::oneshot;
+use uuid::Uuid;
+
+use super::metadata_gate::MetadataGate;
+use super::start_records::SecretsCopy;
+use super::storage_proof::StorageProof;
+use super::{JoiningNode, MARK_BYTES, RETRY_INTERVAL, storage_marks};
+use crate::wiring::storage::BucketLocation;
+
+/// Of several nodes that write an object at the same time, one succeeds. In a bucket that ignores conditions all do,
+/// and the last write stays: after this time, all have written.
+const SETTLE: Duration = Duration::from_secs(2);
+
+/// The steps before a node may write to the storage.
+pub(super) struct StorageClaiming {
+    pub(super) node: NodeId,
+    pub(super) config: Config,
+    pub(super) remote: Arc<RemoteMetadata>,
+    pub(super) driver: Arc<dyn Driver>,
+    pub(super) gate: Arc<MetadataGate>,
+    pub(super) lease: ClaimLease,
+    pub(super) secrets: SecretsCopy,
+}
+
+impl StorageClaiming {
+    pub(super) async fn run(self, claimed: oneshot::Sender<Claim>) -> Result<JoiningNode> {
+        let is_read_only = self.config.storage.read_only;
+        match Box::pin(self.claim(claimed)).await {
+            Err(error) if is_read_only && is_write_refused(&error) => Err(error.context(
+                "storage.maintenance.readonly: a node of a cluster writes below roadstead/ also in read-only mode; allow that, \
+                 or serve pulls with `roadstead serve`, which writes nothing",
+            )),
+            node => node,
+        }
+    }
+
+    async fn claim(self, claimed: oneshot::Sender<Claim>) -> Result<JoiningNode> {
+        let (driver, kind) = (self.driver, &self.config.storage.driver);
+        let metadata: Arc<dyn Metadata> = Arc::<RemoteMetadata>::clone(&self.remote);
+        let cluster = identify(&*metadata).await?;
+        self.remote.set_cluster(cluster);
+        let (name, setting) = (cluster.to_string(), root_setting(kind));
+        // All nodes claim the storage under the id of the cluster, and each renews the claim.
+        let claimant = Claimant {
+            owner: Some(name.clone()),
+            instance: name.clone(),
+            host: format!("cluster {cluster}"),
+            liveness: liveness(kind),
+        };
+        let mut proof = StorageProof::new(self.node, &driver, &metadata, setting.clone());
+        match driver.get(&own::CLUSTER_ID, MARK_BYTES).await {
+            Ok(found) if found == name => proof.before_joining().await?,
+            // The claim stays with that cluster: its nodes need it for a cold start.
+            Ok(found) => {
+                let free = Claim::wait_until_free(&*driver, &claimant).await;
+                free.context(setting)?;
+                return Err(other_cluster(&name, &found));
+            }
+            // Any other storage is refused later, for its ids.
+            Err(_absent) => {}
+        }
+        let claim = Claim::take(Arc::clone(&driver), claimant).await;
+        let claim = claim.context(setting)?;
+        let marked = async {
+            let marked = mark(&*driver).await;
+            marked.context("could not write the id of the storage")
+        };
+        let (mark, ()) = tokio::try_join!(marked, check_cluster(&*driver, &name))?;
+        let store = format!("{} {mark}", driver.name());
+        let _node_stops = claimed.send(claim.with_lease(self.lease.clone()));
+        self.gate.open();
+        let driver: Arc<dyn Driver> = Arc::new(ClaimedDriver::new(driver, self.lease));
+        if matches!(kind, DriverKind::Filesystem { .. }) {
+            storage_marks::keep(Arc::clone(&driver), mark, name);
+        }
+        Ok(JoiningNode {
+            metadata,
+            cluster,
+            store,
+            driver,
+            proof,
+            secrets: self.secrets,
+        })
+    }
+}
+
+fn is_write_refused(error: &anyhow::Error) -> bool {
+    let of_store = match error.downcast_ref() {
+        Some(ClaimError::Store(error)) => Some(error),
+        _ => error.downcast_ref(),
+    };
+    of_store.is_some_and(StoreError::is_write_refused)
+}
+
+/// The setting that names the storage.
+pub(super) fn root_setting(driver: &DriverKind) -> String {
+    match driver {
+        DriverKind::Filesystem { root, .. } => {
+            format!("storage.filesystem.rootdirectory: {}", root.display())
+        }
+        driver => BucketLocation::of(driver).map_or_else(String::new, |it| it.root_setting()),
+    }
+}
+
+/// The way in which nodes prove that the claim is held.
+fn liveness(driver: &DriverKind) -> Liveness {
+    match driver {
+        DriverKind::S3(_) | DriverKind::Azure(_) | DriverKind::Gcs(_) => Liveness::Answers,
+        DriverKind::Filesystem { .. } | DriverKind::InMemory | DriverKind::Unnamed => {
+            Liveness::Renews
+        }
+    }
+}
+
+/// The id of the cluster. The first process that asks creates it.
+async fn identify(metadata: &dyn Metadata) -> Result<ClusterId> {
+    let mut is_logged = false;
+    loop {
+        let id = ClusterId(*Uuid::new_v4().as_bytes());
+        let identify = Command::Cluster(ClusterCommand::Identify { id });
+        match metadata.propose(identify).await {
+            Ok(Outcome::Cluster(ClusterOutcome::Identified { id })) => return Ok(id),
+            Ok(other) => bail!("cluster.metadata: unexpected answer {other:?}"),
+            Err(error) if !is_logged => {
+                tracing::warn!(%error, "waiting for the metadata service");
+                is_logged = true;
+            }
+            Err(error) => tracing::debug!(%error, "the metadata service is not available yet"),
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+}
+
+/// Refuses a metadata service with another id than before: it has lost its state, and an operator has to know.
+async fn check_cluster(store: &dyn Driver, name: &str) -> Result<()> {
+    let found = read_or_create(store, &own::CLUSTER_ID, name).await;
+    let found = found.context("could not read the id of the cluster from the storage")?;
+    if found == name {
+        return Ok(());
+    }
+    Err(other_cluster(name, &found))
+}
+
+fn other_cluster(name: &str, found: &[u8]) -> anyhow::Error {
+    anyhow!(
+        "cluster.metadata: this metadata service has the cluster id {name}, but the storage belongs to cluster {}. If all members of that cluster are lost, remove roadstead/cluster from the storage; uploads in progress are then lost",
+        String::from_utf8_lossy(found).escape_debug()
+    )
+}
+
+/// The id of the storage. The first node creates it.
+async fn mark(store: &dyn Driver) -> Result<String, StoreError> {
+    let proposed = Uuid::new_v4().simple().to_string();
+    let mark = read_or_create(store, &own::STORE_ID, &proposed).await?;
+    Ok(String::from_utf8_lossy(&mark).escape_debug().collect())
+}
+
+/// The content of an object, created with `proposed` if it does not exist.
+async fn read_or_create(
+    store: &dyn Driver,
+    path: &StorePath,
+    proposed: &str,
+) -> Result<Bytes, StoreError> {
+    if let Err(StoreError::NotFound(_)) = store.get(path, MARK_BYTES).await {
+        let (path, content) = (path.clone(), Bytes::from(proposed.to_owned()));
+        if store.put_new(Put { path, content }).await? {
+            // For stores that ignore conditions.
+            tokio::time::sleep(SETTLE).await;
+        }
+    }
+    // Another node may have written it.
+    store.get_settled(path, MARK_BYTES).await
+}
