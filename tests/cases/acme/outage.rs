@@ -48,6 +48,14 @@ fn a_gateway_starts_with_one_member_or_none() {
     fs::rename(&stored, &hidden).expect("a copy");
     site.start_with("gateway-new", &[]);
     assert_works(&mut site, "gateway-new", &serial, "a member");
+    // This node is in no replicated list.
+    site.process("node-a").kill();
+    site.start("node-b");
+    wait_until("both gateways know the new node", DEADLINE, || {
+        let saved = fs::read_to_string(home.join("gateway-a/gateway-nodes.json"));
+        let is_saved = saved.is_ok_and(|it| it.contains(&site.addr("node-b").to_string()));
+        is_saved && site.pull("gateway-new") == "200"
+    });
 
     site.process("member-2").kill();
     site.process("member-3").kill();
@@ -69,12 +77,15 @@ fn a_gateway_starts_with_one_member_or_none() {
 }
 
 fn new_processes_start_without_any_member(site: &mut Site, serial: &str) {
-    let nodes = format!("['{}']", site.addr("node-a"));
+    let nodes = format!("['{}']", site.addr("node-b"));
     let fallback = ("REGISTRY_GATEWAY_FALLBACK", nodes.as_str());
     let open = ("REGISTRY_GATEWAY_HEALTH_EXPECT", "200");
     site.start_with("gateway-blind", &[]);
     site.start_with("gateway-new", &[fallback, open]);
     assert_works(site, "gateway-new", serial, "a node");
+    site.start_with("node-tls", &[]);
+    assert_works(site, "node-tls", serial, "the storage");
+    site.process("node-tls").kill();
     // This gateway cannot know that the registry is open on purpose.
     site.start_with("gateway-new", &[fallback]);
     site.wait_for_log("gateway-new", "UNPROTECTED");

@@ -103,6 +103,12 @@ fn restart_all(site: &mut Site, secrets: &'static str) -> String {
         site.process(member).kill();
     }
     site.secrets = secrets;
+    if secrets.contains("previoussecret") {
+        // Its records for a start without a quorum are encrypted with the previous secret.
+        site.start("node-a");
+        let repository = site.client("node-a").repository("app");
+        repository.manifest("v1").expect_status(200);
+    }
     for name in MEMBERS.into_iter().chain(["gateway-a"]) {
         site.start(name);
     }
