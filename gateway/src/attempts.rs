@@ -1,16 +1,21 @@
-//! The attempts to send one request: a limited number, and each on another node if possible.
+//! The attempts to send one request: a limited number within one deadline, and each on another node if possible.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use http::{Request, Response, StatusCode};
-use roadstead_http_server::ReceiptRequest;
+use http::{Method, Request, Response};
+use parking_lot::Mutex;
+use roadstead_http_server::{ReceiptRequest, STORAGE_FAILURE, StorageFailure};
 use roadstead_util::Backoff;
+use tokio::time::Instant;
 
 use crate::Gateway;
 use crate::call::GatewayCall;
-use crate::exchange::{UpstreamBody, UpstreamError, exchange};
+use crate::deadline::CallDeadline;
+use crate::exchange::{
+    ErrorCause, UpstreamBody, UpstreamError, exchange, is_refusal, is_unavailable,
+};
 use crate::pool::NodeCriteria;
 use crate::responses;
 use crate::upstream_node::{SelectedNode, UpstreamNode};
@@ -31,6 +36,19 @@ pub(crate) struct Attempts<'c> {
     tried: Vec<Arc<UpstreamNode>>,
     /// Attempts since the last progress.
     failed: u32,
+    /// Whether the request can be sent to a second node.
+    is_repeatable: bool,
+    /// Behind a lock, since an upload looks at a response while its exchange runs.
+    record: Mutex<AttemptRecord>,
+}
+
+#[derive(Debug, Default)]
+struct AttemptRecord {
+    deadline: CallDeadline,
+    /// The last attempt got a response that another node may improve on.
+    is_refused: bool,
+    /// Nodes that are avoided if another one serves the request.
+    failing: Vec<Arc<UpstreamNode>>,
 }
 
 impl<'c> Attempts<'c> {
@@ -44,7 +62,28 @@ impl<'c> Attempts<'c> {
             },
             tried: Vec::new(),
             failed: 0,
+            is_repeatable: true,
+            record: Mutex::default(),
         }
+    }
+
+    /// For a request whose body is gone once a node has seen it.
+    pub(crate) fn unrepeatable(self) -> Self {
+        Self {
+            is_repeatable: false,
+            ..self
+        }
+    }
+
+    /// Whether another node may have a better response, and may be asked.
+    pub(crate) fn is_retryable<B>(&self, response: &Response<B>) -> bool {
+        is_unavailable(response) && !is_refusal(response) && self.may_go_on()
+    }
+
+    /// A client that has closed its side may still wait: the loss of a node is hidden from it, a refusal is not.
+    fn may_go_on(&self) -> bool {
+        let record = self.record.lock();
+        record.deadline.allows_retry() && !(record.is_refused && self.call.has_closed())
     }
 
     /// Whether an earlier attempt failed with an unknown result.
@@ -56,17 +95,22 @@ impl<'c> Attempts<'c> {
     pub(crate) fn made_progress(&mut self) {
         self.failed = 0;
         self.tried.clear();
+        *self.record.get_mut() = AttemptRecord::default();
     }
 
     /// The next node, or the error response for the client.
     pub(crate) async fn next(&mut self) -> Result<SelectedNode, Response<Body>> {
         if self.failed > 0 {
             let is_last = self.failed >= self.gateway.options.settings.retries.tries;
-            if is_last || !self.gateway.retries.may_retry() {
+            if is_last || !self.may_go_on() || !self.gateway.retries.may_retry() {
+                return Err(responses::retries_exhausted());
+            }
+            let asked = self.record.get_mut().deadline.take_pause();
+            tokio::time::sleep(pause_after(self.failed).max(asked)).await;
+            if !self.may_go_on() {
                 return Err(responses::retries_exhausted());
             }
             self.gateway.telemetry.metrics.retried();
-            tokio::time::sleep(pause_after(self.failed)).await;
         }
         self.failed += 1;
         let selected = self.gateway.pool.pick(&self.criteria, &self.tried).await;
@@ -91,8 +135,7 @@ impl<'c> Attempts<'c> {
         } else {
             timeouts.answer
         };
-        let (connector, request) = (&self.gateway.pool.connector, self.with_receipt(request));
-        exchange(connector, selected, request, self.call, timeout).await
+        self.send(selected, request, timeout).await
     }
 
     /// Sends a request whose body is streamed. Its duration depends on the client, so the body's feeder checks for
@@ -102,8 +145,62 @@ impl<'c> Attempts<'c> {
         selected: SelectedNode,
         request: Request<Body>,
     ) -> Result<Response<UpstreamBody>, UpstreamError> {
-        let (connector, request) = (&self.gateway.pool.connector, self.with_receipt(request));
-        exchange(connector, selected, request, self.call, NO_TIMEOUT).await
+        self.send(selected, request, NO_TIMEOUT).await
+    }
+
+    /// Gives the node its share of the budget, and records the use that it made of it.
+    async fn send(
+        &self,
+        selected: SelectedNode,
+        request: Request<Body>,
+        timeout: Duration,
+    ) -> Result<Response<UpstreamBody>, UpstreamError> {
+        let (pool, mut request) = (&self.gateway.pool, self.with_receipt(request));
+        let may_hand_over = self.is_repeatable
+            && self.failed < self.gateway.options.settings.retries.tries
+            && pool.has_alternative(&self.criteria, &self.tried);
+        let share = self.record.lock().deadline.share(may_hand_over);
+        share.write(request.headers_mut());
+        self.record.lock().is_refused = false;
+        let (node, began) = (Arc::clone(selected.node()), Instant::now());
+        let mut sent = exchange(&pool.connector, selected, request, self.call, timeout).await;
+        match &mut sent {
+            Ok(response) => self.record_response(node, response, began.elapsed()),
+            Err(error) if matches!(error.cause, ErrorCause::TimedOut) => {
+                self.record.lock().deadline.spend(timeout);
+            }
+            Err(_lost_node) => {}
+        }
+        sent
+    }
+
+    fn record_response(
+        &self,
+        node: Arc<UpstreamNode>,
+        response: &mut Response<UpstreamBody>,
+        took: Duration,
+    ) {
+        let mut record = self.record.lock();
+        if !is_unavailable(response) {
+            let failing = record.failing.drain(..);
+            for other in failing.filter(|other| !Arc::ptr_eq(other, &node)) {
+                avoid(&other);
+            }
+            return;
+        }
+        let failure = StorageFailure::read(response.headers());
+        response.headers_mut().remove(STORAGE_FAILURE);
+        record.is_refused = true;
+        if let Some(failure) = failure {
+            self.gateway.telemetry.metrics.storage_failed(node.name());
+            record.deadline.storage_failed(failure);
+        } else {
+            record.deadline.refused_after(took);
+        }
+        // A node without a lease refuses other methods, and still serves pulls.
+        if !is_refusal(response) && (failure.is_some() || self.call.method == Method::GET) {
+            record.failing.push(node);
+        }
     }
 
     /// Adds a receipt of the request's arrival time to a repeated request: the credential may have expired since.
@@ -131,12 +228,14 @@ fn pause_after(failed: u32) -> Duration {
     }
 }
 
-/// Whether another node may have a better response.
-pub(crate) fn is_retryable(status: StatusCode) -> bool {
-    matches!(
-        status,
-        StatusCode::BAD_GATEWAY | StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT
-    )
+fn avoid(node: &UpstreamNode) {
+    if let Some(time) = node.standing.avoid() {
+        tracing::warn!(
+            node = node.name(),
+            seconds = time.as_secs(),
+            "avoiding a node that failed a request which another node served"
+        );
+    }
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use http::header::{CONTENT_LENGTH, EXPECT, HOST, TRANSFER_ENCODING};
 use http::{HeaderMap, HeaderValue, Method, Request, Version};
 use parking_lot::Mutex;
 use roadstead_http_server::body::{Body as Incoming, BodyError};
-use roadstead_http_server::{ClientOrigin, ConnectionInfo, RequestHandle};
+use roadstead_http_server::{ClientClosed, ClientOrigin, ConnectionInfo, RequestHandle};
 use uuid::{Builder, Uuid};
 
 use crate::headers;
@@ -34,6 +34,7 @@ pub(crate) struct GatewayCall {
     pub(crate) origin: ClientOrigin,
     pub(crate) connection: ConnectionInfo,
     pub(crate) handle: RequestHandle,
+    closed: Option<ClientClosed>,
     /// When the request's head arrived.
     pub(crate) received_at: SystemTime,
     pub(crate) stats: Arc<UpstreamCallStats>,
@@ -121,6 +122,7 @@ impl GatewayCall {
             origin,
             connection,
             handle: parts.extensions.remove().unwrap_or_default(),
+            closed: parts.extensions.remove(),
             received_at: roadstead_util::system_clock()(),
             stats: Arc::default(),
             length,
@@ -152,6 +154,12 @@ impl GatewayCall {
             options.config.limits.body_idle,
             is_sending,
         )
+    }
+
+    /// Whether the client has closed its side of the connection: it has left, or may have.
+    pub(crate) fn has_closed(&self) -> bool {
+        let closed = self.closed.as_ref();
+        closed.is_some_and(|closed| closed.0.load(Ordering::Relaxed))
     }
 
     pub(crate) fn has_body(&self) -> bool {

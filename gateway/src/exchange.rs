@@ -7,7 +7,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
-use http::{Request, Response};
+use http::{HeaderName, Request, Response, StatusCode};
 use http_body::{Body as _, Frame};
 use hyper::body::Incoming;
 
@@ -15,6 +15,22 @@ use crate::call::GatewayCall;
 use crate::connector::{UpstreamConnection, UpstreamConnector};
 use crate::headers;
 use crate::upstream_node::{SelectedNode, UpstreamNode};
+
+/// Marks a refusal for overload or for a client's limit. It is the client's, and says nothing about the node's health.
+const REFUSED: HeaderName = HeaderName::from_static("roadstead-refused");
+
+pub(crate) fn is_refusal<B>(response: &Response<B>) -> bool {
+    response.headers().contains_key(REFUSED)
+}
+
+/// Whether the node could not carry out the request.
+pub(crate) fn is_unavailable<B>(response: &Response<B>) -> bool {
+    let has_failed = matches!(
+        response.status(),
+        StatusCode::BAD_GATEWAY | StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT
+    );
+    has_failed || is_refusal(response)
+}
 
 /// An attempt without a response.
 #[derive(Debug)]
@@ -56,7 +72,9 @@ pub(crate) async fn exchange(
     };
     match sent {
         Ok((mut response, sender)) => {
-            node.record_success();
+            if !is_unavailable(&response) {
+                node.record_success();
+            }
             headers::remove_hop_by_hop(response.headers_mut());
             let is_reusable = !connector.is_for_one_client();
             Ok(response.map(|incoming| UpstreamBody::new(incoming, selected, sender, is_reusable)))

@@ -7,11 +7,12 @@ use axum::body::Body;
 use http::{HeaderMap, Request, Response, StatusCode, header};
 use hyper::client::conn::TrySendError;
 use roadstead_config::{ExpectedStatus, GatewayHealth};
-use roadstead_http_server::GATEWAY_REPORT;
+use roadstead_http_server::{GATEWAY_AGENT, GATEWAY_REPORT};
 use roadstead_util::{Backoff, jitter};
 
 use crate::options::GatewayOptions;
 use crate::pool::NodePool;
+use crate::readiness::ReadinessCheck;
 use crate::responses::API_VERSION;
 use crate::upstream_node::{NodeState, UpstreamNode};
 
@@ -35,6 +36,7 @@ pub(crate) fn spawn_checks(pool: Arc<NodePool>, node: Arc<UpstreamNode>, options
         good: 0,
         bad: 0,
         last: None,
+        readiness: ReadinessCheck::default(),
         pool,
         node,
     };
@@ -50,6 +52,7 @@ struct NodeCheck {
     bad: u32,
     /// The last logged result.
     last: Option<CheckResult>,
+    readiness: ReadinessCheck,
 }
 
 impl NodeCheck {
@@ -57,6 +60,10 @@ impl NodeCheck {
         let mut backoff = Backoff::new(FIRST_RETRY_DELAY, self.settings.interval);
         loop {
             let result = self.check().await;
+            if result == CheckResult::Healthy {
+                let (connector, timeout) = (&self.pool.connector, self.settings.timeout);
+                self.readiness.run(connector, &self.node, timeout).await;
+            }
             self.apply(result);
             if self.node.removed.is_cancelled() && self.node.in_flight() == 0 {
                 self.pool.metrics.forget_node(self.node.name());
@@ -152,7 +159,7 @@ async fn check(
     };
     let mut request = Request::get(path)
         .header(header::HOST, node.name())
-        .header(header::USER_AGENT, "roadstead-gateway")
+        .header(header::USER_AGENT, GATEWAY_AGENT)
         .header(header::CONNECTION, "close");
     if let Some(report) = pool.report() {
         request = request.header(GATEWAY_REPORT, report);

@@ -228,10 +228,7 @@ impl NodePool {
             return Err(NoNodeReason::NoneHealthy);
         }
         *self.last_healthy.lock() = Some(Instant::now());
-        let is_untried =
-            |node: &&Arc<UpstreamNode>| !tried.iter().any(|before| Arc::ptr_eq(before, node));
-        let untried: Vec<_> = healthy.iter().copied().filter(is_untried).collect();
-        let mut choice = if untried.is_empty() { healthy } else { untried };
+        let mut choice = best(healthy, tried);
         let per_node = self.options.settings.limits.per_node;
         choice.retain(|node| node.in_flight() < per_node);
         let selected = match &criteria.session {
@@ -241,6 +238,20 @@ impl NodePool {
         selected
             .map(UpstreamNode::select)
             .ok_or(NoNodeReason::AllBusy)
+    }
+
+    /// Whether an untried node is as good as the last tried one.
+    pub(crate) fn has_alternative(
+        &self,
+        criteria: &NodeCriteria,
+        tried: &[Arc<UpstreamNode>],
+    ) -> bool {
+        let last = tried.last().map(|node| node.standing.rank());
+        self.all().iter().any(|node| {
+            node.is_available(criteria.writes)
+                && is_untried(node, tried)
+                && Some(node.standing.rank()) <= last
+        })
     }
 
     fn less_loaded<'a>(&self, choice: &[&'a Arc<UpstreamNode>]) -> Option<&'a Arc<UpstreamNode>> {
@@ -260,14 +271,30 @@ impl NodePool {
             }
         }
     }
+}
 
-    /// The state of all nodes, and whether they are draining.
-    pub(crate) fn states(&self) -> Vec<(String, NodeState, bool)> {
-        let all = self.all();
-        let state =
-            |node: &Arc<UpstreamNode>| (node.name().to_owned(), node.state(), node.is_draining());
-        all.iter().map(state).collect()
+fn is_untried(node: &Arc<UpstreamNode>, tried: &[Arc<UpstreamNode>]) -> bool {
+    !tried.iter().any(|before| Arc::ptr_eq(before, node))
+}
+
+/// Keeps the ready nodes, of those the untried ones, and of those the ones without a recent failure: each if there are any.
+fn best<'a>(
+    healthy: Vec<&'a Arc<UpstreamNode>>,
+    tried: &[Arc<UpstreamNode>],
+) -> Vec<&'a Arc<UpstreamNode>> {
+    let (mut best, mut lowest) = (Vec::with_capacity(healthy.len()), (true, true, true));
+    for node in healthy {
+        let (is_unready, is_avoided) = node.standing.rank();
+        let rank = (is_unready, !is_untried(node, tried), is_avoided);
+        if rank < lowest {
+            best.clear();
+            lowest = rank;
+        }
+        if rank == lowest {
+            best.push(node);
+        }
     }
+    best
 }
 
 /// Rendezvous hashing: all gateways select the same node, and most sessions keep theirs when nodes come and go.

@@ -8,7 +8,7 @@ use roadstead_http_server::WriteGate;
 use roadstead_http_server::body::Body as Incoming;
 
 use crate::Gateway;
-use crate::attempts::{Attempts, is_retryable};
+use crate::attempts::Attempts;
 use crate::call::GatewayCall;
 use crate::exchange::{ErrorCause, UpstreamBody};
 use crate::responses;
@@ -41,7 +41,7 @@ pub(crate) async fn replay(
         };
         let body = body.clone().map_or_else(Body::empty, Body::from);
         match attempts.exchange(selected, request(call, body)).await {
-            Ok(response) if is_retryable(response.status()) => {
+            Ok(response) if attempts.is_retryable(&response) => {
                 if let Some(before) = refusal.replace(response) {
                     before.into_body().discard().await;
                 }
@@ -75,7 +75,7 @@ pub(crate) async fn pass_on(
     call: &GatewayCall,
     body: Incoming,
 ) -> ForwardResult {
-    let mut attempts = Attempts::of(gateway, call);
+    let mut attempts = Attempts::of(gateway, call).unrepeatable();
     let mut unsent = Box::new(request(call, streamed(body)));
     if let Some(length) = call.length {
         unsent

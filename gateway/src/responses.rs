@@ -12,7 +12,7 @@ use serde_json::json;
 
 use crate::Gateway;
 use crate::pool::NoNodeReason;
-use crate::upstream_node::NodeState;
+use crate::upstream_node::{NodeState, UpstreamNode};
 
 pub(crate) const API_VERSION: HeaderName =
     HeaderName::from_static("docker-distribution-api-version");
@@ -185,19 +185,21 @@ pub fn debug_router(gateway: Arc<Gateway>) -> axum::Router {
 }
 
 fn nodes(gateway: &Gateway) -> serde_json::Value {
-    let state = |(name, state, draining): (String, NodeState, bool)| {
-        let word = match state {
-            NodeState::Up if draining => "draining",
+    let state = |node: &Arc<UpstreamNode>| {
+        let word = match node.state() {
+            NodeState::Up if node.is_draining() => "draining",
+            NodeState::Up if !node.standing.is_ready() => "unready",
+            NodeState::Up if node.standing.is_avoided() => "failing",
             NodeState::Up => "up",
             NodeState::Suspect => "suspect",
             NodeState::Down => "down",
         };
-        (name, json!(word))
+        (node.name().to_owned(), json!(word))
     };
     gateway
         .pool
-        .states()
-        .into_iter()
+        .all()
+        .iter()
         .map(state)
         .collect::<serde_json::Map<_, _>>()
         .into()
@@ -209,6 +211,8 @@ impl Gateway {
         for node in self.pool.all().iter() {
             let metrics = &self.telemetry.metrics;
             metrics.set_in_flight(node.name(), node.in_flight());
+            let is_preferred = node.standing.is_ready() && !node.standing.is_avoided();
+            metrics.node_ready(node.name(), node.is_available(false) && is_preferred);
         }
         self.telemetry.metrics.memory(BUFFERS.content());
     }

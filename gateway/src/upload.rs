@@ -22,7 +22,7 @@ use roadstead_oci::{Algorithm, ContentRange, Digest};
 use roadstead_util::BUFFERS;
 
 use crate::Gateway;
-use crate::attempts::{Attempts, is_retryable};
+use crate::attempts::Attempts;
 use crate::call::GatewayCall;
 use crate::download::ProxiedBody;
 use crate::exchange::UpstreamBody;
@@ -238,7 +238,7 @@ impl UploadForwarder {
             };
             let request = request.clone().map(|()| Body::empty());
             match attempts.exchange(selected, request).await {
-                Ok(response) if is_retryable(response.status()) => refusal = Some(response),
+                Ok(response) if attempts.is_retryable(&response) => refusal = Some(response),
                 Ok(response) => return Ok(response),
                 Err(_failed) => {}
             }

@@ -11,6 +11,7 @@
 //! requests is ejected, for longer each time.
 
 mod idle_connections;
+mod standing;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -26,6 +27,7 @@ use tokio_util::sync::CancellationToken;
 use crate::connector::UpstreamConnection;
 use crate::discovery::NodeInfo;
 use idle_connections::IdleConnections;
+use standing::NodeStanding;
 
 /// Consecutive failures, each followed by a successful check, that eject a node, and the shortest and longest ejection.
 const EJECT_AFTER: u32 = 3;
@@ -55,6 +57,7 @@ pub(crate) struct UpstreamNode {
     record: Mutex<FailureRecord>,
     in_flight: AtomicUsize,
     idle: IdleConnections,
+    pub(crate) standing: NodeStanding,
     /// Requests an immediate health check.
     pub(crate) check_now: Notify,
     /// Cancelled when the node is removed.
@@ -86,6 +89,7 @@ impl UpstreamNode {
             }),
             in_flight: AtomicUsize::new(0),
             idle: IdleConnections::default(),
+            standing: NodeStanding::default(),
             check_now: Notify::new(),
             removed: CancellationToken::new(),
         })

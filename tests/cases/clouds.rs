@@ -3,6 +3,7 @@
 
 mod logins;
 mod names;
+pub(crate) mod retries;
 
 use roadstead_oci::{Algorithm, Digest};
 use roadstead_tests::image::layout;
@@ -39,6 +40,7 @@ fn stored_and_served(store: &dyn ObjectStore) {
     clients_are_sent_to_the_store(store);
     skopeo_pushes_and_pulls(store);
     collected_while_no_server_runs(store);
+    retries::a_failing_store_gets_at_most_twice_the_requests(store);
 }
 
 /// A registry on this prefix of the bucket, which sends blobs itself.

@@ -8,6 +8,7 @@ mod downloads;
 mod entry;
 mod health;
 mod passing;
+mod readiness;
 mod soak;
 mod tokens;
 mod uploads;

@@ -4,6 +4,7 @@ mod costs;
 mod credentials;
 mod faults;
 mod reference;
+mod retries;
 mod slow;
 mod starts;
 mod trust;

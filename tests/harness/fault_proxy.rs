@@ -1,5 +1,6 @@
 //! An HTTP proxy to a store, which records requests and can cause faults.
 
+use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -16,6 +17,12 @@ pub enum ProxyFault {
     None,
     /// This many requests get this status and error code; later ones are forwarded.
     Refused(usize, u16, &'static str),
+    /// Requests get 503 `SlowDown` with a `Retry-After` of so many seconds.
+    Throttled(u32),
+    /// Every second request with the same method and path gets 503 `SlowDown`.
+    EverySecond,
+    /// Requests are read, and never answered.
+    Hanging,
     /// Connections break.
     Down,
     /// The next request with this method and text in its target is carried out, and its response is lost.
@@ -39,6 +46,8 @@ struct Shared {
     fault: Mutex<ProxyFault>,
     seen: Mutex<Vec<String>>,
     cut_responses: AtomicUsize,
+    /// The requests that [`ProxyFault::EverySecond`] lets through the next time.
+    refused: Mutex<BTreeSet<String>>,
 }
 
 impl FaultProxy {
@@ -52,6 +61,7 @@ impl FaultProxy {
             fault: Mutex::default(),
             seen: Mutex::default(),
             cut_responses: AtomicUsize::new(0),
+            refused: Mutex::default(),
         });
         let all = Arc::clone(&shared);
         // The thread ends with the test's process.
@@ -102,6 +112,12 @@ fn is_unanswered(shared: &Shared, method: &str, target: &str) -> bool {
     is_lost
 }
 
+fn is_refused_in_turn(shared: &Shared, request_line: &str) -> bool {
+    let without_query = request_line.split('?').next().unwrap_or_default();
+    let mut refused = lock(&shared.refused);
+    !refused.remove(without_query) && refused.insert(without_query.to_owned())
+}
+
 /// One request per connection: the proxy asks the store to close the connection afterwards.
 fn carry(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> {
     let (head, rest) = head(&mut client)?;
@@ -119,12 +135,22 @@ fn carry(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> {
             | ProxyFault::Unanswered(..)
             | ProxyFault::CutAfter(_) => None,
             ProxyFault::Down => return client.shutdown(Shutdown::Both),
+            ProxyFault::Hanging => {
+                drop(fault);
+                return std::io::copy(&mut client, &mut std::io::sink()).map(drop);
+            }
+            ProxyFault::Throttled(seconds) => {
+                Some(refusal(503, "SlowDown").header("Retry-After", seconds))
+            }
+            ProxyFault::EverySecond => {
+                is_refused_in_turn(shared, first).then(|| refusal(503, "SlowDown"))
+            }
             ProxyFault::Refused(left, status, code) => {
                 *fault = match left {
                     0 | 1 => ProxyFault::None,
                     left => ProxyFault::Refused(left - 1, status, code),
                 };
-                Some((status, code))
+                Some(refusal(status, code))
             }
         }
     };
@@ -142,14 +168,28 @@ fn carry(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> {
             return Ok(());
         }
     }
-    if let Some((status, code)) = refused {
-        return refuse(client, status, code);
+    match refused {
+        Some(response) => refuse(client, &response),
+        None => forward(
+            client,
+            shared,
+            (&head, &rest),
+            is_unanswered(shared, method, target),
+        ),
     }
-    let is_unanswered = is_unanswered(shared, method, target);
+}
+
+fn forward(
+    mut client: TcpStream,
+    shared: &Shared,
+    (head, rest): (&str, &[u8]),
+    is_unanswered: bool,
+) -> std::io::Result<()> {
+    let fault = *lock(&shared.fault);
     let mut server = TcpStream::connect(shared.to)?;
     let head = head.replacen("\r\n", "\r\nConnection: close\r\n", 1);
     server.write_all(head.as_bytes())?;
-    server.write_all(&rest)?;
+    server.write_all(rest)?;
     let (mut from, mut on) = (client.try_clone()?, server.try_clone()?);
     std::thread::spawn(move || drop(std::io::copy(&mut from, &mut on)));
     let answered = if is_unanswered {
@@ -177,10 +217,14 @@ fn forward_part(
     Ok(forwarded)
 }
 
-fn refuse(mut client: TcpStream, status: u16, code: &str) -> std::io::Result<()> {
+fn refusal(status: u16, code: &str) -> Response {
     let body = format!("<Error><Code>{code}</Code><Message>by the proxy</Message></Error>");
     let response = Response::new(status).header("Content-Type", "application/xml");
-    response.body(body).send(&Request::default(), &mut client)?;
+    response.body(body)
+}
+
+fn refuse(mut client: TcpStream, response: &Response) -> std::io::Result<()> {
+    response.send(&Request::default(), &mut client)?;
     client.shutdown(Shutdown::Write)?;
     // Reads the rest of the request, or the response would be lost with the connection.
     std::io::copy(&mut client, &mut std::io::sink()).map(drop)

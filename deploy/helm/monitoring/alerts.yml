@@ -157,6 +157,16 @@ groups:
           summary: No gateway sends requests to the node {{ $labels.node }}
           description: Its health check fails. The gateways' logs have the reason.
 
+      - alert: RoadsteadNodeNotReady
+        expr: |
+          max by (namespace, job, node) (roadstead_gateway_node_ready) == 0
+          and max by (namespace, job, node) (roadstead_gateway_node_up) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The gateways avoid the node {{ $labels.node }}
+          description: It is drained, its /readyz answers 503, or it fails requests that other nodes serve. The gateways' logs have the reason.
+
       - alert: RoadsteadGatewayRefuses
         expr: sum by (namespace, job) (rate(roadstead_gateway_shed_total[5m])) > 0
         for: 5m

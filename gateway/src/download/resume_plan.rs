@@ -12,9 +12,9 @@ use http::{HeaderMap, HeaderValue, Response, StatusCode};
 
 use super::DownloadError;
 use crate::Gateway;
-use crate::attempts::{Attempts, is_retryable};
+use crate::attempts::Attempts;
 use crate::call::GatewayCall;
-use crate::exchange::UpstreamBody;
+use crate::exchange::{UpstreamBody, is_unavailable};
 use crate::replay;
 
 /// Conditions of the client, which `If-Range` replaces.
@@ -24,6 +24,9 @@ const CONDITIONS: [HeaderName; 4] = [
     IF_MODIFIED_SINCE,
     IF_UNMODIFIED_SINCE,
 ];
+
+/// Resumed responses that may break before their first byte. If more do, the storage is failing, not the nodes.
+const EMPTY_RESUMES: u32 = 2;
 
 /// The rest of a response that can be resumed.
 #[derive(Debug)]
@@ -146,7 +149,9 @@ impl ResumePlan {
     /// Requests the rest from other nodes until one responds.
     pub(super) async fn resume(mut self) -> Result<(UpstreamBody, Self), DownloadError> {
         self.attempts += 1;
-        if self.attempts > self.gateway.options.settings.retries.tries {
+        let tries = self.gateway.options.settings.retries.tries;
+        // A response with several ranges begins with bytes that are skipped.
+        if self.attempts > tries || (self.attempts > EMPTY_RESUMES && self.several.is_none()) {
             return Err(DownloadError::NotResumed);
         }
         let call = Arc::clone(&self.call);
@@ -159,8 +164,11 @@ impl ResumePlan {
             let Ok(response) = nodes.exchange(selected, self.request()).await else {
                 continue;
             };
-            if is_retryable(response.status()) {
+            if nodes.is_retryable(&response) {
                 continue;
+            }
+            if is_unavailable(&response) {
+                return Err(DownloadError::NotResumed);
             }
             if !self.is_continuation(&response) {
                 tracing::error!(

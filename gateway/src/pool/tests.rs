@@ -120,6 +120,27 @@ async fn a_node_without_a_lease_gets_reads_only_and_a_draining_one_nothing() {
     );
 }
 
+#[tokio::test(start_paused = true)]
+async fn unready_and_failing_nodes_are_selected_only_without_a_better_one() {
+    let pool = pool(&["a", "b", "c"]);
+    let (nodes, any) = (pool.all(), NodeCriteria::default());
+    let assert_picks = |tried: &[Arc<UpstreamNode>], name: &str| {
+        for _ in 0..20 {
+            assert_eq!(pool.try_pick(&any, tried).unwrap().node().name(), name);
+        }
+    };
+    assert!(pool.has_alternative(&any, &nodes[2..]));
+    nodes[0].standing.set_ready(false);
+    nodes[1].standing.avoid();
+    assert!(!pool.has_alternative(&any, &nodes[2..]));
+    assert_picks(&[], "c:1");
+    assert_picks(&nodes[2..], "b:1");
+    assert_picks(&nodes[1..], "c:1");
+    nodes[1].mark_down();
+    nodes[2].mark_down();
+    assert_picks(&[], "a:1");
+}
+
 /// A restarted gateway has not checked any node yet.
 #[tokio::test(start_paused = true)]
 async fn requests_wait_for_the_first_health_check() {

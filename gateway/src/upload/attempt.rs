@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 use super::UploadForwarder;
 use super::feed::{self, FeedEnd, FeedOptions};
 use super::location::UploadLocation;
-use crate::attempts::{Attempts, is_retryable};
+use crate::attempts::Attempts;
 use crate::exchange::UpstreamBody;
 use crate::forward::body_error;
 use crate::replay::ForwardResult;
@@ -111,7 +111,7 @@ impl UploadForwarder {
         if status.is_success() {
             return ChunkResult::Acknowledged(response);
         }
-        if is_retryable(status) {
+        if attempts.is_retryable(&response) {
             return ChunkResult::Retry(Some(response));
         }
         if status == StatusCode::RANGE_NOT_SATISFIABLE

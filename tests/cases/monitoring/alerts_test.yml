@@ -109,6 +109,9 @@ tests:
       - {series: 'roadstead_metadata_proposal_seconds_count{namespace="n", job="r", outcome="unavailable"}', values: '0+1x40'}
       - {series: 'roadstead_gateway_node_up{namespace="n", job="r", instance="g1", node="a"}', values: '0x40'}
       - {series: 'roadstead_gateway_node_up{namespace="n", job="r", instance="g2", node="a"}', values: '0x40'}
+      - {series: 'roadstead_gateway_node_ready{namespace="n", job="r", instance="g1", node="a"}', values: '0x40'}
+      - {series: 'roadstead_gateway_node_up{namespace="n", job="r", instance="g1", node="b"}', values: '1x40'}
+      - {series: 'roadstead_gateway_node_ready{namespace="n", job="r", instance="g1", node="b"}', values: '0x40'}
       - {series: 'roadstead_gateway_shed_total{namespace="n", job="r"}', values: '0+1x40'}
     promql_expr_test:
       - expr: count by (alertname, namespace) (ALERTS{alertstate="firing"})
@@ -118,6 +121,7 @@ tests:
           - {labels: '{alertname="RoadsteadMemberWithoutLeader", namespace="n"}', value: 1}
           - {labels: '{alertname="RoadsteadNodeWithoutLease", namespace="n"}', value: 1}
           - {labels: '{alertname="RoadsteadPushesRefused", namespace="n"}', value: 1}
+          - {labels: '{alertname="RoadsteadNodeNotReady", namespace="n"}', value: 1}
           - {labels: '{alertname="RoadsteadNodeUnhealthy", namespace="n"}', value: 1}
           - {labels: '{alertname="RoadsteadGatewayRefuses", namespace="n"}', value: 1}
 

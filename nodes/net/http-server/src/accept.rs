@@ -4,6 +4,7 @@ mod active_requests;
 mod connection;
 mod connection_limit;
 mod connection_service;
+mod hangup;
 mod header_limit;
 mod http_connection;
 mod http_service;
@@ -29,6 +30,7 @@ use tokio_util::task::TaskTracker;
 
 use connection::Connection;
 use connection_limit::ConnectionLimiter;
+pub use hangup::ClientClosed;
 use http_connection::HttpBuilders;
 pub use http_service::HttpService;
 use http_service::SharedService;

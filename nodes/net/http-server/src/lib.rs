@@ -6,6 +6,7 @@
 
 mod accept;
 mod acme_challenge;
+mod attempt_budget;
 pub mod body;
 mod client_origin;
 mod readiness;
@@ -17,12 +18,17 @@ mod workers;
 mod write_gate;
 
 pub use accept::{
-    DrainOutcome, FileBody, HttpService, RequestHandle, ServerOptions, WaitingRequest, serve,
+    ClientClosed, DrainOutcome, FileBody, HttpService, RequestHandle, ServerOptions,
+    WaitingRequest, serve,
 };
 pub use acme_challenge::acme_challenge_router;
+pub use attempt_budget::{
+    ATTEMPT_BUDGET, AttemptBudget, AttemptTurn, REQUEST_DEADLINE, SHORTEST_DEADLINE,
+    STORAGE_FAILURE, StorageFailure,
+};
 pub use axum::Router;
 pub use client_origin::{ClientOrigin, ConnectionInfo, client_network, names_its_host};
-pub use readiness::Readiness;
+pub use readiness::{GATEWAY_AGENT, Readiness};
 pub use receipt::{
     ACME_STATE_TYPE, GATEWAY_REPORT, GatewayReport, NEW_SECRET_RECEIPT, RECEIPT, ReceiptKey,
     ReceiptRequest,

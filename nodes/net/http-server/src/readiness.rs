@@ -13,6 +13,9 @@ const LAME_DUCK: Duration = Duration::from_secs(8);
 /// A balancer with health checks sends the next one within this time.
 const CHECK_WINDOW: Duration = Duration::from_mins(1);
 
+/// The `User-Agent` of a gateway's checks. A gateway needs no lame-duck time: it repeats a request at another node.
+pub const GATEWAY_AGENT: &str = "roadstead-gateway";
+
 /// The state behind `/readyz`. A stopping server accepts connections until balancers have noticed. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Readiness {

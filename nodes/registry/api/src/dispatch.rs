@@ -9,11 +9,13 @@ use roadstead_admission::RequestKind;
 use roadstead_config::ProbeMode;
 use roadstead_content::client;
 use roadstead_http_server::body::Body as Incoming;
-use roadstead_http_server::{GATEWAY_REPORT, GatewayReport};
+use roadstead_http_server::{ClientClosed, GATEWAY_REPORT, GatewayReport};
+use roadstead_storage_driver::budget;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use crate::admission::{self, Exit};
+use crate::budget::PendingRequest;
 use crate::error::ErrorResponse;
 use crate::request::ApiRequest;
 use crate::request_log::RequestLog;
@@ -30,6 +32,7 @@ const API_VERSION: http::HeaderName =
 /// Parses a request, responds to it and logs it.
 pub(crate) async fn answer(api: Arc<Api>, request: Request) -> Response<Body> {
     let has_host = roadstead_http_server::names_its_host(&request);
+    let closed = request.extensions().get::<ClientClosed>().cloned();
     let HttpOptions {
         receipts,
         telemetry,
@@ -46,8 +49,9 @@ pub(crate) async fn answer(api: Arc<Api>, request: Request) -> Response<Body> {
     let request_log = RequestLog::open(&api, &request, &path);
     let exit = Exit::of(&request, &path);
     let mut response = if has_host {
+        let pending = PendingRequest::new(&api, &request, &path, closed);
         let responding = std::pin::pin!(respond(&api, request, path, body));
-        tracing::Instrument::instrument(responding, request_log.span()).await
+        tracing::Instrument::instrument(pending.respond(responding), request_log.span()).await
     } else {
         responses::no_host()
     };
@@ -192,7 +196,7 @@ fn spawn_write(
 ) -> JoinHandle<Response<Body>> {
     let tracker = api.registry.content.backend.background.clone();
     let work = async move { handle(&api, request, endpoint, body).await };
-    let work = client::with_client(left, work);
+    let work = budget::inherit(client::with_client(left, work));
     tracker.spawn(tracing::Instrument::instrument(
         work,
         tracing::Span::current(),
@@ -209,7 +213,7 @@ async fn handle(
     let answered = match endpoint {
         ApiEndpoint::Root => Ok(probes::root(api)),
         ApiEndpoint::Live => Ok(probes::live()),
-        ApiEndpoint::Ready => Ok(probes::ready(api).await),
+        ApiEndpoint::Ready => Ok(probes::ready(api, &request).await),
         ApiEndpoint::Page { path } => Ok(Box::pin(web_ui::answer(api, request, &path, body)).await),
         ApiEndpoint::Base => Ok(probes::base()),
         ApiEndpoint::Catalog => Box::pin(listings::catalog(api, &request)).await,

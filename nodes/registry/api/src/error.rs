@@ -1,5 +1,7 @@
 //! Errors as HTTP responses: the only place that chooses their status and code.
 
+use std::time::Duration;
+
 use axum::body::Body;
 use http::{HeaderName, Method, Response, StatusCode, header};
 use roadstead_content::{Missing, RegistryError};
@@ -7,6 +9,7 @@ use roadstead_http_server::body::BodyError;
 use roadstead_mirror::{MirrorError, PullError};
 use roadstead_oci::{Digest, ErrorCode, ErrorDocument, ErrorEntry, Name};
 use roadstead_storage_driver::StoreError;
+use roadstead_storage_driver::budget::{RequestBudget, StoreSetback};
 use serde_json::{Value, json};
 
 use crate::responses::{json as json_answer, method_list, set};
@@ -15,8 +18,8 @@ use crate::route::RawName;
 /// The status that nginx logs for a client that closed the connection.
 pub(crate) const CLIENT_CLOSED: u16 = 499;
 
-/// Seconds after which a client may repeat a request that failed through no fault of its own.
-const RETRY_AFTER: &str = "5";
+/// The time after which a client may repeat a request that failed through no fault of its own.
+pub(crate) const RETRY_AFTER: Duration = Duration::from_secs(5);
 
 /// Seconds for which a mirrored registry refuses pulls, if it does not say.
 const LIMITED_FOR: u64 = 60;
@@ -249,7 +252,16 @@ impl ErrorResponse {
 
     /// Tells clients what helps them to inform an operator; the log has the rest.
     fn store(error: &StoreError) -> Self {
-        tracing::error!(%error, "a storage operation failed");
+        let budget = RequestBudget::current();
+        if budget.as_ref().is_some_and(RequestBudget::is_abandoned) {
+            tracing::debug!(%error, "a storage operation ended with its client");
+        } else {
+            tracing::error!(%error, "a storage operation failed");
+        }
+        // A lost lease is no failure of the storage.
+        if let Some(budget) = budget.filter(|_| !matches!(error, StoreError::Fenced)) {
+            budget.failed(StoreSetback::default());
+        }
         match error {
             StoreError::Full(_) => unavailable("the registry's storage is full"),
             StoreError::ReadOnly(_) => unavailable("the registry's storage is read-only"),
@@ -270,7 +282,8 @@ impl ErrorResponse {
 }
 
 fn unavailable(detail: impl Into<Value>) -> ErrorResponse {
-    ErrorResponse::new(ErrorCode::Unavailable, detail).with_header(header::RETRY_AFTER, RETRY_AFTER)
+    ErrorResponse::new(ErrorCode::Unavailable, detail)
+        .with_header(header::RETRY_AFTER, RETRY_AFTER.as_secs().to_string())
 }
 
 /// An error becomes a response with its status and code.

@@ -9,6 +9,7 @@ mod admission;
 mod audit;
 mod authorize;
 mod blobs;
+mod budget;
 mod debug;
 mod dispatch;
 mod error;

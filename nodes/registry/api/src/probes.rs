@@ -3,10 +3,12 @@
 use axum::body::Body;
 use http::{Response, StatusCode, header};
 use roadstead_config::ProbeMode;
+use roadstead_http_server::GATEWAY_AGENT;
 use serde_json::json;
 
 use crate::error::unhealthy;
 use crate::health::storage_is_present;
+use crate::request::ApiRequest;
 use crate::responses::{empty, json, set, set_shared};
 use crate::state::Api;
 
@@ -28,13 +30,18 @@ pub(crate) fn live() -> Response<Body> {
 }
 
 /// Whether the node should receive requests. Lists only the names of failing checks: the debug address has the details.
-pub(crate) async fn ready(api: &Api) -> Response<Body> {
+pub(crate) async fn ready(api: &Api, request: &ApiRequest) -> Response<Body> {
     let mut failures: Vec<String> = api.options.health.failures().into_keys().collect();
     let (name, is_there) = storage_is_present(&*api.registry.content.backend.store).await;
     if !is_there && !failures.contains(&name) {
         failures.push(name);
     }
-    if api.options.readiness.is_draining() || api.registry.content.backend.lease.is_draining() {
+    let is_stopping = if is_from_gateway(request) {
+        api.options.readiness.is_stopping()
+    } else {
+        api.options.readiness.is_draining()
+    };
+    if is_stopping || api.registry.content.backend.lease.is_draining() {
         failures.push("draining".to_owned());
     }
     if failures.is_empty() {
@@ -42,6 +49,11 @@ pub(crate) async fn ready(api: &Api) -> Response<Body> {
     }
     let failing = json!({ "status": "not ready", "failing": failures });
     status_document(&failing, StatusCode::SERVICE_UNAVAILABLE)
+}
+
+/// Whether a gateway asks, by its own account.
+pub(crate) fn is_from_gateway(request: &ApiRequest) -> bool {
+    request.header(header::USER_AGENT) == Some(GATEWAY_AGENT)
 }
 
 fn status_document(document: &serde_json::Value, status: StatusCode) -> Response<Body> {

@@ -102,7 +102,7 @@ impl AzureService {
         call: Call,
     ) -> Result<Answer, Failure> {
         let make = || async { self.authorized(&what, call.clone()).await };
-        self.client.call(&what, timeout, make).await
+        self.client.call(self, &what, timeout, make).await
     }
 
     async fn authorized(&self, what: &str, call: Call) -> Result<HttpRequest, Failure> {

@@ -14,10 +14,11 @@ use object_store::client::{
 };
 use object_store::{ClientOptions as CredentialsOptions, RetryConfig};
 use roadstead_http_client::{Client, RequestError, TlsTrust};
-use roadstead_objects::{Failure, SignedRequest, StoreConnection, fence};
-use roadstead_util::{Backoff, jitter};
+use roadstead_objects::{
+    Failure, ObjectService, RetryPolicy, SignedRequest, StoreAttempts, StoreConnection, fence,
+};
+use roadstead_util::Backoff;
 use tokio::sync::Semaphore;
-use tokio::time::Instant;
 
 pub(crate) use answer::{Answer, decode_md5, refusal};
 
@@ -25,6 +26,8 @@ pub(crate) use answer::{Answer, decode_md5, refusal};
 const IDLE: Duration = Duration::from_secs(30);
 /// The longest delay between two attempts.
 const LONGEST_DELAY: Duration = Duration::from_secs(8);
+/// So many bytes are sent within the deadline of a client's request, even at the lowest rate.
+const SMALL: u64 = 1 << 20;
 /// For a request to a server that gives credentials, and the size of its answer.
 const CREDENTIALS: Duration = Duration::from_secs(10);
 const CREDENTIALS_SIZE: usize = 1 << 20;
@@ -97,6 +100,7 @@ impl StoreClient {
     /// Sends a request until the store takes or refuses it. Each attempt is made anew, with its own signature.
     pub(crate) async fn call<F>(
         &self,
+        service: &dyn ObjectService,
         what: &str,
         timeout: RequestTimeout,
         make: impl Fn() -> F + Send + Sync,
@@ -104,25 +108,21 @@ impl StoreClient {
     where
         F: Future<Output = Result<HttpRequest, Failure>> + Send,
     {
-        let began = Instant::now();
-        let mut backoff = Backoff::new(self.delay, LONGEST_DELAY.max(self.delay));
-        let mut left = self.retries;
-        loop {
-            let request = make().await?;
-            let failure = match self.once(what, timeout.attempt(), request).await {
-                Ok(answer) => return Ok(answer),
-                Err(failure) => failure,
-            };
-            let delay = backoff.next_delay();
-            let is_late = began.elapsed() + delay >= timeout.total();
-            if left == 0 || is_late || !failure.is_transient() {
-                return Err(failure);
+        let policy = RetryPolicy {
+            retries: self.retries,
+            backoff: Backoff::new(self.delay, LONGEST_DELAY.max(self.delay)),
+            total: timeout.total(),
+        };
+        let attempts = match timeout {
+            RequestTimeout::Quick | RequestTimeout::Sending(..=SMALL) => {
+                StoreAttempts::new(&self.connection, policy)
             }
-            tracing::debug!(?failure, "repeating a request to the store");
-            // Half of it is random, so that many clients of a busy store do not return together.
-            tokio::time::sleep(jitter(delay, 0.5..1.0)).await;
-            left -= 1;
-        }
+            RequestTimeout::Sending(_) | RequestTimeout::Copying => {
+                StoreAttempts::long(service, policy)
+            }
+        };
+        let attempt = || async { self.once(what, timeout.attempt(), make().await?).await };
+        attempts.repeat(what, attempt).await
     }
 
     /// Sends a fenced write, without retries. `driver` is for errors.

@@ -15,6 +15,7 @@ mod listings;
 mod stage;
 mod tree;
 mod upload_store;
+mod waiting;
 mod writeback;
 
 use std::path::Path;
@@ -63,7 +64,18 @@ impl FilesystemDriver {
         F: FnOnce(&Tree) -> Result<T, StoreError> + Send + 'static,
     {
         let tree = Arc::clone(&self.tree);
-        joined(tokio::task::spawn_blocking(move || work(&tree)).await)
+        let working = tokio::task::spawn_blocking(move || work(&tree));
+        joined(waiting::long(&self.tree, working).await)
+    }
+
+    /// The same for the lookup of one file, which a working disk answers soon.
+    async fn look_up<T, F>(&self, work: F) -> Result<T, StoreError>
+    where
+        T: Send + 'static,
+        F: FnOnce(&Tree) -> Result<T, StoreError> + Send + 'static,
+    {
+        let tree = Arc::clone(&self.tree);
+        joined(waiting::lookup(tokio::task::spawn_blocking(move || work(&tree))).await)
     }
 }
 
@@ -92,7 +104,7 @@ impl FileStore for FilesystemDriver {
             return Ok(stat);
         }
         let path = path.clone();
-        self.on_disk(move |tree| tree.stat(&path)).await
+        self.look_up(move |tree| tree.stat(&path)).await
     }
 
     async fn get(&self, path: &StorePath, limit: usize) -> Result<Bytes, StoreError> {
@@ -100,7 +112,7 @@ impl FileStore for FilesystemDriver {
             return Ok(content);
         }
         let path = path.clone();
-        self.on_disk(move |tree| tree.get(&path, limit)).await
+        self.look_up(move |tree| tree.get(&path, limit)).await
     }
 
     async fn open(&self, path: &StorePath) -> Result<OpenFile, StoreError> {
@@ -108,7 +120,7 @@ impl FileStore for FilesystemDriver {
             return Ok(FileObject::described(file, &metadata));
         }
         let path = path.clone();
-        self.on_disk(move |tree| FileObject::opened(tree.open_file(&path)?))
+        self.look_up(move |tree| FileObject::opened(tree.open_file(&path)?))
             .await
     }
 

@@ -2,6 +2,7 @@
 //!
 //! The suite in `contract` defines the behaviour of a driver.
 
+pub mod budget;
 pub mod claim;
 #[cfg(any(test, feature = "contract"))]
 pub mod contract;

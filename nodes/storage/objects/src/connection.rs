@@ -13,6 +13,8 @@ use parking_lot::Mutex;
 use roadstead_http_client::{Client, ClientOptions, Incoming, RequestError, TlsTrust};
 use tokio::time::Instant;
 
+use crate::retries::RetryLedger;
+
 /// The limit of idle connections: the default number of parts that S3 copies at a time.
 const IDLE_CONNECTIONS: usize = 100;
 /// How long after a response the store's time is derived from this machine's clock, which may run faster.
@@ -29,6 +31,10 @@ pub struct StoreConnection {
     requests: Arc<AtomicU64>,
     /// The store's time in its last response, and the arrival of that response.
     server_time: Arc<Mutex<Option<(SystemTime, Instant)>>>,
+    responded_at: Arc<Mutex<Option<Instant>>>,
+    pub(crate) ledger: Arc<Mutex<RetryLedger>>,
+    /// Held during a probe of the store.
+    pub(crate) probing: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl StoreConnection {
@@ -50,6 +56,9 @@ impl StoreConnection {
             user_agent: user_agent.unwrap_or(AGENT),
             requests: Arc::default(),
             server_time: Arc::default(),
+            responded_at: Arc::default(),
+            ledger: RetryLedger::shared(),
+            probing: Arc::default(),
         }
     }
 
@@ -58,6 +67,7 @@ impl StoreConnection {
     pub fn for_credentials(&self) -> Self {
         Self {
             server_time: Arc::default(),
+            responded_at: Arc::default(),
             ..self.clone()
         }
     }
@@ -78,6 +88,7 @@ impl StoreConnection {
         request.headers_mut().insert(USER_AGENT, agent);
         self.requests.fetch_add(1, Ordering::Relaxed);
         let response = self.client.send(request).await?;
+        *self.responded_at.lock() = Some(Instant::now());
         if let Some(time) = response.headers().get(DATE).and_then(parse_date) {
             *self.server_time.lock() = Some((time, Instant::now()));
         }
@@ -90,6 +101,11 @@ impl StoreConnection {
         let server_time = *self.server_time.lock();
         let recent = server_time.filter(|(_, at)| at.elapsed() < SERVER_TIME_VALID);
         recent.map(|(time, at)| time + at.elapsed())
+    }
+
+    pub(crate) fn has_responded_within(&self, time: Duration) -> bool {
+        let responded_at = *self.responded_at.lock();
+        responded_at.is_some_and(|at| at.elapsed() < time)
     }
 
     /// The number of requests so far, retries included.

@@ -3,15 +3,16 @@
 //! Stores limit each connection: Amazon recommends one for each 85 to 90 MB/s, with ranges of 8 or 16 MB.
 
 use std::collections::VecDeque;
-use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, stream};
+use roadstead_storage_driver::budget::RequestBudget;
 use roadstead_storage_driver::{ByteStream, StoreError};
 use roadstead_util::{BUFFERS, Backoff, Reservation, UNRESERVED};
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
@@ -39,9 +40,11 @@ const SLOW_BELOW: u128 = 512 << 10;
 /// Early parts of all downloads: 64 MiB, if the budget for buffers has room. A download that gets none goes on with one connection.
 static EARLY_PARTS: Semaphore = Semaphore::const_new(8);
 /// Broken connections in a row without a byte, before the read fails.
-pub(crate) const BREAKS: u32 = 4;
-/// The pause after a broken connection; doubles with each in a row. The service retries the request itself as well.
-pub(crate) const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::MAX);
+const BREAKS: u32 = 4;
+/// The same for a client's request, which has one retry.
+const CLIENT_BREAKS: u32 = 2;
+/// The pause after a broken connection; doubles with each in a row.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::MAX);
 
 /// One version of an object, for requests of its bytes.
 #[async_trait]
@@ -75,6 +78,8 @@ struct PartedDownload {
     /// How long it waited for them.
     waited: Duration,
     early_parts: &'static Semaphore,
+    /// Of the request that opened the download: another task may read it.
+    budget: Option<RequestBudget>,
 }
 
 struct DownloadPart {
@@ -97,6 +102,7 @@ impl PartedDownload {
             taken: 0,
             waited: Duration::ZERO,
             early_parts,
+            budget: RequestBudget::current(),
         };
         stream::try_unfold(download, Self::next).boxed()
     }
@@ -152,7 +158,8 @@ impl PartedDownload {
             left: range.end - range.start,
             _memory: memory,
         });
-        tokio::spawn(pump(Arc::clone(&self.object), range, sender));
+        let pumping = pump(Arc::clone(&self.object), range, sender);
+        tokio::spawn(RequestBudget::scope(self.budget.clone(), pumping));
     }
 }
 
@@ -164,6 +171,10 @@ async fn pump(mut object: Arc<dyn ObjectVersion>, range: Range<u64>, pieces: Pie
     let (mut at, mut breaks) = (range.start, 0);
     while at < range.end {
         let before = at;
+        // The time since the last request was the consumer's.
+        if let Some(budget) = RequestBudget::current().filter(|_| breaks == 0) {
+            budget.progress();
+        }
         let broken = tokio::select! {
             biased;
             () = pieces.closed() => return,
@@ -180,7 +191,8 @@ async fn pump(mut object: Arc<dyn ObjectVersion>, range: Range<u64>, pieces: Pie
             object = same;
             continue;
         }
-        if broken.is_gone() || breaks == BREAKS {
+        // The service has already retried a request without a response.
+        if broken.kind != io::ErrorKind::UnexpectedEof || !resumes_after(breaks).await {
             // The consumer may be gone.
             drop(pieces.send(Err(broken.into_error())).await);
             return;
@@ -191,8 +203,17 @@ async fn pump(mut object: Arc<dyn ObjectVersion>, range: Range<u64>, pieces: Pie
             error = %broken.into_error(),
             "resuming a download after a broken connection"
         );
-        tokio::time::sleep(BACKOFF.delay(breaks)).await;
     }
+}
+
+/// Whether a body is requested again after so many breaks in a row. Pauses if so.
+pub(crate) async fn resumes_after(breaks: u32) -> bool {
+    let budget = RequestBudget::current();
+    if breaks >= budget.as_ref().map_or(BREAKS, |_| CLIENT_BREAKS) {
+        return false;
+    }
+    tokio::time::sleep(BACKOFF.delay(breaks)).await;
+    !budget.is_some_and(|budget| breaks > 0 && budget.has_closed())
 }
 
 /// Reads from `at` to the end in one request, and advances `at`.

@@ -11,7 +11,7 @@ use roadstead_storage_driver::{
     BulkReads, DirectoryEntry, Expected, FencedPut, FencedWrites, FencingToken, FileStore,
     FileVersion, OpenFile, PublishAttempt, PublishOutcome, Put, RemovalOutcome, ScanContent,
     ScannedEntry, StagedUpload, Stat, StillAllowed, StoreError, StorePath, UploadStore,
-    UploadWriter, UrlMethod,
+    UploadWriter, UrlMethod, budget,
 };
 
 use crate::failure::optional;
@@ -97,6 +97,7 @@ impl FileStore for ObjectDriver {
     }
 
     async fn put(&self, writes: Vec<Put>) -> Result<(), StoreError> {
+        budget::begin_write()?;
         let writes = writes.into_iter().map(|Put { path, content }| async move {
             let key = self.keys().file(&path);
             self.service.put(&key, content, &PutCondition::None).await
@@ -112,6 +113,7 @@ impl FileStore for ObjectDriver {
     }
 
     async fn remove(&self, path: &StorePath) -> Result<(), StoreError> {
+        budget::begin_write()?;
         remove::remove(self.service(), path).await
     }
 
@@ -143,6 +145,7 @@ impl FileStore for ObjectDriver {
 #[async_trait]
 impl FencedWrites for ObjectDriver {
     async fn put_new(&self, Put { path, content }: Put) -> Result<bool, StoreError> {
+        budget::begin_write()?;
         let created = replace::put_new(self.service(), &self.keys().file(&path), content).await;
         created.map_err(Failure::writing)
     }
@@ -152,6 +155,7 @@ impl FencedWrites for ObjectDriver {
         path: &StorePath,
         expected: Expected<'_>,
     ) -> Result<bool, StoreError> {
+        budget::begin_write()?;
         let key = self.keys().file(path);
         let removed = match expected {
             Expected::Content(content) => remove::if_content(self.service(), &key, content).await,
@@ -192,6 +196,7 @@ impl FencedWrites for ObjectDriver {
         directories: &[StorePath],
         still: StillAllowed<'_>,
     ) -> Result<Vec<RemovalOutcome>, StoreError> {
+        budget::begin_write()?;
         self.service.remove_fenced(directories, still).await
     }
 
@@ -206,6 +211,7 @@ impl FencedWrites for ObjectDriver {
         token: FencingToken<'_>,
         writes: Vec<FencedPut>,
     ) -> Result<(), StoreError> {
+        budget::begin_write()?;
         replace::put_fenced(self.service(), token, writes).await
     }
 }
@@ -213,10 +219,13 @@ impl FencedWrites for ObjectDriver {
 #[async_trait]
 impl UploadStore for ObjectDriver {
     async fn stage(&self, hint: &str) -> Result<Box<dyn UploadWriter>, StoreError> {
+        // Bytes that have arrived are kept for the client's next request.
+        budget::commit();
         Ok(Box::new(ObjectStage::new(&self.service, hint)?))
     }
 
     async fn open_staged(&self, staging_key: &str) -> Result<OpenFile, StoreError> {
+        budget::commit();
         let key = self.keys().staged(staging_key).ok_or(StoreError::Damaged)?;
         let object = self.service.head_staged(&key).await;
         let object = object.map_err(Failure::publishing)?;
@@ -231,7 +240,9 @@ impl UploadStore for ObjectDriver {
     ) -> Result<PublishOutcome, StoreError> {
         let (service, key) = (Arc::clone(&self.service), self.keys().file(target));
         // A separate task: the client may disconnect before the store has copied a large blob, and its retry waits for it.
-        let published = tokio::spawn(publish::publish(service, segments.to_vec(), key, attempt));
+        budget::commit();
+        let publishing = publish::publish(service, segments.to_vec(), key, attempt);
+        let published = tokio::spawn(budget::inherit(publishing));
         published.await.map_err(|lost| StoreError::Io {
             what: "publishing a blob".to_owned(),
             source: std::io::Error::other(lost),

@@ -1,8 +1,18 @@
 //! Failed requests, and the storage errors that they mean.
 
 use std::io;
+use std::time::Duration;
 
 use roadstead_storage_driver::{StoreError, StorePath};
+
+/// Codes of a busy store that also come with a status of 200 or 400.
+const TRANSIENT_CODES: [&str; 5] = [
+    "InternalError",
+    "RequestLimitExceeded",
+    "RequestTimeout",
+    "SlowDown",
+    "Throttling",
+];
 
 /// A request that failed after all retries.
 #[derive(Debug)]
@@ -16,6 +26,8 @@ pub struct Failure {
     pub message: String,
     pub kind: io::ErrorKind,
     pub cause: FailureCause,
+    /// The pause that the store asks for.
+    pub retry_after: Option<Duration>,
 }
 
 /// The meaning of a failure, where each store has its own codes for it.
@@ -61,7 +73,14 @@ impl Failure {
             message: message.into(),
             kind,
             cause: FailureCause::Other,
+            retry_after: None,
         }
+    }
+
+    /// The deadline of the client's request has passed.
+    pub(crate) fn past_deadline(what: &str) -> Self {
+        let message = "no answer before the deadline of the client's request";
+        Self::lost(what, io::ErrorKind::TimedOut, message)
     }
 
     /// The response makes no sense, or broke off.
@@ -74,12 +93,42 @@ impl Failure {
         Self { cause, ..self }
     }
 
+    /// Adds the response's `Retry-After`: seconds, or a date.
+    #[must_use]
+    pub fn with_retry_after(self, header: Option<&str>) -> Self {
+        let retry_after = header.map(str::trim).and_then(|text| {
+            let seconds = text.parse::<u32>().ok();
+            let seconds = seconds.map(|seconds| Duration::from_secs(seconds.into()));
+            seconds.or_else(|| {
+                let date = httpdate::parse_http_date(text).ok()?;
+                date.duration_since(roadstead_util::system_clock()()).ok()
+            })
+        });
+        Self {
+            retry_after,
+            ..self
+        }
+    }
+
     /// A retry may succeed: there was no response, or the store is busy.
     pub fn is_transient(&self) -> bool {
         match self.status {
             None => self.cause == FailureCause::Other,
-            Some(status) => matches!(status, 408 | 429 | 500..600) && !self.is_not_implemented(),
+            Some(_) if TRANSIENT_CODES.contains(&self.code.as_str()) => true,
+            // The body broke off.
+            Some(200..300) => self.code.is_empty(),
+            Some(status) => {
+                matches!(status, 408 | 429 | 500..600)
+                    && !self.is_not_implemented()
+                    && self.cause != FailureCause::Full
+            }
         }
+    }
+
+    /// A working store has answered, for example that there is no such object.
+    pub(crate) fn is_answer(&self) -> bool {
+        let is_about_request = matches!(self.status, Some(400 | 404..=499 | 501));
+        is_about_request && !self.is_transient()
     }
 
     /// There is no such object.

@@ -10,7 +10,10 @@ use std::time::{Duration, SystemTime};
 use roadstead_storage_driver::{FencingToken, StoreError};
 use roadstead_util::Backoff;
 
-use crate::{Failure, FailureCause, ObjectService, ObjectWrite, SignatureValidity, list};
+use crate::{
+    Failure, FailureCause, ObjectService, ObjectWrite, RetryPolicy, SignatureValidity,
+    StoreAttempts, list,
+};
 
 /// How long a signature is valid, by the store's clock.
 pub const LIFETIME: Duration = Duration::from_secs(20);
@@ -24,9 +27,12 @@ pub const EXPIRY: Duration = LIFETIME.saturating_add(CLOCK_SKEW);
 /// The timeout of one signed request.
 pub const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Retries of a signed request, and the pauses before them.
-pub const RETRIES: u32 = 4;
-pub const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::MAX);
+/// The retries of a signed request: the pauses add up to about four seconds.
+pub const RETRIES: RetryPolicy = RetryPolicy {
+    retries: 5,
+    backoff: Backoff::new(Duration::from_millis(250), Duration::from_secs(2)),
+    total: Duration::MAX,
+};
 
 /// Why a fenced write failed.
 #[derive(Debug)]
@@ -83,7 +89,8 @@ pub(crate) async fn put_one(
     token: FencingToken<'_>,
     write: &ObjectWrite<'_>,
 ) -> Result<(), FencedPutError> {
-    let mut retries = 0;
+    let what = service.describe("put", write.key);
+    let mut attempts = StoreAttempts::new(service.connection(), RETRIES);
     loop {
         let validity = validity(service, LIFETIME).await?;
         let signed = service.sign_put(write, validity).await;
@@ -91,7 +98,10 @@ pub(crate) async fn put_one(
             return Err(FencedPutError::Fenced);
         }
         let sent = match signed {
-            Ok(signed) => service.send_signed(write.key, signed).await,
+            Ok(signed) => {
+                let sending = service.send_signed(write.key, signed);
+                attempts.once(&what, sending).await
+            }
             // A single registry that cannot sign: its collections run while it is stopped.
             Err(failure)
                 if failure.cause == FailureCause::Unsigned
@@ -99,16 +109,15 @@ pub(crate) async fn put_one(
                     && !service.bucket().requires_fences.load(Ordering::SeqCst) =>
             {
                 let put = service.put(write.key, write.content.clone(), &write.condition);
-                put.await.map(drop)
+                return Ok(put.await.map(drop)?);
             }
             Err(failure) => Err(failure),
         };
-        match sent {
-            Err(failure) if retries < RETRIES && may_retry(&failure) => {}
+        let failure = match sent {
+            Err(failure) if may_retry(&failure) => failure,
             sent => return Ok(sent?),
-        }
-        tokio::time::sleep(BACKOFF.delay(retries)).await;
-        retries += 1;
+        };
+        tokio::time::sleep(attempts.retry(&failure).ok_or(failure)?).await;
     }
 }
 

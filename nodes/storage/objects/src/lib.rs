@@ -17,6 +17,7 @@ mod publish;
 pub mod read;
 mod remove;
 pub mod replace;
+mod retries;
 mod scan;
 mod service;
 mod stage;
@@ -28,6 +29,7 @@ pub use failure::{Failure, FailureCause, xml_element};
 pub use keys::{ObjectKeys, escaped, escaped_path};
 pub use locks::{ObjectLock, ObjectLocks};
 pub use read::ObjectBody;
+pub use retries::{RetryPolicy, StoreAttempts};
 pub use service::{
     CONTENT_TYPE, LargeUpload, ListPage, ObjectInfo, ObjectListing, ObjectService, ObjectWrite,
     Part, PutCondition, SentPart, SignatureValidity, SignedRequest, range_header,

@@ -9,10 +9,11 @@ use std::{fmt, io};
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use futures::{Stream, StreamExt as _, stream};
+use roadstead_storage_driver::budget::RequestBudget;
 use roadstead_storage_driver::{ByteStream, FileContent, OpenFile, StoreError, StorePath, layout};
 use roadstead_util::error_chain;
 
-use crate::download::{BACKOFF, BREAKS, BodyStream, ObjectVersion, download};
+use crate::download::{BodyStream, ObjectVersion, download, resumes_after};
 use crate::{Failure, ObjectInfo, ObjectService};
 
 /// A connection without a byte for so long counts as dead.
@@ -56,7 +57,7 @@ impl ObjectBody {
     pub async fn bytes(mut self, limit: usize) -> Result<Bytes, Failure> {
         let announced = self.length.and_then(|length| usize::try_from(length).ok());
         let mut all = BytesMut::with_capacity(announced.unwrap_or(0).min(limit));
-        while let Some(piece) = self.pieces.next().await {
+        while let Some(piece) = self.next().await {
             let piece = piece?;
             if piece.len() > limit - all.len() {
                 return Err(self.invalid("the answer is longer than expected"));
@@ -67,6 +68,19 @@ impl ObjectBody {
             return Err(self.invalid("ended early"));
         }
         Ok(all.freeze())
+    }
+
+    /// The next piece, within the deadline of the current request.
+    async fn next(&mut self) -> Option<Result<Bytes, Failure>> {
+        let Some(budget) = RequestBudget::current() else {
+            return self.pieces.next().await;
+        };
+        let next = budget.wait(self.pieces.next()).await;
+        let next = next.unwrap_or_else(|| Some(Err(Failure::past_deadline(&self.what))));
+        if !matches!(next, Some(Err(_))) {
+            budget.progress();
+        }
+        next
     }
 
     fn invalid(&self, message: &str) -> Failure {
@@ -195,11 +209,13 @@ where
 {
     let mut breaks = 0;
     loop {
-        match once().await {
-            Err(failure) if failure.kind == io::ErrorKind::UnexpectedEof && breaks < BREAKS => {}
+        let failure = match once().await {
+            Err(failure) if failure.kind == io::ErrorKind::UnexpectedEof => failure,
             done => return done,
-        }
-        tokio::time::sleep(BACKOFF.delay(breaks)).await;
+        };
         breaks += 1;
+        if !resumes_after(breaks).await {
+            return Err(failure);
+        }
     }
 }

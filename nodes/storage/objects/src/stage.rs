@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::{Buf as _, Bytes, BytesMut};
-use roadstead_storage_driver::{StagedUpload, StoreError, UploadWriter};
+use roadstead_storage_driver::{StagedUpload, StoreError, UploadWriter, budget};
 use roadstead_util::{BUFFERS, Reservation, UNRESERVED};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinSet;
@@ -44,7 +44,7 @@ impl PartTasks {
         send: impl Future<Output = Result<SentPart, Failure>> + Send + 'static,
     ) -> Result<(), Failure> {
         self.wait_below(window).await?;
-        self.running.spawn(send);
+        self.running.spawn(budget::inherit(send));
         Ok(())
     }
 
@@ -214,7 +214,10 @@ impl ObjectStage {
         }
         let (content, _memory) = self.take_part().await?;
         let put = self.service.put_part_sized(&self.key, content);
-        put.await.map(Some)
+        let put = put.await;
+        // A failing store gets no further request: if it has the object after all, the periodic purge removes it.
+        self.is_written = put.is_ok();
+        put.map(Some)
     }
 }
 

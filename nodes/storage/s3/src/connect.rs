@@ -21,16 +21,10 @@ use crate::credentials::Trimmed;
 use crate::http::Http;
 use crate::service::S3Service;
 
-/// Attempts for one request. With [`BACKOFF`], the delay before the last attempt is about four seconds.
-const ATTEMPTS: u32 = 6;
-/// The delay before the second attempt; doubles with each attempt, with jitter.
-const BACKOFF: Duration = Duration::from_millis(250);
-/// Timeouts for small requests that the store answers from an index: for each attempt, and for all attempts together.
-/// Proxies time out after a minute, and the registry must report that the store is unavailable before that.
+/// The timeout for an attempt of a small request, which the store answers from an index.
 const QUICK: Duration = Duration::from_secs(10);
-const QUICK_TOTAL: Duration = Duration::from_secs(20);
 /// The largest size in bytes of a small request: it is sent in time even at [`BULK_RATE`].
-const SMALL: u64 = 1 << 20;
+pub(crate) const SMALL: u64 = 1 << 20;
 /// The timeout for requests that make the store move data: a copy, or the completion of a multipart upload.
 const COPYING: Duration = Duration::from_mins(10);
 /// The timeout for sending a part: this time, plus the time that the part takes at [`BULK_RATE`] (bytes per second).
@@ -106,9 +100,8 @@ impl Clients {
         let agent = agent.map_err(|_invalid| S3ConnectError::UserAgent)?;
         let connection = StoreConnection::new(trust(secure, settings, ca_bundle)?, agent, IDLE);
         let config = config(settings, &connection).await;
-        let client = |attempt, total| {
-            let mut timeouts = TimeoutConfig::builder().operation_attempt_timeout(attempt);
-            timeouts.set_operation_timeout(total);
+        let client = |attempt| {
+            let timeouts = TimeoutConfig::builder().operation_attempt_timeout(attempt);
             Client::from_conf(config.clone().timeout_config(timeouts.build()).build())
         };
         let mut signer = config.clone();
@@ -116,12 +109,9 @@ impl Clients {
             signer = signer.endpoint_url(endpoint);
         }
         Ok(Self {
-            quick: client(QUICK, Some(QUICK_TOTAL)),
-            bulk: client(
-                BULK + Duration::from_secs(settings.parts.chunk / BULK_RATE),
-                None,
-            ),
-            copying: client(COPYING, None),
+            quick: client(QUICK),
+            bulk: client(BULK + Duration::from_secs(settings.parts.chunk / BULK_RATE)),
+            copying: client(COPYING),
             signer: Client::from_conf(signer.build()),
             connection,
         })
@@ -157,11 +147,8 @@ async fn config(settings: &S3Settings, connection: &StoreConnection) -> Builder 
     if let Some(endpoint) = &settings.endpoint {
         config = config.endpoint_url(endpoint);
     }
-    let retries = RetryConfig::standard()
-        .with_max_attempts(ATTEMPTS)
-        .with_initial_backoff(BACKOFF)
-        // The connection pool itself closes broken connections.
-        .with_reconnect_mode(ReconnectMode::ReuseAllConnections);
+    // The connection pool itself closes broken connections.
+    let retries = RetryConfig::disabled().with_reconnect_mode(ReconnectMode::ReuseAllConnections);
     config
         .http_client(Http::new(connection.clone()))
         .retry_config(retries)

@@ -26,14 +26,24 @@ where
     if let Some(response) = error.raw_response() {
         let code = metadata.code().unwrap_or_default();
         let refused = Failure::refused(&what, response.status().as_u16(), code, &message);
-        return classified(refused);
+        return classified(refused).with_retry_after(response.headers().get("retry-after"));
     }
     let kind = match error {
         SdkError::TimeoutError(_) => io::ErrorKind::TimedOut,
         SdkError::DispatchFailure(_) => io::ErrorKind::NotConnected,
         _ => io::ErrorKind::Other,
     };
-    Failure::lost(&what, kind, message)
+    let is_unsent = match error {
+        SdkError::DispatchFailure(it) => !it.is_timeout() && !it.is_io() && it.as_other().is_none(),
+        SdkError::ConstructionFailure(_) => true,
+        _ => false,
+    };
+    let failure = Failure::lost(&what, kind, message);
+    if is_unsent {
+        // The providers of credentials have retries of their own.
+        return failure.with_cause(FailureCause::Credentials);
+    }
+    failure
 }
 
 /// The response makes no sense, or broke off.

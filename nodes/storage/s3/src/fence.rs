@@ -3,18 +3,20 @@
 
 use std::error::Error;
 use std::io;
+use std::time::Duration;
 
 use aws_sdk_s3::presigning::PresigningConfig;
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use http::Method;
+use http::header::RETRY_AFTER;
 use http_body_util::{BodyExt as _, Full, Limited};
 use roadstead_objects::fence::{
-    BACKOFF, EXPIRY, LIFETIME, RETRIES, TIMEOUT, is_accepted, may_retry, unfit, validity,
+    EXPIRY, LIFETIME, RETRIES, TIMEOUT, is_accepted, may_retry, unfit, validity,
 };
 use roadstead_objects::{
     AT_ONCE, Failure, FailureCause, ObjectWrite, PutCondition, SignatureValidity, SignedRequest,
-    all_unordered, list, xml_element,
+    StoreAttempts, all_unordered, list, xml_element,
 };
 use roadstead_storage_driver::{RemovalOutcome, StillAllowed, StoreError, StorePath};
 use roadstead_util::error_chain;
@@ -80,19 +82,22 @@ pub(crate) async fn send(
     let exchange = tokio::time::timeout(TIMEOUT, async {
         let request = request.map(Full::new);
         let response = store.clients.connection.send(request).await?;
-        let status = response.status().as_u16();
-        let body = Limited::new(response.into_body(), RESPONSE_LIMIT);
-        Ok::<_, Box<dyn Error + Send + Sync>>((status, body.collect().await?.to_bytes()))
+        let (head, body) = response.into_parts();
+        let body = Limited::new(body, RESPONSE_LIMIT);
+        Ok::<_, Box<dyn Error + Send + Sync>>((head, body.collect().await?.to_bytes()))
     });
     let response = exchange.await.unwrap_or_else(|elapsed| Err(elapsed.into()));
-    let (status, body) = response
+    let (head, body) = response
         .map_err(|error| Failure::lost(&what, io::ErrorKind::NotConnected, error_chain(&*error)))?;
+    let status = head.status.as_u16();
     if matches!(status, 200..300) || (status == 404 && is_delete) {
         return Ok(());
     }
     let body = String::from_utf8_lossy(&body);
     let (code, message) = (xml_element(&body, "Code"), xml_element(&body, "Message"));
-    Err(classified(Failure::refused(&what, status, code, message)))
+    let pause = head.headers.get(RETRY_AFTER);
+    let refused = classified(Failure::refused(&what, status, code, message));
+    Err(refused.with_retry_after(pause.and_then(|pause| pause.to_str().ok())))
 }
 
 /// Removes the content of directories while `still` allows it.
@@ -110,7 +115,7 @@ pub(crate) async fn remove(
         let objects = listed.map_err(Failure::into_error)?.into_iter().flatten();
         let keys: Vec<String> = objects.map(|object| object.key).collect();
         for some in keys.chunks(REMOVED_AT_ONCE) {
-            remove_keys(store, some.to_vec(), still).await?;
+            remove_keys(store, some, still).await?;
         }
     }
     Ok(vec![RemovalOutcome::Removed; directories.len()])
@@ -120,30 +125,41 @@ pub(crate) async fn remove(
 /// returns only after its expiry, so that it cannot remove newer files.
 async fn remove_keys(
     store: &S3Service,
-    mut keys: Vec<String>,
+    keys: &[String],
     still: StillAllowed<'_>,
 ) -> Result<(), StoreError> {
     let mut lost = None;
-    for retries in 0.. {
+    let attempts = || StoreAttempts::new(&store.clients.connection, RETRIES);
+    let mut keys: Vec<_> = keys.iter().map(|key| (key.clone(), attempts())).collect();
+    loop {
         let validity = validity(store, LIFETIME).await.map_err(Failure::writing)?;
         let mut requests = Vec::with_capacity(keys.len());
-        for key in std::mem::take(&mut keys) {
+        for (key, mut attempts) in std::mem::take(&mut keys) {
             let signed = sign_delete(store, &key, validity).await;
             let signed = signed.map_err(Failure::writing)?;
-            requests.push(async move { (send(store, &key, signed).await, key) });
+            requests.push(async move {
+                let what = describe("DeleteObject", &key);
+                let sent = attempts.once(&what, Box::pin(send(store, &key, signed)));
+                (sent.await, key, attempts)
+            });
         }
         if !still().await {
             return Err(StoreError::Fenced);
         }
         let mut responses = stream::iter(requests).buffer_unordered(AT_ONCE);
-        while let Some((sent, key)) = responses.next().await {
+        let mut pause = Duration::ZERO;
+        while let Some((sent, key, mut attempts)) = responses.next().await {
             match sent {
                 Ok(()) => {}
-                Err(failure) if retries < RETRIES && may_retry(&failure) => {
+                Err(failure) if may_retry(&failure) => {
+                    let Some(before_retry) = attempts.retry(&failure) else {
+                        return Err(failure.writing());
+                    };
+                    pause = pause.max(before_retry);
                     if failure.status.is_none() {
                         lost = Some(Instant::now());
                     }
-                    keys.push(key);
+                    keys.push((key, attempts));
                 }
                 Err(failure) => return Err(failure.writing()),
             }
@@ -151,7 +167,7 @@ async fn remove_keys(
         if keys.is_empty() {
             break;
         }
-        tokio::time::sleep(BACKOFF.delay(retries)).await;
+        tokio::time::sleep(pause).await;
     }
     if let Some(lost) = lost {
         tokio::time::sleep_until(lost + EXPIRY).await;

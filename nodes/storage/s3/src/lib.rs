@@ -3,6 +3,7 @@
 //! A crate of its own, so that other crates compile without Amazon's SDK.
 
 mod assemble;
+mod attempts;
 mod checksum;
 mod completion;
 mod connect;

@@ -4,8 +4,9 @@ use aws_sdk_s3::types::{CompletedMultipartUpload, CompletedPart};
 use bytes::Bytes;
 use roadstead_objects::{CONTENT_TYPE, Failure, LargeUpload, ObjectService as _, SentPart};
 
+use crate::attempts::Pace;
 use crate::checksum;
-use crate::failure::{failed, invalid, is_ended_upload};
+use crate::failure::{invalid, is_ended_upload};
 use crate::objects::with_attributes;
 use crate::plan::MOST_PARTS;
 use crate::service::S3Service;
@@ -19,10 +20,9 @@ pub(crate) async fn create(store: &S3Service, key: &str) -> Result<LargeUpload, 
     const CREATE: &str = "CreateMultipartUpload";
     let create = store.clients.quick.create_multipart_upload();
     let create = create.bucket(&store.name).key(key);
-    let created = with_attributes!(create, store.attributes).send().await;
-    let id = created
-        .map_err(|error| failed(CREATE, key, &error))?
-        .upload_id;
+    let create = with_attributes!(create, store.attributes);
+    let created = store.send(Pace::Quick, CREATE, key, || create.clone().send());
+    let id = created.await?.upload_id;
     Ok(LargeUpload {
         key: key.to_owned(),
         id: id.ok_or_else(|| invalid(CREATE, key, "has no upload id"))?,
@@ -40,12 +40,14 @@ pub(crate) async fn send(
         let too_many = "would have more than 10000 parts; a larger chunksize takes more";
         return Err(invalid(UPLOAD, key, too_many));
     }
-    let part = store.clients.bulk.upload_part();
-    let part = part.bucket(&store.name).key(key).upload_id(id);
-    let part = part.content_md5(checksum::of(&content).await);
-    let part = part.part_number(part_number(index)).body(content.into());
-    let sent = part.send().await;
-    let tag = sent.map_err(|error| failed(UPLOAD, key, &error))?.e_tag;
+    let checksum = checksum::of(&content).await;
+    let request = || {
+        let part = store.clients.bulk.upload_part();
+        let part = part.bucket(&store.name).key(key).upload_id(id);
+        let part = part.content_md5(&checksum).part_number(part_number(index));
+        part.body(content.clone().into()).send()
+    };
+    let tag = store.send(Pace::Long, UPLOAD, key, request).await?.e_tag;
     Ok(SentPart { index, tag })
 }
 
@@ -64,9 +66,12 @@ pub(crate) async fn complete(
     let parts = CompletedMultipartUpload::builder().set_parts(Some(parts.collect()));
     let complete = store.clients.copying.complete_multipart_upload();
     let complete = complete.bucket(&store.name).key(key).upload_id(id);
-    let failure = match complete.multipart_upload(parts.build()).send().await {
+    let complete = complete.multipart_upload(parts.build());
+    let request = || complete.clone().send();
+    let completed = store.send(Pace::Long, "CompleteMultipartUpload", key, request);
+    let failure = match completed.await {
         Ok(completed) => return Ok(completed.e_tag.unwrap_or_default()),
-        Err(error) => failed("CompleteMultipartUpload", key, &error),
+        Err(failure) => failure,
     };
     // An earlier attempt may have succeeded without a response.
     if is_ended_upload(&failure)
@@ -85,8 +90,9 @@ pub(crate) async fn abort(
 ) -> Result<(), Failure> {
     let abort = store.clients.quick.abort_multipart_upload();
     let abort = abort.bucket(&store.name).key(key).upload_id(id);
-    let aborted = abort.send().await;
-    match aborted.map_err(|error| failed("AbortMultipartUpload", key, &error)) {
+    let request = || abort.clone().send();
+    let aborted = store.send(Pace::Quick, "AbortMultipartUpload", key, request);
+    match aborted.await {
         Err(failure) if !is_ended_upload(&failure) => Err(failure),
         _ => Ok(()),
     }

@@ -17,6 +17,7 @@ use roadstead_objects::{
 };
 use roadstead_storage_driver::UrlMethod;
 
+use crate::attempts::Pace;
 use crate::checksum;
 use crate::failure::{describe, failed, invalid};
 use crate::service::S3Service;
@@ -77,8 +78,9 @@ pub(crate) fn length(length: Option<i64>) -> Option<u64> {
 pub(crate) async fn head(store: &S3Service, key: &str) -> Result<ObjectInfo, Failure> {
     const HEAD: &str = "HeadObject";
     let head = store.clients.quick.head_object();
-    let head = head.bucket(&store.name).key(key).send().await;
-    let head = head.map_err(|error| failed(HEAD, key, &error))?;
+    let head = head.bucket(&store.name).key(key);
+    let head = store.send(Pace::Quick, HEAD, key, || head.clone().send());
+    let head = head.await?;
     Ok(ObjectInfo {
         key: key.to_owned(),
         size: length(head.content_length).ok_or_else(|| invalid(HEAD, key, "has no length"))?,
@@ -98,8 +100,8 @@ pub(crate) async fn get(
     if let Some((version, range)) = part {
         get = get.set_if_match(etag(version)).range(range_header(&range));
     }
-    let got = get.key(key).send().await;
-    let got = got.map_err(|error| failed(GET, key, &error))?;
+    let got = store.send(Pace::Quick, GET, key, || get.clone().key(key).send());
+    let got = got.await?;
     let length = length(got.content_length).ok_or_else(|| invalid(GET, key, "has no length"))?;
     let pieces = stream::unfold(got.body, |mut body| async move {
         body.next().await.map(|piece| (piece, body))
@@ -135,9 +137,12 @@ pub(crate) async fn put(
     content: Bytes,
     condition: &PutCondition,
 ) -> Result<String, Failure> {
-    let put = put_request(store, client, key, &content, condition).await;
-    let put = put.body(content.into()).send().await;
-    let put = put.map_err(|error| failed("PutObject", key, &error))?;
+    let put = || async {
+        let put = put_request(store, client, key, &content, condition).await;
+        put.body(content.clone().into()).send().await
+    };
+    let pace = Pace::of(content.len() as u64);
+    let put = store.send(pace, "PutObject", key, put).await?;
     Ok(put.e_tag.unwrap_or_default())
 }
 
@@ -152,8 +157,9 @@ pub(crate) async fn list(
     let list = list.set_delimiter(listing.delimited.then(|| "/".to_owned()));
     let list = list.set_max_keys(listing.page_size.unwrap_or(PAGE).min(PAGE).try_into().ok());
     let list = list.set_continuation_token(next.map(str::to_owned));
-    let page = list.send().await;
-    let page = page.map_err(|error| failed("ListObjectsV2", &listing.prefix, &error))?;
+    let request = || list.clone().send();
+    let page = store.send(Pace::Quick, "ListObjectsV2", &listing.prefix, request);
+    let page = page.await?;
     let objects = page.contents.unwrap_or_default().into_iter();
     let directories = page.common_prefixes.unwrap_or_default().into_iter();
     Ok(ListPage {

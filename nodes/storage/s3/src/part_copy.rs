@@ -10,7 +10,8 @@ use roadstead_objects::{
     Failure, LargeUpload, ObjectInfo, ObjectService as _, SentPart, range_header, read,
 };
 
-use crate::failure::{describe, failed};
+use crate::attempts::Pace;
+use crate::failure::describe;
 use crate::multipart::{self, part_number};
 use crate::objects::etag;
 use crate::plan::LEAST_PART;
@@ -62,8 +63,9 @@ async fn copy(
     let part = part.copy_source(copy_source(store, source));
     let part = part.set_copy_source_if_match(if_match);
     let part = part.copy_source_range(range_header(range));
-    let copied = part.part_number(part_number(index)).send().await;
-    let copied = copied.map_err(|error| failed(COPY, &source.key, &error))?;
+    let part = part.part_number(part_number(index));
+    let copied = store.send(Pace::Long, COPY, &source.key, || part.clone().send());
+    let copied = copied.await?;
     let tag = copied.copy_part_result.and_then(|result| result.e_tag);
     Ok(SentPart { index, tag })
 }

@@ -9,7 +9,7 @@ use roadstead_objects::{
 use roadstead_storage_driver::PublishAttempt;
 
 use crate::assemble::BlobAssembly;
-use crate::failure::failed;
+use crate::attempts::Pace;
 use crate::objects::{etag, with_attributes};
 use crate::plan::Span;
 use crate::service::S3Service;
@@ -55,10 +55,10 @@ async fn copy(store: &S3Service, source: &ObjectInfo, key: &str) -> Result<(), F
     let copy = copy.bucket(&store.name).key(key);
     let copy = copy.copy_source(copy_source(store, source));
     let copy = copy.set_copy_source_if_match(etag(&source.version));
-    let copied = with_attributes!(copy, store.attributes).send().await;
-    copied
-        .map(drop)
-        .map_err(|error| failed("CopyObject", &source.key, &error))
+    let copy = with_attributes!(copy, store.attributes);
+    let pace = Pace::of(source.size);
+    let copied = store.send(pace, "CopyObject", &source.key, || copy.clone().send());
+    copied.await.map(drop)
 }
 
 /// Reads and concatenates ranges of the sources.

@@ -7,7 +7,8 @@ use aws_sdk_s3::error::BuildError;
 use aws_sdk_s3::types::{Delete, ObjectIdentifier};
 use roadstead_objects::{Failure, ObjectService as _, all_unordered};
 
-use crate::failure::{classified, describe, failed, invalid};
+use crate::attempts::Pace;
+use crate::failure::{classified, describe, invalid};
 use crate::objects::{PAGE, etag};
 use crate::service::S3Service;
 use crate::{checksum, unfinished};
@@ -22,8 +23,9 @@ pub(crate) async fn object(
     loop {
         let is_conditional = if_match.is_some();
         let delete = store.clients.quick.delete_object().bucket(&store.name);
-        let deleted = delete.key(key).set_if_match(if_match.take()).send().await;
-        match deleted.map_err(|error| failed("DeleteObject", key, &error)) {
+        let delete = delete.key(key).set_if_match(if_match.take());
+        let deleted = store.send(Pace::Quick, "DeleteObject", key, || delete.clone().send());
+        match deleted.await {
             Err(failure) if is_conditional && failure.is_not_implemented() => {}
             deleted => return deleted.map(drop),
         }
@@ -52,9 +54,12 @@ async fn many(store: &S3Service, keys: &[String]) -> Result<(), Failure> {
     let named = Delete::builder().set_objects(Some(named)).quiet(true);
     let named = named.build().map_err(malformed)?;
     let delete = store.clients.quick.delete_objects();
-    let delete = delete.bucket(&store.name).delete(named).customize();
-    let deleted = delete.mutate_request(checksum::replace).send().await;
-    let deleted = match deleted.map_err(|error| failed(DELETE, prefix, &error)) {
+    let delete = delete.bucket(&store.name).delete(named);
+    let request = || {
+        let delete = delete.clone().customize();
+        delete.mutate_request(checksum::replace).send()
+    };
+    let deleted = match store.send(Pace::Quick, DELETE, prefix, request).await {
         Ok(deleted) => deleted,
         Err(failure) if failure.is_not_implemented() => return store.delete_each(keys).await,
         Err(failure) => return Err(failure),

@@ -5,7 +5,8 @@ use std::time::SystemTime;
 use aws_sdk_s3::types::MultipartUpload;
 use roadstead_objects::{Failure, LargeUpload, SentPart};
 
-use crate::failure::{failed, invalid};
+use crate::attempts::Pace;
+use crate::failure::invalid;
 use crate::objects::length;
 use crate::service::S3Service;
 
@@ -18,8 +19,9 @@ fn identify(upload: MultipartUpload) -> Option<LargeUpload> {
 pub(crate) async fn uploads_to(store: &S3Service, key: &str) -> Result<Vec<LargeUpload>, Failure> {
     const LIST: &str = "ListMultipartUploads";
     let list = store.clients.quick.list_multipart_uploads();
-    let listed = list.bucket(&store.name).prefix(key).send().await;
-    let listed = listed.map_err(|error| failed(LIST, key, &error))?;
+    let list = list.bucket(&store.name).prefix(key);
+    let listed = store.send(Pace::Quick, LIST, key, || list.clone().send());
+    let listed = listed.await?;
     let uploads = listed.uploads.unwrap_or_default().into_iter();
     let mut uploads: Vec<MultipartUpload> =
         uploads.filter(|upload| upload.key() == Some(key)).collect();
@@ -38,8 +40,9 @@ pub(crate) async fn older(
         let list = store.clients.quick.list_multipart_uploads();
         let list = list.bucket(&store.name).prefix(prefix);
         let list = list.set_key_marker(key).set_upload_id_marker(id);
-        let page = list.send().await;
-        let page = page.map_err(|error| failed("ListMultipartUploads", prefix, &error))?;
+        let request = || list.clone().send();
+        let page = store.send(Pace::Quick, "ListMultipartUploads", prefix, request);
+        let page = page.await?;
         let uploads = page.uploads.unwrap_or_default().into_iter();
         // Some stores ignore the prefix: other users' uploads must stay.
         let ours = uploads.filter(|upload| upload.key().is_some_and(|key| key.starts_with(prefix)));
@@ -71,8 +74,8 @@ pub(crate) async fn parts(
         let list = store.clients.quick.list_parts();
         let list = list.bucket(&store.name).key(key).upload_id(id);
         let list = list.set_part_number_marker((marker > 0).then(|| marker.to_string()));
-        let page = list.send().await;
-        let page = page.map_err(|error| failed(LIST, key, &error))?;
+        let page = store.send(Pace::Quick, LIST, key, || list.clone().send());
+        let page = page.await?;
         for part in page.parts.unwrap_or_default() {
             let index = part
                 .part_number

@@ -33,6 +33,8 @@ struct GatewayFamilies {
     resumed_bytes: Counter,
     memory: Gauge,
     up: Family<Labels, Gauge>,
+    ready: Family<Labels, Gauge>,
+    storage_failures: Family<Labels, Counter>,
     in_flight: Family<Labels, Gauge>,
 }
 
@@ -71,6 +73,14 @@ impl GatewayMetrics {
                 "Buffered bytes of uploads that no node has acknowledged",
             ),
             up: registry.add("roadstead_gateway_node_up", "1 for a healthy node"),
+            ready: registry.add(
+                "roadstead_gateway_node_ready",
+                "1 for a healthy node that is ready and not avoided after a failure",
+            ),
+            storage_failures: registry.add(
+                "roadstead_gateway_node_storage_failures",
+                "Requests that a node answered with 503 because its storage failed",
+            ),
             in_flight: registry.add(
                 "roadstead_gateway_node_in_flight_requests",
                 "Requests in flight to a node",
@@ -116,6 +126,16 @@ impl GatewayMetrics {
         self.0.up.get_or_create(&of_node(node)).set(up.into());
     }
 
+    /// Whether a node is among those that get requests first.
+    pub fn node_ready(&self, node: &str, ready: bool) {
+        self.0.ready.get_or_create(&of_node(node)).set(ready.into());
+    }
+
+    /// Counts a request that a node's storage failed.
+    pub fn storage_failed(&self, node: &str) {
+        self.0.storage_failures.get_or_create(&of_node(node)).inc();
+    }
+
     /// The number of requests in flight to a node.
     pub fn set_in_flight(&self, node: &str, requests: usize) {
         let in_flight = self.0.in_flight.get_or_create(&of_node(node));
@@ -125,6 +145,8 @@ impl GatewayMetrics {
     /// Removes the metrics of a former node.
     pub fn forget_node(&self, node: &str) {
         self.0.up.remove(&of_node(node));
+        self.0.ready.remove(&of_node(node));
+        self.0.storage_failures.remove(&of_node(node));
         self.0.in_flight.remove(&of_node(node));
     }
 
@@ -168,6 +190,10 @@ mod tests {
         metrics.node_up("a:1", true);
         metrics.set_in_flight("a:1", 2);
         metrics.node_up("b:1", false);
+        for node in ["a:1", "b:1"] {
+            metrics.node_ready(node, false);
+            metrics.storage_failed(node);
+        }
         metrics.forget_node("b:1");
         let text = metrics.render();
         for line in [
@@ -180,6 +206,8 @@ mod tests {
             "roadstead_gateway_resumed_bytes_total 7",
             "roadstead_gateway_held_bytes 9",
             "roadstead_gateway_node_up{node=\"a:1\"} 1",
+            "roadstead_gateway_node_ready{node=\"a:1\"} 0",
+            "roadstead_gateway_node_storage_failures_total{node=\"a:1\"} 1",
             "roadstead_gateway_node_in_flight_requests{node=\"a:1\"} 2",
             "roadstead_build_info{version=\"1.2.3\"} 1",
         ] {

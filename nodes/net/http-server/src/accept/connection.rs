@@ -11,6 +11,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_io_timeout::TimeoutStream;
 
 use super::connection_limit::ConnectionPermit;
+use super::hangup::Hangup;
 use super::http_stream::HttpStream;
 use super::{ServerContext, proxy_protocol};
 use crate::sendfile::{FileParts, PendingWrites, SendfileStream};
@@ -34,6 +35,7 @@ pub(super) struct Connection {
     pub(super) files: Option<FileParts>,
     /// Whether the socket still has to take bytes that were written.
     pub(super) unwritten: PendingWrites,
+    pub(super) hangup: Hangup,
 }
 
 impl Connection {
@@ -45,6 +47,7 @@ impl Connection {
             context,
             files: None,
             unwritten: PendingWrites::default(),
+            hangup: Hangup::default(),
         }
     }
 
@@ -144,7 +147,8 @@ impl Connection {
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let mut http_stream = HttpStream::new(stream, self.peer, self.files.is_none());
+        let mut http_stream =
+            HttpStream::new(self.hangup.watch(stream), self.peer, self.files.is_none());
         if !self.wait_for_request(&mut http_stream).await {
             return;
         }

@@ -11,6 +11,7 @@ use roadstead_util::Reservation;
 use tokio_util::sync::CancellationToken;
 
 use super::active_requests::{ActiveRequest, ActiveRequests, TrackedBody};
+use super::hangup::Hangup;
 use super::header_limit::{HEADER_BYTES, HeaderLimit, header_bytes};
 use super::http_service::{ServiceFuture, SharedService};
 use super::read_ahead::ReadAhead;
@@ -28,6 +29,7 @@ pub(super) struct ConnectionService {
     pub(super) peer: Peer,
     pub(super) connection: ConnectionInfo,
     pub(super) files: Option<FileParts>,
+    pub(super) hangup: Hangup,
     /// After this, responses ask clients to reconnect.
     pub(super) drain: CancellationToken,
 }
@@ -46,6 +48,9 @@ impl hyper::service::Service<Request<Incoming>> for ConnectionService {
         request.extensions_mut().insert(active_request.handle());
         request.extensions_mut().insert(self.connection);
         let is_http1 = request.version() <= Version::HTTP_11;
+        request.extensions_mut().insert(self.hangup.closed.clone());
+        // HTTP/2 reports a client that leaves.
+        self.hangup.set_awaiting(is_http1);
         let is_refused = !is_http1 && header_bytes(&request) > HEADER_BYTES;
         let response = if is_refused {
             HeaderLimit::Headers.log(self.peer);
@@ -59,6 +64,7 @@ impl hyper::service::Service<Request<Incoming>> for ConnectionService {
             head: Some(head).filter(|head| head.bytes() > 0),
             // HTTP/2 puts each chunk into frames in memory, so `sendfile` cannot be used.
             files: self.files.clone().filter(|_| is_http1),
+            hangup: self.hangup.clone(),
             drain: is_http1.then(|| self.drain.clone()),
         }
     }
@@ -72,6 +78,7 @@ pub(super) struct ResponseFuture {
     /// The memory of a large head, which handlers keep until their response is sent.
     head: Option<Reservation>,
     files: Option<FileParts>,
+    hangup: Hangup,
     drain: Option<CancellationToken>,
 }
 
@@ -95,6 +102,7 @@ impl Future for ResponseFuture {
             ResponseState::Awaited(response) => ready!(Pin::new(response).poll(context))?,
             ResponseState::Refused(limit) => limit.response(),
         };
+        this.hangup.set_awaiting(false);
         let is_evicted = this
             .active_request
             .as_ref()

@@ -212,6 +212,7 @@ impl Connection {
                 is_tls: self.context.tls.is_some(),
             },
             files: self.files.clone(),
+            hangup: self.hangup.clone(),
             // A token has a lock, which all requests would share.
             drain: self.context.shutdown.drain.child_token(),
         }

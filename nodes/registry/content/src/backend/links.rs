@@ -77,7 +77,7 @@ impl Backend {
         let (epoch, entered) = (admission.epoch()?, admission.in_flight());
         let in_store = self.collection.store_epoch(epoch);
         let (store, lease) = (Arc::clone(&self.store), self.lease.clone());
-        let writing = tokio::spawn(async move {
+        let writing = tokio::spawn(roadstead_storage_driver::budget::inherit(async move {
             let is_held = || lease.epoch() == Some(epoch);
             let token = FencingToken {
                 epoch: in_store,
@@ -97,7 +97,7 @@ impl Backend {
             };
             drop(entered);
             written
-        });
+        }));
         Ok(writing.await.map_err(Unavailable::because)??)
     }
 

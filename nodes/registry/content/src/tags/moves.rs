@@ -53,7 +53,8 @@ impl Tags {
         let versions = is_needed.then(|| {
             let links = currents(name, tags);
             let store = Arc::clone(&self.backend.store);
-            tokio::spawn(async move { store.versions(&links).await })
+            let reading = async move { store.versions(&links).await };
+            tokio::spawn(roadstead_storage_driver::budget::inherit(reading))
         });
         TagMoves {
             versions,

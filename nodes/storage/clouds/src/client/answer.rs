@@ -92,12 +92,14 @@ impl Answer {
     pub(super) async fn refusal(self) -> Failure {
         let (what, status) = (self.what.clone(), self.status.as_u16());
         let code = self.header("x-ms-error-code").map(str::to_owned);
+        let retry_after = self.header("retry-after").map(str::to_owned);
         let body = self.bytes(ERROR).await.unwrap_or_default();
         let body = String::from_utf8_lossy(&body);
         let (known, message) = error_of(&body);
         // Azure adds lines with the request's id and time.
         let message = message.lines().next().unwrap_or_default();
-        refusal(&what, status, &code.unwrap_or(known), message)
+        let refused = refusal(&what, status, &code.unwrap_or(known), message);
+        refused.with_retry_after(retry_after.as_deref())
     }
 }
 

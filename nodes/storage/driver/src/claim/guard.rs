@@ -2,11 +2,18 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
-use super::ClaimLease;
+use tokio::time::{sleep, timeout};
+
+use super::{ClaimLease, SOON};
+use crate::budget::RequestBudget;
 use crate::intercepted::Intercepted;
 use crate::interceptor::{DriverCall, Interceptor, Operation};
 use crate::{Driver, StoreError};
+
+/// How long a client's write waits for a lapsed claim: if the store has just returned, the next beat confirms it.
+const CONFIRMED_WITHIN: Duration = Duration::from_secs(2);
 
 /// A driver that writes only while the claim on its store holds.
 pub type ClaimedDriver = Intercepted<ClaimGuard>;
@@ -20,12 +27,30 @@ impl ClaimedDriver {
 #[derive(Debug)]
 pub struct ClaimGuard(ClaimLease);
 
+impl ClaimGuard {
+    /// Whether a lapsed claim is confirmed soon enough for a client. Jobs do not wait: they come again.
+    async fn is_confirmed(&self) -> bool {
+        let has_lapsed = self.0.renewed().is_some();
+        let confirmed = async {
+            while !self.0.is_held() {
+                sleep(SOON / 4).await;
+            }
+        };
+        has_lapsed
+            && RequestBudget::current().is_some()
+            && timeout(CONFIRMED_WITHIN, confirmed).await.is_ok()
+    }
+}
+
 impl Interceptor for ClaimGuard {
     async fn before(&self, call: &DriverCall<'_>) -> Result<(), StoreError> {
         if !writes(call.operation) || self.0.is_held() {
             return Ok(());
         }
         self.0.want();
+        if self.is_confirmed().await {
+            return Ok(());
+        }
         let (what, why) = match self.0.renewed() {
             Some(_) => (
                 "the claim on the storage has lapsed",

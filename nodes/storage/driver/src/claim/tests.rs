@@ -114,6 +114,20 @@ async fn a_paused_server_writes_only_after_checking_its_claim() {
     held.put(put("after")).await.unwrap();
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_first_write_of_a_client_after_an_outage_waits_for_the_claim() {
+    use crate::budget::{BudgetOptions, RequestBudget};
+    let store = store();
+    let claim = take(&store, Some("a"), "1").await.unwrap();
+    let held = ClaimedDriver::new(Arc::clone(&store), claim.lease());
+    let budget = RequestBudget::new(BudgetOptions::default());
+    let write = || RequestBudget::scope(Some(budget.clone()), held.put(put("x")));
+    sleep(HELD_FOR).await;
+    write().await.expect_err("no beat confirms the claim");
+    tokio::spawn(async move { claim.keep().await });
+    write().await.unwrap();
+}
+
 /// After an outage that outlasts the claim, a write brings the next beat forward.
 #[tokio::test(start_paused = true)]
 async fn a_refused_write_brings_the_next_beat_forward() {

@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 
 use super::tree::{Tree, write_error};
+use super::waiting;
 use super::writeback::{self, Writeback};
 use crate::driver::{StagedUpload, UploadWriter};
 use crate::error::StoreError;
@@ -75,19 +76,19 @@ impl UploadWriter for FileStage {
         let (writing, bytes) = (Arc::clone(file), length_of(&pieces));
         self.length += bytes;
         let written = tokio::task::spawn_blocking(move || write_all(&writing, &pieces));
-        super::joined(written.await)?;
-        self.writeback.written(file, bytes).await
+        super::joined(waiting::long(&self.tree, written).await)?;
+        waiting::long(&self.tree, self.writeback.written(file, bytes)).await
     }
 
     async fn finish(mut self: Box<Self>) -> Result<StagedUpload, StoreError> {
         let Some(file) = self.file.clone() else {
             return Err(StoreError::Damaged);
         };
-        self.writeback.wait().await?;
+        waiting::long(&self.tree, self.writeback.wait()).await?;
         let tree = Arc::clone(&self.tree);
         let directory = std::mem::take(&mut self.directory);
         let settled = tokio::task::spawn_blocking(move || settle(&tree, &directory, &file));
-        super::joined(settled.await)?;
+        super::joined(waiting::long(&self.tree, settled).await)?;
         Ok(self.finished())
     }
 }

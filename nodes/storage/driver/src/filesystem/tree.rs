@@ -65,6 +65,11 @@ pub(super) struct Tree {
 }
 
 impl Tree {
+    /// Returns when the file system has answered. NFS and FUSE answer this call from no cache.
+    pub(super) fn probe(&self) {
+        let _any_answer = rustix::fs::fstatvfs(&self.root);
+    }
+
     pub(super) fn open(path: &Path, writable: bool) -> Result<Self, OpenRootError> {
         let failed = |reason| {
             move |cause: io::Error| OpenRootError {

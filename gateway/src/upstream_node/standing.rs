@@ -1,0 +1,80 @@
+//! The reasons to prefer other nodes to a healthy one. None of them takes the last node away.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use roadstead_util::Backoff;
+use tokio::time::Instant;
+
+use super::FORGIVE_AFTER;
+
+/// How long a node is avoided after it failed a request that another one served. Only a client's request shows whether it
+/// has recovered.
+const AVOIDANCE: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(30));
+
+#[derive(Debug, Default)]
+pub(crate) struct NodeStanding {
+    is_unready: AtomicBool,
+    /// The end of the last avoidance, and the number of those before it.
+    avoided: Mutex<Option<(Instant, u32)>>,
+}
+
+impl NodeStanding {
+    pub(crate) fn is_ready(&self) -> bool {
+        !self.is_unready.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether that is new.
+    pub(crate) fn set_ready(&self, is_ready: bool) -> bool {
+        let is_new = self.is_unready.swap(!is_ready, Ordering::Relaxed) == is_ready;
+        if is_new && is_ready {
+            *self.avoided.lock() = None;
+        }
+        is_new
+    }
+
+    pub(crate) fn is_avoided(&self) -> bool {
+        let avoided = *self.avoided.lock();
+        avoided.is_some_and(|(until, _)| Instant::now() < until)
+    }
+
+    /// Avoids the node, and returns for how long. Simultaneous failures count once.
+    pub(crate) fn avoid(&self) -> Option<Duration> {
+        let (mut avoided, now) = (self.avoided.lock(), Instant::now());
+        let earlier = match *avoided {
+            Some((until, _)) if now < until => return None,
+            Some((until, earlier)) if now < until + FORGIVE_AFTER => earlier.saturating_add(1),
+            _ => 0,
+        };
+        let time = AVOIDANCE.delay(earlier);
+        *avoided = Some((now + time, earlier));
+        Some(time)
+    }
+
+    /// Lower is better.
+    pub(crate) fn rank(&self) -> (bool, bool) {
+        (!self.is_ready(), self.is_avoided())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_failing_node_is_avoided_for_longer_each_time_until_it_becomes_ready() {
+        let standing = NodeStanding::default();
+        for seconds in [2, 4, 8, 16, 30] {
+            let time = standing.avoid().unwrap();
+            assert_eq!(time.as_secs(), seconds);
+            assert!(standing.is_avoided() && standing.avoid().is_none());
+            tokio::time::sleep(time).await;
+            assert!(!standing.is_avoided());
+        }
+        standing.avoid();
+        assert!(!standing.set_ready(true) && standing.is_avoided());
+        assert!(standing.set_ready(false) && standing.set_ready(true));
+        assert!(!standing.is_avoided());
+    }
+}

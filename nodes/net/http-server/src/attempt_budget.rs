@@ -1,0 +1,149 @@
+//! The headers in which a gateway and a node share the deadline and the retry of a request.
+//!
+//! They need no signature: a budget can only be smaller than that of a request without one.
+
+use std::time::Duration;
+
+use http::{HeaderMap, HeaderName, HeaderValue};
+use roadstead_util::millis;
+
+/// In a request: an [`AttemptBudget`].
+pub const ATTEMPT_BUDGET: HeaderName = HeaderName::from_static("roadstead-budget");
+/// In a 503 to a request with a budget: a [`StorageFailure`].
+pub const STORAGE_FAILURE: HeaderName = HeaderName::from_static("roadstead-storage-failure");
+
+/// How long a request may wait for a storage that does not answer. containerd waits 30 s for a response.
+pub const REQUEST_DEADLINE: Duration = Duration::from_secs(25);
+/// A shorter deadline would let a client cut off its requests to a working store.
+pub const SHORTEST_DEADLINE: Duration = Duration::from_secs(3);
+
+/// The place of an attempt among those that may reach the storage.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AttemptTurn {
+    /// No other node follows: the retry is this node's.
+    Only,
+    /// The gateway keeps the retry for another node.
+    First,
+    /// The storage has failed at another node.
+    Second,
+}
+
+/// A node's share of a request's budget.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct AttemptBudget {
+    pub deadline: Duration,
+    pub turn: AttemptTurn,
+}
+
+impl AttemptBudget {
+    /// The budget of a request that names none.
+    pub const WHOLE: Self = Self {
+        deadline: REQUEST_DEADLINE,
+        turn: AttemptTurn::Only,
+    };
+
+    pub fn read(headers: &HeaderMap) -> Option<Self> {
+        let text = headers.get(ATTEMPT_BUDGET)?.to_str().ok()?;
+        let turn = match field(text, "turn")? {
+            "only" => AttemptTurn::Only,
+            "first" => AttemptTurn::First,
+            "second" => AttemptTurn::Second,
+            _unknown => return None,
+        };
+        let deadline = duration(text, "deadline")?.clamp(SHORTEST_DEADLINE, REQUEST_DEADLINE);
+        Some(Self { deadline, turn })
+    }
+
+    pub fn write(self, headers: &mut HeaderMap) {
+        let turn = match self.turn {
+            AttemptTurn::Only => "only",
+            AttemptTurn::First => "first",
+            AttemptTurn::Second => "second",
+        };
+        let text = format!("deadline={}, turn={turn}", millis(self.deadline));
+        insert(headers, ATTEMPT_BUDGET, text);
+    }
+}
+
+/// A node's report that its storage has failed a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct StorageFailure {
+    /// The part of the deadline that is used up.
+    pub waited: Duration,
+    /// The pause before a retry; `None` if the store should get none.
+    pub pause: Option<Duration>,
+}
+
+impl StorageFailure {
+    pub fn read(headers: &HeaderMap) -> Option<Self> {
+        let text = headers.get(STORAGE_FAILURE)?.to_str().ok()?;
+        Some(Self {
+            waited: duration(text, "waited")?,
+            pause: duration(text, "pause"),
+        })
+    }
+
+    pub fn write(self, headers: &mut HeaderMap) {
+        let waited = millis(self.waited);
+        let text = match self.pause {
+            Some(pause) => format!("waited={waited}, pause={}", millis(pause)),
+            None => format!("waited={waited}"),
+        };
+        insert(headers, STORAGE_FAILURE, text);
+    }
+}
+
+/// Other fields are ignored, so that later releases can add some.
+fn field<'t>(text: &'t str, name: &str) -> Option<&'t str> {
+    let mut fields = text.split(',');
+    fields.find_map(|field| field.trim().strip_prefix(name)?.strip_prefix('='))
+}
+
+fn duration(text: &str, name: &str) -> Option<Duration> {
+    field(text, name)?.parse().ok().map(Duration::from_millis)
+}
+
+fn insert(headers: &mut HeaderMap, name: HeaderName, text: String) {
+    if let Ok(value) = HeaderValue::try_from(text) {
+        headers.insert(name, value);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_headers_keep_their_form() {
+        let budget = AttemptBudget {
+            deadline: Duration::from_secs(15),
+            turn: AttemptTurn::First,
+        };
+        let failure = StorageFailure {
+            waited: Duration::from_millis(12),
+            pause: Some(Duration::from_millis(250)),
+        };
+        let mut headers = HeaderMap::new();
+        budget.write(&mut headers);
+        failure.write(&mut headers);
+        assert_eq!(headers["roadstead-budget"], "deadline=15000, turn=first");
+        assert_eq!(headers["roadstead-storage-failure"], "waited=12, pause=250");
+        assert_eq!(AttemptBudget::read(&headers), Some(budget));
+        assert_eq!(StorageFailure::read(&headers), Some(failure));
+    }
+
+    #[test]
+    fn a_deadline_stays_within_its_limits() {
+        for (text, deadline) in [
+            ("deadline=18446744073709551615,turn=only", Some(25)),
+            ("turn=second, deadline=0, later=1", Some(3)),
+            ("deadline=-1, turn=only", None),
+            ("deadline=9000, turn=third", None),
+            ("", None),
+        ] {
+            let headers = HeaderMap::from_iter([(ATTEMPT_BUDGET, text.parse().unwrap())]);
+            let read = AttemptBudget::read(&headers);
+            assert_eq!(read.map(|it| it.deadline.as_secs()), deadline, "{text}");
+        }
+    }
+}

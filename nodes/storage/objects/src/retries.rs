@@ -1,0 +1,256 @@
+//! The retries of all requests to a store: at most as many as there are requests.
+//!
+//! Each request has one retry. A request that does not need it saves it for others. A client's request spends savings only
+//! while the store is known to work in part: in an outage they would be lost on it.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use roadstead_storage_driver::budget::{
+    BudgetOptions, PROBE_INTERVAL, RequestBudget, StoreSetback,
+};
+use roadstead_util::{Backoff, jitter};
+use tokio::time::Instant;
+
+use crate::{Failure, ObjectService, StoreConnection};
+
+/// The most saved retries, beside one for each request under way: enough for the runs of failures of a store that fails
+/// every second request.
+const MOST_SAVED: u32 = 20;
+/// How long a successful retry shows that the store works in part.
+const EVIDENCE_LASTS: Duration = Duration::from_secs(15);
+/// A job does not wait for a longer `Retry-After`: its next run comes anyway.
+const LONGEST_RETRY_AFTER: Duration = Duration::from_mins(1);
+/// The timeout of a probe, as of any small request.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The upper limits for the retries of one request.
+#[derive(Clone, Copy, Debug)]
+pub struct RetryPolicy {
+    pub retries: u32,
+    pub backoff: Backoff,
+    /// No retry begins later.
+    pub total: Duration,
+}
+
+/// The saved retries of a store, and its recent record.
+#[derive(Debug)]
+pub(crate) struct RetryLedger {
+    saved: u32,
+    under_way: u32,
+    /// The last success and the last failure of a request for a client. Jobs use other keys, which a store may treat
+    /// differently.
+    succeeded_at: Option<Instant>,
+    failed_at: Option<Instant>,
+    /// The last successful retry for a client.
+    recovered_at: Option<Instant>,
+}
+
+impl RetryLedger {
+    pub(crate) fn shared() -> Arc<Mutex<Self>> {
+        Arc::new(Mutex::new(Self {
+            saved: MOST_SAVED,
+            under_way: 0,
+            succeeded_at: None,
+            failed_at: None,
+            recovered_at: None,
+        }))
+    }
+
+    fn most_saved(&self) -> u32 {
+        MOST_SAVED + self.under_way
+    }
+}
+
+fn is_recent(at: Option<Instant>) -> bool {
+    at.is_some_and(|at| at.elapsed() < EVIDENCE_LASTS)
+}
+
+/// The attempts of one request to a store.
+#[derive(Debug)]
+pub struct StoreAttempts<'a> {
+    connection: &'a StoreConnection,
+    policy: RetryPolicy,
+    /// Set for a request that may take any time: the service that is probed meanwhile.
+    probed: Option<&'a dyn ObjectService>,
+    budget: Option<RequestBudget>,
+    began: Instant,
+    retries: u32,
+    first_failure: Option<Instant>,
+    /// Set while the last attempt has failed.
+    setback: Option<StoreSetback>,
+}
+
+impl<'a> StoreAttempts<'a> {
+    /// Within the budget of the current task, if it has one.
+    pub fn new(connection: &'a StoreConnection, policy: RetryPolicy) -> Self {
+        connection.ledger.lock().under_way += 1;
+        Self {
+            connection,
+            policy,
+            probed: None,
+            budget: RequestBudget::current(),
+            began: Instant::now(),
+            retries: 0,
+            first_failure: None,
+            setback: None,
+        }
+    }
+
+    /// For a request that moves much data: it has no deadline while the store answers other requests.
+    pub fn long(service: &'a dyn ObjectService, policy: RetryPolicy) -> Self {
+        let mut attempts = Self::new(service.connection(), policy);
+        attempts.probed = Some(service);
+        attempts
+    }
+
+    /// Sends a request until it succeeds, is refused, or has had its retries. `what` names it in errors.
+    pub async fn repeat<T, F>(mut self, what: &str, send: impl Fn() -> F) -> Result<T, Failure>
+    where
+        F: Future<Output = Result<T, Failure>>,
+    {
+        loop {
+            let failure = match self.once(what, Box::pin(send())).await {
+                Err(failure) if failure.is_transient() => failure,
+                done => return done,
+            };
+            let Some(pause) = self.retry(&failure) else {
+                return Err(failure);
+            };
+            tracing::debug!(?failure, "repeating a request to the store");
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    /// Makes one attempt, unless the client has left, and ends it at the deadline.
+    pub async fn once<T>(
+        &mut self,
+        what: &str,
+        send: impl Future<Output = Result<T, Failure>> + Unpin,
+    ) -> Result<T, Failure> {
+        let sent = match (&self.budget, self.probed) {
+            (None, _) => Some(send.await),
+            (Some(budget), _)
+                if budget.is_abandoned() || (self.retries > 0 && budget.has_closed()) =>
+            {
+                let message = "not sent: the client closed the connection";
+                return Err(Failure::lost(what, io::ErrorKind::Interrupted, message));
+            }
+            (Some(budget), None) => budget.wait(send).await,
+            (Some(budget), Some(service)) => budget.wait_long(send, || is_alive(service)).await,
+        };
+        let sent = sent.unwrap_or_else(|| Err(Failure::past_deadline(what)));
+        match &sent {
+            Err(failure) if !failure.is_answer() => self.failed(),
+            _answered => self.succeeded(),
+        }
+        sent
+    }
+
+    fn failed(&mut self) {
+        let now = Instant::now();
+        self.first_failure.get_or_insert(now);
+        self.setback = Some(StoreSetback::default());
+        if self.budget.is_some() {
+            self.connection.ledger.lock().failed_at = Some(now);
+        }
+    }
+
+    fn succeeded(&mut self) {
+        self.setback = None;
+        let is_repeated = self.budget.as_ref().is_some_and(|it| it.options().is_retry);
+        let mut ledger = self.connection.ledger.lock();
+        if self.retries == 0 && !is_repeated {
+            ledger.saved = ledger.most_saved().min(ledger.saved + 1);
+        }
+        if let Some(budget) = &self.budget {
+            budget.succeeded();
+        }
+        // The rest of a request that has failed may be the first to meet a store that has returned.
+        if self.budget.as_ref().is_some_and(|it| !it.has_closed()) {
+            ledger.succeeded_at = Some(Instant::now());
+            // A gateway's retry counts only beside a failure here: the other node alone may have lost the store.
+            if self.retries > 0 || (is_repeated && is_recent(ledger.failed_at)) {
+                ledger.recovered_at = ledger.succeeded_at;
+            }
+        }
+    }
+
+    /// The pause before the next attempt; `None` if there is to be none.
+    pub fn retry(&mut self, failure: &Failure) -> Option<Duration> {
+        let asked = failure.retry_after.unwrap_or_default();
+        // Half of it is random, so that many clients of a busy store do not return together.
+        let pause = jitter(self.policy.backoff.delay(self.retries), 0.5..1.0).max(asked);
+        self.setback = Some(StoreSetback {
+            pause,
+            is_final: false,
+        });
+        if self.retries >= self.policy.retries {
+            self.connection.ledger.lock().recovered_at = None;
+            return None;
+        }
+        let has_time = asked <= LONGEST_RETRY_AFTER
+            && self.began.elapsed().saturating_add(pause) < self.policy.total
+            && self.budget.as_ref().is_none_or(|it| it.has_time_for(pause));
+        (has_time && self.take_retry(failure)).then(|| {
+            self.retries += 1;
+            pause
+        })
+    }
+
+    fn take_retry(&mut self, failure: &Failure) -> bool {
+        let mut ledger = self.connection.ledger.lock();
+        let works_in_part =
+            is_recent(ledger.recovered_at) || ledger.succeeded_at > self.first_failure;
+        let doubting = self.budget.as_ref();
+        let doubting = doubting.filter(|budget| !works_in_part && !budget.has_succeeded());
+        if self.retries == 0 && doubting.is_none_or(|budget| budget.options().has_retry) {
+            return true;
+        }
+        if doubting.is_some_and(|budget| !budget.take_extra_retry()) {
+            return false;
+        }
+        if let Some(saved) = ledger.saved.checked_sub(1) {
+            ledger.saved = saved;
+            return true;
+        }
+        // Without a response, this node alone may have lost the store.
+        if let Some(setback) = &mut self.setback {
+            setback.is_final = failure.status.is_some();
+        }
+        false
+    }
+}
+
+impl Drop for StoreAttempts<'_> {
+    fn drop(&mut self) {
+        let mut ledger = self.connection.ledger.lock();
+        ledger.under_way -= 1;
+        ledger.saved = ledger.saved.min(ledger.most_saved());
+        if let Some((budget, setback)) = self.budget.as_ref().zip(self.setback) {
+            budget.failed(setback);
+        }
+    }
+}
+
+/// Whether the store has responded lately to any request. If not, one probe at a time asks it.
+async fn is_alive(service: &dyn ObjectService) -> bool {
+    let connection = service.connection();
+    let _one_at_a_time = connection.probing.lock().await;
+    if !connection.has_responded_within(PROBE_INTERVAL) {
+        let without_retries = RequestBudget::new(BudgetOptions {
+            limit: PROBE_TIMEOUT,
+            has_closed: Arc::new(AtomicBool::new(true)),
+            ..BudgetOptions::default()
+        });
+        let key = format!("{}probe", service.bucket().keys.staging_prefix());
+        let _any_response = RequestBudget::scope(Some(without_retries), service.head(&key)).await;
+    }
+    connection.has_responded_within(PROBE_INTERVAL)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,91 @@
+//! The requests that a failing store gets.
+
+use roadstead_oci::{Algorithm, Digest};
+use roadstead_tests::image::noise;
+use roadstead_tests::{
+    Answer, Client, Content, FaultProxy, Image, ObjectStore, Options, ProxyFault, Registry,
+};
+
+/// The ways in which a store fails all requests.
+pub(crate) const OUTAGES: [ProxyFault; 3] = [
+    ProxyFault::Refused(usize::MAX, 503, "SlowDown"),
+    ProxyFault::Refused(usize::MAX, 500, "InternalError"),
+    ProxyFault::Down,
+];
+
+pub(crate) const REPOSITORY: &str = "retried";
+
+/// The kinds of requests, on an image with the tag `v1`.
+pub(crate) const KINDS: [&str; 7] = [
+    "tag", "digest", "blob", "list", "chunk", "layer", "manifest",
+];
+
+pub(crate) fn request(client: &Client, kind: &str, image: &Content) -> Answer {
+    let repository = client.repository(REPOSITORY);
+    match kind {
+        "tag" => repository.manifest("v1"),
+        "digest" => repository.manifest(&image.root().digest.to_string()),
+        "blob" => repository.blob(&image.blobs()[0].digest),
+        "list" => client.get(&repository.path("tags/list")),
+        "chunk" => repository.patch(&repository.open_upload(), b"a chunk"),
+        "large chunk" => repository.patch(&repository.open_upload(), &noise(1, 2 << 20)),
+        "layer" => repository.push_blob(b"layer", &Digest::of(Algorithm::Sha256, b"layer")),
+        _ => repository.push_manifest("v1", image.root()),
+    }
+}
+
+/// The proxies in front of a store.
+pub(crate) struct StoreProxies(pub(crate) Vec<FaultProxy>);
+
+impl StoreProxies {
+    pub(crate) fn set(&self, fault: ProxyFault) {
+        for proxy in &self.0 {
+            proxy.set(fault);
+        }
+    }
+
+    /// The requests since the last call that concern the repository, blobs or uploads, and so are no periodic ones.
+    pub(crate) fn count(&self) -> usize {
+        let seen = self.0.iter().flat_map(FaultProxy::seen);
+        let is_for_client = |asked: &String| {
+            let asked = asked.replace("%2F", "/");
+            asked.contains(&format!("/repositories/{REPOSITORY}/"))
+                || asked.contains("/blobs/sha256/")
+                || (asked.contains("/roadstead/uploads/") && !asked.starts_with("DELETE"))
+        };
+        seen.filter(is_for_client).count()
+    }
+
+    /// Each kind of request gets 503 for at most twice its usual requests, and succeeds as soon as the store is back.
+    pub(crate) fn assert_bounded(&self, client: &Client, image: &Content, outage: ProxyFault) {
+        for kind in KINDS {
+            self.count();
+            assert!(request(client, kind, image).status < 300, "{kind}");
+            let working = self.count();
+            self.set(outage);
+            let refused = request(client, kind, image).expect_status(503);
+            let failing = self.count();
+            self.set(ProxyFault::None);
+            assert!(
+                (1..=2 * working).contains(&failing),
+                "{kind} during {outage:?}: {failing} requests instead of {working}"
+            );
+            refused.expect_header("retry-after");
+            assert_eq!(refused.header("roadstead-storage-failure"), None);
+        }
+    }
+}
+
+pub(super) fn a_failing_store_gets_at_most_twice_the_requests(store: &dyn ObjectStore) {
+    let proxy = FaultProxy::to(store.addr());
+    let behind = |text: &str| text.replace(&store.addr().to_string(), &proxy.addr().to_string());
+    let mut options = Options::default().storage(behind(&store.storage("retries")));
+    for (name, value) in store.variables() {
+        options = options.env(&name, &behind(&value));
+    }
+    let (registry, image) = (Registry::roadstead(options), Image::new(1).build());
+    registry.repository(REPOSITORY).push("v1", &image);
+    registry.repository(REPOSITORY).assert_serves("v1", &image);
+    let proxies = StoreProxies(vec![proxy]);
+    proxies.assert_bounded(&registry.client(), &image, OUTAGES[0]);
+}
