@@ -20,8 +20,8 @@ cluster:
   enabled: false
   # Whether pods have IPv6 addresses only.
   ipv6: false
-  # Stops all nodes before a new one starts, as a change of the kind of login or of the HTTP secret needs it. Helm notices such
-  # a change by itself; Argo CD and `helm template` need this value for one deployment.
+  # Stops all nodes before a new one starts. For one upgrade: to switch the login off, to replace the HTTP secret without its
+  # previous value, or with Argo CD for another kind of login.
   recreateNodes: false
 
   # The metadata service. Values with the names of top-level ones replace those: nodeSelector, affinity, tolerations,
@@ -137,6 +137,10 @@ secrets:
   # http.secret: a Secret with the key `haSharedSecret`, or the text. Rarely necessary: the registry or the cluster creates one.
   haSharedSecretRef: ""
   haSharedSecret: ""
+  # http.previoussecret, while that one is being changed: what it was before, in the same two forms. The text is `generated` if
+  # there was none.
+  previousHaSharedSecretRef: ""
+  previousHaSharedSecret: ""
   # Keys for the bucket: a Secret with s3AccessKey and s3SecretKey, or the texts. Not needed if the pods have a role.
   s3:
     secretRef: ""

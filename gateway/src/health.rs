@@ -10,6 +10,7 @@ use roadstead_config::{ExpectedStatus, GatewayHealth};
 use roadstead_http_server::{GATEWAY_AGENT, GATEWAY_REPORT};
 use roadstead_util::{Backoff, jitter};
 
+use crate::expectation;
 use crate::options::GatewayOptions;
 use crate::pool::NodePool;
 use crate::readiness::ReadinessCheck;
@@ -59,12 +60,13 @@ impl NodeCheck {
     async fn run(mut self) {
         let mut backoff = Backoff::new(FIRST_RETRY_DELAY, self.settings.interval);
         loop {
+            let was_protected = self.node.is_protected();
             let result = self.check().await;
             if result == CheckResult::Healthy {
                 let (connector, timeout) = (&self.pool.connector, self.settings.timeout);
                 self.readiness.run(connector, &self.node, timeout).await;
             }
-            self.apply(result);
+            self.apply(result, was_protected);
             if self.node.removed.is_cancelled() && self.node.in_flight() == 0 {
                 self.pool.metrics.forget_node(self.node.name());
                 return;
@@ -84,16 +86,8 @@ impl NodeCheck {
         }
     }
 
-    /// The configured expectation, or the cluster's. The default is 401, so that a registry that lost its `auth` is not
-    /// exposed.
-    fn expected(&self) -> ExpectedStatus {
-        let configured = self.settings.expect;
-        let expected = configured.or_else(|| self.node.expected());
-        expected.unwrap_or(ExpectedStatus::Unauthorized)
-    }
-
     async fn check(&self) -> CheckResult {
-        let checking = check(&self.pool, &self.node, &self.path, self.expected());
+        let checking = check(&self.pool, &self.node, &self.path, self.settings.expect);
         match tokio::time::timeout(self.settings.timeout, checking).await {
             Ok(result) => result,
             Err(_elapsed) => {
@@ -102,14 +96,17 @@ impl NodeCheck {
         }
     }
 
-    fn apply(&mut self, result: CheckResult) {
+    fn apply(&mut self, result: CheckResult, was_protected: bool) {
         let name = self.node.name();
         let is_new = self.last.as_ref() != Some(&result);
         let state = self.node.state();
         if result == CheckResult::Healthy {
             self.bad = 0;
             self.good += 1;
-            let needed = if state == NodeState::Down {
+            // Open nodes get no requests from now on, so a protected one has to take over at once.
+            let takes_over =
+                self.node.is_protected() && expectation::has_open_node(&self.pool.all());
+            let needed = if state == NodeState::Down && !takes_over {
                 self.settings.rise
             } else {
                 1
@@ -119,7 +116,12 @@ impl NodeCheck {
                     tracing::info!(node = name, "node is healthy");
                 }
                 self.pool.metrics.node_up(name, true);
-                if state != NodeState::Up && self.node.state() == NodeState::Up {
+                if self.node.is_available(false) {
+                    self.pool.record_healthy();
+                }
+                let has_changed =
+                    state != NodeState::Up || was_protected != self.node.is_protected();
+                if has_changed && self.node.state() == NodeState::Up {
                     self.pool.notify_up();
                 }
             }
@@ -151,7 +153,7 @@ async fn check(
     pool: &NodePool,
     node: &UpstreamNode,
     path: &str,
-    expect: ExpectedStatus,
+    configured: Option<ExpectedStatus>,
 ) -> CheckResult {
     let mut sender = match pool.connector.connect(&node.info, None).await {
         Ok(sender) => sender,
@@ -169,7 +171,15 @@ async fn check(
         Err(error) => return CheckResult::Unhealthy(error.to_string()),
     };
     match response {
-        Ok(response) => evaluate(&response, expect),
+        Ok(response) => {
+            let is_protected =
+                evaluate(&response, ExpectedStatus::Unauthorized) == CheckResult::Healthy;
+            let found = (response.status(), is_protected);
+            evaluate(
+                &response,
+                expectation::update(node, &pool.all(), found, configured),
+            )
+        }
         Err(error) => CheckResult::Unhealthy(format!("no response: {error}")),
     }
 }

@@ -14,6 +14,7 @@ mod deadline;
 mod discovery;
 mod download;
 mod exchange;
+mod expectation;
 mod forward;
 mod headers;
 mod health;

@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::connector::UpstreamConnector;
 use crate::discovery::{NodeDiscovery, NodeInfo};
+use crate::expectation::requires_login;
 use crate::health;
 use crate::options::GatewayOptions;
 use crate::upstream_node::{NodeState, SelectedNode, UpstreamNode};
@@ -151,6 +152,12 @@ impl NodePool {
         self.all().iter().any(|node| node.is_available(false))
     }
 
+    /// Without this, only requests would show that a node was healthy recently, and the first one after a pause would
+    /// not wait while one node takes over from another.
+    pub(crate) fn record_healthy(&self) {
+        *self.last_healthy.lock() = Some(Instant::now());
+    }
+
     /// Wakes requests that wait for a node.
     pub(crate) fn notify_up(&self) {
         self.ups.send_modify(|count| *count += 1);
@@ -220,8 +227,10 @@ impl NodePool {
         tried: &[Arc<UpstreamNode>],
     ) -> Result<SelectedNode, NoNodeReason> {
         let all = self.all();
+        let requires_login = requires_login(&all);
         let healthy: Vec<&Arc<UpstreamNode>> = all
             .iter()
+            .filter(|node| !requires_login || node.is_protected())
             .filter(|node| node.is_available(criteria.writes))
             .collect();
         if healthy.is_empty() {

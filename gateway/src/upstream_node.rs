@@ -53,6 +53,8 @@ pub(crate) struct UpstreamNode {
     takes_writes: AtomicBool,
     draining: AtomicBool,
     expect: Mutex<Option<ExpectedStatus>>,
+    /// Its last valid response to a health check asked for credentials. That stays so while it is down.
+    is_protected: AtomicBool,
     state: watch::Sender<NodeState>,
     record: Mutex<FailureRecord>,
     in_flight: AtomicUsize,
@@ -79,6 +81,7 @@ impl UpstreamNode {
             takes_writes: AtomicBool::new(info.takes_writes),
             draining: AtomicBool::new(info.draining),
             expect: Mutex::new(info.expect),
+            is_protected: AtomicBool::new(false),
             info,
             state: watch::Sender::new(NodeState::Down),
             record: Mutex::new(FailureRecord {
@@ -100,12 +103,22 @@ impl UpstreamNode {
         self.takes_writes
             .store(info.takes_writes, Ordering::Relaxed);
         self.draining.store(info.draining, Ordering::Relaxed);
-        *self.expect.lock() = info.expect;
+        if std::mem::replace(&mut *self.expect.lock(), info.expect) != info.expect {
+            self.check_now.notify_one();
+        }
     }
 
     /// The expected response without credentials, if the cluster knows it.
     pub(crate) fn expected(&self) -> Option<ExpectedStatus> {
         *self.expect.lock()
+    }
+
+    pub(crate) fn is_protected(&self) -> bool {
+        self.is_protected.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_protected(&self, is_protected: bool) {
+        self.is_protected.store(is_protected, Ordering::Relaxed);
     }
 
     pub(crate) fn name(&self) -> &str {

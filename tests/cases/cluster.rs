@@ -5,6 +5,7 @@ mod addresses;
 mod alone;
 mod balanced;
 mod bucket;
+mod changes;
 mod cold;
 mod copies;
 mod deleted;

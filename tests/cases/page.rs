@@ -122,6 +122,12 @@ impl Visitor {
     }
 }
 
+/// The cookie of a new session.
+#[track_caller]
+pub(crate) fn session_cookie(client: Client, user: &str, password: &str) -> String {
+    Visitor::log_in(client, user, password).cookie
+}
+
 #[track_caller]
 fn token_in(page: &Answer) -> String {
     between(page, "name=\"token\" value=\"", '"')

@@ -14,6 +14,11 @@
   valueFrom:
     secretKeyRef: {name: {{ default $own .haSharedSecretRef }}, key: haSharedSecret}
 {{- end }}
+{{- if or .previousHaSharedSecretRef .previousHaSharedSecret }}
+- name: REGISTRY_HTTP_PREVIOUSSECRET
+  valueFrom:
+    secretKeyRef: {name: {{ default $own .previousHaSharedSecretRef | quote }}, key: {{ ternary "previousHaSharedSecret" "haSharedSecret" (empty .previousHaSharedSecretRef) }}}
+{{- end }}
 {{- if or .s3.secretRef .s3.accessKey }}
 - name: REGISTRY_STORAGE_S3_ACCESSKEY
   valueFrom:

@@ -4,6 +4,7 @@
 {{- with .Values.secrets -}}
   {{- if not .htpasswdSecretRef -}}{{- $_ := set $data "htpasswd" .htpasswd -}}{{- end -}}
   {{- if not .haSharedSecretRef -}}{{- $_ := set $data "haSharedSecret" .haSharedSecret -}}{{- end -}}
+  {{- if not .previousHaSharedSecretRef -}}{{- $_ := set $data "previousHaSharedSecret" .previousHaSharedSecret -}}{{- end -}}
   {{- if not .s3.secretRef -}}
     {{- $_ := set $data "s3AccessKey" .s3.accessKey -}}
     {{- $_ := set $data "s3SecretKey" .s3.secretKey -}}

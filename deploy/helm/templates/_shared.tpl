@@ -1,11 +1,10 @@
 {{/*
-The settings that all nodes must share, as JSON: `list CONFIGURATION POD_VARIABLES ENV_FROM SECRET`. A node with other ones does
-not start beside the running nodes.
+The settings that all nodes must share, as JSON: `list CONFIGURATION POD_VARIABLES ENV_FROM`. For the HTTP secret, see
+`roadstead.httpSecrets`.
 */}}
 {{- define "roadstead.shared" -}}
 {{- $config := index . 0 | fromYaml -}}
 {{- $auth := keys (default dict $config.auth) -}}
-{{- $secret := list (dig "http" "secret" "" $config) (index . 3) -}}
 {{- $store := dict -}}
 {{- $clusterSecret := list (dig "cluster" "secret" "" $config) nil -}}
 {{- $previousClusterSecret := list (dig "cluster" "previoussecret" "" $config) nil -}}
@@ -17,8 +16,6 @@ not start beside the running nodes.
   {{- $value := list (default "" .value) .valueFrom -}}
   {{- if regexMatch "^REGISTRY_AUTH_(HTPASSWD|TOKEN|SILLY)" .name -}}
     {{- $auth = append $auth (index (splitList "_" .name) 2 | lower) -}}
-  {{- else if eq .name "REGISTRY_HTTP_SECRET" -}}
-    {{- $secret = append $secret $value -}}
   {{- else if eq .name "REGISTRY_CLUSTER_SECRET" -}}
     {{- $clusterSecret = $value -}}
   {{- else if eq .name "REGISTRY_CLUSTER_PREVIOUSSECRET" -}}
@@ -27,8 +24,44 @@ not start beside the running nodes.
     {{- $_ := set $store .name $value -}}
   {{- end -}}
 {{- end -}}
-{{- $login := list (uniq $auth | sortAlpha) $secret (default list (index . 2)) -}}
-{{- dict "login" $login "store" $store "clusterSecret" $clusterSecret "previousClusterSecret" $previousClusterSecret | toJson -}}
+{{- $auth = without $auth "none" | uniq | sortAlpha | join " " | default "none" -}}
+{{- dict "auth" $auth "envFrom" (default list (index . 2)) "store" $store "clusterSecret" $clusterSecret "previousClusterSecret" $previousClusterSecret | toJson -}}
+{{- end -}}
+
+{{/*
+http.secret and http.previoussecret of a node, as JSON: `list . CONFIGURATION POD_VARIABLES OWN_SECRET`. A Secret that cannot be
+read is known by its name.
+*/}}
+{{- define "roadstead.httpSecrets" -}}
+{{- $root := first . -}}
+{{- $own := last . -}}
+{{- $secrets := pick (index . 1 | fromYaml | dig "http" dict) "secret" "previoussecret" -}}
+{{- range $variable := index . 2 -}}
+  {{- with get (dict "REGISTRY_HTTP_SECRET" "secret" "REGISTRY_HTTP_PREVIOUSSECRET" "previoussecret") $variable.name -}}
+    {{- $text := $variable.value -}}
+    {{- with dig "valueFrom" "secretKeyRef" "" $variable -}}
+      {{- $text = lookup "v1" "Secret" $root.Release.Namespace (toString .name) | dig "data" .key "" | b64dec -}}
+      {{- if and $own (eq (toString .name) (include "roadstead.fullname" $root)) -}}
+        {{- $text = get $own .key -}}
+      {{- end -}}
+      {{- $text = default (printf "Secret %v, key %v" .name .key) $text -}}
+    {{- end -}}
+    {{- $_ := set $secrets . $text -}}
+  {{- end -}}
+{{- end -}}
+{{- $secret := default "generated" $secrets.secret | toString -}}
+{{- dict "secret" $secret "previous" (default $secret $secrets.previoussecret | toString) | toJson -}}
+{{- end -}}
+
+{{/* How many clients a kind of `auth` refuses, as a rank. `silly` accepts any credentials. */}}
+{{- define "roadstead.strictness" -}}
+{{- get (dict "none" "0" "silly" "1") . | default "2" -}}
+{{- end -}}
+
+{{/* The kind of `auth` of the new pods. */}}
+{{- define "roadstead.authKind" -}}
+{{- $env := include "roadstead.registry.env" . | fromYamlArray -}}
+{{- get (include "roadstead.shared" (list (include "roadstead.config.registry" .) $env list) | fromJson) "auth" -}}
 {{- end -}}
 
 {{/*
@@ -43,11 +76,10 @@ nothing. Refuses changes that a restart of the nodes does not complete. Finds no
 {{- if and $nodes $map -}}
   {{- $pod := $nodes.spec.template.spec -}}
   {{- $node := first $pod.containers -}}
-  {{- $secret := lookup "v1" "Secret" $namespace (include "roadstead.fullname" .) | dig "data" "haSharedSecret" "" | b64dec -}}
-  {{- $old := include "roadstead.shared" (list (get $map.data "config.yml") $node.env $node.envFrom $secret) | fromJson -}}
-  {{- $secret = include "roadstead.secretData" . | fromYaml | dig "haSharedSecret" "" -}}
+  {{- $config := include "roadstead.config.registry" . -}}
   {{- $env := include "roadstead.registry.env" . | fromYamlArray -}}
-  {{- $new := include "roadstead.shared" (list (include "roadstead.config.registry" .) $env .Values.extraEnvFrom $secret) | fromJson -}}
+  {{- $old := include "roadstead.shared" (list (get $map.data "config.yml") $node.env $node.envFrom) | fromJson -}}
+  {{- $new := include "roadstead.shared" (list $config $env .Values.extraEnvFrom) | fromJson -}}
   {{- $oldVolume := include "roadstead.dataVolume" (list $pod.volumes $node.volumeMounts) -}}
   {{- $newVolume := include "roadstead.dataVolume" (list (include "roadstead.registry.volumes" . | fromYamlArray) (include "roadstead.registry.mounts" . | fromYamlArray)) -}}
   {{- $delete := printf "kubectl -n %s delete --cascade=foreground deployment/%s" $namespace $name -}}
@@ -57,7 +89,20 @@ nothing. Refuses changes that a restart of the nodes does not complete. Finds no
   {{- else if or (not (deepEqual $old.store $new.store)) (ne $oldVolume $newVolume) -}}
     {{- fail (printf "\n  the storage changes, and the running nodes would go on writing to the old one. Stop them, copy the images, and repeat this command:\n    %s\n" $delete) -}}
   {{- end -}}
-  {{- if not (deepEqual $old.login $new.login) -}}true{{- end -}}
+  {{- $oldRank := include "roadstead.strictness" $old.auth -}}
+  {{- $newRank := include "roadstead.strictness" $new.auth -}}
+  {{- if not .Values.cluster.recreateNodes -}}
+    {{- if lt $newRank $oldRank -}}
+      {{- fail (printf "\n  the login changes from %s to %s: every client could push, pull and delete. If that is intended, allow it, and repeat this command once with --set cluster.recreateNodes=true:\n    kubectl -n %s exec %s-1 -- roadstead cluster allow-auth %s --config /etc/roadstead/config/config.yml\n" $old.auth $new.auth $namespace (include "roadstead.members" .) $new.auth) -}}
+    {{- end -}}
+    {{- $before := include "roadstead.httpSecrets" (list . (get $map.data "config.yml") $node.env dict) | fromJson -}}
+    {{- $after := include "roadstead.httpSecrets" (list . $config $env (include "roadstead.secretData" . | fromYaml)) | fromJson -}}
+    {{- if not (or (has $before.secret (values $after)) (has $after.secret (values $before))) -}}
+      {{- fail "\n  the HTTP secret changes, and new nodes would not accept the uploads and tokens of the running ones. Change it in two upgrades:\n    1. with the present value as secrets.previousHaSharedSecret (the word generated, if there is none), or its Secret as secrets.previousHaSharedSecretRef\n    2. without that, when `roadstead cluster status` says that it is safe\n  Or stop all nodes at once, and lose the open uploads: --set cluster.recreateNodes=true\n" -}}
+    {{- end -}}
+  {{- end -}}
+  {{- $isOtherKind := and (eq $oldRank $newRank) (ne $old.auth $new.auth) -}}
+  {{- if or $isOtherKind (not (deepEqual $old.envFrom $new.envFrom)) -}}true{{- end -}}
 {{- end -}}
 {{- end -}}
 

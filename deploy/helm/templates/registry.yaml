@@ -24,7 +24,7 @@ spec:
   replicas: {{ include "roadstead.replicas" (list .Values.replicaCount 2) }}
   {{- end }}
   {{- if or .Values.cluster.recreateNodes (include "roadstead.stopsAllNodes" .) }}
-  # A node with another kind of login, or another HTTP secret, does not start beside the old nodes.
+  # The new nodes may have settings with which they do not start beside the old ones.
   strategy: {type: Recreate}
   {{- else }}
   strategy:

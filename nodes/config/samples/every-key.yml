@@ -30,6 +30,7 @@ http:
   host: https://registry.example:8443/
   prefix: /images/
   secret: 0123
+  previoussecret: generated
   relativeurls: true
   draintimeout: 1500ms
   headers:

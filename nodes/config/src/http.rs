@@ -33,6 +33,8 @@ pub struct HttpSettings {
     /// `secret`: signs the state of uploads; all registries behind one load balancer need the same. Default: none,
     /// and each process generates its own.
     pub secret: Option<Secret>,
+    /// `previoussecret`: is accepted, too, while the secret is being changed. Never the same as `secret`.
+    pub previous_secret: Option<PreviousHttpSecret>,
     /// `relativeurls`: `Location` headers hold paths instead of URLs. Default: false.
     pub relative_urls: bool,
     /// `draintimeout`: time limit for open requests after the signal to stop; 0 cuts them off at once. Default: 60 s.
@@ -48,6 +50,14 @@ pub struct HttpSettings {
     pub debug: Option<DebugServer>,
     /// `http2.disabled`: HTTP/1.1 only. Default: false.
     pub http2_disabled: bool,
+}
+
+/// The value of `http.previoussecret`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PreviousHttpSecret {
+    /// The word `generated`: the secret that the registry or its cluster uses without `http.secret`.
+    Generated,
+    Configured(Secret),
 }
 
 /// Settings under `http.debug`.
@@ -71,13 +81,15 @@ impl Default for HttpSettings {
 impl HttpSettings {
     pub(crate) fn read(reader: &mut SettingReader<'_>) -> Self {
         let http = &mut reader.below("http");
+        let secret = http.secret("secret");
 
         Self {
             addr: listen(http),
             tls: TlsSettings::read_for_registry(&mut http.below("tls")),
             host: host(http),
             prefix: prefix(http).unwrap_or_else(|| "/".to_owned()),
-            secret: http.secret("secret"),
+            previous_secret: previous_secret(http, secret.as_ref()),
+            secret,
             relative_urls: http.flag("relativeurls"),
             drain_timeout: http.read_or("draintimeout", scalar::duration, DRAIN_TIMEOUT),
             lame_duck: http.period("lameduck", scalar::duration),
@@ -101,6 +113,18 @@ impl DebugServer {
             addr: addr?,
             metrics_path: enabled.then(|| path.unwrap_or_else(|| METRICS_PATH.to_owned())),
         })
+    }
+}
+
+fn previous_secret(
+    http: &mut SettingReader<'_>,
+    own: Option<&Secret>,
+) -> Option<PreviousHttpSecret> {
+    let previous = http.secret("previoussecret").filter(|it| Some(it) != own)?;
+    if previous.expose().trim().eq_ignore_ascii_case("generated") {
+        own.map(|_configured| PreviousHttpSecret::Generated)
+    } else {
+        Some(PreviousHttpSecret::Configured(previous))
     }
 }
 

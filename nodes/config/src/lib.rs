@@ -74,7 +74,7 @@ pub use gateway::{
 pub use gc::GcSettings;
 pub use gcs::{GcsCredentials, GcsSettings};
 pub use health::{CheckSchedule, FileCheck, HealthSettings, HttpCheck, TcpCheck};
-pub use http::{DebugServer, HttpSettings};
+pub use http::{DebugServer, HttpSettings, PreviousHttpSecret};
 pub use immutable::ImmutableRule;
 pub use letsencrypt::{Challenge, ExternalAccount, LetsEncryptSettings};
 pub use limits::{ClientLimits, RequestLimits};

@@ -1,5 +1,7 @@
 //! `roadstead cluster`: shows and changes the members and nodes of a cluster.
 
+mod allow_auth;
+mod changes;
 mod report;
 mod rotate;
 mod secret_change;
@@ -61,6 +63,18 @@ pub(crate) enum ClusterSubcommand {
         #[arg(long)]
         json: bool,
     },
+    /// Let nodes switch `auth` off, or change to another kind, within the next hour.
+    ///
+    /// Without this command, the cluster refuses such nodes as a mistake. Switching `auth` on does not need it.
+    ///
+    /// Between htpasswd and token, then restart one node at a time. For none or silly, stop all nodes before the first
+    /// one starts. To withdraw the permission, name the kind that the cluster has.
+    #[command(after_help = "Example:\n  roadstead cluster allow-auth token")]
+    AllowAuth {
+        /// The kind of `auth` that the nodes are to have.
+        #[arg(value_parser = ["none", "htpasswd", "token", "silly"])]
+        kind: String,
+    },
     /// Send no new requests to the nodes at an address.
     ///
     /// /readyz of these nodes answers 503, so that load balancers remove them. Open requests are finished, and new ones
@@ -113,6 +127,7 @@ pub(crate) fn run(path: Option<PathBuf>, command: ClusterSubcommand) -> Result<E
                     .map_err(|refused| with_advice(&refused))?;
                 print_result(json, id, "added", &format!("member {id} at {addr} votes"))
             }
+            ClusterSubcommand::AllowAuth { kind } => allow_auth::run(&remote, &kind).await,
             ClusterSubcommand::Drain { addr, undo } => drain(&remote, addr, !undo).await,
             ClusterSubcommand::RotateSecret => rotate::secret(&remote).await,
             ClusterSubcommand::Remove { id, json } => {

@@ -165,7 +165,7 @@ enum RoadsteadCommand {
     ///
     /// The configuration is that of `serve`, with the section `cluster`: the addresses of the metadata service, and the
     /// credentials of the processes. It must be the same for all nodes; a node with another one is refused, and the error
-    /// names the setting. Any number of nodes work behind any load balancer, and each may fail at any time.
+    /// names the setting and the steps to change it. Any number of nodes work behind any load balancer, and each may fail at any time.
     ///
     /// Without a quorum of the metadata service, the node serves pulls and joins later. SIGTERM and SIGINT stop it as with `serve`.
     Registry {

@@ -180,6 +180,7 @@ async fn serve_from(
     let delivered = CancellationToken::new();
     let deliveries = tokio::spawn(deliveries.run(delivered.clone()));
     let service = ApiService::new(Arc::clone(&registry), api);
+    registry.content.backend.auth_status.begin_serving();
     let drained = http_server::serve(listeners, tls, service, options, drain).await;
     jobs.end().await;
     if let Some(renewal) = renewal {

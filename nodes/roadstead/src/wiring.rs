@@ -15,7 +15,7 @@ use anyhow::{Context as _, Result};
 use http::{HeaderName, HeaderValue};
 use roadstead_api::{Health, HttpOptions, Registry, RequestTelemetry};
 use roadstead_auth::Authenticator;
-use roadstead_config::{ClusterCredentials, Config};
+use roadstead_config::{ClusterCredentials, Config, PreviousHttpSecret};
 use roadstead_events::Notifier;
 use roadstead_http_server::{Readiness, ReceiptKey};
 use roadstead_jobs::Dispatcher;
@@ -55,7 +55,11 @@ pub(crate) fn receipts(config: &Config) -> Option<ReceiptKey> {
     let cluster = config.cluster.as_ref();
     let (secret, previous) = match cluster.map(|it| (&it.credentials, &it.previous_secret)) {
         Some((Some(ClusterCredentials::Secret(secret)), previous)) => (secret, previous.as_ref()),
-        _ => (config.http.secret.as_ref()?, None),
+        _ => match (config.http.secret.as_ref(), &config.http.previous_secret) {
+            (Some(new), Some(PreviousHttpSecret::Configured(old))) => (new, Some(old)),
+            (None, Some(PreviousHttpSecret::Configured(old))) => (old, None),
+            (secret, _none_or_generated) => (secret?, None),
+        },
     };
     let previous = previous.map(|previous| previous.expose().as_bytes());
     Some(ReceiptKey::changing(secret.expose().as_bytes(), previous))

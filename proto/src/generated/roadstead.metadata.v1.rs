@@ -47,9 +47,34 @@ pub struct StatusResponse {
     /// The member's own clock, in milliseconds since 1970. Absent from earlier releases.
     #[prost(uint64, optional, tag = "17")]
     pub clock: ::core::option::Option<u64>,
+    /// Absent from earlier releases, which do not know the commands for such changes.
+    #[prost(message, optional, tag = "24")]
+    pub changes: ::core::option::Option<SettingChanges>,
     /// Absent with `cluster.tls`, and from earlier releases.
     #[prost(message, optional, tag = "30")]
     pub secret: ::core::option::Option<SecretStatus>,
+}
+/// Changes of `http.secret` and `auth` that are under way, as applied by this member. Nodes are named by their addresses.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SettingChanges {
+    /// The kind of `auth` in force; empty before the first node joined.
+    #[prost(string, tag = "1")]
+    pub authentication: ::prost::alloc::string::String,
+    /// Nodes of another kind.
+    #[prost(string, repeated, tag = "2")]
+    pub superseded: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Nodes with `http.previoussecret`.
+    #[prost(string, repeated, tag = "3")]
+    pub with_previous_secret: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Nodes without the new secret as `http.secret`: because of them, others sign with their previous one.
+    #[prost(string, repeated, tag = "4")]
+    pub without_new_secret: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Milliseconds since the signing secret changed; absent if no previous one was used.
+    #[prost(uint64, optional, tag = "5")]
+    pub secret_age: ::core::option::Option<u64>,
+    /// Uploads that were opened before that, and have received bytes within the last hour.
+    #[prost(uint64, tag = "6")]
+    pub earlier_uploads: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SecretStatus {
@@ -745,6 +770,12 @@ pub struct RenewResponse {
     /// `host:port` of the current members.
     #[prost(string, repeated, tag = "8")]
     pub members: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The node has to sign with its `http.previoussecret`.
+    #[prost(bool, tag = "12")]
+    pub signs_with_previous: bool,
+    /// The cluster enforces another kind of `auth` than the node's.
+    #[prost(bool, tag = "13")]
+    pub superseded: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NodesRequest {}

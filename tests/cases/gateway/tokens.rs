@@ -130,10 +130,20 @@ fn a_download_continues_at_another_node_with_an_expired_token() {
 /// Outside a cluster, nodes share a configured `http.secret`.
 #[test]
 fn an_upload_continues_with_an_expired_token() {
+    upload_with_an_expired_token(&format!("secret: {HTTP_SECRET}"));
+}
+
+#[test]
+fn a_node_with_only_the_previous_http_secret_accepts_the_receipts_of_a_gateway() {
+    upload_with_an_expired_token(&format!("secret: next, previoussecret: {HTTP_SECRET}"));
+}
+
+/// `secrets` are the gateway's settings below `http`.
+fn upload_with_an_expired_token(secrets: &str) {
     let fleet = Fleet::new();
     let secret = Options::default().env("REGISTRY_HTTP_SECRET", HTTP_SECRET);
     let (_node, addr) = fleet.node_with("", secret);
-    let yaml = format!("http: {{secret: {HTTP_SECRET}}}\n");
+    let yaml = format!("http: {{{secrets}}}\n");
     let gateway = Gateway::start(&[addr], BELOW, &yaml);
     gateway.wait_until(addr, "up");
     let bytes = noise(32, 8 << 20);

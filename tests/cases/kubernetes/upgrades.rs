@@ -1,4 +1,4 @@
-//! `helm upgrade` of a running cluster: changes that a rolling update cannot complete.
+//! `helm upgrade` of a running cluster: changes of the settings that all nodes share.
 
 use roadstead_tests::{KubernetesApi, Run};
 
@@ -33,27 +33,80 @@ fn stops_all_nodes(kubernetes: &KubernetesApi, settings: &str) -> bool {
 }
 
 #[test]
-fn another_login_or_http_secret_replaces_all_nodes_at_once() {
+fn users_are_added_pod_by_pod_and_removed_only_with_the_steps() {
     let open = installed("replicaCount=2");
     for settings in [
         "secrets.htpasswdSecretRef=users",
         "configData.auth.token.realm=https://login.example",
         "extraEnvVars[0].name=REGISTRY_AUTH_HTPASSWD_PATH",
-        "extraEnvFrom[0].secretRef.name=settings",
-        "secrets.haSharedSecret=second",
-        "secrets.haSharedSecretRef=other",
-        "configData.http.secret=second",
-        "cluster.recreateNodes=true",
+        "image.tag=next",
+        "extraEnvVars[0].value=debug",
     ] {
-        assert!(stops_all_nodes(&open, settings), "{settings}");
-    }
-    for settings in ["image.tag=next", "extraEnvVars[0].value=debug"] {
         assert!(!stops_all_nodes(&open, settings), "{settings}");
     }
+    assert!(stops_all_nodes(&open, "extraEnvFrom[0].secretRef.name=a"));
     let guarded = installed(&format!("{BUCKET},secrets.htpasswdSecretRef=users"));
-    assert!(stops_all_nodes(&guarded, BUCKET), "the users are removed");
+    let output = upgrade(&guarded, BUCKET).fails().stderr;
+    let allow = "exec registry-roadstead-metadata-1 -- roadstead cluster allow-auth none";
+    assert!(output.contains(allow), "{output}");
+    for settings in [
+        "cluster.recreateNodes=true",
+        "configData.auth.token.realm=https://login.example",
+    ] {
+        assert!(stops_all_nodes(&guarded, &format!("{BUCKET},{settings}")));
+    }
     let same = format!("{BUCKET},secrets.htpasswdSecretRef=more,secrets.s3.secretRef=keys");
     assert!(!stops_all_nodes(&guarded, &same), "other users and keys");
+}
+
+#[test]
+fn another_http_secret_needs_the_previous_one() {
+    const FIRST_PASS: &str = "secrets.haSharedSecret=second,secrets.previousHaSharedSecret=first";
+    let (first, both) = (installed("replicaCount=2"), installed(FIRST_PASS));
+    let generated = installed("secrets.haSharedSecret=");
+    let referred = installed("secrets.haSharedSecretRef=a");
+    for (kubernetes, settings) in [
+        (&first, "secrets.haSharedSecret=second"),
+        (&first, "secrets.haSharedSecretRef=other"),
+        (&first, "secrets.haSharedSecret="),
+        (
+            &first,
+            "secrets.haSharedSecret=second,secrets.previousHaSharedSecret=wrong",
+        ),
+        (
+            &generated,
+            "secrets.haSharedSecret=,configData.http.secret=second",
+        ),
+    ] {
+        let output = upgrade(kubernetes, settings).fails().stderr;
+        let is_explained = output.contains("secrets.previousHaSharedSecret");
+        assert!(
+            is_explained && !output.contains("second"),
+            "{settings}: {output}"
+        );
+    }
+    for (kubernetes, settings) in [
+        (&first, FIRST_PASS),
+        (&both, "secrets.haSharedSecret=second"),
+        (
+            &first,
+            "secrets.haSharedSecret=,secrets.previousHaSharedSecret=first",
+        ),
+        (&generated, "secrets.previousHaSharedSecret=generated"),
+        (
+            &referred,
+            "secrets.haSharedSecretRef=b,secrets.previousHaSharedSecretRef=a",
+        ),
+    ] {
+        assert!(!stops_all_nodes(kubernetes, settings), "{settings}");
+    }
+    let rendered = upgrade(&first, FIRST_PASS).ok().text();
+    assert!(
+        rendered.contains("REGISTRY_HTTP_PREVIOUSSECRET"),
+        "{rendered}"
+    );
+    let at_once = "secrets.haSharedSecret=second,cluster.recreateNodes=true";
+    assert!(stops_all_nodes(&first, at_once));
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::HttpSettings;
+use super::{HttpSettings, PreviousHttpSecret};
 use crate::{Config, ListenAddr, Secret};
 
 fn http(yaml: &str) -> HttpSettings {
@@ -153,6 +153,25 @@ fn a_prefix_has_slashes_at_both_ends() {
             mistakes(&format!("prefix: '{wrong}'")).contains("is not a path"),
             "{wrong}"
         );
+    }
+}
+
+#[test]
+fn a_previous_secret_is_a_text_or_the_generated_one_and_differs_from_the_secret() {
+    let old = PreviousHttpSecret::Configured("old".to_owned().into());
+    for (yaml, previous) in [
+        ("secret: new, previoussecret: old", Some(old.clone())),
+        ("previoussecret: old", Some(old)),
+        (
+            "secret: new, previoussecret: Generated",
+            Some(PreviousHttpSecret::Generated),
+        ),
+        ("previoussecret: generated", None),
+        ("secret: same, previoussecret: same", None),
+        ("secret: new, previoussecret: ''", None),
+    ] {
+        let read = http(&yaml.replace(", ", "\n  "));
+        assert_eq!(read.previous_secret, previous, "{yaml}");
     }
 }
 

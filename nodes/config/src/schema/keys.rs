@@ -86,7 +86,7 @@ pub(super) const KEYS: &[KeyRow] = &[
     used("http.{addr,net,host,prefix,relativeurls,draintimeout,http2.disabled}"),
     ignored("http.h2c.enabled", boolean),
     used("http.headers.*[]").header(),
-    used("http.secret").secret(),
+    used("http.{secret,previoussecret}").secret(),
     used("http.debug.{addr,prometheus.enabled,prometheus.path}"),
     used("http.tls.{certificate,key,clientcas[]}").file(),
     used("http.tls.{clientauth,minimumtls,ciphersuites[]}"),

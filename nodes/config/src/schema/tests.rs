@@ -100,6 +100,7 @@ fn an_alias_has_every_key_of_the_original() {
 fn secrets_are_marked() {
     for key in [
         "http.secret",
+        "http.previoussecret",
         "redis.password",
         "proxy.password",
         "storage.s3.secretkey",

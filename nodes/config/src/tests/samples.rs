@@ -219,6 +219,7 @@ fn every_http() -> HttpSettings {
         host: Some("https://registry.example:8443".to_owned()),
         prefix: "/images/".to_owned(),
         secret: Some(Secret::from("0123".to_owned())),
+        previous_secret: Some(crate::PreviousHttpSecret::Generated),
         relative_urls: true,
         drain_timeout: Duration::from_millis(1500),
         keep_alive: Duration::from_mins(75),

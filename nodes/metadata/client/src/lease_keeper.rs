@@ -1,5 +1,7 @@
 //! Joins the cluster, renews the node's lease, and releases it at the end.
 
+mod changes;
+
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +17,9 @@ use crate::address::{AddressHolder, HasEnded, wait_for_address};
 use crate::boot_clock::BootClock;
 use crate::lease::Lease;
 use crate::secrets::SigningSecrets;
+use crate::setting_change::{ChangeHooks, OutdatedMembers};
 use crate::{Metadata, Unavailable};
+use changes::differs;
 
 /// Duration of a lease, counted from the moment at which the node sends the request.
 pub const LEASE: Duration = Duration::from_secs(8);
@@ -25,6 +29,9 @@ pub const LEASE_MARGIN: Duration = Duration::from_secs(2);
 
 /// A lease has room for several renewals and an election.
 const RENEW_EVERY: Duration = Duration::from_millis(1500);
+
+/// While a node waits to enforce its `auth`: gateways use it as soon as it serves, and the cluster must not forget that.
+const ENFORCE_EVERY: Duration = Duration::from_millis(100);
 
 /// After this time without an answer, the next renewal may go to another member.
 pub(crate) const RENEW_WITHIN: Duration = Duration::from_secs(3);
@@ -46,6 +53,10 @@ pub enum Renewal {
         is_draining: bool,
         /// See [`SigningSecrets::since`].
         secret_since: Timestamp,
+        /// The node has to sign with `http.previoussecret`.
+        signs_with_previous: bool,
+        /// The cluster enforces another kind of `auth` than the node's.
+        is_superseded: bool,
     },
     /// The lease has ended: the node has to join again.
     Lost,
@@ -67,6 +78,7 @@ pub struct LeaseHooks {
     pub has_ended: Option<HasEnded>,
     /// Absent if the secret is configured.
     pub secrets: Option<SecretsHook>,
+    pub changes: ChangeHooks,
     pub epochs: Option<Arc<dyn EpochHook>>,
 }
 
@@ -80,10 +92,15 @@ impl fmt::Debug for LeaseHooks {
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum JoinError {
     #[error(
-        "this node's configuration differs from the cluster: {} must be the same on all nodes (to change it, stop them all)",
+        "this node's configuration differs from the cluster: {} must be the same on all nodes. {steps}",
         settings.join(", ")
     )]
-    Differs { settings: Vec<String> },
+    Differs {
+        settings: Vec<String>,
+        steps: String,
+    },
+    #[error(transparent)]
+    Outdated(#[from] OutdatedMembers),
     #[error("the cluster has reached its limit of nodes")]
     Full,
     #[error(
@@ -109,6 +126,10 @@ pub struct LeaseKeeper {
     epoch: u64,
     hooks: LeaseHooks,
     secret_since: Option<Timestamp>,
+    /// As last told by the cluster.
+    signs_with_previous: Option<bool>,
+    /// The cluster had another kind of `auth` when this node joined.
+    brings_auth: bool,
 }
 
 impl LeaseKeeper {
@@ -142,6 +163,8 @@ impl LeaseKeeper {
             epoch: 0,
             hooks,
             secret_since: None,
+            signs_with_previous: None,
+            brings_auth: false,
         };
         for setting in keeper.join_cluster().await? {
             tracing::warn!(
@@ -161,7 +184,11 @@ impl LeaseKeeper {
     pub async fn keep(mut self, ended: CancellationToken) {
         let mut log = RenewalLog::default();
         loop {
-            let pause = tokio::time::sleep(RENEW_EVERY);
+            let pause = tokio::time::sleep(if self.brings_auth {
+                ENFORCE_EVERY
+            } else {
+                RENEW_EVERY
+            });
             if ended.run_until_cancelled(pause).await.is_none() {
                 break;
             }
@@ -190,18 +217,18 @@ impl LeaseKeeper {
             return self.join_cluster().await.map(drop);
         }
         let sent_at = (self.elapsed)();
-        let renewal = timeout(RENEW_WITHIN, self.metadata.renew(self.node, self.epoch));
-        let renewal = renewal
-            .await
-            .map_err(|_elapsed| Unavailable::because("no answer"))?;
-        match renewal? {
+        match self.ask_renewal(self.epoch).await? {
             Renewal::Held {
                 is_draining,
                 secret_since,
+                ..
             } => {
                 self.update_secrets(secret_since).await?;
                 self.lease.renew(self.epoch, sent_at, LEASE);
                 self.lease.set_draining(is_draining);
+                if self.brings_auth && self.hooks.changes.auth.is_serving() {
+                    self.enforce_auth().await?;
+                }
             }
             Renewal::Lost => {
                 self.lease.end();
@@ -234,45 +261,46 @@ impl LeaseKeeper {
 
     /// Begins a lease. Returns the settings that should be shared and differ.
     async fn join_cluster(&mut self) -> Result<Vec<String>, JoinError> {
-        let NodeDescription {
-            address,
-            version,
-            fingerprint,
-        } = self.description.clone();
         // A late proposal of this process must not end the lease of the next process at this address.
         let has_ended = self.hooks.has_ended.as_ref();
         let free = wait_for_address(
             &*self.metadata,
-            &address,
+            &self.description.address,
             self.node,
             has_ended,
             &self.elapsed,
         );
         let over = free.await?;
+        let own = self.description.fingerprint.authentication.clone();
+        let in_force = self.metadata.cluster_view().await?.authentication;
+        let in_force = in_force.unwrap_or_else(|| own.clone());
+        let outdated = self.check_change(&own, &in_force).await?;
+        let brings_auth = own != in_force && outdated.is_none();
         let sent_at = (self.elapsed)();
-        let join = Command::Cluster(ClusterCommand::JoinOver {
-            node: self.node,
-            address,
-            version,
-            fingerprint,
-            over,
-        });
-        match self.metadata.propose(join).await? {
+        match self
+            .metadata
+            .propose(self.join_command(over, brings_auth))
+            .await?
+        {
             Outcome::Cluster(ClusterOutcome::Joined { epoch, remarks }) => {
                 self.secret_since = None;
                 self.update_secrets(Timestamp(0)).await?;
+                if self.hooks.changes.previous_secret.is_some() {
+                    self.ask_renewal(epoch).await?;
+                }
                 if let Some(hook) = &self.hooks.epochs {
                     hook.begin(epoch).await?;
                 }
                 // Set last: an epoch whose hooks failed must not be renewed.
-                self.epoch = epoch;
+                (self.epoch, self.brings_auth) = (epoch, brings_auth);
                 self.lease.renew(epoch, sent_at, LEASE);
                 tracing::info!(epoch, node = %self.node, "joined the cluster");
                 Ok(remarks)
             }
-            Outcome::Cluster(ClusterOutcome::Refused { settings }) => {
-                Err(JoinError::Differs { settings })
-            }
+            Outcome::Cluster(ClusterOutcome::Refused { settings }) => match outdated {
+                Some(outdated) if settings == ["auth"] => Err(outdated.into()),
+                _ => Err(differs(settings, &own, &in_force)),
+            },
             Outcome::Cluster(ClusterOutcome::Full) => Err(JoinError::Full),
             Outcome::Cluster(ClusterOutcome::Overtaken) => Err(Unavailable::because(
                 "another node joined at this address at the same time",

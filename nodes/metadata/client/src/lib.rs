@@ -14,6 +14,7 @@ mod metered;
 mod remote;
 mod sealed_records;
 mod secrets;
+mod setting_change;
 pub mod transport;
 
 use std::collections::BTreeMap;
@@ -45,13 +46,19 @@ pub use metered::{MeteredMetadata, ProposalMeter, ProposalSample};
 pub use remote::{
     AdminError, BUDGET, CLUSTER, LEADER, LastKnown, RemoteMetadata, RemoteOptions, RemoteStats,
 };
+pub use roadstead_machine::{AUTH_ALLOWED_FOR, NO_AUTH, SecretId, is_weaker_auth};
 pub use roadstead_machine::{
     decode_access_tokens, decode_command, decode_nodes, decode_outcome, encode_access_tokens,
     encode_command, encode_nodes, encode_outcome,
 };
-pub use roadstead_proto::metadata::v1::{Certificate, Member, SecretStatus, StatusResponse};
+pub use roadstead_proto::metadata::v1::{
+    Certificate, Member, SecretStatus, SettingChanges, StatusResponse,
+};
 pub use sealed_records::SealedRecords;
 pub use secrets::{SigningSecret, SigningSecrets};
+pub use setting_change::{
+    AuthStatus, ChangeHooks, OutdatedMembers, PreviousSecret, outdated_members,
+};
 
 /// The metadata service.
 #[async_trait]
@@ -132,7 +139,7 @@ pub type MemberAnswer = (String, Result<StatusResponse, AdminError>);
 #[derive(Debug, Clone, Default)]
 pub struct ClusterView {
     pub nodes: Nodes,
-    /// The kind of `auth` that they share (`"none"` without); absent before the first node joined.
+    /// The kind of `auth` in force (`"none"` without); absent before the first node joined.
     pub authentication: Option<String>,
     /// Time since each node last asked the current leader for its lease.
     pub last_renewed: BTreeMap<NodeId, Duration>,

@@ -203,6 +203,7 @@ impl Metadata for LocalMetadata {
     /// Leases never expire: their nodes run in this process.
     async fn renew(&self, node: NodeId, epoch: u64) -> Result<Renewal, Unavailable> {
         let held = |machine: &Machine| {
+            let change = machine.node_change(node);
             let node = machine
                 .nodes()
                 .get(&node)
@@ -210,6 +211,8 @@ impl Metadata for LocalMetadata {
             node.map_or(Renewal::Lost, |node| Renewal::Held {
                 is_draining: node.draining,
                 secret_since: machine.secret_since(),
+                signs_with_previous: change.signs_with_previous,
+                is_superseded: change.is_superseded,
             })
         };
         Ok(self.read(held))

@@ -273,6 +273,8 @@ impl Metadata for RemoteMetadata {
             Renewal::Held {
                 is_draining: answer.draining,
                 secret_since: Timestamp(answer.secret_since),
+                signs_with_previous: answer.signs_with_previous,
+                is_superseded: answer.superseded,
             }
         } else {
             Renewal::Lost

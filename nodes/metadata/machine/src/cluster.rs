@@ -7,6 +7,7 @@
 //! Epochs are unique. Each command about a lease names its epoch, so a decision about an earlier lease cannot affect a
 //! later one.
 
+mod changes;
 mod command;
 
 use std::collections::BTreeMap;
@@ -17,6 +18,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::hex_id::hex_id;
 use crate::time::Timestamp;
+pub(crate) use changes::Changes;
+use changes::JoinSettings;
+pub use changes::{AUTH_ALLOWED_FOR, NO_AUTH, NodeChange, SecretId, is_weaker_auth};
 pub use command::{ClusterCommand, ClusterOutcome};
 
 /// How long signatures of a replaced secret stay valid.
@@ -46,19 +50,6 @@ pub struct ConfigFingerprint {
     pub authentication: String,
     /// As `store`, for Redis; absent without it. A difference makes nodes slower, not wrong.
     pub redis: Option<String>,
-}
-
-impl ConfigFingerprint {
-    /// The settings that differ and must not.
-    fn differences(&self, other: &Self) -> Vec<String> {
-        let compared = [
-            ("storage", self.store == other.store),
-            ("http.secret", self.secret == other.secret),
-            ("auth", self.authentication == other.authentication),
-        ];
-        let differs = |(setting, same): (&str, bool)| (!same).then(|| setting.to_owned());
-        compared.into_iter().filter_map(differs).collect()
-    }
 }
 
 /// A registry node.
@@ -118,6 +109,9 @@ pub(crate) struct ClusterState {
     shared: Option<ConfigFingerprint>,
     epochs: u64,
     former: Vec<ReplacedSecret>,
+    /// Encoded after all other state, if it is not blank: see [`Machine::encode`](crate::Machine::encode).
+    #[serde(skip)]
+    pub(crate) changes: Changes,
 }
 
 impl ClusterState {
@@ -133,34 +127,34 @@ impl ClusterState {
                 address,
                 version,
                 fingerprint,
-            } => self.join(node, joining(address, version, now), fingerprint),
+            } => self.join(node, joining(address, version, now), fingerprint.into()),
             ClusterCommand::JoinOver {
                 node,
                 address,
                 version,
                 fingerprint,
                 over,
-            } => match self.later(&address, over) {
-                None => self.join(node, joining(address, version, now), fingerprint),
-                // Repeated by a process that missed the answer.
-                Some((id, epoch)) if id == node => ClusterOutcome::Joined {
-                    epoch,
-                    remarks: Vec::new(),
-                },
-                Some(_successor) => ClusterOutcome::Overtaken,
-            },
-            ClusterCommand::Leave { node, epoch } => {
-                let was_member = self.nodes.get(&node).is_some_and(|at| at.epoch == epoch);
-                if was_member {
-                    self.nodes.remove(&node);
-                }
-                ClusterOutcome::Left { was_member }
+            } => self.join_over(
+                node,
+                joining(address, version, now),
+                fingerprint.into(),
+                over,
+            ),
+            ClusterCommand::JoinChanging {
+                node,
+                address,
+                version,
+                fingerprint,
+                over,
+                previous,
+            } => {
+                let settings = JoinSettings::changing(fingerprint, previous);
+                self.join_over(node, joining(address, version, now), settings, over)
             }
-            ClusterCommand::Drain { address, on } => {
-                let there = self.nodes.values_mut().filter(|at| at.address == address);
-                let nodes = there.map(|at| at.draining = on).count();
-                ClusterOutcome::DrainSet { nodes }
-            }
+            ClusterCommand::EnforceAuth { node, epoch } => self.enforce_auth(node, epoch, now),
+            ClusterCommand::AllowAuth { kind } => self.allow_auth(kind, now),
+            ClusterCommand::Leave { node, epoch } => self.leave(node, epoch, now),
+            ClusterCommand::Drain { address, on } => self.drain(&address, on),
             ClusterCommand::RotateSecret { secret: new } => self.rotate(secret, new, now),
             ClusterCommand::ReplaceSecret { since, secret: new } => {
                 // Repeated by an operator who missed the answer.
@@ -184,10 +178,15 @@ impl ClusterState {
         &self.nodes
     }
 
-    /// The kind of `auth` that the nodes share, or shared when there were some.
+    /// The kind of `auth` in force, also while there are no nodes.
     pub(crate) fn authentication(&self) -> Option<&str> {
         let shared = self.shared.as_ref();
         shared.map(|shared| shared.authentication.as_str())
+    }
+
+    pub(crate) fn node_change(&self, node: NodeId) -> NodeChange {
+        let shared = self.shared.as_ref();
+        shared.map_or_else(NodeChange::default, |it| self.changes.of_node(node, it))
     }
 
     /// When the last secret was replaced.
@@ -230,44 +229,112 @@ impl ClusterState {
         Some((*id, node.epoch))
     }
 
-    fn join(
+    /// Joins, unless a later lease at the address has overtaken the command.
+    fn join_over(
         &mut self,
         id: NodeId,
-        mut node: Node,
-        fingerprint: ConfigFingerprint,
+        node: Node,
+        settings: JoinSettings,
+        over: u64,
     ) -> ClusterOutcome {
-        let is_gone = |other: &NodeId, at: &Node| *other == id || at.address == node.address;
-        let others = self.nodes.iter().filter(|(other, at)| !is_gone(other, at));
-        let others = others.count();
-        // A node that is alone sets the shared settings anew: stopping all nodes changes a setting.
-        let shared = self.shared.as_ref().filter(|_| others > 0);
-        let differences = shared.map(|shared| shared.differences(&fingerprint));
-        let differences = differences.unwrap_or_default();
+        match self.later(&node.address, over) {
+            None => self.join(id, node, settings),
+            // Repeated by a process that missed the answer.
+            Some((later, epoch)) if later == id => ClusterOutcome::Joined {
+                epoch,
+                remarks: Vec::new(),
+            },
+            Some(_successor) => ClusterOutcome::Overtaken,
+        }
+    }
+
+    fn join(&mut self, id: NodeId, mut node: Node, settings: JoinSettings) -> ClusterOutcome {
+        let (mut others, now) = (self.nodes.clone(), node.joined);
+        others.retain(|other, at| *other != id && at.address != node.address);
+        let shared = self.shared.as_ref();
+        let differences = |shared| self.changes.differences(&settings, (shared, &others), now);
+        let differences = shared.map(differences).unwrap_or_default();
         if !differences.is_empty() {
             return ClusterOutcome::Refused {
                 settings: differences,
             };
         }
-        if others >= MAX_NODES {
+        if others.len() >= MAX_NODES {
             return ClusterOutcome::Full;
         }
-        let is_same_redis = shared.is_none_or(|shared| shared.redis == fingerprint.redis);
-        let was_draining = self.nodes.get(&id).is_some_and(|before| before.draining);
-        self.nodes.retain(|other, at| !is_gone(other, at));
+        let mut remarks = Vec::new();
+        // A node that is alone sets the shared settings anew: stopping all nodes changes a setting.
+        if others.is_empty() {
+            self.changes.begin((id, &settings), shared, now);
+            self.shared = Some(settings.fingerprint);
+        } else {
+            if shared.is_some_and(|shared| shared.redis != settings.fingerprint.redis) {
+                remarks.push("redis".to_owned());
+            }
+            self.changes.add(id, &settings);
+        }
         self.epochs += 1;
         node.epoch = self.epochs;
-        node.draining = was_draining;
-        self.nodes.insert(id, node);
-        if others == 0 {
-            self.shared = Some(fingerprint);
-        }
+        node.draining = self.nodes.get(&id).is_some_and(|before| before.draining);
+        others.insert(id, node);
+        self.nodes = others;
+        self.follow_nodes(now);
         ClusterOutcome::Joined {
             epoch: self.epochs,
-            remarks: if is_same_redis {
-                Vec::new()
-            } else {
-                vec!["redis".to_owned()]
-            },
+            remarks,
+        }
+    }
+
+    fn leave(&mut self, node: NodeId, epoch: u64, now: Timestamp) -> ClusterOutcome {
+        let was_member = self.has_lease(node, epoch);
+        if was_member {
+            self.nodes.remove(&node);
+            self.follow_nodes(now);
+        }
+        ClusterOutcome::Left { was_member }
+    }
+
+    fn has_lease(&self, node: NodeId, epoch: u64) -> bool {
+        self.nodes.get(&node).is_some_and(|at| at.epoch == epoch)
+    }
+
+    fn follow_nodes(&mut self, now: Timestamp) {
+        if let Some(shared) = &mut self.shared {
+            self.changes.follow(shared, &self.nodes, now);
+        }
+    }
+
+    /// A superseded node stays drained.
+    fn drain(&mut self, address: &str, on: bool) -> ClusterOutcome {
+        let there = self.nodes.iter().filter(|(_, at)| at.address == address);
+        let there = there.map(|(id, _)| (*id, on || self.node_change(*id).is_superseded));
+        let there: Vec<_> = there.collect();
+        for (id, on) in &there {
+            self.nodes.entry(*id).and_modify(|at| at.draining = *on);
+        }
+        ClusterOutcome::DrainSet { nodes: there.len() }
+    }
+
+    fn enforce_auth(&mut self, node: NodeId, epoch: u64, now: Timestamp) -> ClusterOutcome {
+        if self.has_lease(node, epoch)
+            && let Some(shared) = &mut self.shared
+        {
+            self.changes
+                .enforce_auth(node, (shared, &mut self.nodes), now);
+        }
+        self.auth_outcome()
+    }
+
+    fn allow_auth(&mut self, kind: String, now: Timestamp) -> ClusterOutcome {
+        if let Some(shared) = &self.shared {
+            self.changes.allow_auth(kind, &shared.authentication, now);
+        }
+        self.auth_outcome()
+    }
+
+    fn auth_outcome(&self) -> ClusterOutcome {
+        ClusterOutcome::Auth {
+            kind: self.authentication().map(ToOwned::to_owned),
         }
     }
 

@@ -28,8 +28,9 @@ pub use certificates::{
     MAX_DOCUMENT, MAX_FOLLOWERS, MAX_RECORDS, RecordId,
 };
 pub use cluster::{
-    ClusterCommand, ClusterId, ClusterOutcome, ConfigFingerprint, MAX_NODES, Node, NodeId, Nodes,
-    SECRET_OVERLAP, SecretVersion,
+    AUTH_ALLOWED_FOR, ClusterCommand, ClusterId, ClusterOutcome, ConfigFingerprint, MAX_NODES,
+    NO_AUTH, Node, NodeChange, NodeId, Nodes, SECRET_OVERLAP, SecretId, SecretVersion,
+    is_weaker_auth,
 };
 pub use collection::{
     CollectCommand, CollectOutcome, CollectionRun, CollectionStamp, CollectionState, GcObject,

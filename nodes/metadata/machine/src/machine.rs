@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::access_tokens::AccessTokens;
 use crate::certificates::CertificateRecords;
-use crate::cluster::{ClusterId, ClusterState, Node, NodeId, SecretVersion};
+use crate::cluster::{Changes, ClusterId, ClusterState, Node, NodeChange, NodeId, SecretVersion};
 use crate::collection::CollectionState;
 use crate::command::{Command, LogEntry, Outcome};
 use crate::invalidation::Invalidations;
@@ -164,9 +164,29 @@ impl Machine {
         self.cluster.nodes()
     }
 
-    /// The kind of `auth` that the nodes share, or shared when there were some.
+    /// The kind of `auth` in force, also while there are no nodes.
     pub fn authentication(&self) -> Option<&str> {
         self.cluster.authentication()
+    }
+
+    /// The part of a node in a change of shared settings.
+    pub fn node_change(&self, node: NodeId) -> NodeChange {
+        self.cluster.node_change(node)
+    }
+
+    /// When the nodes were told to sign with another `http.secret`, while some may have the previous one.
+    pub fn secret_changed(&self) -> Option<Timestamp> {
+        self.cluster.changes.secret_since()
+    }
+
+    pub(crate) fn changes(&self) -> &Changes {
+        &self.cluster.changes
+    }
+
+    /// This state with the field that version 8 lacks.
+    pub(crate) fn with_changes(mut self, changes: Changes) -> Self {
+        self.cluster.changes = changes;
+        self
     }
 
     /// The state of garbage collection.

@@ -1,6 +1,7 @@
 //! Upload sessions: the bytes acknowledged so far, and how each session ended.
 
 use std::fmt;
+use std::time::Duration;
 
 use roadstead_oci::{Digest, HashState, Name};
 use serde::{Deserialize, Serialize};
@@ -10,6 +11,18 @@ use crate::Timestamp;
 /// A session's id: the 16 bytes of a UUID.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SessionId(pub [u8; 16]);
+
+impl SessionId {
+    /// The first 24 bits of an id count the minutes since this time, 2024-01-01: until 2055.
+    pub const EPOCH: Timestamp = Timestamp(1_704_067_200_000);
+
+    /// The minute in which the session was opened.
+    pub fn opened(self) -> Timestamp {
+        let [high, middle, low, ..] = self.0;
+        let minutes = u32::from_be_bytes([0, high, middle, low]);
+        Self::EPOCH.plus(Duration::from_mins(minutes.into()))
+    }
+}
 
 impl fmt::Display for SessionId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -176,7 +189,7 @@ impl Session {
         self.segments().iter().rev().any(|held| held == segment)
     }
 
-    pub(crate) fn touched(&self) -> Option<Timestamp> {
+    pub fn touched(&self) -> Option<Timestamp> {
         match self {
             Self::Receiving { progress, .. } => Some(progress.touched),
             Self::Sealed { touched, .. } => Some(*touched),

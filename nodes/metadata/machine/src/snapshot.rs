@@ -6,7 +6,7 @@
 use serde::Serialize;
 
 use crate::access_tokens::{AccessTokenCommand, AccessTokens, OwnerGroups};
-use crate::cluster::{ClusterCommand, Nodes};
+use crate::cluster::{Changes, ClusterCommand, Nodes};
 use crate::collection::{CollectCommand, CollectionState};
 use crate::command::{Command, LogEntry, Outcome};
 use crate::invalidation::{InvalidationUpdate, Invalidations};
@@ -14,8 +14,8 @@ use crate::machine::{Machine, MachineV1, MachineV2, MachineV3};
 use crate::session::SessionStatus;
 
 /// The newest version of each encoding.
-const ENTRY: u8 = 8;
-const MACHINE: u8 = 8;
+const ENTRY: u8 = 9;
+const MACHINE: u8 = 9;
 /// Version of what processes send to each other.
 const WIRE: u8 = 1;
 
@@ -33,6 +33,11 @@ pub enum FormatError {
 /// Encodes an entry in the oldest version that has its command, so that earlier releases can read it.
 pub fn encode_entry(entry: &LogEntry) -> Result<Vec<u8>, FormatError> {
     let version = match entry.command {
+        Command::Cluster(
+            ClusterCommand::JoinChanging { .. }
+            | ClusterCommand::EnforceAuth { .. }
+            | ClusterCommand::AllowAuth { .. },
+        ) => 9,
         Command::AccessTokens(AccessTokenCommand::CreateWithGroups { .. }) => 8,
         Command::AccessTokens(_) => 7,
         Command::Collect(
@@ -103,9 +108,11 @@ impl Machine {
     /// Encodes the state in the oldest version that holds it, from version 4 on.
     pub fn encode(&self) -> Result<Vec<u8>, FormatError> {
         let (invalidations, tokens) = (self.invalidations(), self.access_tokens());
-        let groups = tokens.groups();
-        if !groups.is_empty() {
-            encode(MACHINE, &(self, invalidations, tokens, groups))
+        let (groups, changes) = (tokens.groups(), self.changes());
+        if !changes.is_blank() {
+            encode(MACHINE, &(self, invalidations, tokens, groups, changes))
+        } else if !groups.is_empty() {
+            encode(8, &(self, invalidations, tokens, groups))
         } else if !tokens.is_blank() {
             encode(7, &(self, invalidations, tokens))
         } else if !invalidations.is_blank() {
@@ -130,10 +137,21 @@ impl Machine {
                     postcard::from_bytes::<(Self, Invalidations, AccessTokens)>(rest)?;
                 Ok(machine.with(invalidations, tokens))
             }
-            (_, rest) => {
+            (8, rest) => {
                 let (machine, invalidations, tokens, groups) =
                     postcard::from_bytes::<(Self, Invalidations, AccessTokens, OwnerGroups)>(rest)?;
                 Ok(machine.with(invalidations, tokens.with_groups(groups)))
+            }
+            (_, rest) => {
+                let (machine, invalidations, tokens, groups, changes) = postcard::from_bytes::<(
+                    Self,
+                    Invalidations,
+                    AccessTokens,
+                    OwnerGroups,
+                    Changes,
+                )>(rest)?;
+                let machine = machine.with(invalidations, tokens.with_groups(groups));
+                Ok(machine.with_changes(changes))
             }
         }
     }

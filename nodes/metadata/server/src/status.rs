@@ -1,12 +1,18 @@
 //! The status report of a member.
 
-use roadstead_machine::{Machine, Timestamp, encode_nodes};
+use std::time::Duration;
+
+use roadstead_machine::{Machine, NodeChange, Timestamp, encode_nodes};
+use roadstead_metadata_client::{LEASE, LEASE_MARGIN};
 use roadstead_proto::metadata::v1 as wire;
 use tokio::time::Instant;
 
 use crate::contacts::Contacts;
 use crate::store::MemberStore;
 use crate::types::Raft;
+
+/// An upload without a new byte for this long is taken as left by its client. Its record stays for days.
+const ABANDONED_AFTER: Duration = Duration::from_hours(1);
 
 /// The status of a member that started at `started`; `clock` is its time of day.
 pub(crate) fn status(
@@ -67,7 +73,41 @@ pub(crate) fn status(
         certificates: certificates(machine),
         clock: Some(clock.0),
         secret: None,
+        changes: Some(changes(machine, machine.present(clock))),
     })
+}
+
+fn changes(machine: &Machine, now: Timestamp) -> wire::SettingChanges {
+    let nodes = |is_meant: fn(NodeChange) -> bool| -> Vec<String> {
+        let all = machine.nodes().iter();
+        let meant = all.filter(|(id, _)| is_meant(machine.node_change(**id)));
+        let mut addresses: Vec<_> = meant.map(|(_, node)| node.address.clone()).collect();
+        addresses.sort();
+        addresses
+    };
+    let is_held_back = !nodes(|node| node.signs_with_previous).is_empty();
+    let earlier_uploads = machine.secret_changed().map_or(0, |changed| {
+        // Each node learns of the change with its next renewal, or loses its lease.
+        let settled = changed.plus(LEASE + LEASE_MARGIN);
+        let active_since = Some(now.minus(ABANDONED_AFTER));
+        let open = machine.unfinished_sessions();
+        open.filter(|(id, session)| id.opened() <= settled && session.touched() >= active_since)
+            .count()
+    });
+    wire::SettingChanges {
+        authentication: machine.authentication().unwrap_or_default().to_owned(),
+        superseded: nodes(|node| node.is_superseded),
+        with_previous_secret: nodes(|node| node.has_previous_secret),
+        without_new_secret: if is_held_back {
+            nodes(|node| !node.signs_with_previous)
+        } else {
+            Vec::new()
+        },
+        secret_age: machine
+            .secret_changed()
+            .map(|at| now.0.saturating_sub(at.0)),
+        earlier_uploads: earlier_uploads as u64,
+    }
 }
 
 fn certificates(machine: &Machine) -> Vec<wire::Certificate> {

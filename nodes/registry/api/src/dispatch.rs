@@ -76,6 +76,9 @@ async fn respond(
     if api.is_out_of_service(&path) {
         return error::unhealthy();
     }
+    if probes::refuses_as_superseded(api, &path) {
+        return error::superseded();
+    }
     if let PathMatch::CleanRedirect(path) = &path {
         return responses::moved(&request, path);
     }

@@ -140,6 +140,12 @@ pub(crate) fn unhealthy() -> Response<Body> {
     unavailable(detail).response(StatusCode::SERVICE_UNAVAILABLE)
 }
 
+/// This node cannot check the credentials that the cluster requires.
+pub(crate) fn superseded() -> Response<Body> {
+    let detail = "the cluster has another kind of auth than this node, which waits for its restart: try again";
+    unavailable(detail).response(StatusCode::SERVICE_UNAVAILABLE)
+}
+
 /// Without a lease, other nodes may treat this one as gone.
 pub(crate) fn no_lease() -> Response<Body> {
     let detail = "this node cannot reach the cluster's metadata service: try again";

@@ -1,22 +1,40 @@
 //! `/`, `/livez`, `/readyz` and `/v2/`.
 
+use std::time::Duration;
+
 use axum::body::Body;
 use http::{Response, StatusCode, header};
 use roadstead_config::ProbeMode;
 use roadstead_http_server::GATEWAY_AGENT;
 use serde_json::json;
 
-use crate::error::unhealthy;
+use crate::error::{superseded, unhealthy};
 use crate::health::storage_is_present;
 use crate::request::ApiRequest;
 use crate::responses::{empty, json, set, set_shared};
+use crate::route::PathMatch;
 use crate::state::Api;
+
+/// How long a node with superseded `auth` still serves, so that load balancers notice its failing probes first.
+const SUPERSEDED_SERVES_FOR: Duration = Duration::from_secs(10);
+
+fn superseded_for(api: &Api) -> Option<Duration> {
+    api.registry.content.backend.auth_status.superseded_for()
+}
+
+/// Whether the request is refused because this node would admit clients that the cluster does not.
+pub(crate) fn refuses_as_superseded(api: &Api, path: &PathMatch) -> bool {
+    superseded_for(api).is_some_and(|time| time >= SUPERSEDED_SERVES_FOR)
+        && !matches!(path, PathMatch::Endpoint(endpoint) if endpoint.is_probe())
+}
 
 /// For load balancers that only know status 200.
 pub(crate) fn root(api: &Api) -> Response<Body> {
     let reports_health = api.registry.config().probes.root == ProbeMode::Health;
     let mut response = if reports_health && !api.options.health.is_healthy() {
         unhealthy()
+    } else if superseded_for(api).is_some() {
+        superseded()
     } else {
         empty(StatusCode::OK)
     };
@@ -43,6 +61,9 @@ pub(crate) async fn ready(api: &Api, request: &ApiRequest) -> Response<Body> {
     };
     if is_stopping || api.registry.content.backend.lease.is_draining() {
         failures.push("draining".to_owned());
+    }
+    if superseded_for(api).is_some() {
+        failures.push("auth".to_owned());
     }
     if failures.is_empty() {
         return status_document(&json!({ "status": "ready" }), StatusCode::OK);

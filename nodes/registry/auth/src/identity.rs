@@ -26,7 +26,7 @@ use crate::htpasswd::StoredHash;
 use crate::options::{TokenKey, TokenKeys};
 
 /// Clients renew expired tokens by themselves. docker treats less than a minute as a minute.
-const LIFETIME: Duration = Duration::from_mins(5);
+pub const BEARER_TOKEN_LIFETIME: Duration = Duration::from_mins(5);
 
 /// A working day: people log in once a day, and a forgotten browser is logged out by the next morning.
 pub const SESSION_LIFETIME: Duration = Duration::from_hours(12);
@@ -104,7 +104,7 @@ impl TokenIssuer {
         Self {
             keys,
             realm: realm.to_owned(),
-            lifetime: LIFETIME,
+            lifetime: BEARER_TOKEN_LIFETIME,
             is_unique: false,
             clock,
         }

@@ -37,7 +37,7 @@ pub use htpasswd::{
     AccountSource, EditError, FileMistakes, GuessLimits, HtpasswdFile, LineMistake, PASSWORD_BYTES,
     PasswordError, UserAccounts, VerifyLimits,
 };
-pub use identity::{IssuedToken, SESSION_LIFETIME};
+pub use identity::{BEARER_TOKEN_LIFETIME, IssuedToken, SESSION_LIFETIME};
 pub use oidc::{OidcCallback, OidcError, OidcLogin, OidcRedirect, OidcUser};
 pub use options::{AuthOptions, TokenKey, TokenKeys};
 pub use request::{AuthRequest, AuthUnavailable, ChallengeReason, Denied};

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use roadstead_cache::{Cache, CacheKey, CachedDescriptor, Ticket, TrustedWhile};
 use roadstead_config::Config;
 use roadstead_garbage::MirrorScope;
-use roadstead_metadata_client::{Lease, Metadata, SINGLE_NODE_EPOCH, Unavailable};
+use roadstead_metadata_client::{AuthStatus, Lease, Metadata, SINGLE_NODE_EPOCH, Unavailable};
 use roadstead_oci::{Digest, Name};
 use roadstead_storage_driver::{Driver, StorePath, layout};
 use roadstead_tag_rules::ImmutableTags;
@@ -37,6 +37,8 @@ pub struct Backend {
     pub keys: SigningKeys,
     /// This node writes only while it holds the lease.
     pub lease: Lease,
+    /// Whether the cluster has replaced this node's kind of `auth`.
+    pub auth_status: AuthStatus,
     /// The garbage collection, as far as this process knows it.
     pub collection: CollectionTracker,
     /// The content that is known to be damaged.
@@ -71,6 +73,8 @@ impl Backend {
         cache: Cache,
     ) -> Result<Self, Unavailable> {
         let backend = Self::build(store, metadata, config, cache, true).await?;
+        // Until the cluster decides: other nodes may have only that one.
+        backend.keys.sign_with_previous(true);
         Ok(backend.with_lease(Lease::pending()))
     }
 
@@ -81,7 +85,7 @@ impl Backend {
         cache: Cache,
         is_node: bool,
     ) -> Result<Self, Unavailable> {
-        let keys = match &config.http.secret {
+        let keys = match SigningKeys::fixed_secret(&config.http) {
             Some(secret) => SigningKeys::new(secret.expose().as_bytes()),
             None if is_node => SigningKeys::new(&crate::upload_token::random::<32>()),
             None => SigningKeys::adopt(&*metadata).await?,
@@ -100,12 +104,13 @@ impl Backend {
             damage: damage::records(&store, &config, &cache),
             immutable: Arc::new(ImmutableTags::new(&config.immutable)),
             mirrored: Arc::new(mirror_scope(&config)),
+            keys: keys.with_previous(&config.http),
             store,
             metadata,
             cache,
             config: Arc::new(config),
-            keys,
             lease: Lease::unlimited(),
+            auth_status: AuthStatus::default(),
             background: TaskTracker::new(),
             slots: Arc::new(Slots::new()),
             refuses_writes: Arc::default(),

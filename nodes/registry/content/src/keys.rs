@@ -2,9 +2,11 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::RwLock;
+use roadstead_config::{HttpSettings, PreviousHttpSecret, Secret};
 use roadstead_metadata_client::{BootClock, SessionOrigin, SigningSecrets, Timestamp, boot_clock};
 use roadstead_metadata_client::{Command, Metadata, Outcome, Unavailable};
 use roadstead_oci::Name;
@@ -16,6 +18,16 @@ use crate::upload_token::{SessionTokens, UploadState};
 pub struct SigningKeys {
     elapsed: BootClock,
     ring: Arc<RwLock<Ring>>,
+    /// While `http.secret` is being changed.
+    second: Option<Arc<SecondKey>>,
+}
+
+/// A configured secret beside the ring, which has the generated secrets or the other configured one.
+struct SecondKey {
+    tokens: SessionTokens,
+    /// It is `http.previoussecret`, not `http.secret`.
+    is_previous: bool,
+    signs: AtomicBool,
 }
 
 #[derive(Clone)]
@@ -35,6 +47,41 @@ struct SigningKey {
 }
 
 impl SigningKeys {
+    /// The configured secret of the ring; `None` if the ring has the generated secrets.
+    pub fn fixed_secret(http: &HttpSettings) -> Option<&Secret> {
+        let was_generated = http.previous_secret == Some(PreviousHttpSecret::Generated);
+        http.secret.as_ref().filter(|_| !was_generated)
+    }
+
+    /// Adds the other secret of a configuration with `http.previoussecret`. The new secret signs.
+    pub(crate) fn with_previous(self, http: &HttpSettings) -> Self {
+        let second = match &http.previous_secret {
+            None => None,
+            Some(PreviousHttpSecret::Configured(previous)) => Some((previous, true)),
+            Some(PreviousHttpSecret::Generated) => http.secret.as_ref().map(|new| (new, false)),
+        };
+        let second = second.map(|(secret, is_previous)| SecondKey {
+            tokens: SessionTokens::new(secret.expose().as_bytes()),
+            is_previous,
+            signs: AtomicBool::new(!is_previous),
+        });
+        let second = second.map(Arc::new);
+        Self { second, ..self }
+    }
+
+    /// Chooses between `http.previoussecret` and the new secret. Both stay valid.
+    pub fn sign_with_previous(&self, is_previous: bool) {
+        if let Some(second) = &self.second {
+            let signs = second.is_previous == is_previous;
+            second.signs.store(signs, Ordering::Relaxed);
+        }
+    }
+
+    /// The key of a configured secret for the purpose that the label names.
+    pub fn key_of(secret: &Secret, label: &str) -> [u8; 32] {
+        SessionTokens::new(secret.expose().as_bytes()).key_for(label)
+    }
+
     /// Keys from the secret of the metadata service, which creates one if it has none, and from the secrets that it replaced.
     pub async fn adopt(metadata: &dyn Metadata) -> Result<Self, Unavailable> {
         // A proposal would cost each start a sync.
@@ -73,6 +120,7 @@ impl SigningKeys {
                 oldest: key,
                 newer: Vec::new(),
             })),
+            second: None,
         }
     }
 
@@ -118,6 +166,10 @@ impl SigningKeys {
 
     /// The newest key that every node knows. Before that, the oldest: all nodes had it first.
     fn signing(&self) -> SessionTokens {
+        let second = self.second.as_ref();
+        if let Some(second) = second.filter(|it| it.signs.load(Ordering::Relaxed)) {
+            return second.tokens.clone();
+        }
         let now = (self.elapsed)();
         let ring = self.ring.read();
         let mut newest_first = ring.newer.iter().rev();
@@ -130,7 +182,11 @@ impl SigningKeys {
         let ring = self.ring.read();
         let all = std::iter::once(&ring.oldest).chain(&ring.newer);
         let good = all.filter(|key| key.good_until.is_none_or(|until| now < until));
-        good.filter_map(|key| ask(&key.tokens)).collect()
+        let second = self.second.iter().map(|second| &second.tokens);
+        good.map(|key| &key.tokens)
+            .chain(second)
+            .filter_map(ask)
+            .collect()
     }
 }
 
@@ -142,7 +198,7 @@ impl fmt::Debug for SigningKeys {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicU64, Ordering};
+    use std::sync::atomic::AtomicU64;
 
     use roadstead_metadata_client::SigningSecret;
 

@@ -4,8 +4,6 @@
 //! the first byte. `_state` has the format of the CNCF registry: base64url with padding over an HMAC-SHA256 and a JSON
 //! document.
 
-use std::time::Duration;
-
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE;
 use hmac::{Hmac, KeyInit as _, Mac as _};
@@ -17,8 +15,6 @@ use sha2::Sha256;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-/// Ids count the minutes since 2024-01-01 in 24 bits: until 2055.
-const EPOCH: Timestamp = Timestamp(1_704_067_200_000);
 const MINUTE: u64 = 60_000;
 const MAC_AT: usize = 10;
 const HMAC_LEN: usize = 32;
@@ -76,7 +72,7 @@ impl SessionTokens {
 
     /// Starts a session.
     pub(crate) fn mint(&self, repository: &Name, now: Timestamp) -> SessionOrigin {
-        let minutes = now.0.saturating_sub(EPOCH.0) / MINUTE;
+        let minutes = now.0.saturating_sub(SessionId::EPOCH.0) / MINUTE;
         let mut id = [0; 16];
         id[0..3].copy_from_slice(&minutes.to_be_bytes()[5..8]);
         id[3..MAC_AT].copy_from_slice(&random::<7>());
@@ -155,12 +151,10 @@ impl SessionTokens {
 
 /// The origin that an id encodes. It is valid only if [`is_minted`](SessionTokens::is_minted) says so.
 pub(crate) fn origin(id: [u8; 16], repository: &Name) -> SessionOrigin {
-    let minutes = u64::from(u32::from_be_bytes([0, id[0], id[1], id[2]]));
-    let opened = EPOCH.plus(Duration::from_millis(minutes * MINUTE));
     SessionOrigin {
         session: SessionId(id),
         repository: repository.clone(),
-        opened,
+        opened: SessionId(id).opened(),
     }
 }
 

@@ -3,6 +3,7 @@
 use roadstead_metadata_client::{AdminError, Certificate, StatusResponse};
 use serde_json::{Value, json};
 
+use super::changes;
 use super::secret_change;
 use super::view::{ClusterReport, GroupState, state};
 use crate::mirror::output::mirror_tables;
@@ -22,6 +23,7 @@ pub(super) fn report_text(view: &ClusterReport) -> String {
     if !view.mirrors().is_empty() {
         parts.push(mirror_tables(view.mirrors()));
     }
+    parts.extend(view.changes().into_iter().flat_map(changes::paragraphs));
     let problems = problems(view);
     if !problems.is_empty() {
         parts.push(problems.join("\n"));
@@ -240,6 +242,7 @@ pub(super) fn json(view: &ClusterReport) -> String {
         "group": group,
         "nodes": nodes,
         "certificates": certificates,
+        "changes": view.changes().map(changes::json),
         "mirrors": view.mirrors(),
         "retention_problems": view.retention,
         "secret_change_waits_for": secret_change::obstacles(view),

@@ -18,7 +18,7 @@ pub(super) async fn secret(remote: &RemoteMetadata) -> Result<ExitCode> {
         Outcome::Cluster(ClusterOutcome::Rotated) => {}
         Outcome::Cluster(ClusterOutcome::NoSecret) => bail!(
             "the cluster keeps no secret: either no node has joined yet, or http.secret is configured; \
-             to change that one, stop all nodes"
+             to change that one, restart each node with the new value, and with the present one as http.previoussecret"
         ),
         Outcome::Cluster(ClusterOutcome::Overtaken) => {
             bail!("the secret was replaced by another rotation at the same time")

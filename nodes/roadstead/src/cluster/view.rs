@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use roadstead_metadata_client::{
-    AdminError, Certificate, Member, Node, Nodes, StatusResponse, decode_nodes,
+    AdminError, Certificate, Member, Node, Nodes, SettingChanges, StatusResponse, decode_nodes,
 };
 use roadstead_mirror::MirrorSpaceStatus;
 
@@ -130,6 +130,11 @@ impl ClusterReport {
         let failure = member.unreachable.as_deref();
         // A blank member refuses the leader's calls until it is readmitted.
         failure.filter(|_| answers || (member.calls && status.is_none()))
+    }
+
+    /// Absent from members of earlier releases.
+    pub(super) fn changes(&self) -> Option<&SettingChanges> {
+        self.best()?.changes.as_ref()
     }
 
     /// The certificates that are ordered for the cluster.

@@ -12,11 +12,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use roadstead_config::{AuthSettings, Config, DriverKind};
+use roadstead_config::{AuthSettings, Config, DriverKind, PreviousHttpSecret, Secret};
 use roadstead_content::{Backend, SigningKeys};
 use roadstead_metadata_client::{
-    BUDGET, ClusterId, ConfigFingerprint, JoinError, Lease, LeaseHooks, LeaseKeeper, Metadata,
-    NodeDescription, RemoteMetadata, SecretsHook, boot_clock,
+    BUDGET, ChangeHooks, ClusterId, ConfigFingerprint, JoinError, Lease, LeaseHooks, LeaseKeeper,
+    Metadata, NodeDescription, PreviousSecret, RemoteMetadata, SecretId, SecretsHook, boot_clock,
 };
 use roadstead_storage_driver::Driver;
 use roadstead_storage_driver::claim::{Claim, ClaimLease, ClaimedDriver};
@@ -168,7 +168,13 @@ impl JoiningNode {
         let update_keys: SecretsHook = Arc::new(move |secrets| copy.update(secrets, &keys));
         let hooks = LeaseHooks {
             has_ended: Some(Arc::new(node_id::has_ended)),
-            secrets: config.http.secret.is_none().then_some(update_keys),
+            secrets: SigningKeys::fixed_secret(&config.http)
+                .is_none()
+                .then_some(update_keys),
+            changes: ChangeHooks {
+                previous_secret: self.previous_secret(&backend.keys, config),
+                auth: backend.auth_status.clone(),
+            },
             epochs: Some(Arc::new(backend.collection.clone())),
         };
         loop {
@@ -227,11 +233,19 @@ impl JoiningNode {
         }
     }
 
-    /// Identifies the configured secret without revealing it.
-    fn secret_fingerprint(&self, backend: &Backend) -> [u8; 32] {
-        let label = format!("node of cluster {}", self.cluster);
-        let keys = backend.keys.keys_for(&label);
-        keys.first().copied().unwrap_or_default()
+    /// Identifies a configured secret without revealing it.
+    fn secret_fingerprint(&self, secret: &Secret) -> [u8; 32] {
+        SigningKeys::key_of(secret, &format!("node of cluster {}", self.cluster))
+    }
+
+    fn previous_secret(&self, keys: &SigningKeys, config: &Config) -> Option<PreviousSecret> {
+        let id = match config.http.previous_secret.as_ref()? {
+            PreviousHttpSecret::Generated => SecretId::Generated,
+            PreviousHttpSecret::Configured(it) => SecretId::Configured(self.secret_fingerprint(it)),
+        };
+        let keys = keys.clone();
+        let signs = Arc::new(move |is_previous| keys.sign_with_previous(is_previous));
+        Some(PreviousSecret { id, signs })
     }
 
     async fn description(
@@ -250,8 +264,8 @@ impl JoiningNode {
                 secret: config
                     .http
                     .secret
-                    .is_some()
-                    .then(|| self.secret_fingerprint(backend)),
+                    .as_ref()
+                    .map(|it| self.secret_fingerprint(it)),
                 authentication: kind(&config.auth).to_owned(),
                 redis,
             },

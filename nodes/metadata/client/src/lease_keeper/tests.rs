@@ -1,5 +1,7 @@
 //! Joining, losing the lease, and joining again.
 
+mod changes;
+
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -24,6 +26,7 @@ struct Service {
     proposed: Mutex<Vec<Command>>,
     /// When each node renewed its lease; `None` as from a leader of an earlier release.
     heard: Mutex<Option<BTreeMap<NodeId, Instant>>>,
+    members: Mutex<Vec<MemberAnswer>>,
 }
 
 impl Service {
@@ -34,6 +37,7 @@ impl Service {
             renewals: AtomicU64::new(0),
             proposed: Mutex::default(),
             heard: Mutex::new(Some(BTreeMap::new())),
+            members: Mutex::default(),
         })
     }
 
@@ -88,7 +92,7 @@ impl Metadata for Service {
         Ok(fleet)
     }
     async fn members(&self) -> Vec<MemberAnswer> {
-        Vec::new()
+        self.members.lock().unwrap().clone()
     }
     async fn secrets(&self) -> Result<SigningSecrets, Unavailable> {
         self.there()?.secrets().await

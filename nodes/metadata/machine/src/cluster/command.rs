@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{ClusterId, ConfigFingerprint, NodeId};
+use super::{ClusterId, ConfigFingerprint, NodeId, SecretId};
 use crate::time::Timestamp;
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +37,20 @@ pub enum ClusterCommand {
     },
     /// As `RotateSecret`, if the newest secret still dates from `since`.
     ReplaceSecret { since: Timestamp, secret: Vec<u8> },
+    /// As `JoinOver`, by a node with `http.previoussecret`, or with another kind of `auth` than the cluster's.
+    JoinChanging {
+        node: NodeId,
+        address: String,
+        version: String,
+        fingerprint: ConfigFingerprint,
+        over: u64,
+        previous: Option<SecretId>,
+    },
+    /// The node of this lease serves: its kind of `auth` is in force from now on, and nodes of other kinds are drained.
+    EnforceAuth { node: NodeId, epoch: u64 },
+    /// An operator allows a kind of `auth` that is not stricter than the one in force, for
+    /// [`AUTH_ALLOWED_FOR`](super::AUTH_ALLOWED_FOR).
+    AllowAuth { kind: String },
 }
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,12 +84,18 @@ pub enum ClusterOutcome {
     NoSecret,
     /// A later lease or secret has replaced the one in the command: the proposer has to read the state again.
     Overtaken,
+    /// The kind of `auth` in force; absent before the first node joined.
+    Auth {
+        kind: Option<String>,
+    },
 }
 
 impl ClusterCommand {
     pub(crate) fn name(&self) -> &'static str {
         match self {
-            Self::Join { .. } | Self::JoinOver { .. } => "join",
+            Self::Join { .. } | Self::JoinOver { .. } | Self::JoinChanging { .. } => "join",
+            Self::EnforceAuth { .. } => "enforce_auth",
+            Self::AllowAuth { .. } => "allow_auth",
             Self::Leave { .. } => "leave",
             Self::Drain { .. } => "drain",
             Self::RotateSecret { .. } | Self::ReplaceSecret { .. } => "rotate_secret",
@@ -95,6 +115,7 @@ impl ClusterOutcome {
             Self::Rotated => "rotated",
             Self::NoSecret => "no_secret",
             Self::Overtaken => "overtaken",
+            Self::Auth { .. } => "auth",
             Self::Identified { .. } => "identified",
         }
     }
@@ -115,6 +136,14 @@ impl fmt::Debug for ClusterCommand {
                 ..
             } => write!(f, "JoinOver({node} at {address}, over {over})"),
             Self::ReplaceSecret { since, .. } => write!(f, "ReplaceSecret({since:?})"),
+            Self::JoinChanging {
+                node,
+                address,
+                over,
+                ..
+            } => write!(f, "JoinChanging({node} at {address}, over {over})"),
+            Self::EnforceAuth { node, epoch } => write!(f, "EnforceAuth({node}, epoch {epoch})"),
+            Self::AllowAuth { kind } => write!(f, "AllowAuth({kind})"),
         }
     }
 }
@@ -131,6 +160,7 @@ impl fmt::Debug for ClusterOutcome {
             Self::Identified { id } => write!(f, "Identified({id})"),
             Self::NoSecret => f.write_str("NoSecret"),
             Self::Overtaken => f.write_str("Overtaken"),
+            Self::Auth { kind } => write!(f, "Auth({kind:?})"),
         }
     }
 }

@@ -347,8 +347,11 @@ fn outcomes_and_statuses_are_frozen() {
 #[test]
 fn bytes_of_a_newer_version_are_refused_with_its_number() {
     assert!(matches!(
-        Machine::decode(&[9, 0]),
-        Err(FormatError::Newer { found: 9, known: 8 })
+        Machine::decode(&[10, 0]),
+        Err(FormatError::Newer {
+            found: 10,
+            known: 9
+        })
     ));
     assert!(matches!(decode_entry(&[]), Err(FormatError::Empty)));
 }

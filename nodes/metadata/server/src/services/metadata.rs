@@ -228,14 +228,19 @@ impl Metadata for MetadataService {
         let node = node.as_slice().try_into().map(NodeId);
         let node = node.map_err(|_length| Status::invalid_argument("a node's id has 16 bytes"))?;
         self.callers.record_renewal(node);
-        let known = |machine: &Machine| (machine.nodes().clone(), machine.secret_since());
-        let (nodes, secret_since) = self.read(known).await?;
+        let known = |machine: &Machine| {
+            let change = machine.node_change(node);
+            (machine.nodes().clone(), machine.secret_since(), change)
+        };
+        let (nodes, secret_since, change) = self.read(known).await?;
         let renewal = self.leases.renew(node, epoch, received_at, &nodes);
         Ok(Response::new(wire::RenewResponse {
             held: renewal.is_some(),
             draining: renewal.unwrap_or_default(),
             present: self.present(),
             secret_since: secret_since.0,
+            signs_with_previous: change.signs_with_previous,
+            superseded: change.is_superseded,
             members: self.store.members(),
         }))
     }

@@ -222,6 +222,7 @@ impl NodeTask {
                 LeaseHooks {
                     has_ended: None,
                     secrets: Some(hook),
+                    changes: roadstead_metadata_client::ChangeHooks::default(),
                     epochs: Some(Arc::new(self.links.clone())),
                 },
             );

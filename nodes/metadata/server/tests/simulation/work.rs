@@ -68,6 +68,11 @@ fn exclusion(command: &Command) -> Option<&'static str> {
                 Some("only earlier releases send it")
             }
             ClusterCommand::Drain { .. } => Some("only sets a flag"),
+            ClusterCommand::JoinChanging { .. }
+            | ClusterCommand::EnforceAuth { .. }
+            | ClusterCommand::AllowAuth { .. } => Some(
+                "leases follow the rules of JoinOver, and the machine's tests explore the settings",
+            ),
         },
         Command::Invalidation(command) => match command {
             InvalidationCommand::Announce { .. }

@@ -96,7 +96,7 @@ impl ColdStart {
             "the metadata service has no quorum, or cannot be reached: serving pulls and refusing pushes until this node can join"
         );
         match &node.secrets {
-            _ if node.config.http.secret.is_some() => {}
+            _ if SigningKeys::fixed_secret(&node.config.http).is_some() => {}
             Some(secrets) => self.secrets.restore(secrets, keys),
             None => tracing::warn!(
                 "the storage has no copy of the cluster's signing secret that this node can decrypt: until it joins, its bearer \

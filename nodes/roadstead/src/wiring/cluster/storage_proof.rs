@@ -114,7 +114,7 @@ impl StorageProof {
         match proved {
             Some(others) => Ok(others),
             None => bail!(
-                "{}: the running nodes of the cluster do not see what this node writes there: it is another storage than theirs or a copy of it, or they cannot reach it. The setting storage must be the same on all nodes (to change it, stop them all)",
+                "{}: the running nodes of the cluster do not see what this node writes there: it is another storage than theirs or a copy of it, or they cannot reach it. The setting storage must be the same on all nodes. To change the storage, stop all nodes, copy it, and start them on the copy",
                 self.setting
             ),
         }

@@ -15,7 +15,7 @@ use serde::forward_to_deserialize_any;
 use super::super::*;
 use crate::access_tokens::{AccessTokenCommand, AccessTokenOutcome};
 use crate::certificates::{CertificateCommand, CertificateOutcome};
-use crate::cluster::ClusterOutcome;
+use crate::cluster::{ClusterOutcome, SecretId};
 use crate::collection::{CollectOutcome, GcObject};
 use crate::invalidation::{InvalidationCommand, InvalidationOutcome};
 use crate::session::Session;
@@ -73,6 +73,7 @@ fn now() -> Variants {
         ("InvalidationCommand", names::<InvalidationCommand>()),
         ("InvalidationOutcome", names::<InvalidationOutcome>()),
         ("Outcome", names::<Outcome>()),
+        ("SecretId", names::<SecretId>()),
         ("Session", names::<Session>()),
         ("Standing", names::<SessionStatus>()),
         ("Unit", names::<GcObject>()),

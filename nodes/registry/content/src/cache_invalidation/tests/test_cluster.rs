@@ -80,6 +80,7 @@ impl TestCluster {
         let seconds = Arc::clone(&clock);
         let hearing = LeaseHooks {
             secrets: None,
+            changes: roadstead_metadata_client::ChangeHooks::default(),
             epochs: Some(Arc::new(backend.collection.clone())),
             has_ended: None,
         };

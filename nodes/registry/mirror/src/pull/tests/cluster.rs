@@ -51,6 +51,7 @@ impl TestCluster {
             .unwrap();
         let hooks = LeaseHooks {
             secrets: None,
+            changes: roadstead_metadata_client::ChangeHooks::default(),
             epochs: Some(Arc::new(registry.backend.collection.clone())),
             has_ended: None,
         };

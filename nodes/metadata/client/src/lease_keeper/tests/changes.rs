@@ -1,0 +1,65 @@
+//! Changes of `http.secret` and `auth`.
+
+use roadstead_machine::SecretId;
+
+use super::*;
+use crate::{PreviousSecret, StatusResponse};
+
+/// Joins as node `n`, with the generated secret as the previous one or without.
+async fn join(
+    service: &Arc<Service>,
+    n: u8,
+    auth: &str,
+    has_previous: bool,
+) -> Result<LeaseKeeper, JoinError> {
+    let mut description = joining("s");
+    description.address = format!("{n}:5000");
+    auth.clone_into(&mut description.fingerprint.authentication);
+    description.fingerprint.secret = has_previous.then_some([1; 32]);
+    let mut hooks = LeaseHooks::default();
+    hooks.changes.previous_secret = has_previous.then(|| PreviousSecret {
+        id: SecretId::Generated,
+        signs: Arc::new(|_is_previous| {}),
+    });
+    let metadata: Arc<dyn Metadata> = Arc::<Service>::clone(service);
+    LeaseKeeper::join(metadata, NodeId([n; 16]), description, elapsed(), hooks).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn members_of_an_earlier_release_get_no_new_command() {
+    let service = Service::new();
+    let old = ("meta-1:7000".to_owned(), Ok(StatusResponse::default()));
+    service.members.lock().unwrap().push(old);
+    join(&service, 1, "none", false).await.unwrap();
+    for (auth, has_previous) in [("none", true), ("htpasswd", false)] {
+        let refused = join(&service, 2, auth, has_previous).await.unwrap_err();
+        let told = refused.to_string();
+        assert!(told.contains("at meta-1:7000. Upgrade them"), "{told}");
+    }
+    join(&service, 1, "htpasswd", false).await.expect("alone");
+    let told = join(&service, 1, "none", false).await.unwrap_err();
+    assert!(told.to_string().contains("allow-auth none"), "{told}");
+    for command in service.proposed.lock().unwrap().iter() {
+        let is_known = matches!(command, Command::Cluster(ClusterCommand::JoinOver { .. }));
+        assert!(is_known, "{command:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_open_node_that_missed_the_change_stops_serving_and_does_not_join_again() {
+    let service = Service::new();
+    let (open, ended) = (joined(&service).await, CancellationToken::new());
+    let protected = join(&service, 2, "htpasswd", false).await.unwrap();
+    let (node, auth) = (NodeId([1; 16]), open.hooks.changes.auth.clone());
+    let expire = Command::Cluster(ClusterCommand::Leave { node, epoch: 1 });
+    service.local.propose(expire).await.unwrap();
+    protected.hooks.changes.auth.begin_serving();
+    let kept = tokio::spawn(protected.keep(ended.clone()));
+    tokio::time::sleep(RENEW_EVERY).await;
+    ended.cancel();
+    kept.await.unwrap();
+
+    tokio::spawn(open.keep(CancellationToken::new()));
+    until("it knows", || auth.superseded_for() > Some(LEASE)).await;
+    assert_eq!(service.epochs().await, [0; 0]);
+}
