@@ -36,7 +36,7 @@ impl Gateway {
     async fn acme_state_of(&self, node: &UpstreamNode) -> Option<SealedRecords> {
         let request = Request::get(format!("{}v2/", self.options.config.http.prefix))
             .header(header::HOST, node.name())
-            .header(header::USER_AGENT, "roadstead-gateway")
+            .header(header::USER_AGENT, roadstead_http_server::GATEWAY_AGENT)
             .header(header::ACCEPT, ACME_STATE_TYPE)
             .header(GATEWAY_REPORT, self.pool.report()?);
         let request = request.body(Body::empty()).ok()?;

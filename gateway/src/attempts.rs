@@ -1,6 +1,7 @@
 //! The attempts to send one request: a limited number within one deadline, and each on another node if possible.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -53,6 +54,11 @@ struct AttemptRecord {
 
 impl<'c> Attempts<'c> {
     pub(crate) fn of(gateway: &Arc<Gateway>, call: &'c GatewayCall) -> Self {
+        let mut record = AttemptRecord::default();
+        if call.stats.tries.load(Ordering::Relaxed) == 0 {
+            let queued = roadstead_util::system_clock()().duration_since(call.received_at);
+            record.deadline.queued_for(queued.unwrap_or_default());
+        }
         Self {
             gateway: Arc::clone(gateway),
             call,
@@ -63,7 +69,7 @@ impl<'c> Attempts<'c> {
             tried: Vec::new(),
             failed: 0,
             is_repeatable: true,
-            record: Mutex::default(),
+            record: Mutex::new(record),
         }
     }
 

@@ -9,6 +9,9 @@ use roadstead_http_server::{
 /// The first of two nodes leaves the second the time for one attempt at the store.
 const FIRST_SHARE: Duration = Duration::from_secs(15);
 
+/// The longest wait for admission. A request that is older at its first attempt was sending its body.
+const LONGEST_QUEUE: Duration = Duration::from_secs(10);
+
 /// The use that failed attempts have made of a request's budget. A lost node uses none: its request may have been making
 /// progress for any time.
 #[derive(Debug, Default)]
@@ -23,6 +26,11 @@ pub(crate) struct CallDeadline {
 }
 
 impl CallDeadline {
+    /// Records the time before the first attempt.
+    pub(crate) fn queued_for(&mut self, time: Duration) {
+        self.spend(time.min(LONGEST_QUEUE));
+    }
+
     /// The share of the next attempt. `may_hand_over`: another node could follow it.
     pub(crate) fn share(&mut self, may_hand_over: bool) -> AttemptBudget {
         let left = REQUEST_DEADLINE.saturating_sub(self.spent);
@@ -94,6 +102,13 @@ mod tests {
             deadline.storage_failed(failure(0, pause));
             assert!(!deadline.allows_retry(), "{may_hand_over} {pause:?}");
         }
+    }
+
+    #[test]
+    fn time_in_the_queue_counts() {
+        let mut deadline = CallDeadline::default();
+        deadline.queued_for(Duration::from_hours(1));
+        assert_eq!(deadline.share(false).deadline.as_secs(), 15);
     }
 
     #[test]

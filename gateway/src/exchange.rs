@@ -7,18 +7,17 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
-use http::{HeaderName, Request, Response, StatusCode};
+use http::{Request, Response, StatusCode};
 use http_body::{Body as _, Frame};
 use hyper::body::Incoming;
+use roadstead_admission::REFUSED;
 
 use crate::call::GatewayCall;
 use crate::connector::{UpstreamConnection, UpstreamConnector};
 use crate::headers;
 use crate::upstream_node::{SelectedNode, UpstreamNode};
 
-/// Marks a refusal for overload or for a client's limit. It is the client's, and says nothing about the node's health.
-const REFUSED: HeaderName = HeaderName::from_static("roadstead-refused");
-
+/// A refusal for overload or for a client's limit is the client's, and says nothing about the node's health.
 pub(crate) fn is_refusal<B>(response: &Response<B>) -> bool {
     response.headers().contains_key(REFUSED)
 }

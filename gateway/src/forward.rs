@@ -99,7 +99,9 @@ async fn in_turn(
     response: Response<Body>,
     access_record: &mut AccessRecord,
 ) -> Response<Body> {
-    let written = (call.writes() || call.has_body()).then_some(response);
+    // A failed read has had its retries.
+    let is_final = call.writes() || call.has_body() || response.status().is_server_error();
+    let written = is_final.then_some(response);
     match admission::enter(gateway, call, client).await {
         Ok(ticket) => access_record.hold(ticket),
         Err(refused) => return written.unwrap_or(refused),

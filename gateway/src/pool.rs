@@ -166,9 +166,11 @@ impl NodePool {
     /// The concurrent requests that the nodes take together. Without a healthy node, those that may wait for one.
     pub(crate) fn capacity(&self) -> usize {
         let nodes = self.nodes.read();
-        let healthy = nodes.iter().filter(|node| node.is_available(false)).count();
-        healthy
-            .max(1)
+        let healthy = nodes.iter().filter(|node| node.is_available(false));
+        let ready = healthy.clone().filter(|node| node.standing.is_ready());
+        let ready = ready.count();
+        let used = if ready > 0 { ready } else { healthy.count() };
+        used.max(1)
             .saturating_mul(self.options.settings.limits.per_node)
     }
 
@@ -237,8 +239,8 @@ impl NodePool {
             return Err(NoNodeReason::NoneHealthy);
         }
         *self.last_healthy.lock() = Some(Instant::now());
-        let mut choice = best(healthy, tried);
         let per_node = self.options.settings.limits.per_node;
+        let mut choice = best(healthy, tried, per_node);
         choice.retain(|node| node.in_flight() < per_node);
         let selected = match &criteria.session {
             Some(session) => preferred(&choice, session),
@@ -286,15 +288,18 @@ fn is_untried(node: &Arc<UpstreamNode>, tried: &[Arc<UpstreamNode>]) -> bool {
     !tried.iter().any(|before| Arc::ptr_eq(before, node))
 }
 
-/// Keeps the ready nodes, of those the untried ones, and of those the ones without a recent failure: each if there are any.
+/// Keeps the ready nodes, of those the ones with room, then the untried ones, then the ones without a recent failure: each if
+/// there are any.
 fn best<'a>(
     healthy: Vec<&'a Arc<UpstreamNode>>,
     tried: &[Arc<UpstreamNode>],
+    per_node: usize,
 ) -> Vec<&'a Arc<UpstreamNode>> {
-    let (mut best, mut lowest) = (Vec::with_capacity(healthy.len()), (true, true, true));
+    let (mut best, mut lowest) = (Vec::with_capacity(healthy.len()), [true; 4]);
     for node in healthy {
         let (is_unready, is_avoided) = node.standing.rank();
-        let rank = (is_unready, !is_untried(node, tried), is_avoided);
+        let is_full = node.in_flight() >= per_node;
+        let rank = [is_unready, is_full, !is_untried(node, tried), is_avoided];
         if rank < lowest {
             best.clear();
             lowest = rank;

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::body::Body;
-use http::{Method, Response, header};
+use http::{Method, Response};
 use roadstead_admission::{Arrival, CLIENT, Client, IDENTIFY, Refusal, RequestKind};
 
 use crate::error::ErrorResponse;
@@ -71,10 +71,7 @@ fn arrival<'a>(
 
 /// A probe, or a gateway's check of this node.
 fn is_health_check(request: &ApiRequest, endpoint: &ApiEndpoint) -> bool {
-    endpoint.is_probe()
-        || *endpoint == ApiEndpoint::Base
-            && request.header(header::USER_AGENT) == Some("roadstead-gateway")
-            && !request.headers.contains_key(header::AUTHORIZATION)
+    endpoint.is_probe() || request.is_gateway_check()
 }
 
 /// The last step of each request, prepared before its handler takes it.

@@ -5,7 +5,6 @@ use std::time::Duration;
 use axum::body::Body;
 use http::{Response, StatusCode, header};
 use roadstead_config::ProbeMode;
-use roadstead_http_server::GATEWAY_AGENT;
 use serde_json::json;
 
 use crate::error::{superseded, unhealthy};
@@ -54,7 +53,7 @@ pub(crate) async fn ready(api: &Api, request: &ApiRequest) -> Response<Body> {
     if !is_there && !failures.contains(&name) {
         failures.push(name);
     }
-    let is_stopping = if is_from_gateway(request) {
+    let is_stopping = if request.is_gateway_check() {
         api.options.readiness.is_stopping()
     } else {
         api.options.readiness.is_draining()
@@ -70,11 +69,6 @@ pub(crate) async fn ready(api: &Api, request: &ApiRequest) -> Response<Body> {
     }
     let failing = json!({ "status": "not ready", "failing": failures });
     status_document(&failing, StatusCode::SERVICE_UNAVAILABLE)
-}
-
-/// Whether a gateway asks, by its own account.
-pub(crate) fn is_from_gateway(request: &ApiRequest) -> bool {
-    request.header(header::USER_AGENT) == Some(GATEWAY_AGENT)
 }
 
 fn status_document(document: &serde_json::Value, status: StatusCode) -> Response<Body> {

@@ -153,7 +153,7 @@ impl ApiRequest {
     /// Whether a gateway checks this node's health: every few seconds, and without credentials.
     pub(crate) fn is_gateway_check(&self) -> bool {
         matches!(self.path.as_str(), "/v2/" | "/readyz")
-            && self.header(header::USER_AGENT) == Some("roadstead-gateway")
+            && self.header(header::USER_AGENT) == Some(roadstead_http_server::GATEWAY_AGENT)
             && !self.headers.contains_key(header::AUTHORIZATION)
     }
 

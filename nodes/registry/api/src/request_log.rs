@@ -10,8 +10,8 @@ use axum::body::Body;
 use http::{HeaderName, HeaderValue, Method, Response, Uri, Version, header};
 use http_body::Body as _;
 use roadstead_content::Missing;
+use roadstead_http_server::FileBody;
 use roadstead_http_server::body::count_bytes;
-use roadstead_http_server::{FileBody, GATEWAY_AGENT};
 use roadstead_telemetry::access::AccessEntry;
 use roadstead_telemetry::metrics::{CompletedRequest, GaugeGuard, Handler};
 use roadstead_telemetry::request::{self, ResponseError, RouteFields};
@@ -198,8 +198,7 @@ impl RequestLog {
 impl Drop for RequestLog {
     fn drop(&mut self) {
         // A gateway asks every few seconds, and logs the changes.
-        let agent = self.headers.user_agent.as_ref();
-        if self.uri.path() == "/readyz" && agent.is_some_and(|agent| agent == GATEWAY_AGENT) {
+        if self.is_gateway_check && self.uri.path() == "/readyz" {
             return;
         }
         // Without a response, the client closed the connection before.
