@@ -175,8 +175,11 @@ impl RecordWriter {
         Ok(())
     }
 
-    /// `None` without a lease or a quorum.
+    /// `None` without a lease or a quorum, and once the cluster has replaced this node's kind.
     async fn auth_record(&self, found: &[RecordName]) -> Option<RecordName> {
+        if self.backend.auth_status.superseded_for().is_some() {
+            return None;
+        }
         let (epoch, own) = (self.backend.lease.epoch()?, kind(&self.backend.config.auth));
         let view = timeout(ANSWER_WITHIN, self.backend.metadata.cluster_view());
         let view = view.await.ok()?.ok()?;
