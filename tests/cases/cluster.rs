@@ -10,6 +10,7 @@ mod cold;
 mod copies;
 mod deleted;
 mod earlier;
+mod events;
 mod figures;
 mod first;
 mod forgotten;
@@ -62,6 +63,27 @@ fn a_killed_node_is_removed_after_its_lease() {
     wait_until("the node is back", DEADLINE, || cluster.nodes().len() == 2);
     let got = cluster.node(0).repository("kill").blob(&digest);
     assert_eq!(got.expect_status(200).body, bytes);
+}
+
+#[test]
+fn an_upload_continues_after_all_processes_were_killed() {
+    let mut cluster = Cluster::start(1);
+    let digest = Digest::of(Algorithm::Sha256, b"before, after");
+    let before = cluster.node(0).repository("all");
+    let at = path_of(&before.open_upload());
+    let at = path_of(before.patch(&at, b"before").expect_status(202).location());
+    cluster.kill(0);
+    cluster.stop_metadata();
+    cluster.start_metadata();
+    cluster.restart(0);
+    let after = cluster.node(0).repository("all");
+    after
+        .close_upload(&at, b", after", &digest)
+        .expect_status(201);
+    assert_eq!(
+        after.blob(&digest).expect_status(200).body,
+        b"before, after"
+    );
 }
 
 /// Settings that must be equal on all nodes are compared, and the error names the difference.

@@ -28,7 +28,7 @@ const ALLOWED: &str = "
     clouds: config http-client objects pem storage-driver
     cache: config oci
     auth: config http-client oci pem
-    events: config http-client oci
+    events: config http-client oci storage-driver
     garbage: machine oci storage-driver
     tag-rules: config oci
     upstream: config http-client oci

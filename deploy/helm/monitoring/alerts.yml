@@ -61,6 +61,29 @@ groups:
           summary: "{{ $value }} notifications wait for {{ $labels.endpoint }}"
           description: The endpoint does not answer, or is too slow. The events stay queued.
 
+      - alert: RoadsteadNotificationsSetAside
+        expr: sum by (job, endpoint) (roadstead_notifications_set_aside) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.endpoint }} refuses {{ $value }} notifications, but accepts others"
+          description: The log names each event and the endpoint's answer. They are retried until they are 7 days old.
+
+      - alert: RoadsteadNotificationsOrphaned
+        expr: max by (job) (roadstead_notifications_orphaned) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} notifications wait for an endpoint that was renamed or removed"
+          description: Configure the former name to deliver them. After 7 days they are dropped.
+
+      - alert: RoadsteadNotificationsDropped
+        expr: increase(roadstead_notifications_dropped_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Notifications for {{ $labels.endpoint }} were dropped"
+          description: Their queue was full, the disk failed, or the endpoint has refused them for 7 days. See the log.
+
       - alert: RoadsteadRedisDown
         # Without Redis, the first is 0 and the second does not exist.
         expr: roadstead_cache_redis_up == 0 and on (job, instance) registry_storage_cache_redis_seconds_count

@@ -114,6 +114,7 @@ fn exposition(
             count(&metrics, before, &now);
             reported.insert(now.name.clone(), now);
         }
+        metrics.set_orphaned_events(events.orphaned());
         if let Some(lease_reader) = &lease_reader {
             metrics.set_lease_status(lease_reader());
         }
@@ -163,5 +164,7 @@ fn count(metrics: &Metrics, before: Option<&EndpointStats>, now: &EndpointStats)
             }
         }
     }
+    endpoint.dropped(since(|stats| stats.metrics.dropped + stats.metrics.lost));
+    endpoint.set_aside(now.metrics.set_aside);
     endpoint.pending(usize::try_from(now.metrics.pending).unwrap_or(usize::MAX));
 }

@@ -136,11 +136,12 @@ async fn serve_from(
     let backend = open_backend(&store, config, role, telemetry).await?;
     let driver = Arc::clone(&backend.store);
     let shared = store.node.as_ref().map(StartingNode::metadata);
+    let (deliveries, events) =
+        notifications::build(config, process.file.as_deref(), &store).await?;
     // The log of a single registry is closed when its last reference is dropped.
     drop(store.metadata);
     let upstreams = upstreams(config, metrics).await?;
     let log = logins::read_only_log(config, role).await?;
-    let (deliveries, events) = notifications::build(config, process.file.as_deref(), store.events)?;
     let listeners = listeners::bind_http(&config.http, process.inherited).await?;
     let mut membership = ClusterMembership::start(store.node, &backend, &listeners, &drain).await;
     if membership.has_failed_to_start {

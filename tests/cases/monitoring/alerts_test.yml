@@ -17,6 +17,9 @@ tests:
       - {series: 'roadstead_doubtful_settings{job="r", section="gc"}', values: '0x480'}
       - {series: 'roadstead_certificate_expiry_timestamp_seconds{job="r"}', values: '2592000x480'}
       - {series: 'registry_notifications_pending_total{job="r", endpoint="ci"}', values: '0x10 500x10 0x460'}
+      - {series: 'roadstead_notifications_set_aside{job="r", endpoint="ci"}', values: '0x10 1x2 0x468'}
+      - {series: 'roadstead_notifications_orphaned{job="r"}', values: '0x10 9x20 0x450'}
+      - {series: 'roadstead_notifications_dropped_total{job="r", endpoint="ci"}', values: '3x480'}
       - {series: 'roadstead_cache_redis_up{job="r", instance="with Redis"}', values: '1x480'}
       - {series: 'registry_storage_cache_redis_seconds_count{job="r", instance="with Redis"}', values: '1x480'}
       - {series: 'roadstead_cache_redis_up{job="r", instance="without Redis"}', values: '0x480'}
@@ -55,6 +58,9 @@ tests:
       - {series: 'roadstead_doubtful_settings{job="r", section="retention"}', values: '1x320'}
       - {series: 'roadstead_certificate_expiry_timestamp_seconds{job="r", certificate="/tls.crt"}', values: '864000x320'}
       - {series: 'registry_notifications_pending_total{job="r", endpoint="ci"}', values: '0+10x320'}
+      - {series: 'roadstead_notifications_set_aside{job="r", endpoint="ci"}', values: '1x320'}
+      - {series: 'roadstead_notifications_orphaned{job="r"}', values: '9x320'}
+      - {series: 'roadstead_notifications_dropped_total{job="r", endpoint="ci"}', values: '0x280 5x40'}
       - {series: 'roadstead_cache_redis_up{job="r"}', values: '0x320'}
       - {series: 'registry_storage_cache_redis_seconds_count{job="r", operation="Stat"}', values: '1x320'}
       - {series: 'roadstead_collection_failures_total{job="r"}', values: '0+1x320'}
@@ -69,6 +75,9 @@ tests:
           - {labels: '{alertname="RoadsteadDoubtfulSettings"}', value: 1}
           - {labels: '{alertname="RoadsteadCertificateExpires"}', value: 1}
           - {labels: '{alertname="RoadsteadNotificationsWait"}', value: 1}
+          - {labels: '{alertname="RoadsteadNotificationsSetAside"}', value: 1}
+          - {labels: '{alertname="RoadsteadNotificationsOrphaned"}', value: 1}
+          - {labels: '{alertname="RoadsteadNotificationsDropped"}', value: 1}
           - {labels: '{alertname="RoadsteadRedisDown"}', value: 1}
           - {labels: '{alertname="RoadsteadCollectionFails"}', value: 1}
     alert_rule_test:

@@ -1,6 +1,8 @@
-//! Delivers the events of a queue to its endpoint: in order, each until the endpoint accepts it.
+//! Delivers the events of a queue to its endpoint: in order, each until the endpoint accepts it or it is set aside.
 
-use std::fmt;
+mod lookahead;
+mod set_aside;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,11 +10,13 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use http::StatusCode;
 use roadstead_http_client::RequestError;
+use roadstead_util::Clock;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::outbox::{Outbox, Position, QueuedEvent};
 use crate::stats::EndpointCounters;
+use lookahead::{Attempts, Lookahead, Verdict};
 
 /// Sends an envelope once. Has a time limit of its own.
 #[async_trait]
@@ -21,20 +25,24 @@ pub(crate) trait DeliveryTarget: Send + Sync {
 }
 
 /// Delivers the events of one queue.
+#[derive(Clone)]
 pub(crate) struct Deliverer {
     pub(crate) queue: usize,
+    /// The queue of the events that are set aside.
+    pub(crate) aside: usize,
     pub(crate) outbox: Outbox,
     pub(crate) endpoint: Arc<dyn DeliveryTarget>,
     pub(crate) tally: Arc<EndpointCounters>,
     pub(crate) retries: RetrySchedule,
     /// Time limit for a running attempt after the drain has begun.
     pub(crate) grace: Duration,
+    pub(crate) clock: Clock,
 }
 
 impl Deliverer {
     /// Runs until the drain, or until the outbox is closed.
     pub(crate) async fn run(mut self, drain: CancellationToken) {
-        let mut position = Position::default();
+        let (mut position, mut ahead) = (Position::default(), Lookahead::default());
         loop {
             let next = self.outbox.next(self.queue, position);
             let Some(Some(waiting)) = drain.run_until_cancelled(next).await else {
@@ -42,7 +50,7 @@ impl Deliverer {
             };
             for event in waiting {
                 let after = event.position.after();
-                if self.deliver(event, &drain).await == Delivery::Interrupted {
+                if self.deliver(&event, &mut ahead, &drain).await.is_none() {
                     return;
                 }
                 position = after;
@@ -50,47 +58,93 @@ impl Deliverer {
         }
     }
 
-    /// Repeats an event until the endpoint accepts it, or until it is dropped from a full queue.
-    async fn deliver(&mut self, event: QueuedEvent, drain: &CancellationToken) -> Delivery {
+    /// Repeats an event until the endpoint accepts it, or until it leaves the queue otherwise. `None` if it is interrupted.
+    async fn deliver(
+        &mut self,
+        event: &QueuedEvent,
+        ahead: &mut Lookahead,
+        drain: &CancellationToken,
+    ) -> Option<()> {
+        if ahead.is_delivered(event.position) {
+            self.outbox.delivered(self.queue, event.position).await;
+            return Some(());
+        }
+        let mut attempts = Attempts::new(event.position);
         loop {
-            let wait = self.retries.wait();
-            if drain.run_until_cancelled(wait).await.is_none() || drain.is_cancelled() {
-                return Delivery::Interrupted;
-            }
+            drain.run_until_cancelled(self.retries.wait()).await?;
             if self.outbox.is_dropped(self.queue, event.position) {
-                return Delivery::Done;
+                return Some(());
             }
-            let attempt = self.endpoint.attempt(event.envelope.clone());
-            let outcome = tokio::select! {
-                outcome = attempt => outcome,
-                () = after(drain, self.grace) => return Delivery::Interrupted,
-            };
-            if self.account(outcome) {
+            let Err(reason) = self.attempt(event, drain).await? else {
+                self.succeeded();
+                ahead.first_accepted(&attempts);
                 self.outbox.delivered(self.queue, event.position).await;
-                return Delivery::Done;
+                return Some(());
+            };
+            self.failed(&reason);
+            match ahead.failed(&mut attempts) {
+                Verdict::Retry => {}
+                // At once after the failure, so that the endpoint hardly recovers between the two.
+                Verdict::Probe => {
+                    if let Some(probe) = self.probe(ahead, &mut attempts).await
+                        && self.attempt(&probe, drain).await?.is_ok()
+                    {
+                        self.retries.succeeded();
+                        ahead.probe_accepted(&mut attempts, probe.position);
+                    }
+                }
+                Verdict::SetAside => {
+                    if self.set_aside(event, &reason).await {
+                        self.retries.succeeded();
+                        ahead.first_set_aside();
+                        return Some(());
+                    }
+                }
             }
         }
     }
 
-    /// Counts and logs an outcome. Returns whether the endpoint accepted the event.
-    fn account(&mut self, outcome: Result<StatusCode, RequestError>) -> bool {
-        let reason: Box<dyn fmt::Display> = match outcome {
-            Ok(status) if self.tally.answered(status) => {
-                if let failures @ 1.. = self.retries.succeeded() {
-                    tracing::info!(
-                        endpoint = self.tally.name(),
-                        failures,
-                        "notifications: delivery succeeded again"
-                    );
-                }
-                return true;
-            }
-            Ok(status) => Box::new(status),
+    /// A later event to try, if there is one.
+    async fn probe(&self, ahead: &Lookahead, attempts: &mut Attempts) -> Option<QueuedEvent> {
+        let extent = self.outbox.extent(self.queue).await?;
+        let position = ahead.choose(attempts, extent.end)?;
+        self.outbox.read(self.queue, position, 0).await?.pop()
+    }
+
+    /// Sends an event once, and counts the outcome. The error is the reason for the log. `None` if it is interrupted.
+    async fn attempt(
+        &self,
+        event: &QueuedEvent,
+        drain: &CancellationToken,
+    ) -> Option<Result<(), String>> {
+        if drain.is_cancelled() {
+            return None;
+        }
+        let outcome = tokio::select! {
+            outcome = self.endpoint.attempt(event.envelope.clone()) => outcome,
+            () = after(drain, self.grace) => return None,
+        };
+        Some(match outcome {
+            Ok(status) if self.tally.answered(status) => Ok(()),
+            Ok(status) => Err(status.to_string()),
             Err(error) => {
                 self.tally.update(|metrics| metrics.errors += 1);
-                Box::new(error)
+                Err(error.to_string())
             }
-        };
+        })
+    }
+
+    fn succeeded(&mut self) {
+        if let failures @ 1.. = self.retries.succeeded() {
+            tracing::info!(
+                endpoint = self.tally.name(),
+                failures,
+                "notifications: delivery succeeded again"
+            );
+        }
+    }
+
+    fn failed(&mut self, reason: &str) {
         let failures = self.retries.failed();
         // An endpoint may be down for days: log only each power of two.
         if failures.is_power_of_two() {
@@ -99,7 +153,6 @@ impl Deliverer {
                 "notifications: delivery failed; retrying"
             );
         }
-        false
     }
 }
 
@@ -108,15 +161,9 @@ async fn after(drain: &CancellationToken, grace: Duration) {
     tokio::time::sleep(grace).await;
 }
 
-#[derive(Debug, PartialEq, Eq)]
-enum Delivery {
-    Done,
-    Interrupted,
-}
-
 /// The retry schedule of the CNCF registry: at once, until there are `threshold` failures in a row, and from then on with a
 /// backoff, until an attempt succeeds.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct RetrySchedule {
     threshold: u32,
     backoff: Duration,

@@ -2,13 +2,15 @@
 //!
 //! [`NotificationOptions`] build a [`NotificationService`] and a handle, [`Events`]. [`Events::record`] returns when the event is on the
 //! disk; [`NotificationService::run`] delivers the events to each endpoint, in order and at least once, until the drain.
-//! Undelivered events wait in the endpoint's queue, also over restarts, up to a limit.
+//! Undelivered events wait in the endpoint's queue, also over restarts, up to a limit. With [`HandoverOptions`] they also
+//! outlive the node's disk.
 
 mod build_error;
 mod delivery;
 mod endpoint;
 mod envelope_type;
 mod event;
+mod handover;
 mod header;
 mod notifier;
 mod options;
@@ -19,6 +21,7 @@ mod stats;
 pub use build_error::NotificationBuildError;
 pub use envelope_type::EnvelopeType;
 pub use event::{Event, EventActor, EventKind, EventRequest, EventSource, EventTarget};
+pub use handover::{HandoverOptions, LiveNodes, Roster};
 pub use notifier::Notifier;
 pub use options::{EventQueueLimits, NotificationOptions, QueueLocation, SettingError};
 pub use outbox::QueueOpenError;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 pub(crate) use store::QueueKey;
-use store::{QueueStore, QueueStoreError};
+use store::{QueueStore, QueueStoreError, SeriesRow};
 use writer::QueueWriter;
 
 use crate::options::{EventQueueLimits, QueueLocation};
@@ -24,6 +24,18 @@ const WAITING_BYTES: usize = 64 << 20;
 
 /// Bytes of one envelope at most. Manifests are smaller, and its references come from there.
 pub(crate) const MAX_ENVELOPE: usize = 16 << 20;
+
+/// Ends the name of the queue for the events that an endpoint refuses.
+const SET_ASIDE: &str = " (set aside)";
+
+/// The name of the queue for the events that this endpoint refuses.
+pub(crate) fn set_aside_name(endpoint: &str) -> String {
+    format!("{endpoint}{SET_ASIDE}")
+}
+
+pub(crate) fn is_set_aside(queue: &str) -> bool {
+    queue.ends_with(SET_ASIDE)
+}
 
 /// Why the queues cannot be opened.
 #[derive(Debug, thiserror::Error)]
@@ -46,10 +58,10 @@ pub(crate) struct NotStored;
 
 /// The position of an event in its queue. It is valid until the file is reopened: a failure may lose unsynced events, whose
 /// positions are then reused.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Position {
-    opening: u64,
-    sequence: u64,
+    pub(crate) opening: u64,
+    pub(crate) sequence: u64,
 }
 
 impl Position {
@@ -60,6 +72,27 @@ impl Position {
         }
     }
 }
+
+/// The positions of the events in a queue.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Extent {
+    pub(crate) opening: u64,
+    pub(crate) head: u64,
+    /// After the last event.
+    pub(crate) end: u64,
+}
+
+impl Extent {
+    pub(crate) fn first(self) -> Position {
+        Position {
+            opening: self.opening,
+            sequence: self.head,
+        }
+    }
+}
+
+/// Runs in the thread, with the file and the number of its opening.
+type Visit = Box<dyn FnOnce(&QueueStore, u64) -> Result<(), QueueStoreError> + Send>;
 
 /// An event in a queue.
 #[derive(Debug, Clone)]
@@ -87,6 +120,8 @@ enum Message {
         from: Position,
         answer: oneshot::Sender<Vec<QueuedEvent>>,
     },
+    /// Runs after the changes of earlier messages. Dropped while the file is closed.
+    Visit(Visit),
     /// Syncs unsynced events, and reopens the file after a failure.
     Tick,
     Close,
@@ -157,6 +192,31 @@ impl Outbox {
 
     /// Stores an event, and returns when it is on the disk. Waits while the disk is slow.
     pub(crate) async fn add(&self, queues: Vec<usize>, envelope: Bytes) -> Result<(), NotStored> {
+        let done = self.submit(queues, envelope).await?;
+        done.await.map_err(|_closed| NotStored)?
+    }
+
+    /// The same for several events, in their order and with shared syncs.
+    pub(crate) async fn add_all(
+        &self,
+        queue: usize,
+        envelopes: Vec<Bytes>,
+    ) -> Result<(), NotStored> {
+        let mut submitted = Vec::new();
+        for envelope in envelopes {
+            submitted.push(self.submit(vec![queue], envelope).await?);
+        }
+        for done in submitted {
+            done.await.map_err(|_closed| NotStored)??;
+        }
+        Ok(())
+    }
+
+    async fn submit(
+        &self,
+        queues: Vec<usize>,
+        envelope: Bytes,
+    ) -> Result<oneshot::Receiver<Result<(), NotStored>>, NotStored> {
         let size = u32::try_from(envelope.len()).map_err(|_too_large| NotStored)?;
         let room = Arc::clone(&self.room).acquire_many_owned(size).await;
         let (durable, done) = oneshot::channel();
@@ -170,7 +230,7 @@ impl Outbox {
             .send(message)
             .await
             .map_err(|_closed| NotStored)?;
-        done.await.map_err(|_closed| NotStored)?
+        Ok(done)
     }
 
     /// Passes an event to the thread without waiting, if there is room.
@@ -200,7 +260,59 @@ impl Outbox {
         events.await.ok()
     }
 
-    /// Removes a delivered event.
+    /// `None` after a disk error.
+    pub(crate) async fn extent(&self, queue: usize) -> Option<Extent> {
+        self.visit(move |store, opening| {
+            let cursor = &store.cursors[queue];
+            let (head, end) = (cursor.head, cursor.head + cursor.pending());
+            Ok(Extent { opening, head, end })
+        })
+        .await
+    }
+
+    /// The queued events from a position on, without waiting for any: the first, and more up to `bytes`. `None` after a disk
+    /// error.
+    pub(crate) async fn read(
+        &self,
+        queue: usize,
+        from: Position,
+        bytes: usize,
+    ) -> Option<Vec<QueuedEvent>> {
+        let read = self.visit(move |store, opening| {
+            let found = store.read(queue, from.sequence, usize::MAX, bytes)?;
+            let queued = |(sequence, envelope)| QueuedEvent {
+                position: Position { opening, sequence },
+                envelope,
+            };
+            Ok((opening == from.opening).then(|| found.into_iter().map(queued).collect()))
+        });
+        read.await?
+    }
+
+    /// Stores the series of batches that copies a queue, and returns the one before. `None` after a disk error.
+    pub(crate) async fn replace_series(
+        &self,
+        queue: String,
+        series: SeriesRow,
+    ) -> Option<Option<SeriesRow>> {
+        self.visit(move |store, _| store.replace_series(&queue, series))
+            .await
+    }
+
+    async fn visit<T: Send + 'static>(
+        &self,
+        visit: impl FnOnce(&QueueStore, u64) -> Result<T, QueueStoreError> + Send + 'static,
+    ) -> Option<T> {
+        let (answer, answered) = oneshot::channel();
+        let message = Message::Visit(Box::new(move |store, opening| {
+            let _cancelled = answer.send(visit(store, opening)?);
+            Ok(())
+        }));
+        self.messages.send(message).await.ok()?;
+        answered.await.ok()
+    }
+
+    /// Removes a delivered event, and all before it.
     pub(crate) async fn delivered(&self, queue: usize, position: Position) {
         let message = Message::Delivered { queue, position };
         // If the outbox is closed, the event stays and is delivered again.

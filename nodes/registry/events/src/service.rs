@@ -3,12 +3,14 @@
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::HeaderMap;
 use roadstead_config::Endpoint;
 use roadstead_http_client::{ServerUrl, TlsTrust};
+use roadstead_util::system_clock;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
@@ -18,8 +20,9 @@ use crate::delivery::{Deliverer, RetrySchedule};
 use crate::endpoint::{self, HttpEndpoint};
 use crate::envelope_type::ContentType;
 use crate::event::{Event, EventKind};
+use crate::handover::{Handover, HandoverOptions};
 use crate::options::{NotificationOptions, QueueLocation, destination, wants};
-use crate::outbox::{MAX_ENVELOPE, Outbox, QueueKey, Thread};
+use crate::outbox::{MAX_ENVELOPE, Outbox, QueueKey, Thread, set_aside_name};
 use crate::stats::{EndpointCounters, EndpointStats};
 
 /// Events without a waiting request are synced within this time.
@@ -45,11 +48,13 @@ pub struct Events(Arc<EndpointQueues>);
 
 #[derive(Default)]
 struct EndpointQueues {
-    /// The index is that of the queue. The queues of disabled endpoints follow.
+    /// The index is that of the queue. The queues of disabled endpoints follow, and then one more for each of both, with the
+    /// events that were set aside.
     endpoints: Vec<Endpoint>,
     tallies: Vec<Arc<EndpointCounters>>,
     /// `None` without endpoints and without a file: a thread and a database less at the start.
     outbox: Option<Outbox>,
+    orphaned: Arc<AtomicU64>,
 }
 
 impl Events {
@@ -86,10 +91,16 @@ impl Events {
 
     /// The metrics of all enabled endpoints.
     pub fn stats(&self) -> Vec<EndpointStats> {
-        let endpoints = self.0.endpoints.iter().zip(&self.0.tallies);
+        let (tallies, aside) = self.0.tallies.split_at(self.0.tallies.len() / 2);
+        let endpoints = self.0.endpoints.iter().zip(tallies).zip(aside);
         endpoints
-            .map(|(endpoint, tally)| tally.snapshot(endpoint))
+            .map(|((endpoint, tally), aside)| tally.snapshot(endpoint, aside))
             .collect()
+    }
+
+    /// The number of events that wait in the storage for an endpoint that this node does not have.
+    pub fn orphaned(&self) -> u64 {
+        self.0.orphaned.load(Ordering::Relaxed)
     }
 
     /// The queues for an event, and its envelope; `None` if no endpoint receives it.
@@ -143,6 +154,9 @@ impl fmt::Debug for Events {
 pub struct NotificationService {
     deliverers: Vec<Deliverer>,
     queues: Option<(Outbox, Thread)>,
+    keys: Vec<QueueKey>,
+    orphaned: Arc<AtomicU64>,
+    handover: Option<Handover>,
 }
 
 impl NotificationOptions {
@@ -161,23 +175,27 @@ impl NotificationOptions {
         if needed.any(|(url, _)| url.is_https()) {
             trust.load()?;
         }
-        let named = endpoints.iter().map(|endpoint| endpoint.name.clone());
-        let names: Vec<String> = named.chain(settings.disabled).collect();
-        let tallies: Vec<Arc<EndpointCounters>> = names
-            .iter()
-            .cloned()
-            .map(|name| Arc::new(EndpointCounters::new(name)))
-            .collect();
+        let keys = keys(&endpoints, &settings.disabled);
+        let mut service = NotificationService {
+            keys: keys.clone(),
+            ..NotificationService::default()
+        };
+        let queues = EndpointQueues {
+            orphaned: Arc::clone(&service.orphaned),
+            ..EndpointQueues::default()
+        };
         if endpoints.is_empty() && !has_file(&home) {
-            return Ok(Default::default());
+            return Ok((service, Events(Arc::new(queues))));
         }
+        let tally = |key: &QueueKey| Arc::new(EndpointCounters::new(key.0.clone()));
+        let tallies: Vec<Arc<EndpointCounters>> = keys.iter().map(tally).collect();
         let limits = limits.at(&home);
-        let (outbox, thread) = Outbox::open(home, keys(&names), limits, tallies.clone())?;
-        let mut deliverers = Vec::new();
+        let (outbox, thread) = Outbox::open(home, keys.clone(), limits, tallies.clone())?;
         for (queue, (url, headers)) in destinations.into_iter().enumerate() {
             let options = &endpoints[queue];
-            deliverers.push(Deliverer {
+            service.deliverers.push(Deliverer {
                 queue,
+                aside: keys.len() / 2 + queue,
                 outbox: outbox.clone(),
                 endpoint: Arc::new(HttpEndpoint {
                     client: endpoint::client(&trust),
@@ -189,17 +207,16 @@ impl NotificationOptions {
                 tally: Arc::clone(&tallies[queue]),
                 retries: RetrySchedule::new(options.threshold, options.backoff),
                 grace: GRACE,
+                clock: system_clock(),
             });
         }
         let events = Events(Arc::new(EndpointQueues {
             endpoints,
             tallies,
             outbox: Some(outbox.clone()),
+            ..queues
         }));
-        let service = NotificationService {
-            deliverers,
-            queues: Some((outbox, thread)),
-        };
+        service.queues = Some((outbox, thread));
         Ok((service, events))
     }
 }
@@ -228,41 +245,70 @@ fn has_file(home: &QueueLocation) -> bool {
 }
 
 /// The queue keys. The CNCF registry allows equal names; a number distinguishes their queues.
-fn keys(names: &[String]) -> Vec<QueueKey> {
-    let mut seen: HashMap<&str, u32> = HashMap::new();
-    let named = names.iter().map(|name| {
-        let which = seen.entry(name).or_default();
+fn keys(endpoints: &[Endpoint], disabled: &[String]) -> Vec<QueueKey> {
+    let names = endpoints.iter().map(|it| &it.name).chain(disabled);
+    let aside = names.clone().map(|name| set_aside_name(name));
+    let mut seen: HashMap<String, u32> = HashMap::new();
+    let named = names.cloned().chain(aside).map(|name| {
+        let which = seen.entry(name.clone()).or_default();
         *which += 1;
-        (name.clone(), *which - 1)
+        (name, *which - 1)
     });
     named.collect()
 }
 
 impl NotificationService {
-    /// Delivers until the drain. Then no delivery begins, running ones have five seconds, and the rest stays on the disk. Events
-    /// are accepted and stored until `run` returns: begin the drain after the last request.
+    /// Copies waiting events to the storage, and delivers those that other nodes have left there. To be called before events
+    /// are recorded.
+    pub async fn hand_over_through(&mut self, options: HandoverOptions) {
+        let outbox = self.queues.as_ref().map(|(outbox, _)| outbox);
+        let orphaned = Arc::clone(&self.orphaned);
+        self.handover = Handover::new(options, outbox, &self.keys, orphaned).await;
+    }
+
+    /// Delivers until the drain. Then no delivery begins, running ones have five seconds, and the rest is handed over or stays
+    /// on the disk. Events are accepted and stored until `run` returns: begin the drain after the last request.
     pub async fn run(self, drain: CancellationToken) {
-        let Some((outbox, thread)) = self.queues else {
-            return drain.cancelled().await;
-        };
-        let mut running = JoinSet::new();
-        for deliverer in self.deliverers {
-            running.spawn(deliverer.run(drain.clone()));
-        }
-        let mut ticks = tokio::time::interval(TICK);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        while drain.run_until_cancelled(ticks.tick()).await.is_some() {
-            outbox.tick().await;
-        }
-        while let Some(ended) = running.join_next().await {
-            if let Err(error) = ended {
-                tracing::error!(%error, "notifications: a delivery task panicked");
+        let outbox = self.queues.as_ref().map(|(outbox, _)| outbox);
+        let delivering = deliver(self.deliverers, outbox, &drain);
+        if let Some(handover) = &self.handover {
+            tokio::select! {
+                () = delivering => {}
+                () = Box::pin(handover.run(&drain)) => {}
             }
+            handover.finish().await;
+        } else {
+            delivering.await;
         }
+        let Some((outbox, thread)) = self.queues else {
+            return;
+        };
         outbox.close().await;
         let ended = tokio::task::spawn_blocking(move || thread.join()).await;
         if !matches!(ended, Ok(Ok(()))) {
             tracing::error!("notifications: the thread that stores events panicked");
+        }
+    }
+}
+
+/// Returns after the drain, when the last attempt has ended.
+async fn deliver(deliverers: Vec<Deliverer>, outbox: Option<&Outbox>, drain: &CancellationToken) {
+    let Some(outbox) = outbox else {
+        return drain.cancelled().await;
+    };
+    let mut running = JoinSet::new();
+    for deliverer in deliverers {
+        running.spawn(deliverer.clone().retry_set_aside(drain.clone()));
+        running.spawn(deliverer.run(drain.clone()));
+    }
+    let mut ticks = tokio::time::interval(TICK);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    while drain.run_until_cancelled(ticks.tick()).await.is_some() {
+        outbox.tick().await;
+    }
+    while let Some(ended) = running.join_next().await {
+        if let Err(error) = ended {
+            tracing::error!(%error, "notifications: a delivery task panicked");
         }
     }
 }

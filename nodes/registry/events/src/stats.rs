@@ -61,10 +61,17 @@ pub struct DeliveryCounts {
     pub errors: u64,
     /// Responses by status, as in `200 OK`.
     pub statuses: BTreeMap<String, u64>,
-    /// Events dropped from a full queue. Not in the CNCF registry.
+    /// Events dropped from a full queue, or refused for a week. Not in the CNCF registry.
     pub dropped: u64,
     /// Events that were never queued: invalid, too large, or because of a disk error. Not in the CNCF registry.
     pub lost: u64,
+    /// Events that wait beside the queue, since the endpoint refuses them but accepts others. Not in the CNCF registry.
+    #[serde(skip_serializing_if = "is_default")]
+    pub set_aside: u64,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 /// The live counters of an endpoint.
@@ -103,7 +110,13 @@ impl EndpointCounters {
         taken
     }
 
-    pub(crate) fn snapshot(&self, endpoint: &Endpoint) -> EndpointStats {
+    /// `aside` counts for the queue of the events that were set aside.
+    pub(crate) fn snapshot(&self, endpoint: &Endpoint, aside: &Self) -> EndpointStats {
+        let mut metrics = self.metrics.lock().clone();
+        aside.update(|aside| {
+            metrics.set_aside = aside.pending;
+            metrics.dropped += aside.dropped;
+        });
         let nanoseconds =
             |time: std::time::Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
         let headers = endpoint.headers.iter();
@@ -125,7 +138,7 @@ impl EndpointCounters {
                     .map(|action| action.as_str().to_owned())
                     .collect(),
             },
-            metrics: self.metrics.lock().clone(),
+            metrics,
         }
     }
 }

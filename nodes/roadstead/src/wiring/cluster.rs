@@ -53,6 +53,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A node that has opened the storage.
 pub(crate) struct StartingNode {
+    pub(crate) id: Uuid,
     /// Ends when the storage is claimed.
     pub(crate) claiming: Pin<Box<dyn Future<Output = Result<JoiningNode>> + Send>>,
     /// Held from then on.
@@ -91,8 +92,9 @@ pub(crate) async fn open(config: &Config) -> Result<OpenStorage> {
     let (claim_lease, (claimed, claim)) = (ClaimLease::pending(), oneshot::channel());
     let gate = Arc::new(MetadataGate::closed(Arc::clone(&remote)));
     let mut cold_start = ColdStart::watch(config, &remote, &driver, first_check);
+    let id = node_id::new()?;
     let claiming = StorageClaiming {
-        node: node_id::new()?,
+        node: id,
         config: config.clone(),
         remote: Arc::clone(&remote),
         driver: Arc::clone(&driver),
@@ -119,6 +121,7 @@ pub(crate) async fn open(config: &Config) -> Result<OpenStorage> {
         lock,
         events,
         node: Some(StartingNode {
+            id: Uuid::from_bytes(id.0),
             claiming: node_when_claimed,
             claim_lease,
             claim: Some(claim),

@@ -2,24 +2,64 @@
 
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use anyhow::{Context as _, Result, bail};
-use roadstead_config::{Config, is_release_2_path};
+use async_trait::async_trait;
+use roadstead_config::{Config, DriverKind, is_release_2_path};
 use roadstead_events::{
-    EnvelopeType, EventQueueLimits, EventSource, Events, NotificationOptions, NotificationService,
-    Notifier, QueueLocation,
+    EnvelopeType, EventQueueLimits, EventSource, Events, HandoverOptions, LiveNodes,
+    NotificationOptions, NotificationService, Notifier, QueueLocation, Roster,
 };
 use roadstead_listen::Listener;
+use roadstead_metadata_client::Metadata;
+use roadstead_util::system_clock;
+use uuid::Uuid;
 
-use super::storage;
+use super::storage::{self, OpenStorage};
 
-/// Opens the queues, in `file` or in memory. The path of the configuration decides the media type of envelopes.
-/// Blocks.
-pub(crate) fn build(
+/// `None` if the storage cannot keep events.
+fn handover(config: &Config, store: &OpenStorage) -> Option<HandoverOptions> {
+    let (node, driver) = (store.node.as_ref(), &config.storage.driver);
+    let roster = |_| -> Arc<dyn Roster> { Arc::new(Leases(Arc::clone(&store.metadata))) };
+    let is_lasting = !config.storage.read_only && !matches!(driver, DriverKind::InMemory);
+    is_lasting.then(|| HandoverOptions {
+        store: Arc::clone(&store.driver),
+        node: node.map_or_else(Uuid::new_v4, |node| node.id),
+        roster: node.map(roster),
+        copies: node.is_some() || !matches!(driver, DriverKind::Filesystem { .. }),
+        clock: system_clock(),
+    })
+}
+
+/// The nodes that the metadata service knows.
+#[derive(Debug)]
+struct Leases(Arc<dyn Metadata>);
+
+#[async_trait]
+impl Roster for Leases {
+    async fn nodes(&self) -> Option<LiveNodes> {
+        let mut live = LiveNodes::default();
+        // The node logs the failure with its lease.
+        for (id, node) in self.0.cluster_view().await.ok()?.nodes {
+            let set = if node.draining {
+                &mut live.draining
+            } else {
+                &mut live.serving
+            };
+            set.insert(Uuid::from_bytes(id.0));
+        }
+        Some(live)
+    }
+}
+
+/// Opens the queues. The path of the configuration decides the media type of envelopes. Blocks.
+pub(crate) async fn build(
     config: &Config,
     configuration: Option<&Path>,
-    file: Option<PathBuf>,
+    store: &OpenStorage,
 ) -> Result<(NotificationService, Events)> {
+    let file = store.events.clone();
     let home = file.map_or(QueueLocation::Memory, QueueLocation::File);
     let options = NotificationOptions {
         settings: config.notifications.clone(),
@@ -27,12 +67,16 @@ pub(crate) fn build(
         home,
         limits: EventQueueLimits::default(),
     };
-    match options.build() {
+    let (mut service, events) = match options.build() {
         Err(error) if error.is_in_use() => bail!(
             "metadata.dir: {error}; give each node a metadata.dir of its own, also where several run on one machine"
         ),
-        built => Ok(built?),
+        built => built?,
+    };
+    if let Some(handover) = handover(config, store) {
+        service.hand_over_through(handover).await;
     }
+    Ok((service, events))
 }
 
 /// The recorder of events for the HTTP API, if there are endpoints.

@@ -15,6 +15,9 @@ pub(crate) struct NotificationMetrics {
     events: Family<Labels, Counter>,
     pending: Family<Labels, Gauge>,
     statuses: Family<Labels, Counter>,
+    set_aside: Family<Labels, Gauge>,
+    dropped: Family<Labels, Counter>,
+    orphaned: Gauge,
 }
 
 impl NotificationMetrics {
@@ -29,6 +32,18 @@ impl NotificationMetrics {
                 "The gauge of pending events in queue",
             ),
             statuses: registry.add("registry_notifications_status", "The number of status code"),
+            set_aside: registry.add(
+                "roadstead_notifications_set_aside",
+                "Events that the endpoint refuses while it accepts others",
+            ),
+            dropped: registry.add(
+                "roadstead_notifications_dropped",
+                "Events that will never be delivered",
+            ),
+            orphaned: registry.add(
+                "roadstead_notifications_orphaned",
+                "Events in the storage for endpoints that are not configured",
+            ),
         }
     }
 }
@@ -41,6 +56,8 @@ pub struct EndpointMetrics {
     failures: Counter,
     errors: Counter,
     pending: Gauge,
+    set_aside: Gauge,
+    dropped: Counter,
     statuses: Family<Labels, Counter>,
     name: String,
 }
@@ -54,6 +71,16 @@ impl EndpointMetrics {
     /// The number of queued events. Set, not counted, since some are older than the process.
     pub fn pending(&self, count: usize) {
         self.pending.set(gauge_value(count));
+    }
+
+    /// The number of events that wait beside the queue.
+    pub fn set_aside(&self, count: u64) {
+        self.set_aside.set(gauge_value(count));
+    }
+
+    /// Counts events that will never be delivered.
+    pub fn dropped(&self, count: u64) {
+        self.dropped.inc_by(count);
     }
 
     /// Counts a response of the endpoint. A 2xx or 3xx status means that it accepted the event.
@@ -76,6 +103,11 @@ impl EndpointMetrics {
 }
 
 impl Metrics {
+    /// The number of events in the storage whose endpoint is not configured.
+    pub fn set_orphaned_events(&self, count: u64) {
+        self.0.notifications.orphaned.set(gauge_value(count));
+    }
+
     /// The metrics of a notification endpoint, by its configured name.
     pub fn endpoint(&self, name: &str) -> EndpointMetrics {
         let all = &self.0.notifications;
@@ -90,6 +122,8 @@ impl Metrics {
             failures: events("Failures"),
             errors: events("Errors"),
             pending: all.pending.get_or_create_owned(&endpoint),
+            set_aside: all.set_aside.get_or_create_owned(&endpoint),
+            dropped: all.dropped.get_or_create_owned(&endpoint),
             statuses: all.statuses.clone(),
             name: name.to_owned(),
         }

@@ -203,6 +203,13 @@ const FAMILIES: &[(&str, &str, &str)] = &[
     ),
     ("roadstead_mirror_served_bytes_total", "counter", "registry"),
     ("roadstead_mirror_unmanaged_images", "gauge", "repository"),
+    (
+        "roadstead_notifications_dropped_total",
+        "counter",
+        "endpoint",
+    ),
+    ("roadstead_notifications_orphaned", "gauge", ""),
+    ("roadstead_notifications_set_aside", "gauge", "endpoint"),
     ("roadstead_open_connections", "gauge", ""),
     ("roadstead_quota_limit_bytes", "gauge", "prefix"),
     ("roadstead_quota_refusals_total", "counter", "prefix"),

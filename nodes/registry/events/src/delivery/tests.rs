@@ -39,22 +39,25 @@ const BACKOFF: Duration = Duration::from_mins(1);
 struct Fixture {
     outbox: Outbox,
     tally: Arc<EndpointCounters>,
+    aside: Arc<EndpointCounters>,
     drain: CancellationToken,
 }
 
 impl Fixture {
     fn new(limits: EventQueueLimits) -> Self {
         let tally = Arc::new(EndpointCounters::new("a".to_owned()));
-        let keys = vec![("a".to_owned(), 0)];
+        let aside = Arc::new(EndpointCounters::new("aside".to_owned()));
+        let keys = vec![("a".to_owned(), 0), ("aside".to_owned(), 0)];
         let opened = Outbox::open(
             QueueLocation::Memory,
             keys,
             limits,
-            vec![Arc::clone(&tally)],
+            vec![Arc::clone(&tally), Arc::clone(&aside)],
         );
         Self {
             outbox: opened.unwrap().0,
             tally,
+            aside,
             drain: CancellationToken::new(),
         }
     }
@@ -67,15 +70,25 @@ impl Fixture {
     }
 
     fn deliver(&self, endpoint: Arc<dyn DeliveryTarget>) -> tokio::task::JoinHandle<()> {
-        let deliverer = Deliverer {
+        tokio::spawn(self.deliverer(endpoint).run(self.drain.clone()))
+    }
+
+    fn retry_set_aside(&self, endpoint: Arc<dyn DeliveryTarget>) -> tokio::task::JoinHandle<()> {
+        tokio::spawn(self.deliverer(endpoint).retry_set_aside(self.drain.clone()))
+    }
+
+    /// Its date is 1970-01-10.
+    fn deliverer(&self, endpoint: Arc<dyn DeliveryTarget>) -> Deliverer {
+        Deliverer {
             queue: 0,
+            aside: 1,
+            clock: Arc::new(|| std::time::UNIX_EPOCH + Duration::from_hours(9 * 24)),
             outbox: self.outbox.clone(),
             endpoint,
             tally: Arc::clone(&self.tally),
             retries: RetrySchedule::new(3, BACKOFF),
             grace: Duration::from_secs(5),
-        };
-        tokio::spawn(deliverer.run(self.drain.clone()))
+        }
     }
 
     /// Waits for a state of the metrics. Each check advances the paused clock by a second, and takes some real time for the
@@ -196,4 +209,129 @@ async fn a_drain_ends_pauses_at_once_and_attempts_soon() {
     other.drain.cancel();
     hanging.await.unwrap();
     other.tally.update(|metrics| assert_eq!(metrics.pending, 1));
+}
+
+/// Refuses the envelopes that contain a text, and records the accepted ones.
+struct Choosy {
+    refuses: Mutex<&'static str>,
+    accepted: Mutex<Vec<Bytes>>,
+}
+
+impl Choosy {
+    fn refusing(text: &'static str) -> Arc<Self> {
+        Arc::new(Self {
+            refuses: Mutex::new(text),
+            accepted: Mutex::default(),
+        })
+    }
+
+    fn accepted(&self) -> Vec<Bytes> {
+        self.accepted.lock().unwrap().clone()
+    }
+}
+
+#[async_trait]
+impl DeliveryTarget for Choosy {
+    async fn attempt(&self, envelope: Bytes) -> Result<StatusCode, RequestError> {
+        if String::from_utf8_lossy(&envelope).contains(*self.refuses.lock().unwrap()) {
+            return Ok(StatusCode::NOT_FOUND);
+        }
+        self.accepted.lock().unwrap().push(envelope);
+        Ok(StatusCode::OK)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn refused_events_are_set_aside_and_delivered_when_the_endpoint_accepts_them() {
+    let fixture = Fixture::new(EventQueueLimits::default());
+    let endpoint = Choosy::refusing("bad");
+    // More in a row than one accepted event vouches for, and one at the end.
+    let bad = std::iter::repeat_n("bad", 20);
+    for envelope in bad.chain(["1", "bad", "2", "3", "bad"]) {
+        fixture.add(envelope).await;
+    }
+    let running = fixture.deliver(Arc::<Choosy>::clone(&endpoint));
+    fixture
+        .until("only the last waits", |metrics| metrics.pending == 1)
+        .await;
+    fixture.add("4").await;
+    fixture
+        .until("nothing waits", |metrics| metrics.pending == 0)
+        .await;
+    let mut accepted = endpoint.accepted();
+    accepted.sort();
+    assert_eq!(accepted, ["1", "2", "3", "4"]);
+    assert_eq!(fixture.aside.update(|metrics| metrics.pending), 22);
+    let retrying = fixture.retry_set_aside(Arc::<Choosy>::clone(&endpoint));
+    let before = fixture.tally.update(|metrics| metrics.failures);
+    fixture
+        .until("two rounds fail", |metrics| metrics.failures >= before + 44)
+        .await;
+    *endpoint.refuses.lock().unwrap() = "nothing";
+    fixture
+        .until("all are accepted", |metrics| metrics.successes == 26)
+        .await;
+    fixture.drain.cancel();
+    running.await.unwrap();
+    retrying.await.unwrap();
+    let left = fixture.outbox.extent(1).await.unwrap();
+    assert_eq!(left.head, left.end);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_endpoint_that_refuses_everything_loses_neither_events_nor_their_order() {
+    let fixture = Fixture::new(EventQueueLimits::default());
+    let endpoint = Choosy::refusing("");
+    for envelope in ["1", "2", "3"] {
+        fixture.add(envelope).await;
+    }
+    fixture.deliver(Arc::<Choosy>::clone(&endpoint));
+    fixture
+        .until("it fails for long", |metrics| metrics.failures > 40)
+        .await;
+    *endpoint.refuses.lock().unwrap() = "nothing";
+    fixture
+        .until("nothing waits", |metrics| metrics.pending == 0)
+        .await;
+    // A probe may have met the recovery.
+    let accepted = endpoint.accepted();
+    assert!(accepted.len() <= 4, "{accepted:?}");
+    assert_eq!(accepted[accepted.len() - 3..], ["1", "2", "3"]);
+    assert_eq!(fixture.aside.update(|metrics| metrics.events), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_probe_that_meets_the_recovery_is_repeated_in_its_turn() {
+    let fixture = Fixture::new(EventQueueLimits::default());
+    let script = Arc::new(Script::default());
+    script.outcomes.lock().unwrap().extend(refusals(5));
+    fixture.add("1").await;
+    fixture.add("2").await;
+    fixture.deliver(Arc::<Script>::clone(&script));
+    fixture
+        .until("nothing waits", |metrics| metrics.pending == 0)
+        .await;
+    let asked = script.asked.lock().unwrap();
+    let sent: Vec<u8> = asked.iter().map(|(_, envelope)| envelope[0]).collect();
+    assert_eq!(sent, b"11111212");
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_an_event_that_is_still_refused_after_a_week_is_dropped() {
+    let fixture = Fixture::new(EventQueueLimits::default());
+    let endpoint = Choosy::refusing("bad");
+    for (id, day) in [("bad", 4), ("bad", 2), ("good", 1)] {
+        let envelope =
+            format!(r#"{{"events": [{{"id": "{id}", "timestamp": "1970-01-0{day}T00:00:00Z"}}]}}"#);
+        fixture.outbox.add(vec![1], envelope.into()).await.unwrap();
+    }
+    fixture.retry_set_aside(endpoint);
+    fixture
+        .until("a second round has run", |metrics| metrics.failures >= 3)
+        .await;
+    let counts = fixture
+        .tally
+        .update(|metrics| (metrics.successes, metrics.dropped));
+    assert_eq!(counts, (1, 1));
+    assert_eq!(fixture.aside.update(|metrics| metrics.pending), 1);
 }

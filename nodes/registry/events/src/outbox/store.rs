@@ -26,6 +26,12 @@ type QueueRow = (u32, u64, u64, u64);
 /// From queue and position to the envelope.
 const EVENTS: TableDefinition<'_, (u32, u64), &[u8]> = TableDefinition::new("events");
 
+/// From a queue's name in the storage to the series of batches that copies it. Earlier releases ignore this table.
+const SERIES: TableDefinition<'_, &str, SeriesRow> = TableDefinition::new("series");
+
+/// The node's id, and its number for the series.
+pub(crate) type SeriesRow = (u128, u64);
+
 /// redb's page cache: enough for the pages of a commit and the heads of the queues.
 const CACHE_BYTES: usize = 4 << 20;
 
@@ -150,6 +156,20 @@ impl QueueStore {
         write.commit()?;
         self.cursors = cursors;
         Ok(dropped)
+    }
+
+    /// Durable when it returns.
+    pub(crate) fn replace_series(
+        &self,
+        queue: &str,
+        series: SeriesRow,
+    ) -> Result<Option<SeriesRow>, QueueStoreError> {
+        let write = self.database.begin_write()?;
+        let mut table = write.open_table(SERIES)?;
+        let previous = table.insert(queue, series)?.map(|row| row.value());
+        drop(table);
+        write.commit()?;
+        Ok(previous)
     }
 
     /// The events from a position on, with their positions: at most `count`, and `bytes` after the first one.
@@ -309,6 +329,9 @@ fn settle(write: &WriteTransaction, keys: &[QueueKey]) -> Result<Vec<Cursor>, Qu
         let of_the_queue = (cursor.number, 0)..=(cursor.number, u64::MAX);
         events.retain_in(of_the_queue, |_, _| false)?;
         queues.remove((name.as_str(), which))?;
+        if cursor.pending() == 0 && super::is_set_aside(&name) {
+            continue;
+        }
         tracing::warn!(
             endpoint = %name, events = cursor.pending(),
             "notifications: the endpoint is not configured any more; dropping its queue"

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 
 use super::store::{QueueChange, QueueStore, QueueStoreError};
-use super::{Message, NotStored, Position, PublishedState, QueuedEvent};
+use super::{Message, NotStored, Position, PublishedState, QueuedEvent, Visit};
 use crate::stats::EndpointCounters;
 
 /// Messages in a batch at most, so that none waits long for a large commit.
@@ -91,6 +91,7 @@ impl QueueWriter {
         let (mut changes, mut waiting, mut ticked) = (Vec::new(), Vec::new(), false);
         // Released after the changes are stored: the permits limit the memory.
         let mut rooms = Vec::new();
+        let mut visits = Vec::new();
         for message in batch {
             match message {
                 Message::Add {
@@ -116,6 +117,7 @@ impl QueueWriter {
                 } => {
                     self.deliverers[queue] = Some(WaitingDeliverer { from, answer });
                 }
+                Message::Visit(visit) => visits.push(visit),
                 Message::Tick => ticked = true,
                 Message::Close => self.queue.close(),
             }
@@ -128,7 +130,18 @@ impl QueueWriter {
         if ticked {
             self.log_dropped();
         }
+        for visit in visits {
+            self.visit(visit);
+        }
         self.hand_out();
+    }
+
+    fn visit(&mut self, visit: Visit) {
+        if let Some(store) = &self.store
+            && let Err(error) = visit(store, self.opening)
+        {
+            self.failed(&[], &error);
+        }
     }
 
     fn commit(&mut self, changes: &[QueueChange], waiting: Vec<Durable>, durable: bool) {

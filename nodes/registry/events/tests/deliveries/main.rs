@@ -7,6 +7,7 @@
 )]
 
 mod endpoints;
+mod handover;
 mod killed;
 mod receiver;
 mod redirects;

@@ -40,6 +40,11 @@ pub const TOKEN_MARKS: StorePath = StorePath::literal("/roadstead/tokens/marks")
 /// Ended sessions of the web UI.
 pub const LOGOUTS: StorePath = StorePath::literal("/roadstead/logouts");
 
+// Notifications
+
+/// Copies of undelivered events, until a node has delivered them.
+pub const EVENTS: StorePath = StorePath::literal("/roadstead/events");
+
 // Garbage collection
 
 /// A command's request, until its response is complete.
