@@ -13,6 +13,7 @@ mod crate_dependencies;
 mod doubtful;
 mod durability;
 mod ending;
+mod failure_table;
 mod failures;
 mod gateway;
 mod htpasswd;

@@ -18,6 +18,8 @@ use crate::server::{Server, ServerOptions, answers, home, local, ports, storage}
 use crate::work::{WorkDone, together};
 
 pub(crate) const NODES: usize = 3;
+pub(crate) const MEMBERS: usize = 3;
+pub(crate) const SECRET: &str = "a-secret-of-the-benchmark";
 
 /// The deadline for a push after the loss of a leader.
 const GOES_ON_WITHIN: Duration = Duration::from_mins(1);
@@ -27,13 +29,22 @@ const AGAIN: Duration = Duration::from_millis(10);
 /// `more` are further sections for the nodes. They come first among the processes, because they must release their
 /// leases before the members stop.
 pub(crate) fn start(setting: ServerOptions<'_>, more: &str) -> Result<Server> {
+    start_behind(setting, more, Ok)
+}
+
+/// The same, where each member is called at the port that `link` returns for its own.
+pub(crate) fn start_behind(
+    setting: ServerOptions<'_>,
+    more: &str,
+    mut link: impl FnMut(u16) -> Result<u16>,
+) -> Result<Server> {
     let home = home()?;
-    let [one, two, three, nodes @ ..] = ports::<{ 3 + NODES }>()?;
-    let members = [one, two, three];
+    let [one, two, three, nodes @ ..] = ports::<{ MEMBERS + NODES }>()?;
+    let members = [link(one)?, link(two)?, link(three)?];
     let begun = Instant::now();
     let mut kept = Vec::new();
-    for id in 1..=members.len() {
-        let text = member(id, &members, home.path());
+    for (id, port) in (1..).zip([one, two, three]) {
+        let text = member(id, port, &members, home.path());
         kept.push(launch(setting, home.path(), "metadata", id, &text)?);
     }
     let mut processes = Vec::new();
@@ -107,13 +118,23 @@ pub(crate) fn failover(server: &Server, roadstead: &str, round: usize) -> Result
     })
 }
 
-/// The id of the leading member, from 1.
-pub(crate) fn leader(server: &Server, roadstead: &str) -> Result<usize> {
+/// The output of `cluster status --json`.
+pub(crate) fn status(server: &Server, roadstead: &str) -> Result<Value> {
     let output = Command::new(roadstead)
         .args(["cluster", "status", "--json", "--config"])
         .arg(server.home.path().join("registry-0.yml"))
         .output()?;
-    let reported: Value = serde_json::from_slice(&output.stdout)?;
+    serde_json::from_slice(&output.stdout).with_context(|| {
+        format!(
+            "cluster status: {}",
+            String::from_utf8_lossy(&output.stderr)
+        )
+    })
+}
+
+/// The id of the leading member, from 1.
+pub(crate) fn leader(server: &Server, roadstead: &str) -> Result<usize> {
+    let reported = status(server, roadstead)?;
     let leader = reported.pointer("/group/leader").and_then(Value::as_u64);
     match leader.map(usize::try_from) {
         Some(Ok(leader)) if leader > 0 => Ok(leader),
@@ -121,7 +142,7 @@ pub(crate) fn leader(server: &Server, roadstead: &str) -> Result<usize> {
     }
 }
 
-fn launch(
+pub(crate) fn launch(
     setting: ServerOptions<'_>,
     home: &Path,
     command: &str,
@@ -144,12 +165,12 @@ fn of_cluster(members: &[u16]) -> String {
         .map(|port| format!("'{}'", local(*port)))
         .collect();
     format!(
-        "version: 0.1\ncluster:\n  secret: a-secret-of-the-benchmark\n  metadata: [{}]\n",
+        "version: 0.1\ncluster:\n  secret: {SECRET}\n  metadata: [{}]\n",
         members.join(", ")
     )
 }
 
-fn member(id: usize, members: &[u16], home: &Path) -> String {
+fn member(id: usize, port: u16, members: &[u16], home: &Path) -> String {
     let peers: Vec<String> = (1..)
         .zip(members)
         .map(|(id, port)| format!("{id}: '{}'", local(*port)))
@@ -157,9 +178,7 @@ fn member(id: usize, members: &[u16], home: &Path) -> String {
     format!(
         "{}metadata:\n  id: {id}\n  addr: '{}'\n  dir: {}\n  peers: {{{}}}\n",
         of_cluster(members),
-        members
-            .get(id - 1)
-            .map_or_else(String::new, |port| local(*port).to_string()),
+        local(port),
         home.join(format!("member-{id}")).display(),
         peers.join(", ")
     )

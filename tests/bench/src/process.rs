@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::Instant;
 
@@ -16,6 +16,11 @@ use crate::machine;
 const ENDS_WITHIN: Duration = Duration::from_secs(20);
 /// The polling interval, which limits the precision of start times.
 pub(crate) const LOOK_EVERY: Duration = Duration::from_micros(250);
+
+/// The deadline of [`wait_until`]: many leases and elections, also on a busy machine.
+const RECOVERS_WITHIN: Duration = Duration::from_mins(2);
+/// Its interval. A check may start a program.
+const CHECK_EVERY: Duration = Duration::from_millis(100);
 
 /// A process that is stopped and reaped when it is dropped.
 #[derive(Debug)]
@@ -106,6 +111,17 @@ impl Drop for Process {
         let _gone = self.child.kill();
         let _reaped = self.child.wait();
     }
+}
+
+pub(crate) fn wait_until(sentence: &str, mut holds: impl FnMut() -> Result<bool>) -> Result<()> {
+    let begun = Instant::now();
+    while !holds()? {
+        if begun.elapsed() > RECOVERS_WITHIN {
+            bail!("waited {RECOVERS_WITHIN:?} in vain until {sentence}");
+        }
+        pause(CHECK_EVERY);
+    }
+    Ok(())
 }
 
 #[expect(clippy::disallowed_methods, reason = "there is no runtime to stall")]

@@ -44,7 +44,9 @@ fn the_mix_loses_nothing_and_is_never_refused_under_collections_and_faults() {
         printed.contains("\n0 refused pushes, 0 failed or wrong reads; 0 of "),
         "{printed}"
     );
-    assert!(!printed.contains(" 0 images pushed"), "{printed}");
+    for idle in [" 0 images pushed", "without a quorum: 0 reads"] {
+        assert!(!printed.contains(idle), "{printed}");
+    }
 }
 
 /// The names of all rows.

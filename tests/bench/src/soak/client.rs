@@ -1,15 +1,18 @@
 //! A client of the soak: it checks each answer against its digest, and remembers what must stay.
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use fastrand::Rng;
 use tokio::time::Instant;
 
+use super::WINDOW;
+use super::entry::Entry;
 use crate::content::digest;
 use crate::http::Target;
-use crate::mix::{KnownContent, Mix, MixRequest, gap, pushed_image};
+use crate::mix::{CLIENTS, KnownContent, Mix, MixRequest, gap, pushed_image};
 use crate::process::pause;
 use crate::registry::Client;
 
@@ -19,9 +22,14 @@ const REQUESTS_OF_PUSH: u8 = 4;
 /// Earlier images that a client pushes again. The collection is just condemning or removing them.
 const RECENT: usize = 6;
 
+/// Clients that only pull, beside those of the mix: without a quorum, these soon all wait for a push.
+pub(super) const PULLERS: usize = 8;
+
 #[derive(Debug, Default)]
 pub(super) struct SoakTally {
     pub(super) reads: u64,
+    pub(super) reads_without_quorum: u64,
+    pub(super) refused_without_quorum: u64,
     pub(super) pushes: u64,
     pub(super) slowest: Duration,
     pub(super) refused: Vec<String>,
@@ -33,6 +41,8 @@ pub(super) struct SoakTally {
 impl SoakTally {
     pub(super) fn plus(mut self, other: Self) -> Self {
         self.reads += other.reads;
+        self.reads_without_quorum += other.reads_without_quorum;
+        self.refused_without_quorum += other.refused_without_quorum;
         self.pushes += other.pushes;
         self.slowest = self.slowest.max(other.slowest);
         self.refused.extend(other.refused);
@@ -42,9 +52,23 @@ impl SoakTally {
     }
 }
 
+/// In the error of a request that got 503.
+const UNAVAILABLE: &str = ": 503 instead of ";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Work {
+    Read,
+    /// `HEAD` of a blob begins a push, and needs the quorum like one.
+    BlobCheck,
+    Push,
+}
+
 pub(super) struct SoakClient<'a> {
-    target: &'a Target,
+    entry: &'a Entry,
+    /// The gateway of the connection. Dangling after a failure.
+    gateway: Weak<Target>,
     client: Client,
+    only_pulls: bool,
     dice: Rng,
     repository: String,
     /// The seeds of the pushed images.
@@ -55,10 +79,13 @@ pub(super) struct SoakClient<'a> {
 }
 
 impl<'a> SoakClient<'a> {
-    pub(super) fn new(target: &'a Target, number: usize) -> Result<Self> {
+    pub(super) fn new(entry: &'a Entry, number: usize) -> Result<Self> {
+        let gateway = entry.gateway();
         Ok(Self {
-            target,
-            client: Client::new(target)?,
+            entry,
+            gateway: Arc::downgrade(&gateway),
+            client: Client::new(&gateway)?,
+            only_pulls: number >= CLIENTS,
             dice: Rng::with_seed(number as u64),
             repository: format!("soak/client{number}"),
             pushed: Vec::new(),
@@ -77,32 +104,54 @@ impl<'a> SoakClient<'a> {
         while !stop.load(Ordering::Relaxed) {
             due += gap(&mut self.dice, rate);
             pause(due.saturating_sub(began.elapsed()));
+            let gateway = self.entry.gateway();
+            if self.gateway.as_ptr() != Arc::as_ptr(&gateway) {
+                (self.client, self.gateway) = (Client::new(&gateway)?, Arc::downgrade(&gateway));
+            }
             let asked = Instant::now();
-            let (result, is_push) = match mix.request(&mut self.dice) {
-                MixRequest::Ping => (self.ask("GET", "/v2/"), false),
-                MixRequest::Head(content) => (self.ask("HEAD", &content.path), false),
-                MixRequest::Get(content) => (verify(&mut self.client, content), false),
+            let (result, work) = match mix.request(&mut self.dice) {
+                MixRequest::Ping => (self.ask("GET", "/v2/"), Work::Read),
+                MixRequest::Get(content) => (verify(&mut self.client, content), Work::Read),
+                MixRequest::Head(content) if !content.path.contains("/blobs/") => {
+                    (self.ask("HEAD", &content.path), Work::Read)
+                }
+                _of_a_push if self.only_pulls => continue,
+                MixRequest::Head(content) => (self.ask("HEAD", &content.path), Work::BlobCheck),
                 MixRequest::Push if self.dice.u8(..REQUESTS_OF_PUSH) > 0 => continue,
                 MixRequest::Push => match self.verify_latest() {
-                    Ok(()) => (self.push(), true),
-                    lost => (lost, false),
+                    Ok(()) => (self.push(), Work::Push),
+                    lost => (lost, Work::Read),
                 },
             };
-            let tally = &mut self.tally;
-            tally.slowest = tally.slowest.max(asked.elapsed());
-            let (count, errors) = if is_push {
-                (&mut tally.pushes, &mut tally.refused)
-            } else {
-                (&mut tally.reads, &mut tally.failed)
-            };
-            *count += 1;
-            if let Err(error) = result {
-                errors.push(format!("after {} s: {error:#}", began.elapsed().as_secs()));
-                self.client = Client::new(self.target)?;
+            if result.is_err() {
+                self.gateway = Weak::new();
             }
+            let result = result.with_context(|| format!("after {} s", began.elapsed().as_secs()));
+            self.count(result, work, asked);
         }
         self.tally.kept.append(&mut self.latest);
         Ok(self.tally)
+    }
+
+    fn count(&mut self, result: Result<()>, work: Work, asked: Instant) {
+        let (tally, took) = (&mut self.tally, asked.elapsed());
+        let has_quorum = self.entry.has_quorum_since(asked);
+        if has_quorum || work == Work::Read {
+            tally.slowest = tally.slowest.max(took);
+        }
+        match result.map_err(|error| format!("{error:#}")) {
+            Ok(()) if work == Work::Push => tally.pushes += 1,
+            Ok(()) => {
+                tally.reads += 1;
+                tally.reads_without_quorum += u64::from(!has_quorum);
+            }
+            Err(error) if work == Work::Read => tally.failed.push(error),
+            // A push that is held for longer than the window may find its blobs collected.
+            Err(error) if !has_quorum && (error.contains(UNAVAILABLE) || took > WINDOW) => {
+                tally.refused_without_quorum += 1;
+            }
+            Err(error) => tally.refused.push(error),
+        }
     }
 
     fn ask(&mut self, method: &str, path: &str) -> Result<()> {
@@ -129,7 +178,7 @@ impl<'a> SoakClient<'a> {
                 200 => Ok(()),
                 404 if self.dice.bool() => self.client.patch_blob(name, digest, bytes),
                 404 => self.client.push_blob(name, digest, bytes),
-                status => bail!("HEAD {path}: {status}"),
+                status => bail!("HEAD {path}: {status} instead of 200 or 404"),
             }
             .with_context(|| format!("upload of {path}"))?;
         }
