@@ -35,6 +35,12 @@ impl Peer for Known {
     ) -> Result<Response<wire::RaftResponse>, Status> {
         Err(Status::unimplemented("no"))
     }
+    async fn pre_vote(
+        &self,
+        _request: Request<wire::PreVoteRequest>,
+    ) -> Result<Response<wire::PreVoteResponse>, Status> {
+        Err(Status::unimplemented("no"))
+    }
     async fn vote(
         &self,
         _request: Request<wire::RaftRequest>,
