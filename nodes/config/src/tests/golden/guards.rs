@@ -133,6 +133,7 @@ fn every_setting_of_http() {
         host: Some("https://registry.example".to_owned()),
         prefix: "/images/".to_owned(),
         secret: Some(Secret::from("hunter2".to_owned())),
+        previous_secret: None,
         relative_urls: true,
         drain_timeout: Duration::from_secs(30),
         keep_alive: Duration::from_mins(75),
