@@ -166,7 +166,11 @@ impl NodePool {
     /// The concurrent requests that the nodes take together. Without a healthy node, those that may wait for one.
     pub(crate) fn capacity(&self) -> usize {
         let nodes = self.nodes.read();
-        let healthy = nodes.iter().filter(|node| node.is_available(false));
+        let requires_login = requires_login(&nodes);
+        let allowed = nodes
+            .iter()
+            .filter(|node| !requires_login || node.is_protected());
+        let healthy = allowed.filter(|node| node.is_available(false));
         let ready = healthy.clone().filter(|node| node.standing.is_ready());
         let ready = ready.count();
         let used = if ready > 0 { ready } else { healthy.count() };

@@ -129,13 +129,15 @@ impl Site {
     }
 }
 
-/// The head of the response, in lower case.
+/// The head of the response in lower case, as far as it arrives.
 fn head(raw: &mut Raw) -> String {
     raw.stream().set_read_timeout(Some(SOON)).expect("set");
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
         let mut byte = [0];
-        raw.stream().read_exact(&mut byte).expect("a response");
+        if raw.stream().read_exact(&mut byte).is_err() {
+            break;
+        }
         head.push(byte[0]);
     }
     String::from_utf8_lossy(&head).to_lowercase()
@@ -226,7 +228,8 @@ fn a_client_with_stalled_transfers_does_not_take_all_connections() {
             assert_eq!(ada.answer().body.len(), BLOB);
         }
         site.ask("GET", "/readyz", "").expect_status(200);
-        assert_eq!(greedy.len(), 80, "the greedy client has closed none");
+        let is_refused = |raw: &mut Raw| head(raw).contains("roadstead-refused: overload");
+        assert!(greedy.iter_mut().skip(sessions.len()).any(is_refused));
     }
 }
 

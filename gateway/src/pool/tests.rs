@@ -121,6 +121,19 @@ async fn a_node_without_a_lease_gets_reads_only_and_a_draining_one_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_capacity_is_that_of_the_ready_nodes_and_can_be_used() {
+    let pool = pool(&["a", "b", "c"]);
+    assert_eq!(pool.capacity(), 6);
+    let nodes = pool.all();
+    nodes[0].standing.set_ready(false);
+    let pick = || pool.try_pick(&NodeCriteria::default(), &nodes[1..2]).ok();
+    let selected: Vec<_> = std::iter::from_fn(pick).collect();
+    assert_eq!((selected.len(), pool.capacity()), (4, 4));
+    assert_eq!(nodes[0].in_flight(), 0);
+    drop(selected);
+}
+
+#[tokio::test(start_paused = true)]
 async fn unready_and_failing_nodes_are_selected_only_without_a_better_one() {
     let pool = pool(&["a", "b", "c"]);
     let (nodes, any) = (pool.all(), NodeCriteria::default());
