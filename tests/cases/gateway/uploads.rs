@@ -237,3 +237,21 @@ fn a_wrong_digest_is_reported_to_the_client() {
     call.body(set.bytes.as_slice()).send().expect_status(201);
     assert!(repository.blob(&digest).expect_status(200).body == set.bytes);
 }
+
+#[test]
+fn a_long_manifest_of_unknown_length_is_repeated_after_a_node_restart() {
+    let mut set = set(0);
+    let padding = "x".repeat(400_000);
+    let index =
+        format!(r#"{{"schemaVersion":2,"manifests":[],"annotations":{{"a":"{padding}"}}}}"#);
+    set.bytes = index.into_bytes();
+    let head = "PUT /v2/up/manifests/t HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\
+        Content-Type: application/vnd.oci.image.index.v1+json\r\nTransfer-Encoding: chunked\r\n\r\n";
+    let raw = set.send_to_a_killed_node(head, |part| {
+        [format!("{:x}\r\n", part.len()).as_bytes(), part, b"\r\n"].concat()
+    });
+    let answer = raw.send(b"0\r\n\r\n").answer();
+    assert_eq!(answer.status, 201, "{}", answer.head);
+    let stored = set.registry.repository("up").manifest("t");
+    assert!(stored.expect_status(200).body == set.bytes);
+}
