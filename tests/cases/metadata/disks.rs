@@ -18,11 +18,12 @@ async fn a_leader_whose_disk_fails_or_is_full_exits_and_the_others_continue() {
     group.start_all();
     let stream = Stream::start(group.remote()).await;
     stream.goes_on("the start").await;
+    // The full disk comes first: a new log needs space soon, while an older one reuses its pages for long.
     let faults: [(&str, SetFault); 2] = [
-        ("Input/output error", PowerCut::fail_sync),
         ("No space left", |disk, is_full| {
             disk.set_capacity(is_full.then_some(0));
         }),
+        ("Input/output error", PowerCut::fail_sync),
     ];
     for (reason, set) in faults {
         let leader = group.leader(1, None);

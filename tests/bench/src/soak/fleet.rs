@@ -91,7 +91,13 @@ impl<'a> Fleet<'a> {
 
     /// The leader's place among the processes.
     pub(super) fn leader(&self) -> Result<usize> {
-        Ok(NODES + cluster::leader(&self.cluster, &self.bench.roadstead)? - 1)
+        let mut id = 0;
+        // On a busy machine, members may answer too late for one call of the command.
+        wait_until("a member leads", || {
+            id = cluster::leader(&self.cluster, &self.bench.roadstead).unwrap_or(0);
+            Ok(id > 0)
+        })?;
+        Ok(NODES + id - 1)
     }
 
     /// The member after this one.
