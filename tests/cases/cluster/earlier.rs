@@ -168,12 +168,6 @@ fn a_cluster_opens_the_storage_of_each_earlier_release() {
         group.start_all();
         let mut cluster = Cluster::around(group, 0);
         let keys = format!("http:\n  addr: 127.0.0.1:0\n{GC}");
-        if note["token"].is_string() {
-            // That cluster had users, and stays closed after the upgrade.
-            let refused = cluster.refused(&cluster.node_with(&keys, Some(&root)));
-            assert!(refused.contains("allow-auth none"), "{refused}");
-            cluster.command(&["allow-auth", "none"]).ok();
-        }
         for _ in 0..2 {
             cluster.add_with(&keys, Some(&root));
         }

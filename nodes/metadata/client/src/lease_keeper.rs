@@ -9,6 +9,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use roadstead_machine::{
     ClusterCommand, ClusterOutcome, Command, ConfigFingerprint, NodeId, Outcome, Timestamp,
+    is_weaker_auth,
 };
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -19,7 +20,7 @@ use crate::lease::Lease;
 use crate::secrets::SigningSecrets;
 use crate::setting_change::{ChangeHooks, OutdatedMembers};
 use crate::{Metadata, Unavailable};
-use changes::differs;
+use changes::{differs, is_rolling_change};
 
 /// Duration of a lease, counted from the moment at which the node sends the request.
 pub const LEASE: Duration = Duration::from_secs(8);
@@ -275,7 +276,7 @@ impl LeaseKeeper {
         let in_force = self.metadata.cluster_view().await?.authentication;
         let in_force = in_force.unwrap_or_else(|| own.clone());
         let outdated = self.check_change(&own, &in_force).await?;
-        let brings_auth = own != in_force && outdated.is_none();
+        let brings_auth = is_rolling_change(&own, &in_force) && outdated.is_none();
         let sent_at = (self.elapsed)();
         match self
             .metadata
@@ -295,6 +296,13 @@ impl LeaseKeeper {
                 (self.epoch, self.brings_auth) = (epoch, brings_auth);
                 self.lease.renew(epoch, sent_at, LEASE);
                 tracing::info!(epoch, node = %self.node, "joined the cluster");
+                if is_weaker_auth(&own, &in_force) {
+                    tracing::warn!(
+                        before = in_force,
+                        now = own,
+                        "this node has weakened the cluster's auth, since no other node runs: the registry admits clients that it refused before"
+                    );
+                }
                 Ok(remarks)
             }
             Outcome::Cluster(ClusterOutcome::Refused { settings }) => match outdated {

@@ -82,16 +82,12 @@ impl LeaseKeeper {
             return Err(differs(vec!["auth".to_owned()], own, in_force));
         }
         let has_previous = self.hooks.changes.previous_secret.is_some();
-        if own == in_force && !has_previous {
+        if !is_rolling_change(own, in_force) && !has_previous {
             return Ok(None);
         }
         let setting = if has_previous { "http.secret" } else { "auth" };
         match outdated_members(&*self.metadata, setting).await? {
             Some(outdated) if has_previous => Err(outdated.into()),
-            // Those members would accept it from a node that is alone.
-            Some(_outdated) if is_weaker_auth(own, in_force) => {
-                Err(differs(vec!["auth".to_owned()], own, in_force))
-            }
             outdated => Ok(outdated),
         }
     }
@@ -123,6 +119,12 @@ impl LeaseKeeper {
             }
         })
     }
+}
+
+/// Whether a node's kind of `auth` can replace the one in force while other nodes run. A weaker one needs all nodes
+/// stopped, and so no other command than in earlier releases.
+pub(super) fn is_rolling_change(own: &str, in_force: &str) -> bool {
+    own != in_force && !is_weaker_auth(own, in_force)
 }
 
 pub(super) fn differs(settings: Vec<String>, own_auth: &str, cluster_auth: &str) -> JoinError {

@@ -37,8 +37,9 @@ async fn members_of_an_earlier_release_get_no_new_command() {
         assert!(told.contains("at meta-1:7000. Upgrade them"), "{told}");
     }
     join(&service, 1, "htpasswd", false).await.expect("alone");
-    let told = join(&service, 1, "none", false).await.unwrap_err();
-    assert!(told.to_string().contains("allow-auth none"), "{told}");
+    let told = join(&service, 2, "none", false).await.unwrap_err();
+    assert!(told.to_string().contains("stop all nodes"), "{told}");
+    join(&service, 1, "none", false).await.expect("alone");
     for command in service.proposed.lock().unwrap().iter() {
         let is_known = matches!(command, Command::Cluster(ClusterCommand::JoinOver { .. }));
         assert!(is_known, "{command:?}");
