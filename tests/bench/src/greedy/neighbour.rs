@@ -1,8 +1,9 @@
 //! The row `greedy`: an ordinary client alone, and then beside a greedy one.
 
+use std::io::Write as _;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use serde::Serialize;
 use tokio::time::Instant;
 
@@ -68,7 +69,7 @@ pub(crate) fn measure(
     };
     let ((_, early), (latencies, late)) = greedy.during(|| {
         Ok((
-            pulls(target, &pull, time),
+            pulls(target, &pull, time * PHASE),
             pulls(target, &pull, time * PHASE),
         ))
     })?;
@@ -90,13 +91,21 @@ fn pulls(target: &Target, paths: &[&str], time: Duration) -> (Vec<f64>, usize) {
     while latencies.is_empty() || begun.elapsed() < time {
         let mut since = Instant::now();
         let mut client = Client::new(target);
-        let is_pulled = paths.iter().all(|path| {
-            let answer = client.as_mut().map(|client| client.call("GET", path, b""));
+        let pulled = paths.iter().try_for_each(|path| {
+            let answer = match &mut client {
+                Ok(client) => client.call("GET", path, b""),
+                Err(error) => Err(anyhow!("could not connect: {error}")),
+            };
             latencies.push(since.elapsed().as_secs_f64() * 1e3);
             since = Instant::now();
-            matches!(answer, Ok(Ok(answer)) if answer.status == 200)
+            answer?.expect(200).map(drop)
         });
-        failures += usize::from(!is_pulled);
+        if let Err(error) = pulled {
+            failures += 1;
+            if failures == 1 {
+                let _shown_or_not = writeln!(std::io::stderr(), "a pull failed: {error:#}");
+            }
+        }
         drop(client);
         pause(BETWEEN_PULLS);
     }
