@@ -287,7 +287,10 @@ impl Shared {
         };
         let is_queued =
             meter.requests >= requests + OVERTAKEN_BY || state.places.has_waiting_lists(entry.id);
-        if state.pacer.sampled(entry.id, meter, is_queued) {
+        if state
+            .pacer
+            .sampled(entry.id, meter, is_queued, entry.at.elapsed())
+        {
             self.reporter.began_pacing(entry.arrival.client);
         }
     }

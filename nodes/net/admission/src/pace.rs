@@ -11,7 +11,10 @@ use tokio::time::Instant;
 pub(crate) const SAMPLE_EVERY: u32 = 16;
 
 /// A client that takes longer for that work is no loop.
-const SAMPLE_WITHIN: Duration = Duration::from_millis(100);
+const SAMPLE_WITHIN: Duration = Duration::from_secs(1);
+
+/// A verdict that takes longer is about occasional bursts, unless its samples spent half of that time in the queue.
+const VERDICT_WITHIN: Duration = Duration::from_millis(1600);
 
 /// The samples of a verdict: more work than the burst of a few pulls. Half of them must find a queue.
 const SAMPLES: u32 = 16;
@@ -23,8 +26,9 @@ pub(crate) const OVERTAKEN_BY: u64 = 4;
 /// rarely finds a processor busy, also if loop, gateway and nodes share a machine.
 const SLOWDOWN: u32 = 16;
 
-/// A loop keeps 200 requests a second, however slow the process was.
+/// A loop keeps 200 requests a second. In a process that is too slow for that, it keeps this fraction.
 const LONGEST_INTERVAL: Duration = Duration::from_millis(5);
+const LEAST_SLOWDOWN: u32 = 4;
 
 /// A client is present for this long after a request.
 const PRESENT_FOR: Duration = Duration::from_secs(5);
@@ -48,6 +52,8 @@ pub(crate) struct Meter {
     first_sample: (Instant, u64),
     samples: u32,
     queued: u32,
+    /// The time that these samples took.
+    waited: Duration,
 }
 
 impl Meter {
@@ -59,6 +65,7 @@ impl Meter {
             first_sample: (now, 0),
             samples: 0,
             queued: 0,
+            waited: Duration::ZERO,
         }
     }
 
@@ -111,6 +118,7 @@ struct RequestLoop {
     client: u64,
     /// The time between two small requests in the saturated process.
     cost: Duration,
+    longest_interval: Duration,
     next: Instant,
     until: Instant,
 }
@@ -145,28 +153,44 @@ impl Pacer {
         Pace::Go
     }
 
-    /// Records whether a sample found a queue. True if the client is paced from now on.
-    pub(crate) fn sampled(&mut self, client: u64, meter: &mut Meter, is_queued: bool) -> bool {
+    /// Records whether a sample found a queue, and its wait. True if the client is paced from now on.
+    pub(crate) fn sampled(
+        &mut self,
+        client: u64,
+        meter: &mut Meter,
+        is_queued: bool,
+        waited: Duration,
+    ) -> bool {
         let now = Instant::now();
         if meter.samples == 0 {
             meter.first_sample = (now, self.work);
+            meter.waited = Duration::ZERO;
         }
+        meter.waited += waited;
         meter.samples += 1;
         meter.queued += u32::from(is_queued);
         if meter.samples < SAMPLES {
             return false;
         }
-        let is_loop = meter.queued >= SAMPLES / 2;
+        let (since, before) = meter.first_sample;
+        let took = now - since;
+        let is_saturated = meter.waited > took / 2;
+        let is_loop = meter.queued >= SAMPLES / 2 && (is_saturated || took <= VERDICT_WITHIN);
         (meter.samples, meter.queued) = (0, 0);
         if !is_loop || self.loops.len() >= LOOPS || self.loops.iter().any(|it| it.client == client)
         {
             return false;
         }
-        let (since, before) = meter.first_sample;
         let work = u32::try_from(self.work - before).unwrap_or(u32::MAX);
+        let cost = took / work.max(SAMPLES * SAMPLE_EVERY);
         self.loops.push(RequestLoop {
             client,
-            cost: (now - since) / work.max(SAMPLES * SAMPLE_EVERY),
+            cost,
+            longest_interval: if is_saturated {
+                LONGEST_INTERVAL.max(cost * LEAST_SLOWDOWN)
+            } else {
+                LONGEST_INTERVAL
+            },
             next: now,
             until: now + PACED_FOR,
         });
@@ -187,7 +211,10 @@ impl RequestLoop {
             let share = fastrand::f64().midpoint(1.0);
             return Pace::Delay(demand.longest_delay.mul_f64(share));
         }
-        let interval = self.cost.saturating_mul(slowdown).min(LONGEST_INTERVAL);
+        let interval = self
+            .cost
+            .saturating_mul(slowdown)
+            .min(self.longest_interval);
         self.next = now + delay + interval * demand.work;
         if delay.is_zero() {
             Pace::Go
@@ -218,9 +245,9 @@ mod tests {
 
     async fn saturate(pacer: &mut Pacer, client: u64) {
         let mut meter = Meter::new(Instant::now());
-        assert!(!pacer.sampled(client, &mut meter, true));
+        assert!(!pacer.sampled(client, &mut meter, true, COST));
         tokio::time::advance(COST * SAMPLES * SAMPLE_EVERY).await;
-        assert!((1..SAMPLES).any(|_| pacer.sampled(client, &mut meter, true)));
+        assert!((1..SAMPLES).any(|_| pacer.sampled(client, &mut meter, true, COST)));
     }
 
     /// The delay of the second of two requests.
@@ -240,6 +267,22 @@ mod tests {
         assert_eq!(second(&mut pacer, 1), Pace::Delay(2 * COST));
         assert_eq!(second(&mut pacer, 3), Pace::Go);
         assert_eq!(second(&mut pacer, 2), Pace::Delay(2 * SLOWDOWN * COST));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_process_paces_a_loop_but_not_occasional_bursts() {
+        let cost = Duration::from_millis(10);
+        let paced = Pace::Delay(LEAST_SLOWDOWN * cost);
+        for (waited, expected) in [(cost, Pace::Go), (SAMPLE_EVERY * cost, paced)] {
+            let (mut pacer, mut meter) = (Pacer::default(), Meter::new(Instant::now()));
+            pacer.sampled(1, &mut meter, true, waited);
+            tokio::time::advance(cost * SAMPLES * SAMPLE_EVERY).await;
+            for _ in 1..SAMPLES {
+                pacer.sampled(1, &mut meter, true, waited);
+            }
+            arrive(&mut pacer, 2);
+            assert_eq!(second(&mut pacer, 1), expected);
+        }
     }
 
     #[tokio::test(start_paused = true)]
