@@ -277,9 +277,9 @@ impl GatewayRetries {
 
 impl GatewayLimits {
     fn read(reader: &mut SettingReader<'_>) -> Self {
-        let chunk = |text: &str| scalar::within(text, SMALLEST_CHUNK, 1 << 30);
+        let chunk = |text: &str| scalar::size_within(text, SMALLEST_CHUNK, 1 << 30);
         let chunk = reader.read_or("chunk", chunk, 32 << 20);
-        let memory = |text: &str| scalar::within(text, SMALLEST_CHUNK, 1 << 40);
+        let memory = |text: &str| scalar::size_within(text, SMALLEST_CHUNK, 1 << 40);
         let memory = reader.read_or("memory", memory, chunk.max(128 << 20));
         if chunk > memory {
             reader.mistake("chunk", "is more than limits.memory has room for");

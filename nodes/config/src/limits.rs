@@ -108,7 +108,7 @@ impl Default for RequestLimits {
 
 impl RequestLimits {
     pub(crate) fn read(reader: &mut SettingReader<'_>) -> Self {
-        let memory = |text: &str| scalar::within(text, LEAST_MEMORY, 1 << 40);
+        let memory = |text: &str| scalar::size_within(text, LEAST_MEMORY, 1 << 40);
         Self {
             manifest_size: reader.read_or("limits.manifestsize", scalar::positive, MANIFEST_SIZE),
             body_idle: reader.positive_period_or("limits.bodyidle", BODY_IDLE),

@@ -171,6 +171,11 @@ pub(crate) fn size(text: &str) -> Result<u64, InvalidValue> {
     u64::try_from(bytes).map_err(|_too_large| InvalidValue::new("is too large a size"))
 }
 
+/// A [`size`] of memory within the limits, both included.
+pub(crate) fn size_within(text: &str, least: usize, most: usize) -> Result<usize, InvalidValue> {
+    within(&size(text)?.to_string(), least, most)
+}
+
 /// The bytes of a unit in any case: `GB` is decimal, and `GiB`, which Kubernetes writes as `Gi`, is binary.
 fn unit_bytes(unit: &str) -> Option<i128> {
     let unit = unit.to_ascii_lowercase();

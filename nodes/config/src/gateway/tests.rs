@@ -37,7 +37,7 @@ fn every_key_has_its_effect() {
   upstreamhttp2: true
   timeouts: {connect: 7s, answer: 8s, commit: 9s, idle: 10s, patience: 11s, keepalive: 19s, lameduck: 18s, drain: 12s}
   retries: {tries: 13, percent: 14, reserve: 0}
-  limits: {connections: 15, requests: 16, pernode: 17, chunk: 1048577, memory: 2097152}
+  limits: {connections: 15, requests: 16, pernode: 17, chunk: 1048577, memory: 2Mi}
   refuseancient: true
 ",
     )
