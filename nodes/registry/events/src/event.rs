@@ -1,6 +1,7 @@
 //! Events, and their envelope in exactly the CNCF registry's format.
 
 use std::fmt;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use roadstead_oci::{Descriptor, Digest, Name, Platform, Tag};
@@ -13,6 +14,17 @@ use uuid::Uuid;
 
 /// The CNCF registry's indentation.
 const INDENT: &[u8] = b"   ";
+
+/// How long an event that cannot be delivered is kept: time enough to notice the warning, and to repair the endpoint.
+const KEPT_FOR: Duration = Duration::from_hours(7 * 24);
+
+/// Whether the event in this envelope is old enough to be dropped.
+pub(crate) fn is_expired(envelope: &[u8], now: SystemTime) -> bool {
+    let envelope: serde_json::Value = serde_json::from_slice(envelope).unwrap_or_default();
+    let timestamp = envelope["events"][0]["timestamp"].as_str();
+    let then = timestamp.and_then(|it| OffsetDateTime::parse(it, &Rfc3339).ok());
+    then.is_some_and(|then| OffsetDateTime::from(now) - then > KEPT_FOR)
+}
 
 /// An event in the registry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use roadstead_util::Backoff;
 use serde_json::Value;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 use tokio_util::sync::CancellationToken;
 
 use super::Deliverer;
+use crate::event::is_expired;
 use crate::outbox::{Position, QueuedEvent};
 
 /// Pauses between rounds of retries. The first is short, for an event that only met a bad moment.
@@ -17,9 +16,6 @@ const ROUNDS: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_hou
 /// A round ends after this many failures, so that a long queue does not flood the endpoint. The next one continues there.
 const FAILURES_OF_A_ROUND: u32 = 100;
 
-/// An event of this age is dropped at its next failure: time enough to notice the alert, and to repair the endpoint.
-const RETRIED_FOR: Duration = Duration::from_hours(7 * 24);
-
 impl Deliverer {
     /// Moves the first event of the queue aside. Returns false if the disk fails.
     pub(super) async fn set_aside(&self, event: &QueuedEvent, reason: &str) -> bool {
@@ -27,7 +23,7 @@ impl Deliverer {
             return false;
         }
         tracing::warn!(
-            endpoint = self.tally.name(), event = %Summary::of(event).text, %reason,
+            endpoint = self.tally.name(), event = %summary(event), %reason,
             "notifications: set an event aside, since the endpoint refuses it but accepts later ones; it is retried for 7 days"
         );
         true
@@ -58,16 +54,16 @@ impl Deliverer {
         while from.sequence < extent.end && failures < FAILURES_OF_A_ROUND {
             let event = self.outbox.read(self.aside, from, 0).await?.pop()?;
             from = event.position.after();
-            let (endpoint, summary) = (self.tally.name(), Summary::of(&event));
+            let (endpoint, summary) = (self.tally.name(), summary(&event));
             match self.attempt(&event, drain).await? {
                 Ok(()) => tracing::info!(
-                    endpoint, event = %summary.text,
+                    endpoint, event = %summary,
                     "notifications: delivered an event that was set aside"
                 ),
-                Err(reason) if summary.is_expired((self.clock)().into()) => {
+                Err(reason) if is_expired(&event.envelope, (self.clock)()) => {
                     self.tally.update(|metrics| metrics.dropped += 1);
                     tracing::error!(
-                        endpoint, event = %summary.text, %reason,
+                        endpoint, event = %summary, %reason,
                         "notifications: dropped an event that was set aside; the endpoint still refuses it after 7 days"
                     );
                 }
@@ -97,30 +93,16 @@ impl Deliverer {
 }
 
 /// The facts of an envelope that identify its event for an operator.
-struct Summary {
-    text: String,
-    timestamp: Option<OffsetDateTime>,
-}
-
-impl Summary {
-    fn of(event: &QueuedEvent) -> Self {
-        let envelope: Value = serde_json::from_slice(&event.envelope).unwrap_or_default();
-        let field = |name: &str| envelope.pointer(&format!("/events/0/{name}"))?.as_str();
-        let shown = [
-            "id",
-            "action",
-            "target/repository",
-            "target/tag",
-            "target/digest",
-        ];
-        let shown: Vec<&str> = shown.into_iter().filter_map(field).collect();
-        Self {
-            text: shown.join(" "),
-            timestamp: field("timestamp").and_then(|it| OffsetDateTime::parse(it, &Rfc3339).ok()),
-        }
-    }
-
-    fn is_expired(&self, now: OffsetDateTime) -> bool {
-        self.timestamp.is_some_and(|then| now - then > RETRIED_FOR)
-    }
+fn summary(event: &QueuedEvent) -> String {
+    let envelope: Value = serde_json::from_slice(&event.envelope).unwrap_or_default();
+    let field = |name: &str| envelope.pointer(&format!("/events/0/{name}"))?.as_str();
+    let shown = [
+        "id",
+        "action",
+        "target/repository",
+        "target/tag",
+        "target/digest",
+    ];
+    let shown: Vec<&str> = shown.into_iter().filter_map(field).collect();
+    shown.join(" ")
 }

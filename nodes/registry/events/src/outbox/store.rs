@@ -9,8 +9,9 @@ use redb::{
     Database, Durability, ReadableDatabase as _, ReadableTable as _, Table, TableDefinition,
     WriteTransaction,
 };
-use roadstead_util::open_private;
+use roadstead_util::{open_private, system_clock};
 
+use crate::event::is_expired;
 use crate::options::{EventQueueLimits, QueueLocation};
 
 /// One row: the version of the format.
@@ -89,7 +90,7 @@ pub(crate) struct QueueStore {
 }
 
 impl QueueStore {
-    /// Opens or creates the file, with a queue for each key. Other queues are deleted with their events.
+    /// Opens or creates the file, with a queue for each key. Other queues are deleted once their events have expired.
     pub(crate) fn open(
         home: &QueueLocation,
         keys: &[QueueKey],
@@ -289,7 +290,8 @@ fn check_format(write: &WriteTransaction) -> Result<(), QueueStoreError> {
     }
 }
 
-/// Creates missing queues, and deletes those without an endpoint.
+/// Creates missing queues, and deletes those without an endpoint unless they have a recent event: a mistyped setting
+/// must not lose it.
 fn settle(write: &WriteTransaction, keys: &[QueueKey]) -> Result<Vec<Cursor>, QueueStoreError> {
     let mut queues = write.open_table(QUEUES)?;
     let mut events = write.open_table(EVENTS)?;
@@ -327,6 +329,17 @@ fn settle(write: &WriteTransaction, keys: &[QueueKey]) -> Result<Vec<Cursor>, Qu
     }
     for ((name, which), cursor) in known {
         let of_the_queue = (cursor.number, 0)..=(cursor.number, u64::MAX);
+        let newest = events
+            .range(of_the_queue.clone())?
+            .next_back()
+            .transpose()?;
+        if newest.is_some_and(|(_, newest)| !is_expired(newest.value(), system_clock()())) {
+            tracing::warn!(
+                endpoint = %name, events = cursor.pending(),
+                "notifications: the endpoint is not configured any more; keeping its queue for 7 days in case it returns"
+            );
+            continue;
+        }
         events.retain_in(of_the_queue, |_, _| false)?;
         queues.remove((name.as_str(), which))?;
         if cursor.pending() == 0 && super::is_set_aside(&name) {

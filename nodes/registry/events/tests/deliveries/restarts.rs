@@ -51,7 +51,7 @@ async fn events_before_the_run_are_stored_and_after_it_refused() {
 }
 
 #[tokio::test]
-async fn the_queue_of_a_removed_endpoint_is_dropped() {
+async fn the_queue_of_a_removed_endpoint_is_dropped_when_its_events_are_old() {
     let directory = tempfile::tempdir().unwrap();
     let home = on_disk(directory.path());
     let nowhere = |name| endpoint(name, "http://127.0.0.1:1");
@@ -80,6 +80,26 @@ async fn the_queue_of_a_removed_endpoint_is_dropped() {
     assert_eq!(pending(vec![nowhere("a"), nowhere("b")]).await, [0, 3]);
     assert_eq!(pending(Vec::new()).await, [0_u64; 0]);
     assert_eq!(pending(vec![nowhere("a"), nowhere("b")]).await, [0, 0]);
+}
+
+#[tokio::test]
+async fn recent_events_outlast_a_start_without_their_endpoint() {
+    let directory = tempfile::tempdir().unwrap();
+    let home = on_disk(directory.path());
+    let nowhere = || [endpoint("a", "http://127.0.0.1:1")];
+    let (service, events) = options(home.clone(), nowhere()).build().unwrap();
+    let recent = Event {
+        timestamp: time::OffsetDateTime::now_utc(),
+        ..event(0)
+    };
+    events.record(&recent).await.unwrap();
+    let drained = CancellationToken::new();
+    drained.cancel();
+    soon("the end", service.run(drained)).await;
+    Running::start(options(home.clone(), [])).stop().await;
+    let running = Running::start(options(home, nowhere()));
+    assert_eq!(running.stats("a").metrics.pending, 1);
+    running.stop().await;
 }
 
 #[tokio::test]
