@@ -12,6 +12,7 @@ fn exported() -> Vec<Exposition> {
     let gateway = GatewayMetrics::new("1", UNIX_EPOCH);
     gateway.finished("GET", 200, Duration::from_millis(3), 7);
     gateway.node_up("a:1", true);
+    gateway.node_ready("a:1", true);
     gateway.set_in_flight("a:1", 2);
     let leads = RaftStatus {
         behind: [(2, 0)].into(),
