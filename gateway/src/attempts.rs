@@ -92,6 +92,11 @@ impl<'c> Attempts<'c> {
         record.deadline.allows_retry() && !(record.is_refused && self.call.has_closed())
     }
 
+    /// Whether a node has reported a failure of its storage, which may have done the work all the same.
+    pub(crate) fn has_storage_failed(&self) -> bool {
+        self.record.lock().deadline.has_storage_failed()
+    }
+
     /// Whether an earlier attempt failed with an unknown result.
     pub(crate) fn is_retry(&self) -> bool {
         self.failed > 1

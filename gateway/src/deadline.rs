@@ -60,6 +60,10 @@ impl CallDeadline {
         self.spent = self.spent.saturating_add(time);
     }
 
+    pub(crate) fn has_storage_failed(&self) -> bool {
+        self.has_storage_failed
+    }
+
     pub(crate) fn allows_retry(&self) -> bool {
         !self.is_over && REQUEST_DEADLINE.saturating_sub(self.spent) >= SHORTEST_DEADLINE
     }

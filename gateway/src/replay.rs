@@ -42,6 +42,7 @@ pub(crate) async fn replay(
         let body = body.clone().map_or_else(Body::empty, Body::from);
         match attempts.exchange(selected, request(call, body)).await {
             Ok(response) if attempts.is_retryable(&response) => {
+                may_have_succeeded |= attempts.has_storage_failed();
                 if let Some(before) = refusal.replace(response) {
                     before.into_body().discard().await;
                 }

@@ -111,6 +111,16 @@ impl UploadForwarder {
         })
     }
 
+    /// While memory is short the buffer may be dropped, so the node keeps the retry after a failure of the storage.
+    fn attempts<'c>(&self, call: &'c GatewayCall) -> Attempts<'c> {
+        let attempts = Attempts::of(&self.gateway, call);
+        if BUFFERS.is_short() {
+            attempts.unrepeatable()
+        } else {
+            attempts
+        }
+    }
+
     /// Sends the whole body in one request.
     async fn send_whole(mut self) -> ForwardResult {
         let options = self.feed_options(false);
@@ -120,7 +130,7 @@ impl UploadForwarder {
         let range = self.call.headers.get(CONTENT_RANGE).cloned();
         headers.extend(range.map(|range| (CONTENT_RANGE, range)));
         let call = Arc::clone(&self.call);
-        let mut attempts = Attempts::of(&self.gateway, &call);
+        let mut attempts = self.attempts(&call);
         let mut refusal = None;
         loop {
             let request = self.request(&method, &target, &headers);
@@ -167,7 +177,7 @@ impl UploadForwarder {
     async fn send_chunk(&mut self) -> ForwardResult {
         let options = self.feed_options(true);
         let call = Arc::clone(&self.call);
-        let mut attempts = Attempts::of(&self.gateway, &call);
+        let mut attempts = self.attempts(&call);
         let mut refusal = None;
         loop {
             let request = self.request(&Method::PATCH, &self.location.target(), &[]);

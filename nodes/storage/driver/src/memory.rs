@@ -104,7 +104,8 @@ impl FileContent for File {
 impl MemoryFiles {
     /// `modified` is now by default.
     fn put(&mut self, Put { path, content }: Put, modified: Option<SystemTime>) {
-        let mut file = File::new([content]);
+        // A copy, since the bytes of a request may hold a share of the buffers' budget.
+        let mut file = File::new([Bytes::copy_from_slice(&content)]);
         file.modified = modified.unwrap_or(file.modified);
         self.files.insert(path.as_str().to_owned(), file);
     }

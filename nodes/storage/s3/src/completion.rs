@@ -62,6 +62,8 @@ pub(crate) async fn head(store: &S3Service, key: &str) -> Result<ObjectInfo, Fai
     match is_completed {
         Ok(true) => store.head(key).await,
         Ok(false) => Err(absent),
+        // The parts may all be there.
+        Err(failure) if failure.is_transient() => Err(failure),
         Err(failure) => {
             let error = failure.into_error();
             tracing::warn!(%error, key, "could not complete an interrupted upload");

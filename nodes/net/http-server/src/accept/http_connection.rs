@@ -57,8 +57,8 @@ impl HttpBuilders {
             .timer(TokioTimer::new())
             .max_concurrent_streams(STREAMS)
             .initial_stream_window_size(WINDOW)
-            // Streams that wait must not block the others.
-            .initial_connection_window_size(8 * WINDOW)
+            // Streams that wait must not block the others. `ReadAhead` bounds their memory.
+            .initial_connection_window_size(STREAMS * WINDOW)
             .max_header_list_size(HTTP2_HEADER_BYTES)
             .keep_alive_interval(PING_INTERVAL)
             .keep_alive_timeout(PING_TIMEOUT);
