@@ -181,7 +181,7 @@ async fn serve_from(
     let delivered = CancellationToken::new();
     let deliveries = tokio::spawn(deliveries.run(delivered.clone()));
     let service = ApiService::new(Arc::clone(&registry), api);
-    registry.content.backend.auth_status.begin_serving();
+    membership.begin_serving(&registry.content.backend);
     let drained = http_server::serve(listeners, tls, service, options, drain).await;
     jobs.end().await;
     if let Some(renewal) = renewal {

@@ -13,6 +13,8 @@ use crate::wiring::listeners;
 /// The tasks of a membership. A single registry has none.
 #[derive(Default)]
 pub(super) struct ClusterMembership {
+    /// Cancelled when the node has a lease, and its storage is confirmed.
+    joined: CancellationToken,
     ended: CancellationToken,
     tasks: Vec<JoinHandle<Result<()>>>,
     /// The node was refused or stopped before it could serve.
@@ -49,7 +51,7 @@ impl ClusterMembership {
         membership.lease_reader = Some(node.lease_reader(backend.lease.clone()));
         let cluster = backend.config.cluster.as_ref();
         let advertised = cluster.and_then(|cluster| cluster.advertise.clone());
-        let (joined, mut cold_start) = (CancellationToken::new(), node.cold_start);
+        let (joined, mut cold_start) = (membership.joined.clone(), node.cold_start);
         let task = MembershipTask {
             backend: backend.clone(),
             address: advertised.unwrap_or_else(|| listeners::address(listeners)),
@@ -69,6 +71,15 @@ impl ClusterMembership {
             membership.tasks.push(tokio::spawn(watching));
         }
         membership
+    }
+
+    /// To be called when the node serves. Its `auth` supersedes that of others only once the join cannot fail any more.
+    pub(super) fn begin_serving(&self, backend: &Backend) {
+        let (joined, status) = (self.joined.clone(), backend.auth_status.clone());
+        tokio::spawn(async move {
+            joined.cancelled().await;
+            status.begin_serving();
+        });
     }
 
     /// To be called when no request is served any more. Fails if the node was refused.

@@ -76,13 +76,18 @@ impl LeaseKeeper {
         own: &str,
         in_force: &str,
     ) -> Result<Option<OutdatedMembers>, JoinError> {
-        // The cluster has changed since this process last held a lease: it must not take the change back.
-        if own != in_force && self.epoch != 0 && !self.brings_auth {
+        // The cluster has changed since this process last held a lease: it must not take the change back, unless it is stricter.
+        let is_rejoin = self.epoch != 0;
+        if own != in_force && is_rejoin && !self.brings_auth && !is_weaker_auth(in_force, own) {
             self.supersede();
             return Err(differs(vec!["auth".to_owned()], own, in_force));
         }
         let has_previous = self.hooks.changes.previous_secret.is_some();
         if !is_rolling_change(own, in_force) && !has_previous {
+            return Ok(None);
+        }
+        // The members have taken the newer command from this process before.
+        if is_rejoin && (has_previous || self.brings_auth) {
             return Ok(None);
         }
         let setting = if has_previous { "http.secret" } else { "auth" };

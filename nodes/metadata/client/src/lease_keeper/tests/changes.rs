@@ -64,3 +64,21 @@ async fn an_open_node_that_missed_the_change_stops_serving_and_does_not_join_aga
     until("it knows", || auth.superseded_for() > Some(LEASE)).await;
     assert_eq!(service.epochs().await, [0; 0]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_protected_node_that_returns_closes_a_cluster_that_an_open_node_has_begun() {
+    let service = Service::new();
+    let protected = join(&service, 2, "htpasswd", false).await.unwrap();
+    let (node, auth) = (NodeId([2; 16]), protected.hooks.changes.auth.clone());
+    auth.begin_serving();
+    let expire = Command::Cluster(ClusterCommand::Leave { node, epoch: 1 });
+    service.local.propose(expire).await.unwrap();
+    let open = join(&service, 1, "none", false).await.expect("alone");
+    let open_auth = open.hooks.changes.auth.clone();
+
+    for keeper in [protected, open] {
+        tokio::spawn(keeper.keep(CancellationToken::new()));
+    }
+    until("it is closed", || open_auth.superseded_for().is_some()).await;
+    assert_eq!(auth.superseded_for(), None);
+}
