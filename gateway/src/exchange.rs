@@ -79,7 +79,7 @@ pub(crate) async fn exchange(
             Ok(response.map(|incoming| UpstreamBody::new(incoming, selected, sender, is_reusable)))
         }
         Err(error) => {
-            tracing::info!(node = node.name(), why = %error.cause, cause = ?error.cause, "request to a node failed");
+            tracing::info!(node = node.name(), why = %error.cause, cause = %roadstead_util::error_chain(&error.cause), "request to a node failed");
             record_error(&node, call, &error.cause);
             Err(error)
         }

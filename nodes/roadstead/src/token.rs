@@ -186,7 +186,8 @@ fn warn_unless_stored(is_stored: bool) {
     if !is_stored {
         warn(
             "the change is not in the storage yet: this command does not reach it, and no registry has confirmed a copy. \
-            The next registry of this release that runs makes one",
+            The next registry of this release that runs makes one. Until then, a node that starts without a quorum does \
+            not know the change: start a node now",
         );
     }
 }

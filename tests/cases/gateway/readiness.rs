@@ -90,3 +90,26 @@ fn marked_refusals_are_passed_on_and_a_registry_without_readyz_is_rarely_asked()
         assert_eq!(gateway.node_state(addr), "up");
     }
 }
+
+#[test]
+fn a_deletion_that_timed_out_and_then_finds_nothing_has_succeeded() {
+    let upstreams = [(); 2].map(|()| {
+        MockServer::start(|request| {
+            let budget = request.header_values("roadstead-budget").join("");
+            match request.path() {
+                "/v2/" => Response::new(200),
+                _ if budget.ends_with("turn=first") => {
+                    Response::new(503).header("Roadstead-Storage-Failure", "waited=9000, pause=0")
+                }
+                _ => Response::new(404),
+            }
+        })
+    });
+    let addrs = upstreams.each_ref().map(MockServer::addr);
+    let gateway = Gateway::open(&addrs, "");
+    for addr in addrs {
+        gateway.wait_until(addr, "up");
+    }
+    let deletion = gateway.client().call("DELETE", "/v2/a/manifests/x").send();
+    deletion.expect_status(202);
+}
