@@ -102,7 +102,9 @@ impl NodePool {
     fn set(self: &Arc<Self>, listed: &[NodeInfo]) {
         let before = self.all();
         if listed.is_empty() && before.iter().any(|node| node.is_available(false)) {
-            tracing::warn!("ignored an empty node list while nodes are healthy");
+            tracing::warn!(
+                "ignored an empty node list while nodes are healthy; a new metadata service lists none until they have joined"
+            );
             return;
         }
         let mut after = Vec::with_capacity(listed.len());

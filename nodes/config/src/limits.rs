@@ -47,7 +47,7 @@ pub struct RequestLimits {
 pub struct ClientLimits {
     /// `rate`, as the time between two requests. Default: no limit.
     pub interval: Option<Duration>,
-    /// `burst`: requests that pass at once after a pause. Default: those of one second.
+    /// `burst`: requests that pass at once after a pause. Default: the number in `rate`.
     pub burst: Option<u32>,
     /// `transfers`: concurrent downloads and uploads of blobs. Default: no limit.
     pub transfers: Option<usize>,
@@ -61,9 +61,11 @@ pub struct ClientLimits {
 
 impl ClientLimits {
     fn read(reader: &mut SettingReader<'_>) -> Self {
+        let rate = reader.read("rate", rate).flatten();
+        let burst = reader.read("burst", scalar::positive);
         let limits = Self {
-            interval: reader.read("rate", interval_of_rate).flatten(),
-            burst: reader.read("burst", scalar::positive),
+            interval: rate.map(|(_, interval)| interval),
+            burst: burst.or(rate.map(|(count, _)| count)),
             transfers: reader
                 .read("transfers", scalar::count)
                 .filter(|most| *most > 0),
@@ -82,8 +84,9 @@ impl ClientLimits {
     }
 }
 
-/// `100`, `100/s`, `600/m` or `5000/h`, also as nginx writes them (`10r/s`). Zero is no limit.
-fn interval_of_rate(text: &str) -> Result<Option<Duration>, InvalidValue> {
+/// `100`, `100/s`, `600/m` or `5000/h`, also as nginx writes them (`10r/s`). Zero is no limit. Returns the number,
+/// and the time between two requests.
+fn rate(text: &str) -> Result<Option<(u32, Duration)>, InvalidValue> {
     let invalid = || {
         InvalidValue::new(
             "is not a rate; write a whole number of requests, such as 100/s, 600/m or 5000/h",
@@ -97,7 +100,8 @@ fn interval_of_rate(text: &str) -> Result<Option<Duration>, InvalidValue> {
         _ => return Err(invalid()),
     };
     let count = scalar::count(count.trim().trim_end_matches('r'));
-    Ok(period.checked_div(count.map_err(|_no_count| invalid())?))
+    let count = count.map_err(|_no_count| invalid())?;
+    Ok(period.checked_div(count).map(|interval| (count, interval)))
 }
 
 impl Default for RequestLimits {
@@ -144,12 +148,19 @@ mod tests {
     #[test]
     fn rates_are_read_with_their_units() {
         for text in ["10", "10/s", "10r/s", "600/m", "600 / min", "36_000/h"] {
-            let interval = interval_of_rate(text).ok();
-            assert_eq!(interval, Some(Some(Duration::from_millis(100))), "{text}");
+            let (_, interval) = rate(text).unwrap().unwrap();
+            assert_eq!(interval, Duration::from_millis(100), "{text}");
         }
-        assert_eq!(interval_of_rate("0").ok(), Some(None));
+        assert_eq!(rate("0").ok(), Some(None));
         for text in ["-1", "0.5", "10/week", "/s", "fast", "10s"] {
-            assert!(interval_of_rate(text).is_err(), "{text}");
+            assert!(rate(text).is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn an_hourly_rate_can_be_used_at_once() {
+        let text = "version: 0.1\nstorage: inmemory\nlimits: {clients: {rate: 5000/h}}\n";
+        let loaded = crate::Config::load(text, []).unwrap();
+        assert_eq!(loaded.config.limits.clients.burst, Some(5000));
     }
 }

@@ -15,10 +15,7 @@ pub(crate) struct Rate {
 impl Rate {
     pub(crate) fn of(limits: &ClientLimits) -> Option<Self> {
         let interval = limits.interval?;
-        let tolerance = match limits.burst {
-            Some(burst) => interval.saturating_mul(burst.saturating_sub(1)),
-            None => Duration::from_secs(1).saturating_sub(interval),
-        };
+        let tolerance = interval.saturating_mul(limits.burst.unwrap_or(1).saturating_sub(1));
         Some(Self {
             interval,
             tolerance,

@@ -52,7 +52,10 @@ pub fn incoming(
                         return;
                     }
                     Ok(Err(error)) => refusal(&error, auth),
-                    Err(_elapsed) => "the handshake took too long".to_owned(),
+                    Err(_elapsed) => {
+                        tracing::warn!(%peer, "closed a connection whose handshake took more than 5 s: the peer is overloaded, or not a process of this cluster");
+                        return;
+                    }
                 };
                 tracing::warn!(%peer, reason, "refused a connection: not a process of this cluster");
             });
