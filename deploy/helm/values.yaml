@@ -64,8 +64,8 @@ cluster:
         scaleDown: {stabilizationWindowSeconds: 600}
     resources:
       requests: {cpu: 250m, memory: 128Mi}
-      # Enough for the default gateway.limits: see "Memory" in docs/gateway.md.
-      limits: {memory: 768Mi}
+      # Enough for the default gateway.limits, with the kernel's socket buffers: see "Memory" in docs/gateway.md.
+      limits: {memory: 1536Mi}
     # Longer than 10 s, gateway.timeouts.lameduck and gateway.timeouts.drain together.
     terminationGracePeriodSeconds: 90
     topologySpreadConstraints:
@@ -247,7 +247,7 @@ serviceAccount:
   name: ""
   annotations: {}
 
-# With the default `limits`, a memory limit of 1Gi is enough: see "Memory" in docs/running.md.
+# With the default `limits`, a memory limit of 2Gi is enough, socket buffers included: see "Memory" in docs/running.md.
 resources:
   requests: {cpu: 100m, memory: 128Mi}
 podAnnotations: {}

@@ -120,7 +120,7 @@ spec:
             - {name: tls, mountPath: /etc/roadstead/tls}
           resources:
             limits:
-              memory: 768Mi
+              memory: 1536Mi
             requests:
               cpu: 250m
               memory: 128Mi
@@ -157,7 +157,7 @@ spec:
               exec: {command: [sleep, "10"]}
           resources:
             limits:
-              memory: 768Mi
+              memory: 1536Mi
             requests:
               cpu: 250m
               memory: 128Mi

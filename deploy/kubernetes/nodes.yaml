@@ -105,7 +105,7 @@ spec:
             - {name: temporary, mountPath: /tmp}
           resources:
             limits:
-              memory: 1Gi
+              memory: 2Gi
             requests:
               cpu: 500m
               memory: 128Mi
@@ -161,7 +161,7 @@ spec:
             failureThreshold: 6
           resources:
             limits:
-              memory: 1Gi
+              memory: 2Gi
             requests:
               cpu: 500m
               memory: 128Mi

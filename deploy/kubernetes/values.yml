@@ -7,7 +7,7 @@ autoscaling:
   enabled: true
 resources:
   requests: {cpu: 500m, memory: 128Mi}
-  limits: {memory: 1Gi}
+  limits: {memory: 2Gi}
 
 storage: s3
 s3:
