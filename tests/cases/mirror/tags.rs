@@ -92,10 +92,15 @@ fn pulls_are_counted_as_by_the_cncf_registry() {
         format!("  debug: {{addr: '127.0.0.1:{debug}', prometheus: {{enabled: true}}}}\n");
     // The file ends within `http`.
     let registry = registry(&format!("{settings}{}", proxy(&hub.url(), "")));
+    let layers = "docker/registry/v2/repositories/library/alpine/_layers/sha256";
+    let hex = image.config().digest.hex();
+    let link = registry.root().join(format!("{layers}/{hex}/link"));
     for _ in 0..2 {
         let repository = registry.repository("library/alpine");
         repository.manifest("3").expect_status(200);
         repository.blob(&image.config().digest).expect_status(200);
+        // The client has the bytes a moment earlier.
+        wait_until("the blob is cached", 20 * FRESHNESS, || link.exists());
     }
     let metrics = Client::new(&format!("http://127.0.0.1:{debug}")).get("/metrics");
     let metrics = metrics.expect_status(200).text();

@@ -179,7 +179,8 @@ fn long_append(opened: Timestamp, from: u64) -> Command {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_missed_the_log_receives_a_snapshot() {
-    const APPENDS: u64 = 200;
+    // Enough for a snapshot far beyond the entries that the leader keeps before it.
+    const APPENDS: u64 = 330;
     let dir = tempfile::tempdir().unwrap();
     let (mut running, peers) = three(dir.path()).await;
     let remote = remote(peers.values().cloned().collect());

@@ -334,13 +334,23 @@ fn elections_without_a_pre_vote_are_detected() {
     finds(Mutant::SkipsPreVote);
 }
 
+/// Each run has a process of its own: tokio mixes a counter of the process into its random numbers.
 #[test]
 fn a_seed_reproduces_its_run() {
+    if let Some(seed) = number("ROADSTEAD_SEED") {
+        simulate(seed, None, true);
+        return;
+    }
+    let events = |seed: u64| {
+        let mut again = std::process::Command::new(std::env::current_exe().unwrap());
+        again.args(["a_seed_reproduces_its_run", "--nocapture"]);
+        let output = again.env("ROADSTEAD_SEED", seed.to_string()).output();
+        let output = String::from_utf8(output.unwrap().stdout).unwrap();
+        let (events, _) = output.split_once("test result: ok").expect(&output);
+        assert!(events.lines().count() > 20, "{output}");
+        events.to_owned()
+    };
     for seed in [7, 100, 1_000_001] {
-        assert_eq!(
-            simulate(seed, None, false),
-            simulate(seed, None, false),
-            "seed {seed}"
-        );
+        assert_eq!(events(seed), events(seed), "seed {seed}");
     }
 }

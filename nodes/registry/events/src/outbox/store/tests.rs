@@ -91,7 +91,8 @@ fn a_queue_belongs_to_the_name_of_its_endpoint() {
     let directory = tempfile::tempdir().unwrap();
     let home = QueueLocation::File(directory.path().join("new/events.redb"));
     let mut store = QueueStore::open(&home, &keys(&["a", "b", "c"]), LIMITS).unwrap();
-    let changes = [add(&[0], "for a"), add(&[1], "for b"), add(&[2], "for c")];
+    let expired = r#"{"events": [{"timestamp": "2026-02-03T04:05:06Z"}]}"#;
+    let changes = [add(&[0], "for a"), add(&[1], expired), add(&[2], "for c")];
     store.apply(&changes, true).unwrap();
     assert!(matches!(
         QueueStore::open(&home, &keys(&["a"]), LIMITS),
