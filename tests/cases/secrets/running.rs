@@ -26,6 +26,7 @@ fn registry() -> Value {
     let headers = json!({"Authorization": [format!("Bearer {MARKER}")]});
     let mut config = base();
     config["http"]["secret"] = json!(MARKER);
+    config["http"]["previoussecret"] = json!(MARKER.repeat(2));
     config["http"]["debug"] = json!({"addr": "127.0.0.1:0", "prometheus": {"enabled": true}});
     config["storage"]["cache"] = json!({"blobdescriptor": "redis"});
     config["redis"] = json!({"addr": NOWHERE, "password": MARKER});
@@ -117,7 +118,8 @@ fn gateway() -> Value {
 }
 
 fn member() -> Value {
-    json!({"version": "0.1", "log": {"level": "debug"}, "cluster": {"secret": MARKER},
+    json!({"version": "0.1", "log": {"level": "debug"},
+        "cluster": {"secret": MARKER, "previoussecret": MARKER.repeat(2)},
         "metadata": {"id": 1, "addr": "127.0.0.1:0", "dir": "metadata", "peers": {"1": NOWHERE}}})
 }
 
