@@ -65,7 +65,7 @@ impl ClientLimits {
         let burst = reader.read("burst", scalar::positive);
         let limits = Self {
             interval: rate.map(|(_, interval)| interval),
-            burst: burst.or(rate.map(|(count, _)| count)),
+            burst: burst.or_else(|| Some(rate?.0)),
             transfers: reader
                 .read("transfers", scalar::count)
                 .filter(|most| *most > 0),

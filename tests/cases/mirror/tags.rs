@@ -100,7 +100,9 @@ fn pulls_are_counted_as_by_the_cncf_registry() {
         repository.manifest("3").expect_status(200);
         repository.blob(&image.config().digest).expect_status(200);
         // The client has the bytes a moment earlier.
-        wait_until("the blob is cached", Duration::from_secs(20), || link.exists());
+        wait_until("the blob is cached", Duration::from_secs(20), || {
+            link.try_exists().unwrap()
+        });
     }
     let metrics = Client::new(&format!("http://127.0.0.1:{debug}")).get("/metrics");
     let metrics = metrics.expect_status(200).text();
