@@ -74,10 +74,18 @@ fn go_on(mut cluster: Cluster, store: &Store) {
             scope.spawn(|| with_docker(&gateway, store, &done)),
         ];
         for n in (0..NODES).cycle() {
-            if clients.iter().all(thread::ScopedJoinHandle::is_finished) {
+            let is_over = || clients.iter().all(thread::ScopedJoinHandle::is_finished);
+            if is_over() {
                 break;
             }
             pause(KILLED_EVERY);
+            // Clients mostly compute, so kills by the clock alone may miss all their requests.
+            let mut target = (killed < 2 || interrupted(&gateway) >= 1.0).then_some(n);
+            while target.is_none() && !is_over() {
+                pause(Duration::from_millis(20));
+                target = addrs.iter().position(|addr| is_busy(&gateway, *addr));
+            }
+            let n = target.unwrap_or(n);
             cluster.kill(n);
             killed += 1;
             cluster.restart_with(n, &keys(addrs[n]));
@@ -95,10 +103,20 @@ fn go_on(mut cluster: Cluster, store: &Store) {
         "the clients finished before a second node was killed"
     );
     assert!(
-        figure("roadstead_gateway_resumed_total") + figure("roadstead_gateway_retries_total")
-            >= 1.0,
+        interrupted(&gateway) >= 1.0,
         "no node was killed during a transfer"
     );
+}
+
+/// The requests that another node has continued or repeated.
+fn interrupted(gateway: &Gateway) -> f64 {
+    gateway.metric("roadstead_gateway_resumed_total")
+        + gateway.metric("roadstead_gateway_retries_total")
+}
+
+fn is_busy(gateway: &Gateway, node: SocketAddr) -> bool {
+    let name = format!("roadstead_gateway_node_in_flight_requests{{node=\"{node}\"}}");
+    gateway.metric(&name) >= 1.0
 }
 
 fn with_skopeo(gateway: &Gateway, store: &Store, done: &AtomicUsize) {
