@@ -1,5 +1,5 @@
 //! Whether nodes must ask for credentials. While nodes differ, the stricter setting wins: no request reaches an open
-//! node if the cluster enforces `auth`, or if a listed node has it, even one that is down.
+//! node if the cluster enforces `auth`, or if a listed node has it, even while that node is down.
 
 use std::sync::Arc;
 

@@ -210,7 +210,7 @@ impl Shared {
         }
     }
 
-    /// The wait for the rate limit, or as an error one that is longer than allowed.
+    /// The wait for the rate limit, as an error if it is longer than allowed.
     fn reserve_rate(
         &self,
         entry: &Entry<'_>,

@@ -22,7 +22,7 @@ impl Rate {
         })
     }
 
-    /// The wait of a request that arrives now, or as an error one that is longer than allowed. `due` is the client's
+    /// The wait of a request that arrives now, as an error if it is longer than allowed. `due` is the client's
     /// state, which only a request that passes changes.
     pub(crate) fn reserve(
         self,

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::body::BodyError;
 
-/// Fewer bytes are no progress: a client that sends a byte now and then holds its place like one that sends none.
+/// Fewer bytes are no progress: a client that sends a byte now and then holds its place like a silent client.
 const PROGRESS: usize = 64 * 1024;
 
 /// The state that a connection shares with its requests and with the limit of connections.

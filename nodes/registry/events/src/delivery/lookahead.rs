@@ -16,7 +16,7 @@ const PATIENT_FAILURES: u32 = 5;
 /// For this time after an event was set aside there is no such wait: endpoints refuse kinds of events.
 const SUSPICION: Duration = Duration::from_mins(10);
 
-/// Pauses between probes. They are rare, since one that meets the endpoint's recovery arrives early.
+/// Pauses between probes. They are rare, since a probe that meets the endpoint's recovery arrives early.
 const PROBES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
 /// Failures after a later event was accepted. The first attempt shows whether the endpoint has just recovered.

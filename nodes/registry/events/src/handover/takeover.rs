@@ -18,7 +18,7 @@ use super::batch::{self, Batch, MAX_FILE, Series};
 use super::{Handover, HandoverError, LiveNodes};
 
 /// The interval of questions to the roster, which cost no request to the store. Also the first pause before a search: a node
-/// that restarts on its disk comes first, and one that stops writes its last batch.
+/// that restarts on its disk comes first, and a node that stops writes its last batch.
 const POLL: Duration = Duration::from_secs(2);
 
 /// The pause between searches doubles up to this while the nodes stay the same.
