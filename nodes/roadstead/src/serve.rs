@@ -165,7 +165,7 @@ async fn serve_from(
     startup_report::log(config, role, &listeners, process.file.is_some());
     start_maintenance(config, content, metrics, &drain).await;
     let cluster = config.cluster.as_ref().zip(shared);
-    let cluster = outages::start(config, cluster, &content.backend, &listeners, &drain)?;
+    let cluster = outages::start(config, cluster, &registry, &listeners, &drain)?;
     let renewal = certificates::keep(config, tls.as_ref(), cluster, metrics, signals).await?;
     wiring::health_checks::start(&config.health, driver, &health, &drain);
     let sources = DebugSources {

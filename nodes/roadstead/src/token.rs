@@ -186,8 +186,8 @@ fn warn_unless_stored(is_stored: bool) {
     if !is_stored {
         warn(
             "the change is not in the storage yet: this command does not reach it, and no registry has confirmed a copy. \
-            The next registry of this release that runs makes one. Until then, a node that starts without a quorum does \
-            not know the change: start a node now",
+            The next registry of this release that runs makes one. Until then, a node that starts without a quorum learns \
+            of a revocation only from a member that has it, and of a new token not at all: start a node now",
         );
     }
 }

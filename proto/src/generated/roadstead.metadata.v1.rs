@@ -900,6 +900,8 @@ pub struct CertificatesPiece {
 pub struct LastKnownRequest {
     #[prost(bool, tag = "1")]
     pub with_certificates: bool,
+    #[prost(bool, tag = "2")]
+    pub with_revoked_tokens: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LastKnownResponse {
@@ -914,6 +916,9 @@ pub struct LastKnownResponse {
     /// The encoded ACME records, if they were requested.
     #[prost(bytes = "vec", tag = "4")]
     pub certificates: ::prost::alloc::vec::Vec<u8>,
+    /// The ids of the revoked access tokens, 16 bytes each, if they were requested.
+    #[prost(bytes = "vec", tag = "5")]
+    pub revoked_tokens: ::prost::alloc::vec::Vec<u8>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AnnounceRequest {

@@ -140,6 +140,28 @@ fn nodes_serve_pulls_without_a_quorum_and_join_when_it_is_back() {
 }
 
 #[test]
+fn a_revocation_that_only_the_members_have_holds_without_a_quorum() {
+    let (mut cluster, home) = (Cluster::start(0), scratch());
+    fill(&mut cluster);
+    let keys = with_users(&home);
+    cluster.restart_with(0, &keys);
+    let config = cluster.node_with(&keys, None);
+    let tokens = ["kept", "revoked"].map(|name| create_token(&config, name));
+    cluster.stop(0);
+    let group = cluster.group();
+    let revoked = token(&group.configure(1, SECRET), &["revoke", "revoked"]).ok();
+    assert!(
+        revoked.stderr.contains("not in the storage yet"),
+        "{revoked:?}"
+    );
+    let leader = group.leader(1, None);
+    group.running.retain(|id, _| *id == leader);
+    cluster.add_cold(&keys);
+    let by_token = |secret: &String| status(&cluster.node(1).url(), secret, "GET", "/v2/");
+    assert_eq!(tokens.each_ref().map(by_token), [200, 401]);
+}
+
+#[test]
 fn a_node_that_has_not_joined_admits_no_stranger_and_writes_nothing() {
     let (mut cluster, home) = (Cluster::start(0), scratch());
     fill(&mut cluster);

@@ -16,7 +16,7 @@ mod receipt;
 mod record;
 mod uses;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -84,6 +84,8 @@ struct KnownTokens {
     logged: Option<Arc<AccessTokens>>,
     /// At a node that started without a quorum: the hashes that the log had, by id.
     saved_hashes: Option<HashMap<[u8; 16], [u8; 32]>>,
+    /// Revocations that single members reported while there was no quorum. They are not stored: they may never be committed.
+    reported_revoked: HashSet<[u8; 16]>,
     /// The tokens are at least as new as this.
     confirmed: Option<Instant>,
     /// Whether both the log and the storage were read. Before that no token is known: either may have its revocation.
@@ -124,6 +126,11 @@ impl AccessTokenCache {
         let mut known = self.0.known.write();
         known.saved_hashes = Some(by_id.collect());
         known.confirmed = Some(Instant::now());
+    }
+
+    /// Refuses these tokens at this node. The storage may lack a revocation that a member has.
+    pub fn refuse(&self, ids: impl IntoIterator<Item = [u8; 16]>) {
+        self.0.known.write().reported_revoked.extend(ids);
     }
 
     /// Follows the changes until `ended`, and records the days on which tokens are used. `begun` is dropped after the
@@ -288,6 +295,12 @@ impl AccessTokenStore for AccessTokenCache {
         }
         match known.tokens.get(&id) {
             None if known.list.is_unread(AccessTokenId(id)) => Err(TokensUnavailable),
+            Some(token) if known.reported_revoked.contains(&id) => {
+                Ok(Some(Arc::new(AccessToken {
+                    is_revoked: true,
+                    ..AccessToken::clone(token)
+                })))
+            }
             found => Ok(found.cloned()),
         }
     }

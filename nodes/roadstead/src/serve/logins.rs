@@ -48,6 +48,7 @@ pub(super) async fn start(
     let (backend, config) = (&registry.content.backend, registry.config());
     if let Some(cold) = cold {
         let tokens = &registry.logins.access_tokens;
+        tokens.refuse(cold.revoked_tokens.iter().copied());
         tokens.begin_without_log(&cold.token_hashes);
     }
     if role == ServerRole::Alone

@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
+use roadstead_api::Registry;
 use roadstead_config::{ClusterSettings, Config};
-use roadstead_content::Backend;
 use roadstead_listen::Listener;
+use roadstead_logins::AccessTokenCache;
 use roadstead_metadata_client::{BUDGET, Lease, Metadata, RemoteMetadata};
 use roadstead_storage_driver::Driver;
 use roadstead_storage_driver::layout::own;
@@ -27,13 +28,14 @@ const ID_BYTES: usize = 64;
 pub(super) fn start<'a>(
     config: &Config,
     cluster: Option<(&'a ClusterSettings, Arc<dyn Metadata>)>,
-    backend: &Backend,
+    registry: &Registry,
     listeners: &[Listener],
     drain: &CancellationToken,
 ) -> Result<Option<acme::Cluster<'a>>> {
     let Some((settings, shared)) = cluster else {
         return Ok(None);
     };
+    let backend = &registry.content.backend;
     // Its calls name no cluster: a member that has started without a quorum may not have applied its cluster's id yet.
     let remote = Arc::new(metadata::client(config, BUDGET)?);
     let copy = KeptCopy::Storage(Arc::clone(&backend.store));
@@ -43,7 +45,8 @@ pub(super) fn start<'a>(
     let advertised = settings.advertise.clone();
     let address = advertised.unwrap_or_else(|| listeners::address(listeners));
     let (store, lease) = (Arc::clone(&backend.store), backend.lease.clone());
-    let announcing = Box::pin(announce(Arc::clone(&remote), store, lease, address));
+    let tokens = registry.logins.access_tokens.clone();
+    let announcing = Box::pin(announce(Arc::clone(&remote), store, lease, tokens, address));
     let drain = drain.clone();
     tokio::spawn(async move { drain.run_until_cancelled(announcing).await });
     Ok(Some(acme::Cluster {
@@ -53,11 +56,13 @@ pub(super) fn start<'a>(
     }))
 }
 
-/// A node that has started without a quorum is in no replicated list, so gateways could not find it.
+/// A node that has started without a quorum is in no replicated list, so gateways could not find it. In turn it learns
+/// the revocations that the members have.
 async fn announce(
     remote: Arc<RemoteMetadata>,
     store: Arc<dyn Driver>,
     lease: Lease,
+    tokens: AccessTokenCache,
     address: String,
 ) {
     let mut cluster = None;
@@ -71,6 +76,7 @@ async fn announce(
                     .announce(&address, &String::from_utf8_lossy(id))
                     .await;
             }
+            tokens.refuse(remote.revoked_tokens().await);
         }
         tokio::time::sleep(ANNOUNCE_EVERY).await;
     }

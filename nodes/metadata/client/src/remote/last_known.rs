@@ -34,9 +34,11 @@ pub struct LastKnown {
 impl RemoteMetadata {
     /// The state of each member that answers, with or without a quorum.
     pub async fn last_known(&self, with_certificates: bool) -> Vec<LastKnown> {
-        let ask = |mut member: MemberClient| async move {
-            let request = wire::LastKnownRequest { with_certificates };
-            let answer = member.last_known(request).await.ok()?.into_inner();
+        let request = wire::LastKnownRequest {
+            with_certificates,
+            with_revoked_tokens: false,
+        };
+        let decode = |answer: wire::LastKnownResponse| {
             Some(LastKnown {
                 view: ClusterView {
                     nodes: decode_nodes(&answer.nodes).ok()?,
@@ -47,12 +49,34 @@ impl RemoteMetadata {
                 certificates: SealedRecords::decode(&answer.certificates),
             })
         };
+        let answers = self.ask_last_known(request).await;
+        answers.into_iter().filter_map(decode).collect()
+    }
+
+    /// The ids of the access tokens that are revoked in the log of any member that answers, with or without a quorum.
+    pub async fn revoked_tokens(&self) -> Vec<[u8; 16]> {
+        let request = wire::LastKnownRequest {
+            with_certificates: false,
+            with_revoked_tokens: true,
+        };
+        let answers = self.ask_last_known(request).await;
+        let ids = answers
+            .iter()
+            .flat_map(|it| it.revoked_tokens.as_chunks().0);
+        ids.copied().collect()
+    }
+
+    async fn ask_last_known(
+        &self,
+        request: wire::LastKnownRequest,
+    ) -> Vec<wire::LastKnownResponse> {
+        let ask = |mut member: MemberClient| async move { member.last_known(request).await };
         let mut asked: FuturesUnordered<_> =
             self.group.each_member().into_iter().map(ask).collect();
         let (mut answers, mut deadline) = (Vec::new(), Instant::now() + ANSWER_WITHIN);
         while let Ok(Some(answer)) = timeout_at(deadline, asked.next()).await {
-            if let Some(answer) = answer {
-                answers.push(answer);
+            if let Ok(answer) = answer {
+                answers.push(answer.into_inner());
                 deadline = deadline.min(Instant::now() + OTHERS_WITHIN);
             }
         }

@@ -62,7 +62,7 @@ impl LastKnownState {
 
     pub(super) async fn answer(
         &self,
-        with_certificates: bool,
+        request: wire::LastKnownRequest,
     ) -> Result<wire::LastKnownResponse, Status> {
         let replayed = self.replayed().await?;
         let announced = self.announced.lock();
@@ -71,12 +71,19 @@ impl LastKnownState {
             Some(cluster) == replayed.cluster.as_ref() && at.elapsed() < ANNOUNCED_FOR
         });
         let state = &replayed.state;
-        let certificates = with_certificates.then(|| state.certificates.clone());
+        let part = |is_requested, bytes: &[u8]| {
+            if is_requested {
+                bytes.to_vec()
+            } else {
+                Vec::new()
+            }
+        };
         Ok(wire::LastKnownResponse {
             nodes: state.nodes.clone(),
             authentication: state.authentication.clone(),
             announced: serving.map(|(address, _)| address.clone()).collect(),
-            certificates: certificates.unwrap_or_default(),
+            certificates: part(request.with_certificates, &state.certificates),
+            revoked_tokens: part(request.with_revoked_tokens, &state.revoked_tokens),
         })
     }
 
@@ -94,6 +101,8 @@ impl LastKnownState {
 
 impl Replayed {
     fn of(machine: &Machine) -> Result<Self, FormatError> {
+        let tokens = machine.access_tokens().iter();
+        let revoked = tokens.filter(|(_, record)| record.revoked.is_some());
         Ok(Self {
             at: Instant::now(),
             cluster: machine.cluster().map(|id| id.to_string()),
@@ -102,6 +111,7 @@ impl Replayed {
                 authentication: machine.authentication().map(ToOwned::to_owned),
                 announced: Vec::new(),
                 certificates: SealedRecords::of(machine).encode(),
+                revoked_tokens: revoked.flat_map(|(id, _)| id.0).collect(),
             },
         })
     }

@@ -365,8 +365,7 @@ impl Metadata for MetadataService {
         &self,
         request: Request<wire::LastKnownRequest>,
     ) -> Result<Response<wire::LastKnownResponse>, Status> {
-        let with_certificates = request.into_inner().with_certificates;
-        let answer = self.last_known.answer(with_certificates).await?;
+        let answer = self.last_known.answer(request.into_inner()).await?;
         Ok(Response::new(answer))
     }
 

@@ -3,6 +3,7 @@
 //! The join would refuse a node with another storage or less protection than the cluster's. Here the
 //! [records](super::start_records) of joined nodes take its place; in doubt, the node waits.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -52,6 +53,8 @@ pub(crate) struct ColdNode {
     secrets: Option<SigningSecrets>,
     /// The hashes of the access tokens, as the metadata service has them.
     pub(crate) token_hashes: Vec<[u8; 32]>,
+    /// The ids of those that the remaining members know as revoked.
+    pub(crate) revoked_tokens: BTreeSet<[u8; 16]>,
 }
 
 impl ColdStart {
@@ -69,6 +72,7 @@ impl ColdStart {
             cluster: String::new(),
             secrets: None,
             token_hashes: Vec::new(),
+            revoked_tokens: BTreeSet::new(),
         };
         let (loaded, due) = watch::channel(None);
         let watching = tokio::spawn(async move {
@@ -114,7 +118,9 @@ pub(super) async fn has_quorum(remote: Arc<RemoteMetadata>) -> bool {
 
 impl ColdNode {
     async fn load_without_quorum(mut self, first_check: JoinHandle<bool>) -> Self {
-        let (mut logged, mut is_reached) = (String::new(), first_check.await.unwrap_or(true));
+        let (checked, revoked) = tokio::join!(first_check, self.remote.revoked_tokens());
+        self.revoked_tokens.extend(revoked);
+        let (mut logged, mut is_reached) = (String::new(), checked.unwrap_or(true));
         loop {
             if !is_reached {
                 let reason = match self.load().await {
@@ -130,7 +136,10 @@ impl ColdNode {
                 }
             }
             sleep(RETRY_INTERVAL).await;
-            is_reached = has_quorum(Arc::clone(&self.remote)).await;
+            let check = has_quorum(Arc::clone(&self.remote));
+            let (checked, revoked) = tokio::join!(check, self.remote.revoked_tokens());
+            self.revoked_tokens.extend(revoked);
+            is_reached = checked;
         }
     }
 
