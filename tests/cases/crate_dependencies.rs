@@ -10,7 +10,8 @@ use serde_json::Value;
 const ALLOWED: &str = "
     util:
     oci:
-    config: oci
+    yaml:
+    config: oci yaml
     pem:
     http-client: pem
     listen: config pem
@@ -84,14 +85,14 @@ const ONLY_IN: &str = "
     opentelemetry: telemetry
     opentelemetry_sdk: telemetry
     tracing-subscriber: telemetry
-    saphyr-parser: config
+    saphyr-parser: yaml
     stateright: models
     clap: roadstead
     anyhow: roadstead
 ";
 
 /// Pure crates: no runtime, no clock, no network.
-const PURE: &[&str] = &["oci", "machine", "config"];
+const PURE: &[&str] = &["oci", "machine", "config", "yaml"];
 const IMPURE: &[&str] = &[
     "roadstead-util",
     "tokio",

@@ -8,7 +8,6 @@
 //! says how to add one.
 
 mod access;
-mod address;
 mod auth;
 mod azure;
 mod cluster;
@@ -28,7 +27,6 @@ mod log;
 mod middleware;
 mod mirror;
 mod mistake;
-mod node;
 mod notifications;
 mod oidc;
 mod pasted;
@@ -38,11 +36,9 @@ mod reader;
 mod redis;
 mod retention;
 mod s3;
-mod scalar;
 mod schema;
 mod secret;
 mod storage;
-mod suggest;
 mod tls;
 mod trusted_proxies;
 mod ui;
@@ -51,6 +47,8 @@ mod validation;
 mod verify;
 
 use std::path::PathBuf;
+
+use roadstead_yaml::{address, node, scalar, suggest};
 
 pub use access::{AccessAction, AccessRule, AccessSettings, IdentityRule};
 pub use address::{HostPort, HostPortError, ListenAddr};

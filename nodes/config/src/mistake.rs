@@ -6,6 +6,8 @@ use std::borrow::Cow;
 use std::collections::HashSet;
 use std::fmt::{self, Write as _};
 
+pub use roadstead_yaml::ValueOrigin;
+
 use crate::doubt::Doubt;
 
 /// Longer values are shortened in messages: the beginning is enough to find them.
@@ -13,17 +15,6 @@ const SHOWN_VALUE_CHARS: usize = 80;
 
 /// Longer names are shortened, too. The longest keys have a hundred characters.
 const SHOWN_NAME_CHARS: usize = 256;
-
-/// Where a value was set.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ValueOrigin {
-    /// Roadstead's default configuration.
-    BuiltIn,
-    /// A line of the file, counted from 1.
-    Line(usize),
-    /// An environment variable.
-    Variable(String),
-}
 
 /// A mistake that makes the configuration unusable.
 #[derive(Clone, Debug, PartialEq, Eq)]

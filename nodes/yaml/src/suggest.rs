@@ -9,10 +9,7 @@ const MIN_PREFIX_CHARS: usize = 3;
 
 /// The candidate nearest to `given`: equal except for case, at most two edits away, or one the beginning of the
 /// other.
-pub(crate) fn nearest<'a>(
-    given: &str,
-    candidates: impl IntoIterator<Item = &'a str>,
-) -> Option<&'a str> {
+pub fn nearest<'a>(given: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let given: Vec<char> = given.to_lowercase().chars().take(MAX_CHARS + 1).collect();
     if given.len() > MAX_CHARS {
         return None;

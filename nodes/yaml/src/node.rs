@@ -6,23 +6,22 @@ mod builder;
 
 use std::collections::HashSet;
 
-pub use builder::MAX_BYTES;
-pub(crate) use builder::parse;
+pub use builder::{MAX_BYTES, parse};
 
-use crate::mistake::ValueOrigin;
+use crate::ValueOrigin;
 
 /// Deeper than any configuration, and small enough for recursion.
-pub(crate) const MAX_DEPTH: usize = 64;
+pub const MAX_DEPTH: usize = 64;
 
 /// A value with its origin: for a value in a map, that of its key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ConfigNode {
-    pub(crate) kind: NodeValue,
-    pub(crate) origin: ValueOrigin,
+pub struct ConfigNode {
+    pub kind: NodeValue,
+    pub origin: ValueOrigin,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum NodeValue {
+pub enum NodeValue {
     /// In the order of the file; each key once, even if the file repeats it.
     Map(Vec<(String, ConfigNode)>),
     Seq(Vec<ConfigNode>),
@@ -34,43 +33,43 @@ pub(crate) enum NodeValue {
 
 /// The content of a configuration file.
 #[derive(Debug)]
-pub(crate) struct YamlDocument {
-    pub(crate) root: ConfigNode,
+pub struct YamlDocument {
+    pub root: ConfigNode,
     /// The line of a second document, which is ignored.
-    pub(crate) ignored_from: Option<usize>,
+    pub ignored_from: Option<usize>,
     /// Lines, with warnings, that YAML probably reads in another way than the author meant.
-    pub(crate) warnings: Vec<(usize, String)>,
-    pub(crate) repeated: Vec<RepeatedKey>,
+    pub warnings: Vec<(usize, String)>,
+    pub repeated: Vec<RepeatedKey>,
     /// The keys of the root whose value has an anchor, or a value directly below it.
-    pub(crate) anchor_holders: HashSet<String>,
+    pub anchor_holders: HashSet<String>,
 }
 
 /// A key that a map has for the second time.
 #[derive(Debug)]
-pub(crate) struct RepeatedKey {
+pub struct RepeatedKey {
     /// The path from the root, with a dot before each name: `.rules[0].tags`.
-    pub(crate) key: String,
-    pub(crate) origin: ValueOrigin,
+    pub key: String,
+    pub origin: ValueOrigin,
     /// The value that it had until then.
-    pub(crate) earlier: ConfigNode,
+    pub earlier: ConfigNode,
 }
 
 /// The reason why a text is not valid YAML, or exceeds a limit.
 #[derive(Debug)]
-pub(crate) struct YamlError {
-    pub(crate) line: usize,
-    pub(crate) reason: String,
+pub struct YamlError {
+    pub line: usize,
+    pub reason: String,
 }
 
 impl ConfigNode {
-    pub(crate) fn scalar(text: impl Into<String>, origin: ValueOrigin) -> Self {
+    pub fn scalar(text: impl Into<String>, origin: ValueOrigin) -> Self {
         Self {
             kind: NodeValue::Scalar(text.into()),
             origin,
         }
     }
 
-    pub(crate) fn null(origin: ValueOrigin) -> Self {
+    pub fn null(origin: ValueOrigin) -> Self {
         Self {
             kind: NodeValue::Null,
             origin,
@@ -78,7 +77,7 @@ impl ConfigNode {
     }
 
     /// The value of `name` in a map.
-    pub(crate) fn get(&self, name: &str) -> Option<&Self> {
+    pub fn get(&self, name: &str) -> Option<&Self> {
         self.entries()
             .iter()
             .find(|(key, _)| key == name)
@@ -86,7 +85,7 @@ impl ConfigNode {
     }
 
     /// The entries of a map; empty for other values.
-    pub(crate) fn entries(&self) -> &[(String, Self)] {
+    pub fn entries(&self) -> &[(String, Self)] {
         match &self.kind {
             NodeValue::Map(entries) => entries,
             NodeValue::Seq(_) | NodeValue::Scalar(_) | NodeValue::Null => &[],
@@ -94,7 +93,7 @@ impl ConfigNode {
     }
 
     /// The items of a list; empty for other values.
-    pub(crate) fn items(&self) -> &[Self] {
+    pub fn items(&self) -> &[Self] {
         match &self.kind {
             NodeValue::Seq(items) => items,
             NodeValue::Map(_) | NodeValue::Scalar(_) | NodeValue::Null => &[],
@@ -102,7 +101,7 @@ impl ConfigNode {
     }
 
     /// The text of a scalar, if it is not empty.
-    pub(crate) fn text(&self) -> Option<&str> {
+    pub fn text(&self) -> Option<&str> {
         match &self.kind {
             NodeValue::Scalar(text) if !text.is_empty() => Some(text),
             NodeValue::Map(_) | NodeValue::Seq(_) | NodeValue::Scalar(_) | NodeValue::Null => None,
@@ -110,7 +109,7 @@ impl ConfigNode {
     }
 
     /// Whether there is a value: empty strings, nulls, and maps of nothing else do not count.
-    pub(crate) fn is_set(&self) -> bool {
+    pub fn is_set(&self) -> bool {
         match &self.kind {
             NodeValue::Map(entries) => entries.iter().any(|(_, value)| value.is_set()),
             NodeValue::Seq(items) => !items.is_empty(),
@@ -120,7 +119,7 @@ impl ConfigNode {
     }
 
     /// Whether a map or a list may replace the value.
-    pub(crate) fn is_blank(&self) -> bool {
+    pub fn is_blank(&self) -> bool {
         match &self.kind {
             NodeValue::Scalar(text) => text.is_empty(),
             NodeValue::Null => true,
@@ -129,7 +128,7 @@ impl ConfigNode {
     }
 
     /// The kind of the value, for messages.
-    pub(crate) fn kind_name(&self) -> &'static str {
+    pub fn kind_name(&self) -> &'static str {
         match self.kind {
             NodeValue::Map(_) => "a map",
             NodeValue::Seq(_) => "a list",

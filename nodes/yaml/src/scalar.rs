@@ -10,17 +10,17 @@ use crate::suggest;
 
 /// The reason why a value is invalid. The value itself is added where it may be shown.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct InvalidValue {
-    pub(crate) reason: String,
-    pub(crate) suggestion: Option<String>,
+pub struct InvalidValue {
+    pub reason: String,
+    pub suggestion: Option<String>,
     /// The value may hold a secret, and is not shown.
-    pub(crate) hidden: bool,
+    pub hidden: bool,
     /// The consequence, if the value causes only a warning because the CNCF registry starts with it.
-    pub(crate) instead: Option<&'static str>,
+    pub instead: Option<&'static str>,
 }
 
 impl InvalidValue {
-    pub(crate) fn new(reason: impl Into<String>) -> Self {
+    pub fn new(reason: impl Into<String>) -> Self {
         Self {
             reason: reason.into(),
             suggestion: None,
@@ -29,19 +29,22 @@ impl InvalidValue {
         }
     }
 
-    pub(crate) fn suggest(mut self, suggestion: Option<String>) -> Self {
+    #[must_use]
+    pub fn suggest(mut self, suggestion: Option<String>) -> Self {
         self.suggestion = suggestion;
         self
     }
 
     /// Makes it a warning that names this consequence.
-    pub(crate) fn tolerated(mut self, instead: &'static str) -> Self {
+    #[must_use]
+    pub fn tolerated(mut self, instead: &'static str) -> Self {
         self.instead = Some(instead);
         self
     }
 
     /// Hides the value in the message.
-    pub(crate) fn hide(mut self) -> Self {
+    #[must_use]
+    pub fn hide(mut self) -> Self {
         self.hidden = true;
         self
     }
@@ -49,18 +52,18 @@ impl InvalidValue {
 
 /// Any text.
 #[expect(clippy::unnecessary_wraps, reason = "the signature of all parsers")]
-pub(crate) fn text(text: &str) -> Result<String, InvalidValue> {
+pub fn text(text: &str) -> Result<String, InvalidValue> {
     Ok(text.to_owned())
 }
 
 /// `host:port`; the host may be empty.
-pub(crate) fn address(text: &str) -> Result<HostPort, InvalidValue> {
+pub fn address(text: &str) -> Result<HostPort, InvalidValue> {
     let parsed = text.parse::<HostPort>();
     parsed.map_err(|error| InvalidValue::new(error.to_string()))
 }
 
 /// A boolean as YAML 1.1 has it: `yes`, `on` and `y` are true, which YAML 1.2 takes for strings.
-pub(crate) fn boolean(text: &str) -> Result<bool, InvalidValue> {
+pub fn boolean(text: &str) -> Result<bool, InvalidValue> {
     match text {
         "y" | "Y" | "yes" | "Yes" | "YES" | "on" | "On" | "ON" | "true" | "True" | "TRUE" => {
             Ok(true)
@@ -73,7 +76,7 @@ pub(crate) fn boolean(text: &str) -> Result<bool, InvalidValue> {
 }
 
 /// A boolean in the parameters of a storage driver: as in YAML 1.1, or as in Go's `strconv.ParseBool`.
-pub(crate) fn driver_boolean(text: &str) -> Result<bool, InvalidValue> {
+pub fn driver_boolean(text: &str) -> Result<bool, InvalidValue> {
     match text {
         "1" | "t" | "T" => Ok(true),
         "0" | "f" | "F" => Ok(false),
@@ -82,7 +85,7 @@ pub(crate) fn driver_boolean(text: &str) -> Result<bool, InvalidValue> {
 }
 
 /// An integer: decimal, `0x`, `0b`, or octal by `0o` or a leading zero; underscores are ignored.
-pub(crate) fn integer(text: &str) -> Result<i64, InvalidValue> {
+pub fn integer(text: &str) -> Result<i64, InvalidValue> {
     let invalid = || InvalidValue::new("is not a whole number");
     let digits = text.replace('_', "");
     let (negative, digits) = match digits.strip_prefix('-') {
@@ -109,7 +112,7 @@ fn radix(digits: &str) -> (u32, &str) {
 }
 
 /// An integer that is not negative and fits `T`.
-pub(crate) fn count<T: TryFrom<i64>>(text: &str) -> Result<T, InvalidValue> {
+pub fn count<T: TryFrom<i64>>(text: &str) -> Result<T, InvalidValue> {
     let value = integer(text)?;
     if value < 0 {
         return Err(InvalidValue::new("must not be negative"));
@@ -118,7 +121,7 @@ pub(crate) fn count<T: TryFrom<i64>>(text: &str) -> Result<T, InvalidValue> {
 }
 
 /// As [`count`]; zero and negative numbers mean the default.
-pub(crate) fn count_or<T: TryFrom<i64>>(text: &str, default: T) -> Result<T, InvalidValue> {
+pub fn count_or<T: TryFrom<i64>>(text: &str, default: T) -> Result<T, InvalidValue> {
     match integer(text)? {
         ..=0 => Ok(default),
         _ => count(text),
@@ -126,7 +129,7 @@ pub(crate) fn count_or<T: TryFrom<i64>>(text: &str, default: T) -> Result<T, Inv
 }
 
 /// An integer above zero.
-pub(crate) fn positive<T>(text: &str) -> Result<T, InvalidValue>
+pub fn positive<T>(text: &str) -> Result<T, InvalidValue>
 where
     T: TryFrom<i64> + Default + PartialEq,
 {
@@ -138,7 +141,7 @@ where
 }
 
 /// An integer within the limits, both included.
-pub(crate) fn within<T>(text: &str, least: T, most: T) -> Result<T, InvalidValue>
+pub fn within<T>(text: &str, least: T, most: T) -> Result<T, InvalidValue>
 where
     T: TryFrom<i64> + Copy + PartialOrd + fmt::Display,
 {
@@ -149,7 +152,7 @@ where
 }
 
 /// A number of bytes that is not negative: `50GB`, `1.5 TiB`, or without a unit.
-pub(crate) fn size(text: &str) -> Result<u64, InvalidValue> {
+pub fn size(text: &str) -> Result<u64, InvalidValue> {
     if let Ok(bytes) = integer(text) {
         let bytes = u64::try_from(bytes);
         return bytes.map_err(|_negative| InvalidValue::new("must not be negative"));
@@ -172,7 +175,7 @@ pub(crate) fn size(text: &str) -> Result<u64, InvalidValue> {
 }
 
 /// A [`size`] of memory within the limits, both included.
-pub(crate) fn size_within(text: &str, least: usize, most: usize) -> Result<usize, InvalidValue> {
+pub fn size_within(text: &str, least: usize, most: usize) -> Result<usize, InvalidValue> {
     within(&size(text)?.to_string(), least, most)
 }
 
@@ -196,7 +199,7 @@ fn unit_bytes(unit: &str) -> Option<i128> {
 }
 
 /// A duration that is not negative: `1h30m`, `500ms`, `30d`. A number without a unit counts nanoseconds.
-pub(crate) fn duration(text: &str) -> Result<Duration, InvalidValue> {
+pub fn duration(text: &str) -> Result<Duration, InvalidValue> {
     let nanoseconds = nanoseconds(text)?;
     let positive = u64::try_from(nanoseconds);
     let positive = positive.map_err(|_negative| InvalidValue::new("must not be negative"))?;
@@ -204,7 +207,7 @@ pub(crate) fn duration(text: &str) -> Result<Duration, InvalidValue> {
 }
 
 /// A duration above zero.
-pub(crate) fn positive_duration(text: &str) -> Result<Duration, InvalidValue> {
+pub fn positive_duration(text: &str) -> Result<Duration, InvalidValue> {
     let duration = duration(text)?;
     if duration.is_zero() {
         return Err(InvalidValue::new("must be longer than zero"));
@@ -224,7 +227,7 @@ fn without_unit(text: &str, number: i64) -> InvalidValue {
 }
 
 /// The remedy, if a period that may last for days is a number without a unit.
-pub(crate) fn missing_unit(text: &str) -> Option<String> {
+pub fn missing_unit(text: &str) -> Option<String> {
     let number = integer(text).ok().filter(|number| *number > 0)?;
     let (counted, seconds) = match number {
         ..3600 => {
@@ -256,7 +259,7 @@ pub fn parse_period(text: &str) -> Result<Duration, String> {
 }
 
 /// A duration with units, or an integer, which counts nanoseconds.
-pub(crate) fn nanoseconds(text: &str) -> Result<i64, InvalidValue> {
+pub fn nanoseconds(text: &str) -> Result<i64, InvalidValue> {
     match integer(text) {
         Ok(bare @ 1..SHORTEST_BARE) => Err(without_unit(text, bare)),
         Ok(bare) => Ok(bare),
@@ -349,13 +352,13 @@ fn unit_seconds(unit: &str) -> Option<i128> {
 }
 
 /// A word of this list, in any case.
-pub(crate) fn word(text: &str, words: &[&'static str]) -> Result<&'static str, InvalidValue> {
+pub fn word(text: &str, words: &[&'static str]) -> Result<&'static str, InvalidValue> {
     let words: Vec<_> = words.iter().map(|word| (*word, *word)).collect();
     one_of(text, &words)
 }
 
 /// The meaning of a word of this list, in any case.
-pub(crate) fn one_of<T: Copy>(text: &str, words: &[(&'static str, T)]) -> Result<T, InvalidValue> {
+pub fn one_of<T: Copy>(text: &str, words: &[(&'static str, T)]) -> Result<T, InvalidValue> {
     let found = words
         .iter()
         .find(|(word, _)| word.eq_ignore_ascii_case(text));
@@ -366,7 +369,7 @@ pub(crate) fn one_of<T: Copy>(text: &str, words: &[(&'static str, T)]) -> Result
 }
 
 /// Lists the valid words, and suggests the nearest.
-pub(crate) fn not_one_of(text: &str, words: &[&str]) -> InvalidValue {
+pub fn not_one_of(text: &str, words: &[&str]) -> InvalidValue {
     let meant = suggest::nearest(text, words.iter().copied()).map(str::to_owned);
     InvalidValue::new(format!("is not one of {}", words.join(", "))).suggest(meant)
 }
