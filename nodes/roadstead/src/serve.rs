@@ -104,7 +104,7 @@ async fn serve(config: Config, process: ServerProcess, log: LogHandle) -> Result
     let role = process.role;
     let opening = Box::pin(async {
         match role {
-            ServerRole::Alone => storage::open(&config, &process.instance).await,
+            ServerRole::Alone => storage::open_to_serve(&config, &process.instance).await,
             ServerRole::Node => cluster::open(&config).await,
         }
     });

@@ -17,6 +17,9 @@ fn store_failures_cost_only_time() {
     let repository = registry.repository("faults");
     repository.push("v1", &image);
 
+    // A successful retry shows that the store works in part: only then does a request get more than one.
+    proxy.set(ProxyFault::Refused(1, 503, "SlowDown"));
+    repository.assert_serves("v1", &image);
     for (status, code) in [(503, "SlowDown"), (500, "InternalError")] {
         proxy.set(ProxyFault::Refused(3, status, code));
         repository.assert_serves("v1", &image);

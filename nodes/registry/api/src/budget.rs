@@ -11,12 +11,6 @@ use roadstead_storage_driver::budget::{BudgetOptions, RequestBudget};
 
 use crate::error::{ErrorResponse, RETRY_AFTER};
 use crate::request::ApiRequest;
-use crate::route::{ApiEndpoint, PathMatch};
-use crate::state::Api;
-
-/// Without a cache, a manifest by tag costs a working store two requests or more. So a failing one may get four: the first
-/// attempt, its retry, and these.
-const EXTRA_FOR_TAGS: u32 = 2;
 
 /// The budget of a request until its response begins. If it is dropped before, the client has left.
 pub(crate) struct PendingRequest {
@@ -27,23 +21,14 @@ pub(crate) struct PendingRequest {
 }
 
 impl PendingRequest {
-    pub(crate) fn new(
-        api: &Api,
-        request: &ApiRequest,
-        path: &PathMatch,
-        closed: Option<ClientClosed>,
-    ) -> Self {
+    pub(crate) fn new(request: &ApiRequest, closed: Option<ClientClosed>) -> Self {
         let given = AttemptBudget::read(&request.headers);
         let AttemptBudget { deadline, turn } = given.unwrap_or(AttemptBudget::WHOLE);
-        let is_tag = matches!(path, PathMatch::Endpoint(ApiEndpoint::Manifest { reference, .. }) if !reference.contains(':'));
-        let has_extra =
-            is_tag && turn != AttemptTurn::First && api.registry.config().storage.cache.is_none();
         Self {
             budget: RequestBudget::new(BudgetOptions {
                 limit: deadline,
                 has_retry: turn == AttemptTurn::Only,
                 is_retry: turn == AttemptTurn::Second,
-                extra_retries: if has_extra { EXTRA_FOR_TAGS } else { 0 },
                 has_closed: closed.map_or_else(Arc::default, |closed| closed.0),
             }),
             is_from_gateway: given.is_some(),

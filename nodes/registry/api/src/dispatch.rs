@@ -49,7 +49,7 @@ pub(crate) async fn answer(api: Arc<Api>, request: Request) -> Response<Body> {
     let request_log = RequestLog::open(&api, &request, &path);
     let exit = Exit::of(&request, &path);
     let mut response = if has_host {
-        let pending = PendingRequest::new(&api, &request, &path, closed);
+        let pending = PendingRequest::new(&request, closed);
         let responding = std::pin::pin!(respond(&api, request, path, body));
         tracing::Instrument::instrument(pending.respond(responding), request_log.span()).await
     } else {

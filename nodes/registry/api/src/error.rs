@@ -261,6 +261,8 @@ impl ErrorResponse {
         let budget = RequestBudget::current();
         if budget.as_ref().is_some_and(RequestBudget::is_abandoned) {
             tracing::debug!(%error, "a storage operation ended with its client");
+        } else if error.is_outage() {
+            tracing::debug!(%error, "a storage operation was refused during an outage");
         } else {
             tracing::error!(%error, "a storage operation failed");
         }

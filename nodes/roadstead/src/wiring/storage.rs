@@ -48,8 +48,17 @@ pub(crate) struct OpenStorage {
     pub(crate) events: Option<PathBuf>,
 }
 
-/// Opens the storage and the log of upload sessions. Blocks.
+/// Opens the storage and the log of upload sessions for a command. Blocks.
 pub(crate) async fn open(config: &Config, instance: &str) -> Result<OpenStorage> {
+    open_for(Writers::Command, config, instance).await
+}
+
+/// The same for a single registry.
+pub(crate) async fn open_to_serve(config: &Config, instance: &str) -> Result<OpenStorage> {
+    open_for(Writers::One, config, instance).await
+}
+
+async fn open_for(writers: Writers, config: &Config, instance: &str) -> Result<OpenStorage> {
     let storage = &config.storage;
     match &storage.driver {
         DriverKind::InMemory => Ok(with_sessions_in_memory(Arc::new(MemoryDriver::new()))?),
@@ -58,7 +67,7 @@ pub(crate) async fn open(config: &Config, instance: &str) -> Result<OpenStorage>
         )?),
         DriverKind::Filesystem { root, .. } => in_directory(root, instance).await,
         DriverKind::S3(_) | DriverKind::Azure(_) | DriverKind::Gcs(_) => {
-            in_bucket(config, instance).await
+            in_bucket(writers, config, instance).await
         }
         DriverKind::Unnamed => bail!(NO_DRIVER),
     }
@@ -131,7 +140,7 @@ pub(crate) fn log_directory(config: &Config) -> Option<PathBuf> {
 pub(crate) async fn open_unclaimed(config: &Config) -> Result<Arc<dyn Driver>> {
     match &config.storage.driver {
         DriverKind::Filesystem { root, .. } => Ok(Arc::new(FilesystemDriver::open(root)?)),
-        other => bucket::connect(other, Writers::One)
+        other => bucket::connect(other, Writers::Command)
             .await?
             .context(NO_DRIVER),
     }
@@ -143,7 +152,7 @@ pub(crate) async fn open_to_read(config: &Config) -> Result<Option<Arc<dyn Drive
         DriverKind::Filesystem { root, .. } => {
             Some(Arc::new(FilesystemDriver::open_read_only(root)?))
         }
-        other => bucket::connect(other, Writers::One).await?,
+        other => bucket::connect(other, Writers::Command).await?,
     })
 }
 
@@ -232,8 +241,8 @@ async fn claim_after_cluster(
     Claim::take(Arc::clone(driver), claimant).await.map(Some)
 }
 
-async fn in_bucket(config: &Config, instance: &str) -> Result<OpenStorage> {
-    let driver = bucket::connect(&config.storage.driver, Writers::One).await?;
+async fn in_bucket(writers: Writers, config: &Config, instance: &str) -> Result<OpenStorage> {
+    let driver = bucket::connect(&config.storage.driver, writers).await?;
     let driver = driver.context(NO_DRIVER)?;
     if config.storage.read_only {
         return with_sessions_in_memory(driver);

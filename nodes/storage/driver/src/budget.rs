@@ -36,8 +36,6 @@ pub struct BudgetOptions {
     pub has_retry: bool,
     /// Whether this is the gateway's retry.
     pub is_retry: bool,
-    /// Further retries, for a request that needs several answers of a working store.
-    pub extra_retries: u32,
     /// Set when the client closes its side of the connection. It may still wait for the response.
     pub has_closed: Arc<AtomicBool>,
 }
@@ -69,7 +67,6 @@ struct BudgetState {
     progress_at: Instant,
     /// The first wait for the store after that.
     waiting_since: Option<Instant>,
-    extra_retries: u32,
     has_succeeded: bool,
     is_committed: bool,
     is_expired: bool,
@@ -105,7 +102,6 @@ impl RequestBudget {
             state: Mutex::new(BudgetState {
                 progress_at: Instant::now(),
                 waiting_since: None,
-                extra_retries: options.extra_retries,
                 has_succeeded: false,
                 is_committed: false,
                 is_expired: false,
@@ -174,12 +170,8 @@ impl RequestBudget {
         self.0.state.lock().setback
     }
 
-    /// Takes one of the extra retries, if one is left.
-    pub fn take_extra_retry(&self) -> bool {
-        let mut state = self.0.state.lock();
-        let had_one = state.extra_retries > 0;
-        state.extra_retries -= u32::from(had_one);
-        had_one
+    pub fn has_begun_to_write(&self) -> bool {
+        self.0.state.lock().is_committed
     }
 
     /// Whether a retry after this pause can still help the client.

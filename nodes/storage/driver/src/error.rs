@@ -3,7 +3,7 @@
 use std::fmt;
 use std::io;
 
-use crate::{PathError, StorePath};
+use crate::{PathError, StoreOutage, StorePath};
 
 /// An error of a driver. Its text includes the cause, which is not a [`source`](std::error::Error::source) as well: a caller
 /// that prints all sources would repeat it.
@@ -62,6 +62,11 @@ impl StoreError {
     pub fn other(what: String, cause: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
         let source = io::Error::other(cause);
         Self::Io { what, source }
+    }
+
+    /// Whether the circuit breaker refused the call: the outage itself is in the log already.
+    pub fn is_outage(&self) -> bool {
+        matches!(self, Self::Io { what, .. } if what == StoreOutage::NAME)
     }
 
     /// Whether writes fail until an operator acts.

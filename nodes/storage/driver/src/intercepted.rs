@@ -13,7 +13,7 @@ use crate::driver::{
     ScannedEntry, StagedUpload, Stat, StillAllowed, UploadStore, UploadWriter, UrlMethod,
 };
 use crate::interceptor::{CallStats, DriverCall, Interceptor, Operation, Operation as Op};
-use crate::{StoreError, StorePath};
+use crate::{StoreError, StoreHealth, StorePath};
 
 /// A driver whose calls pass an interceptor.
 #[derive(Debug)]
@@ -96,6 +96,10 @@ impl<I: Interceptor> Intercepted<I> {
 impl<I: Interceptor> FileStore for Intercepted<I> {
     fn name(&self) -> &'static str {
         self.driver.name()
+    }
+
+    fn health(&self) -> StoreHealth {
+        self.driver.health()
     }
 
     async fn stat(&self, path: &StorePath) -> Result<Stat, StoreError> {

@@ -9,6 +9,7 @@ pub mod contract;
 mod driver;
 mod error;
 mod filesystem;
+mod health;
 mod intercepted;
 mod interceptor;
 pub mod layout;
@@ -26,6 +27,7 @@ pub use driver::{
 };
 pub use error::StoreError;
 pub use filesystem::{FilesystemDriver, OpenRootError, drop_cached_pages, home};
+pub use health::{StoreHealth, StoreOutage};
 pub use intercepted::Intercepted;
 pub use interceptor::{CallStats, DriverCall, Interceptor, Operation};
 pub use memory::MemoryDriver;

@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use roadstead_http_client::{Client, ClientOptions, Incoming, RequestError, TlsTrust};
 use tokio::time::Instant;
 
+use crate::breaker::CircuitBreaker;
 use crate::retries::RetryLedger;
 
 /// The limit of idle connections: the default number of parts that S3 copies at a time.
@@ -33,6 +34,7 @@ pub struct StoreConnection {
     server_time: Arc<Mutex<Option<(SystemTime, Instant)>>>,
     responded_at: Arc<Mutex<Option<Instant>>>,
     pub(crate) ledger: Arc<Mutex<RetryLedger>>,
+    pub(crate) breaker: Arc<CircuitBreaker>,
     /// Held during a probe of the store.
     pub(crate) probing: Arc<tokio::sync::Mutex<()>>,
 }
@@ -58,6 +60,7 @@ impl StoreConnection {
             server_time: Arc::default(),
             responded_at: Arc::default(),
             ledger: RetryLedger::shared(),
+            breaker: Arc::new(CircuitBreaker::new()),
             probing: Arc::default(),
         }
     }

@@ -11,8 +11,8 @@ use std::{fmt, io};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
-use futures::{StreamExt as _, stream};
-use roadstead_storage_driver::budget::RequestBudget;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use roadstead_storage_driver::budget::{BudgetOptions, RequestBudget};
 use roadstead_storage_driver::{ByteStream, StoreError};
 use roadstead_util::{BUFFERS, Backoff, Reservation, UNRESERVED};
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
@@ -43,6 +43,8 @@ static EARLY_PARTS: Semaphore = Semaphore::const_new(8);
 const BREAKS: u32 = 4;
 /// The same for a client's request, which has one retry.
 const CLIENT_BREAKS: u32 = 2;
+/// A download ends after this time without a byte, however its retries have spent it.
+const SILENT_FOR: Duration = Duration::from_secs(25);
 /// The pause after a broken connection; doubles with each in a row.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::MAX);
 
@@ -80,6 +82,8 @@ struct PartedDownload {
     early_parts: &'static Semaphore,
     /// Of the request that opened the download: another task may read it.
     budget: Option<RequestBudget>,
+    /// The deadline of the next piece.
+    patience: RequestBudget,
 }
 
 struct DownloadPart {
@@ -103,8 +107,14 @@ impl PartedDownload {
             waited: Duration::ZERO,
             early_parts,
             budget: RequestBudget::current(),
+            patience: RequestBudget::new(BudgetOptions {
+                limit: SILENT_FOR,
+                ..BudgetOptions::default()
+            }),
         };
-        stream::try_unfold(download, Self::next).boxed()
+        let pieces = stream::try_unfold(download, Self::next);
+        let warn = |error: &StoreError| tracing::warn!(%error, "a download from the store ended before its last byte");
+        pieces.inspect_err(warn).boxed()
     }
 
     async fn next(mut self) -> Result<Option<(Bytes, Self)>, StoreError> {
@@ -113,8 +123,10 @@ impl PartedDownload {
             return Ok(None);
         };
         let began = Instant::now();
-        let piece = part.pieces.recv().await;
+        self.patience.progress();
+        let piece = self.patience.wait(part.pieces.recv()).await;
         self.waited += began.elapsed();
+        let piece = piece.ok_or_else(|| invalid(&*self.object, "stalled").into_error())?;
         let (piece, _memory) =
             piece.ok_or_else(|| invalid(&*self.object, "was cut off").into_error())??;
         part.left -= piece.len() as u64;

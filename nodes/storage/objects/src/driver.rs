@@ -5,16 +5,17 @@ use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::{StreamExt as _, stream};
+use futures::{StreamExt as _, TryFutureExt as _, stream};
 use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{
     BulkReads, DirectoryEntry, Expected, FencedPut, FencedWrites, FencingToken, FileStore,
     FileVersion, OpenFile, PublishAttempt, PublishOutcome, Put, RemovalOutcome, ScanContent,
-    ScannedEntry, StagedUpload, Stat, StillAllowed, StoreError, StorePath, UploadStore,
-    UploadWriter, UrlMethod, budget,
+    ScannedEntry, StagedUpload, Stat, StillAllowed, StoreError, StoreHealth, StorePath,
+    UploadStore, UploadWriter, UrlMethod, budget,
 };
 
 use crate::failure::optional;
+use crate::retries::{guarded, probe};
 use crate::stage::ObjectStage;
 use crate::{
     AT_ONCE, Failure, FailureCause, ObjectInfo, ObjectKeys, ObjectService, PutCondition,
@@ -41,23 +42,36 @@ impl ObjectDriver {
         self.service.connection().requests()
     }
 
+    /// Arms the circuit breaker, until the runtime ends. For servers: a command rather waits for its store.
+    pub fn watch_health(&self) {
+        let service = Arc::clone(&self.service);
+        tokio::spawn(async move {
+            let breaker = &service.connection().breaker;
+            breaker.watch(|| probe(&*service)).await;
+        });
+    }
+
+    /// Runs a read, unless the store is failing.
+    async fn read<T>(
+        &self,
+        read: impl Future<Output = Result<T, StoreError>>,
+    ) -> Result<T, StoreError> {
+        let read = guarded(self.service(), read).await;
+        read.map_err(Failure::into_error)?
+    }
+
     fn keys(&self) -> &ObjectKeys {
         &self.service.bucket().keys
     }
 
     async fn head(&self, path: &StorePath) -> Result<ObjectInfo, StoreError> {
-        let object = self.service.head(&self.keys().file(path)).await;
-        object.map_err(|failure| failure.reading(path))
-    }
-}
-
-#[async_trait]
-impl FileStore for ObjectDriver {
-    fn name(&self) -> &'static str {
-        self.service.bucket().profile.name
+        let key = self.keys().file(path);
+        let object = self.service.head(&key);
+        self.read(object.map_err(|failure| failure.reading(path)))
+            .await
     }
 
-    async fn stat(&self, path: &StorePath) -> Result<Stat, StoreError> {
+    async fn file_or_directory(&self, path: &StorePath) -> Result<Stat, StoreError> {
         if *path != StorePath::root() {
             let object = optional(self.service.head(&self.keys().file(path)).await);
             if let Some(object) = object.map_err(Failure::into_error)? {
@@ -78,9 +92,24 @@ impl FileStore for ObjectDriver {
             modified: None,
         })
     }
+}
+
+#[async_trait]
+impl FileStore for ObjectDriver {
+    fn name(&self) -> &'static str {
+        self.service.bucket().profile.name
+    }
+
+    fn health(&self) -> StoreHealth {
+        self.service.connection().breaker.health.clone()
+    }
+
+    async fn stat(&self, path: &StorePath) -> Result<Stat, StoreError> {
+        self.read(self.file_or_directory(path)).await
+    }
 
     async fn get(&self, path: &StorePath, limit: usize) -> Result<Bytes, StoreError> {
-        read::whole(self.service(), path, limit).await
+        self.read(read::whole(self.service(), path, limit)).await
     }
 
     async fn open(&self, path: &StorePath) -> Result<OpenFile, StoreError> {
@@ -93,7 +122,8 @@ impl FileStore for ObjectDriver {
         after: Option<&str>,
         limit: usize,
     ) -> Result<Vec<DirectoryEntry>, StoreError> {
-        list::list(self.service(), directory, after, limit).await
+        self.read(list::list(self.service(), directory, after, limit))
+            .await
     }
 
     async fn put(&self, writes: Vec<Put>) -> Result<(), StoreError> {
@@ -134,7 +164,13 @@ impl FileStore for ObjectDriver {
         lifetime: Duration,
     ) -> Result<Option<String>, StoreError> {
         let key = self.keys().file(path);
-        match self.service.sign_read(&key, method, lifetime).await {
+        // A client that is sent to a failing store would not come back.
+        let signed = guarded(
+            self.service(),
+            self.service.sign_read(&key, method, lifetime),
+        )
+        .await;
+        match signed.and_then(|signed| signed) {
             Ok(url) => Ok(Some(url)),
             Err(failure) if failure.cause == FailureCause::Unsigned => Ok(None),
             Err(failure) => Err(failure.into_error()),
@@ -173,8 +209,8 @@ impl FencedWrites for ObjectDriver {
             let key = self.keys().file(path);
             async move { replace::version(self.service(), &key).await }
         });
-        let versions = all_ordered(lookups.collect()).await;
-        versions.map_err(Failure::into_error)
+        let versions = all_ordered(lookups.collect());
+        self.read(versions.map_err(Failure::into_error)).await
     }
 
     /// Requests are fenced by their expiry: the store keeps no epochs.
@@ -289,6 +325,7 @@ impl BulkReads for ObjectDriver {
         file: &str,
         read: ScanContent<'_>,
     ) -> Result<Vec<ScannedEntry>, StoreError> {
-        scan::scan(self.service(), directory, file, read).await
+        self.read(scan::scan(self.service(), directory, file, read))
+            .await
     }
 }

@@ -196,7 +196,7 @@ impl Failure {
         }
     }
 
-    fn details(&self) -> String {
+    pub(crate) fn details(&self) -> String {
         let status = self.status.map(|status| status.to_string());
         let parts = [
             status.as_deref().unwrap_or_default(),

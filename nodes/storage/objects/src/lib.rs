@@ -3,6 +3,7 @@
 //! [`ObjectDriver`] is the same for all stores; an [`ObjectService`] sends the requests of one. An upload is written to a staged
 //! object beside the layout ([`stage`]); then the store copies it to the blob's key ([`publish`]).
 
+mod breaker;
 mod bucket;
 mod connection;
 mod download;

@@ -14,10 +14,11 @@ use roadstead_storage_driver::{ByteStream, FileContent, OpenFile, StoreError, St
 use roadstead_util::error_chain;
 
 use crate::download::{BodyStream, ObjectVersion, download, resumes_after};
+use crate::retries::guarded;
 use crate::{Failure, ObjectInfo, ObjectService};
 
-/// A connection without a byte for so long counts as dead.
-const STALLED: Duration = Duration::from_secs(30);
+/// A connection without a byte for so long counts as dead, as a small request does.
+const STALLED: Duration = Duration::from_secs(10);
 
 /// The body of a response.
 pub struct ObjectBody {
@@ -123,7 +124,8 @@ impl ObjectVersion for OpenObject {
     }
 
     async fn request(&self, range: Range<u64>) -> Result<BodyStream, Failure> {
-        Ok(get_range(&*self.service, &self.object, range).await?.pieces)
+        let body = get_range(&*self.service, &self.object, range);
+        Ok(guarded(&*self.service, body).await??.pieces)
     }
 
     async fn same_blob(&self) -> Option<Arc<dyn ObjectVersion>> {

@@ -1,7 +1,8 @@
 //! The retries of all requests to a store: at most as many as there are requests.
 //!
 //! Each request has one retry. A request that does not need it saves it for others. A client's request spends savings only
-//! while the store is known to work in part: in an outage they would be lost on it.
+//! while the store is known to work in part: in an outage they would be lost on it. Each attempt also tells the
+//! circuit breaker its outcome, and while that is open nothing is spent.
 
 use std::io;
 use std::sync::Arc;
@@ -9,6 +10,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use roadstead_storage_driver::StorePath;
 use roadstead_storage_driver::budget::{
     BudgetOptions, PROBE_INTERVAL, RequestBudget, StoreSetback,
 };
@@ -65,7 +67,7 @@ impl RetryLedger {
     }
 }
 
-fn is_recent(at: Option<Instant>) -> bool {
+pub(crate) fn is_recent(at: Option<Instant>) -> bool {
     at.is_some_and(|at| at.elapsed() < EVIDENCE_LASTS)
 }
 
@@ -104,6 +106,7 @@ impl<'a> StoreAttempts<'a> {
     pub fn long(service: &'a dyn ObjectService, policy: RetryPolicy) -> Self {
         let mut attempts = Self::new(service.connection(), policy);
         attempts.probed = Some(service);
+        attempts.connection.breaker.count_transfer(1);
         attempts
     }
 
@@ -131,6 +134,7 @@ impl<'a> StoreAttempts<'a> {
         what: &str,
         send: impl Future<Output = Result<T, Failure>> + Unpin,
     ) -> Result<T, Failure> {
+        let began = Instant::now();
         let sent = match (&self.budget, self.probed) {
             (None, _) => Some(send.await),
             (Some(budget), _)
@@ -144,13 +148,14 @@ impl<'a> StoreAttempts<'a> {
         };
         let sent = sent.unwrap_or_else(|| Err(Failure::past_deadline(what)));
         match &sent {
-            Err(failure) if !failure.is_answer() => self.failed(),
-            _answered => self.succeeded(),
+            Err(failure) if !failure.is_answer() => self.failed(failure),
+            _answered => self.succeeded(began.elapsed()),
         }
         sent
     }
 
-    fn failed(&mut self) {
+    fn failed(&mut self, failure: &Failure) {
+        self.connection.breaker.failed(failure);
         let now = Instant::now();
         self.first_failure.get_or_insert(now);
         self.setback = Some(StoreSetback::default());
@@ -159,7 +164,9 @@ impl<'a> StoreAttempts<'a> {
         }
     }
 
-    fn succeeded(&mut self) {
+    fn succeeded(&mut self, took: Duration) {
+        let latency = self.probed.is_none().then_some(took);
+        self.connection.breaker.answered(latency);
         self.setback = None;
         let is_repeated = self.budget.as_ref().is_some_and(|it| it.options().is_retry);
         let mut ledger = self.connection.ledger.lock();
@@ -210,7 +217,7 @@ impl<'a> StoreAttempts<'a> {
         if self.retries == 0 && doubting.is_none_or(|budget| budget.options().has_retry) {
             return true;
         }
-        if doubting.is_some_and(|budget| !budget.take_extra_retry()) {
+        if doubting.is_some() || self.connection.breaker.health.is_failing() {
             return false;
         }
         if let Some(saved) = ledger.saved.checked_sub(1) {
@@ -227,6 +234,9 @@ impl<'a> StoreAttempts<'a> {
 
 impl Drop for StoreAttempts<'_> {
     fn drop(&mut self) {
+        if self.probed.is_some() {
+            self.connection.breaker.count_transfer(-1);
+        }
         let mut ledger = self.connection.ledger.lock();
         ledger.under_way -= 1;
         ledger.saved = ledger.saved.min(ledger.most_saved());
@@ -241,15 +251,34 @@ async fn is_alive(service: &dyn ObjectService) -> bool {
     let connection = service.connection();
     let _one_at_a_time = connection.probing.lock().await;
     if !connection.has_responded_within(PROBE_INTERVAL) {
-        let without_retries = RequestBudget::new(BudgetOptions {
-            limit: PROBE_TIMEOUT,
-            has_closed: Arc::new(AtomicBool::new(true)),
-            ..BudgetOptions::default()
-        });
-        let key = format!("{}probe", service.bucket().keys.staging_prefix());
-        let _any_response = RequestBudget::scope(Some(without_retries), service.head(&key)).await;
+        probe(service).await;
     }
     connection.has_responded_within(PROBE_INTERVAL)
+}
+
+/// Asks once for an object that does not exist. It lies among the images, which every login may read.
+pub(crate) async fn probe(service: &dyn ObjectService) {
+    let root = service.bucket().keys.directory(&StorePath::root());
+    let key = format!("{root}docker/registry/v2/probe");
+    let _any_response = without_retries(service.head(&key)).await;
+}
+
+pub(crate) fn without_retries<F: Future>(work: F) -> impl Future<Output = F::Output> {
+    let budget = RequestBudget::new(BudgetOptions {
+        limit: PROBE_TIMEOUT,
+        has_closed: Arc::new(AtomicBool::new(true)),
+        ..BudgetOptions::default()
+    });
+    RequestBudget::scope(Some(budget), work)
+}
+
+/// Runs a read behind the store's circuit breaker.
+pub(crate) async fn guarded<T>(
+    service: &dyn ObjectService,
+    read: impl Future<Output = T>,
+) -> Result<T, Failure> {
+    let breaker = &service.connection().breaker;
+    breaker.read(|| probe(service), Box::pin(read)).await
 }
 
 #[cfg(test)]

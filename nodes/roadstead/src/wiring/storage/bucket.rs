@@ -16,6 +16,8 @@ use roadstead_storage_driver::claim::ClaimError;
 /// The processes that write to a store at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Writers {
+    /// A command, which has no circuit breaker.
+    Command,
     One,
     /// The nodes of a cluster: the store must refuse late writes of those that others gave up.
     Several,
@@ -26,29 +28,35 @@ pub(super) async fn connect(
     driver: &DriverKind,
     writers: Writers,
 ) -> Result<Option<Arc<dyn Driver>>> {
-    Ok(match driver {
+    let driver = match driver {
         DriverKind::S3(settings) => {
             let driver = roadstead_s3::connect(settings, aws_ca_bundle().as_deref()).await?;
             roadstead_s3::probe(&driver, &settings.bucket).await?;
-            Some(Arc::new(driver))
+            driver
         }
         DriverKind::Azure(settings) => {
             let driver = connect_azure(settings, &azure_variables()).await?;
-            Some(fenced(driver, writers).await?)
+            fenced(driver, writers).await?
         }
         DriverKind::Gcs(settings) => {
             let driver = connect_gcs(settings, &google_variables()).await?;
-            Some(fenced(driver, writers).await?)
+            fenced(driver, writers).await?
         }
-        DriverKind::Filesystem { .. } | DriverKind::InMemory | DriverKind::Unnamed => None,
-    })
+        DriverKind::Filesystem { .. } | DriverKind::InMemory | DriverKind::Unnamed => {
+            return Ok(None);
+        }
+    };
+    if writers != Writers::Command {
+        driver.watch_health();
+    }
+    Ok(Some(Arc::new(driver)))
 }
 
-async fn fenced(driver: ObjectDriver, writers: Writers) -> Result<Arc<dyn Driver>> {
+async fn fenced(driver: ObjectDriver, writers: Writers) -> Result<ObjectDriver> {
     if writers == Writers::Several {
         require_fences(&driver).await?;
     }
-    Ok(Arc::new(driver))
+    Ok(driver)
 }
 
 /// A root directory in an object store, for messages. A URL that stands for a name has no password here.

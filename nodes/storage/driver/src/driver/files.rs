@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 
-use crate::{StoreError, StorePath};
+use crate::{StoreError, StoreHealth, StorePath};
 
 /// Content in pieces, each at most a few hundred KiB.
 pub type ByteStream = BoxStream<'static, Result<Bytes, StoreError>>;
@@ -20,6 +20,11 @@ pub type ByteStream = BoxStream<'static, Result<Bytes, StoreError>>;
 pub trait FileStore: Send + Sync + fmt::Debug {
     /// The name under which configurations know the driver.
     fn name(&self) -> &'static str;
+
+    /// Whether the store is failing as a whole. Only buckets tell.
+    fn health(&self) -> StoreHealth {
+        StoreHealth::default()
+    }
 
     async fn stat(&self, path: &StorePath) -> Result<Stat, StoreError>;
 

@@ -1,0 +1,126 @@
+//! Whether a store is failing as a whole, and since when.
+
+use std::future::pending;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use parking_lot::Mutex;
+use roadstead_util::system_clock;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+/// A time in which a store answers no request.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StoreOutage {
+    /// The store's last answer. `None` if it has not answered since the process started.
+    pub last_success: Option<SystemTime>,
+    /// The last success, or the time at which the outage was noticed if there was none.
+    pub since: SystemTime,
+    /// The error that showed it.
+    pub cause: Arc<str>,
+}
+
+impl StoreOutage {
+    /// The beginning of the error of a refused call.
+    pub const NAME: &str = "storage outage";
+}
+
+/// The state of a store's circuit breaker. Cheap to clone and to read. The default has no breaker, and never fails.
+#[derive(Debug, Clone, Default)]
+pub struct StoreHealth(Option<Arc<SharedHealth>>);
+
+#[derive(Debug)]
+struct SharedHealth {
+    answered_at: Mutex<Option<Instant>>,
+    outage: watch::Sender<Option<StoreOutage>>,
+}
+
+impl StoreHealth {
+    /// The health of a store that has a circuit breaker. It begins as working.
+    pub fn with_breaker() -> Self {
+        Self(Some(Arc::new(SharedHealth {
+            answered_at: Mutex::new(None),
+            outage: watch::Sender::new(None),
+        })))
+    }
+
+    pub fn has_breaker(&self) -> bool {
+        self.0.is_some()
+    }
+
+    /// Whether the store fails or hangs as a whole. Single requests also fail while this is false.
+    pub fn is_failing(&self) -> bool {
+        let shared = self.0.as_ref();
+        shared.is_some_and(|shared| shared.outage.borrow().is_some())
+    }
+
+    pub fn outage(&self) -> Option<StoreOutage> {
+        self.0.as_ref()?.outage.borrow().clone()
+    }
+
+    /// The time since the store's last answer. `None` before the first.
+    pub fn since_last_success(&self) -> Option<Duration> {
+        let answered_at = *self.0.as_ref()?.answered_at.lock();
+        answered_at.map(|at| at.elapsed())
+    }
+
+    /// Waits for an outage; returns at once during one.
+    pub async fn until_failing(&self) -> StoreOutage {
+        if let Some(shared) = &self.0 {
+            let mut changes = shared.outage.subscribe();
+            let found = changes.wait_for(Option::is_some).await;
+            if let Some(outage) = found.ok().and_then(|outage| outage.clone()) {
+                return outage;
+            }
+        }
+        pending().await
+    }
+
+    /// Waits for the end of the outage, if there is one.
+    pub async fn until_working(&self) {
+        if let Some(shared) = &self.0 {
+            let mut changes = shared.outage.subscribe();
+            drop(changes.wait_for(Option::is_none).await);
+        }
+    }
+
+    /// Records an answer of the store, which ends an outage.
+    pub fn record_success(&self) {
+        let Some(shared) = &self.0 else {
+            return;
+        };
+        *shared.answered_at.lock() = Some(Instant::now());
+        if self.is_failing()
+            && let Some(ended) = shared.outage.send_replace(None)
+        {
+            let lasted = system_clock()().duration_since(ended.since);
+            let seconds = lasted.unwrap_or_default().as_secs();
+            tracing::info!(seconds, "storage outage ended: the store answers again");
+        }
+    }
+
+    /// Begins an outage, unless there is one.
+    pub fn begin_outage(&self, cause: &str) {
+        let Some(shared) = &self.0 else {
+            return;
+        };
+        let now = system_clock()();
+        let last_success = self.since_last_success();
+        let last_success = last_success.and_then(|ago| now.checked_sub(ago));
+        let has_begun = shared.outage.send_if_modified(|outage| {
+            let is_new = outage.is_none();
+            outage.get_or_insert_with(|| StoreOutage {
+                last_success,
+                since: last_success.unwrap_or(now),
+                cause: cause.into(),
+            });
+            is_new
+        });
+        if has_begun {
+            tracing::error!(
+                cause,
+                "storage outage: the store fails all requests; until it answers again, pulls get only cached content and pushes get 503"
+            );
+        }
+    }
+}

@@ -1,0 +1,257 @@
+//! The circuit breaker of a store: while the store fails or hangs as a whole, reads fail at once.
+//!
+//! A failed or slow request only raises a doubt, since it may be about one key. Probes of another key decide, and any
+//! answer of the store ends both doubt and outage.
+
+use std::io;
+use std::pin::pin;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use parking_lot::Mutex;
+use roadstead_storage_driver::budget::RequestBudget;
+use roadstead_storage_driver::{StoreHealth, StoreOutage};
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::Failure;
+use crate::retries::is_recent;
+
+/// A read that has waited this long raises a doubt, unless the store has answered another request meanwhile.
+const QUIET: Duration = Duration::from_secs(1);
+/// From one probe to the next; half of it while refusals are still being counted.
+const PROBE_EVERY: Duration = Duration::from_secs(1);
+/// A store hangs if no probe ends within three times its recent latency, kept within these limits.
+const LEAST_PATIENCE: Duration = Duration::from_secs(3);
+const MOST_PATIENCE: Duration = Duration::from_secs(10);
+/// Silence is counted in steps. A step that takes twice as long shows an overloaded or paused process, and counts against it.
+const STEP: Duration = Duration::from_millis(100);
+/// Failed probes that an outage needs.
+const FAILED_PROBES: u32 = 3;
+/// Failures in a row that an outage needs, those of probes included.
+const FAILURES: u32 = 6;
+/// The same if the store asks to slow down: one that refuses four of five requests has such a run once in 200 times.
+const THROTTLED_FAILURES: u32 = 24;
+/// The same shortly after a run of failures that was no outage: once in 45,000 times.
+const FLAKY_FAILURES: u32 = 48;
+/// While the store refuses within this time, a read sends a probe of its own: so the first after the outage succeeds.
+const TRIAL: Duration = Duration::from_millis(500);
+/// Reads may send one such probe in this time, and save them for [`TRIALS_SAVED`].
+const TRIAL_EVERY: Duration = Duration::from_millis(250);
+const TRIALS_SAVED: Duration = Duration::from_secs(2);
+
+/// The circuit breaker of one store. It opens only while [`watch`](Self::watch) runs.
+#[derive(Debug)]
+pub(crate) struct CircuitBreaker {
+    pub(crate) health: StoreHealth,
+    record: Mutex<StoreRecord>,
+    doubt: Notify,
+}
+
+/// The recent requests to a store.
+#[derive(Debug, Default)]
+struct StoreRecord {
+    answers: u64,
+    /// The highest recent latency of a small request.
+    latency: Duration,
+    /// Since the last answer.
+    failures: u32,
+    last_failure: String,
+    is_throttled: bool,
+    /// The end of the last run of failures that was no outage.
+    flaky_at: Option<Instant>,
+    refuses_quickly: bool,
+    /// Trials are used up until this time.
+    trials_until: Option<Instant>,
+    /// Large transfers under way: they may fill the line, and so delay probes.
+    transfers: u32,
+}
+
+impl StoreRecord {
+    fn patience(&self) -> Duration {
+        let least = LEAST_PATIENCE * if self.transfers > 0 { 2 } else { 1 };
+        (self.latency * 3).clamp(least, MOST_PATIENCE)
+    }
+
+    fn has_failed_enough(&self) -> bool {
+        let needed = match (is_recent(self.flaky_at), self.is_throttled) {
+            (true, _) => FLAKY_FAILURES,
+            (false, true) => THROTTLED_FAILURES,
+            (false, false) => FAILURES,
+        };
+        self.failures >= needed
+    }
+
+    fn take_trial(&mut self) -> bool {
+        let now = Instant::now();
+        let until = self.trials_until.unwrap_or(now).max(now) + TRIAL_EVERY;
+        let has_one = self.refuses_quickly && until <= now + TRIALS_SAVED;
+        if has_one {
+            self.trials_until = Some(until);
+        }
+        has_one
+    }
+}
+
+/// The probes since a doubt was raised.
+#[derive(Debug, Default)]
+struct ProbeFindings {
+    failed: u32,
+    /// The time for which probes have been waiting, as far as this process was running.
+    silence: Duration,
+}
+
+impl CircuitBreaker {
+    pub(crate) fn new() -> Self {
+        Self {
+            health: StoreHealth::with_breaker(),
+            record: Mutex::default(),
+            doubt: Notify::new(),
+        }
+    }
+
+    /// Records an answer, and its latency if the request was small.
+    pub(crate) fn answered(&self, latency: Option<Duration>) {
+        let mut record = self.record.lock();
+        if record.failures > 0 {
+            record.flaky_at = (!self.health.is_failing()).then(Instant::now);
+        }
+        if let Some(latency) = latency {
+            record.latency = latency.max(record.latency / 2);
+        }
+        record.answers += 1;
+        (record.failures, record.is_throttled) = (0, false);
+        self.health.record_success();
+    }
+
+    pub(crate) fn failed(&self, failure: &Failure) {
+        let mut record = self.record.lock();
+        record.failures = record.failures.saturating_add(1);
+        record.is_throttled |= matches!(failure.status, Some(429 | 503));
+        record.last_failure = format!("{}: {}", failure.what, failure.details());
+        self.doubt.notify_one();
+    }
+
+    /// Counts a large transfer that begins, or one that ends.
+    pub(crate) fn count_transfer(&self, change: i32) {
+        let mut record = self.record.lock();
+        record.transfers = record.transfers.saturating_add_signed(change);
+    }
+
+    /// Runs a read, unless the store is failing; ends it when an outage begins. A request that has begun to write keeps
+    /// its deadline instead.
+    pub(crate) async fn read<T, P: Future<Output = ()>>(
+        &self,
+        probe: impl FnOnce() -> P,
+        work: impl Future<Output = T>,
+    ) -> Result<T, Failure> {
+        if RequestBudget::current().is_some_and(|budget| budget.has_begun_to_write()) {
+            return Ok(work.await);
+        }
+        if self.health.is_failing() && self.record.lock().take_trial() {
+            let trial = timeout(TRIAL, Box::pin(probe())).await;
+            self.record.lock().refuses_quickly &= trial.is_ok();
+        }
+        if let Some(outage) = self.health.outage() {
+            return Err(refusal(&outage));
+        }
+        let mut work = pin!(work);
+        loop {
+            tokio::select! {
+                biased;
+                done = &mut work => return Ok(done),
+                outage = self.health.until_failing() => return Err(refusal(&outage)),
+                () = sleep(QUIET) => self.doubt.notify_one(),
+            }
+        }
+    }
+
+    /// Probes the store whenever it is in doubt or failing. A probe reports its outcome like any request. Never ends.
+    pub(crate) async fn watch<P: Future<Output = ()>>(&self, probe: impl Fn() -> P) {
+        loop {
+            tokio::select! {
+                () = self.doubt.notified() => {}
+                _outage = self.health.until_failing() => {}
+            }
+            let (answers, has_failed) = {
+                let record = self.record.lock();
+                (record.answers, record.failures > 0)
+            };
+            let is_quiet = self.health.since_last_success();
+            let is_quiet = is_quiet.is_none_or(|quiet| quiet >= QUIET);
+            if has_failed {
+                // The request's own retry may settle it.
+                sleep(PROBE_EVERY / 2).await;
+            }
+            if has_failed || is_quiet || self.health.is_failing() {
+                self.probe_until_answered(answers, &probe).await;
+            }
+        }
+    }
+
+    /// A probe does not wait for the previous one, whose connection may be dead, nor end it, since the store may be slow.
+    async fn probe_until_answered<P: Future<Output = ()>>(
+        &self,
+        answers: u64,
+        probe: &impl Fn() -> P,
+    ) {
+        let (mut probes, mut findings) = (FuturesUnordered::new(), ProbeFindings::default());
+        let mut probed_at: Option<Instant> = None;
+        while self.is_unanswered(answers, &findings) {
+            let is_counting = probes.is_empty() && !self.health.is_failing();
+            let interval = PROBE_EVERY / if is_counting { 2 } else { 1 };
+            let began = Instant::now();
+            if probed_at.is_none_or(|at| at.elapsed() >= interval) {
+                probed_at = Some(began);
+                let probing = probe();
+                probes.push(async move {
+                    probing.await;
+                    began.elapsed()
+                });
+            }
+            let ended = tokio::select! {
+                biased;
+                Some(took) = probes.next() => Some(took),
+                () = sleep(STEP) => None,
+            };
+            let mut record = self.record.lock();
+            if let Some(took) = ended {
+                findings.failed = findings.failed.saturating_add(1);
+                record.refuses_quickly = took < TRIAL;
+                if took < record.patience() {
+                    findings.silence = Duration::ZERO;
+                    probes.clear();
+                }
+            } else if began.elapsed() > STEP * 2 {
+                findings.silence = findings.silence.saturating_sub(STEP);
+            } else if !probes.is_empty() {
+                findings.silence += STEP;
+                record.refuses_quickly &= findings.silence < TRIAL;
+            }
+        }
+    }
+
+    /// Whether the store has still given only so many answers. Then begins the outage, if the findings show one.
+    fn is_unanswered(&self, answers: u64, findings: &ProbeFindings) -> bool {
+        // Held, so that no answer comes between the check and the outage.
+        let record = self.record.lock();
+        if record.answers != answers {
+            return false;
+        }
+        if findings.silence >= record.patience() {
+            let cause = format!("no answer within {:.0?}", findings.silence);
+            self.health.begin_outage(&cause);
+        } else if findings.failed >= FAILED_PROBES && record.has_failed_enough() {
+            self.health.begin_outage(&record.last_failure);
+        }
+        true
+    }
+}
+
+fn refusal(outage: &StoreOutage) -> Failure {
+    Failure::lost(StoreOutage::NAME, io::ErrorKind::TimedOut, &*outage.cause)
+}
+
+#[cfg(test)]
+mod tests;
