@@ -14,15 +14,14 @@ use crate::call::GatewayCall;
 use crate::responses;
 use crate::route::RouteKind;
 
-/// The client of a request, as far as it is known before a node answers.
+/// The credential by which the client of a request is known.
 #[derive(Debug)]
 pub(crate) struct Identity {
-    pub(crate) client: Client,
     credential: Option<Credential>,
 }
 
 impl Identity {
-    /// Asks the node to name the client, unless it is known.
+    /// Sets the client of the call, or asks the node to name it.
     pub(crate) fn of(gateway: &Gateway, call: &mut GatewayCall) -> Self {
         let (known, address) = (&gateway.credentials, call.origin.client);
         let mut credential = known.credential(call.headers.get_all(header::AUTHORIZATION));
@@ -35,11 +34,12 @@ impl Identity {
             None if is_probe(call) || is_ping(call) || is_token_request(call) => None,
             None => Some(Client::anonymous(address)),
         };
-        let client = client.unwrap_or_else(|| {
+        if let Some(client) = client {
+            call.client = client;
+        } else {
             call.headers.insert(IDENTIFY, HeaderValue::from_static("1"));
-            Client::unverified(address)
-        });
-        Self { client, credential }
+        }
+        Self { credential }
     }
 
     /// Learns from the response. Returns the client to whose share the request has to move.
@@ -57,7 +57,7 @@ impl Identity {
             gateway.credentials.forget(credential);
             return None;
         }
-        if !self.client.is_unverified() || is_token_request(call) {
+        if !call.client.is_unverified() || is_token_request(call) {
             return None;
         }
         let Some(named) = named else {

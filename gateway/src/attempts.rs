@@ -113,7 +113,7 @@ impl<'c> Attempts<'c> {
     pub(crate) async fn next(&mut self) -> Result<SelectedNode, Response<Body>> {
         if self.failed > 0 {
             let is_last = self.failed >= self.gateway.options.settings.retries.tries;
-            if is_last || !self.may_go_on() || !self.gateway.retries.may_retry() {
+            if is_last || !self.may_go_on() || !self.gateway.retries.may_retry(&self.call.client) {
                 return Err(responses::retries_exhausted());
             }
             let asked = self.record.get_mut().deadline.take_pause();
@@ -179,6 +179,9 @@ impl<'c> Attempts<'c> {
             Ok(response) => self.record_response(node, response, began.elapsed()),
             Err(error) if matches!(error.cause, ErrorCause::TimedOut) => {
                 self.record.lock().deadline.spend(timeout);
+            }
+            Err(error) if matches!(error.cause, ErrorCause::Busy(_)) => {
+                self.record.lock().failing.push(node);
             }
             Err(_lost_node) => {}
         }

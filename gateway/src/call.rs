@@ -9,6 +9,7 @@ use futures::TryStreamExt as _;
 use http::header::{CONTENT_LENGTH, EXPECT, HOST, TRANSFER_ENCODING};
 use http::{HeaderMap, HeaderValue, Method, Request, Version};
 use parking_lot::Mutex;
+use roadstead_admission::Client;
 use roadstead_http_server::body::{Body as Incoming, BodyError};
 use roadstead_http_server::{ClientClosed, ClientOrigin, ConnectionInfo, RequestHandle};
 use uuid::{Builder, Uuid};
@@ -32,6 +33,8 @@ pub(crate) struct GatewayCall {
     /// The headers for nodes: the client's, without those of its connection, with the forwarding headers.
     pub(crate) headers: HeaderMap,
     pub(crate) origin: ClientOrigin,
+    /// As far as it is known before a node answers.
+    pub(crate) client: Client,
     pub(crate) connection: ConnectionInfo,
     pub(crate) handle: RequestHandle,
     closed: Option<ClientClosed>,
@@ -119,6 +122,7 @@ impl GatewayCall {
             route,
             id,
             headers: parts.headers,
+            client: Client::unverified(origin.client),
             origin,
             connection,
             handle: parts.extensions.remove().unwrap_or_default(),

@@ -1,7 +1,6 @@
 //! Sends one request to one node.
 
 use std::io;
-use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -16,6 +15,9 @@ use crate::call::GatewayCall;
 use crate::connector::{UpstreamConnection, UpstreamConnector};
 use crate::headers;
 use crate::upstream_node::{SelectedNode, UpstreamNode};
+
+/// While a connection takes this long to open, the request looks for an idle one again.
+const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(200);
 
 /// A refusal for overload or for a client's limit is the client's, and says nothing about the node's health.
 pub(crate) fn is_refusal<B>(response: &Response<B>) -> bool {
@@ -43,6 +45,9 @@ pub(crate) struct UpstreamError {
 pub(crate) enum ErrorCause {
     #[error("could not connect")]
     NotConnected(#[source] io::Error),
+    /// The node answered other requests meanwhile.
+    #[error("could not connect to a busy node")]
+    Busy(#[source] io::Error),
     #[error("connection error")]
     Connection(#[source] hyper::Error),
     /// The connection was reused: the node may have closed it just before the request.
@@ -62,15 +67,16 @@ pub(crate) async fn exchange(
     call: &GatewayCall,
     timeout: Duration,
 ) -> Result<Response<UpstreamBody>, UpstreamError> {
-    let client = call.connection.address;
+    let mut unsent = Some(request);
     let node = std::sync::Arc::clone(selected.node());
     let sent = tokio::select! {
-        sent = send(connector, &node, request, client) => sent,
-        () = tokio::time::sleep(timeout) => Err(ErrorCause::TimedOut.into()),
-        () = node.went_down() => Err(ErrorCause::WentDown.into()),
+        sent = send(connector, &node, &mut unsent, call) => sent,
+        () = tokio::time::sleep(timeout) => Err(ErrorCause::TimedOut),
+        () = node.went_down() => Err(ErrorCause::WentDown),
     };
     match sent {
         Ok((mut response, sender)) => {
+            node.count_response();
             if !is_unavailable(&response) {
                 node.record_success();
             }
@@ -78,10 +84,11 @@ pub(crate) async fn exchange(
             let is_reusable = !connector.is_for_one_client();
             Ok(response.map(|incoming| UpstreamBody::new(incoming, selected, sender, is_reusable)))
         }
-        Err(error) => {
-            tracing::info!(node = node.name(), why = %error.cause, cause = %roadstead_util::error_chain(&error.cause), "request to a node failed");
-            record_error(&node, call, &error.cause);
-            Err(error)
+        Err(cause) => {
+            tracing::info!(node = node.name(), why = %cause, cause = %roadstead_util::error_chain(&cause), "request to a node failed");
+            record_error(&node, call, &cause);
+            let unsent = unsent.map(Box::new);
+            Err(UpstreamError { cause, unsent })
         }
     }
 }
@@ -91,9 +98,13 @@ fn record_error(node: &UpstreamNode, call: &GatewayCall, cause: &ErrorCause) {
     match cause {
         // A client that aborts its body also breaks the connection to the node.
         _ if call.stats.client_aborted() => {}
-        ErrorCause::WentDown => {}
+        ErrorCause::WentDown | ErrorCause::Busy(_) => {}
         ErrorCause::TimedOut | ErrorCause::Closed(_) => node.check_soon(),
-        ErrorCause::NotConnected(_) | ErrorCause::Connection(_) => {
+        // A check connects in the same way, so it decides alone.
+        ErrorCause::NotConnected(_) => {
+            node.suspect();
+        }
+        ErrorCause::Connection(_) => {
             if node.record_failure() {
                 tracing::warn!(node = node.name(), "ejected a node that fails requests");
             }
@@ -101,50 +112,64 @@ fn record_error(node: &UpstreamNode, call: &GatewayCall, cause: &ErrorCause) {
     }
 }
 
-type Sent = (Response<Incoming>, UpstreamConnection);
-
+/// The request stays in `unsent` as long as the node cannot have seen it.
 async fn send(
     connector: &UpstreamConnector,
     node: &UpstreamNode,
-    mut request: Request<Body>,
-    client: Option<SocketAddr>,
-) -> Result<Sent, UpstreamError> {
-    if !connector.is_for_one_client() {
-        while let Some(mut sender) = node.idle_connection() {
-            match sender.send(request).await {
-                Ok(response) => return Ok((response, sender)),
-                // The node has closed the idle connection: another one may work.
-                Err(mut error) => match error.take_message() {
-                    Some(unsent) => request = unsent,
-                    None => return Err(ErrorCause::Closed(error.into_error()).into()),
-                },
-            }
+    unsent: &mut Option<Request<Body>>,
+    call: &GatewayCall,
+) -> Result<(Response<Incoming>, UpstreamConnection), ErrorCause> {
+    loop {
+        let (mut sender, is_reused) = if let Some(idle) = node.idle_connection() {
+            (idle, true)
+        } else {
+            let connecting = Box::pin(connect(connector, node, call));
+            node.connects.run(&call.client, connecting).await?
+        };
+        let mut error = match sender.send(unsent.take().unwrap_or_default()).await {
+            Ok(response) => return Ok((response, sender)),
+            Err(error) => error,
+        };
+        *unsent = error.take_message();
+        if !is_reused {
+            return Err(ErrorCause::Connection(error.into_error()));
         }
-    }
-    let mut sender = match connector.connect(&node.info, client).await {
-        Ok(sender) => sender,
-        Err(error) => {
-            return Err(UpstreamError {
-                cause: ErrorCause::NotConnected(error),
-                unsent: Some(Box::new(request)),
-            });
+        // Otherwise the node has closed the idle connection: another one may work.
+        if unsent.is_none() {
+            return Err(ErrorCause::Closed(error.into_error()));
         }
-    };
-    match sender.send(request).await {
-        Ok(response) => Ok((response, sender)),
-        Err(mut error) => Err(UpstreamError {
-            unsent: error.take_message().map(Box::new),
-            cause: ErrorCause::Connection(error.into_error()),
-        }),
     }
 }
 
-impl From<ErrorCause> for UpstreamError {
-    fn from(cause: ErrorCause) -> Self {
-        Self {
-            cause,
-            unsent: None,
+/// A new connection, or one that has become idle first, and whether it is the latter. A client's burst leaves those to
+/// the other clients.
+async fn connect(
+    connector: &UpstreamConnector,
+    node: &UpstreamNode,
+    call: &GatewayCall,
+) -> Result<(UpstreamConnection, bool), ErrorCause> {
+    let responses = node.responses();
+    let idle = async {
+        loop {
+            if !node.connects.is_bursting(&call.client)
+                && let Some(idle) = node.idle_connection()
+            {
+                return idle;
+            }
+            tokio::time::sleep(LOOK_AGAIN_AFTER).await;
         }
+    };
+    let connected = tokio::select! {
+        biased;
+        idle = idle => return Ok((idle, true)),
+        connected = connector.connect(&node.info, call.connection.address) => connected,
+    };
+    match connected {
+        Ok(new) => Ok((new, false)),
+        Err(error) if error.kind() == io::ErrorKind::TimedOut && node.responses() != responses => {
+            Err(ErrorCause::Busy(error))
+        }
+        Err(error) => Err(ErrorCause::NotConnected(error)),
     }
 }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use http::StatusCode;
 use roadstead_config::ExpectedStatus;
 
+use crate::discovery::ClusterKnowledge;
 use crate::upstream_node::{NodeState, UpstreamNode};
 
 /// Whether only protected nodes may get requests.
@@ -29,16 +30,19 @@ pub(crate) fn update(
     all: &[Arc<UpstreamNode>],
     (status, is_protected): (StatusCode, bool),
     configured: Option<ExpectedStatus>,
+    cluster: Option<&ClusterKnowledge>,
 ) -> ExpectedStatus {
-    let of_cluster = node.expected();
-    let expected = configured.or(of_cluster);
+    let expected = configured.or(node.expected());
     let expected = expected.unwrap_or(ExpectedStatus::Unauthorized);
     if status == StatusCode::OK {
         node.set_protected(false);
     }
     // Outside a cluster, `expect: 200` leaves no other sign of a wrong address.
-    if is_protected && (of_cluster.is_some() || expected == ExpectedStatus::Unauthorized) {
+    if is_protected && (cluster.is_some() || expected == ExpectedStatus::Unauthorized) {
         node.set_protected(true);
+    }
+    if let Some(cluster) = cluster.filter(|_| is_protected || status == StatusCode::OK) {
+        cluster.record_auth(node.name(), is_protected);
     }
     if node.is_protected() || requires_login(all) {
         ExpectedStatus::Unauthorized
@@ -58,6 +62,17 @@ mod tests {
     const PROTECTED: (StatusCode, bool) = (StatusCode::UNAUTHORIZED, true);
     const FAILING: (StatusCode, bool) = (StatusCode::SERVICE_UNAVAILABLE, false);
 
+    /// At the gateway of a cluster.
+    fn update(
+        node: &UpstreamNode,
+        all: &[Arc<UpstreamNode>],
+        found: (StatusCode, bool),
+        configured: Option<ExpectedStatus>,
+    ) -> ExpectedStatus {
+        let cluster = ClusterKnowledge::default();
+        super::update(node, all, found, configured, Some(&cluster))
+    }
+
     fn nodes(expect: Option<ExpectedStatus>) -> [Arc<UpstreamNode>; 2] {
         let at = |host| NodeInfo::at(host, 1);
         ["a", "b"].map(|host| UpstreamNode::new(NodeInfo { expect, ..at(host) }))
@@ -65,8 +80,12 @@ mod tests {
 
     #[test]
     fn a_protected_node_closes_an_open_cluster_even_when_it_fails() {
-        for configured in [None, Some(Open)] {
-            let all = nodes(Some(Open));
+        for (configured, of_cluster) in [
+            (None, Some(Open)),
+            (Some(Open), Some(Open)),
+            (Some(Open), None),
+        ] {
+            let all = nodes(of_cluster);
             assert_eq!(update(&all[0], &all, OPEN, configured), Open);
             assert_eq!(update(&all[1], &all, PROTECTED, configured), Unauthorized);
             update(&all[1], &all, FAILING, configured);

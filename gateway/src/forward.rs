@@ -49,7 +49,7 @@ async fn respond(
     body: Incoming,
     access_record: &mut AccessRecord,
 ) -> Response<Body> {
-    let ticket = match admission::enter(gateway, call, &identity.client).await {
+    let ticket = match admission::enter(gateway, call, &call.client).await {
         Ok(ticket) => ticket,
         Err(refused) => return refused,
     };

@@ -9,6 +9,7 @@ use hyper::client::conn::TrySendError;
 use roadstead_config::{ExpectedStatus, GatewayHealth};
 use roadstead_http_server::{GATEWAY_AGENT, GATEWAY_REPORT};
 use roadstead_util::{Backoff, jitter};
+use tokio::time::Instant;
 
 use crate::expectation;
 use crate::options::GatewayOptions;
@@ -19,6 +20,10 @@ use crate::upstream_node::{NodeState, UpstreamNode};
 
 /// The first interval of checks on an unhealthy node, which doubles up to the configured one.
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(200);
+
+/// Checks in a row that may time out while the node answers clients. A burst passes within that time, and a node that
+/// can only use its old connections must not stay.
+const EXCUSED: u32 = 5;
 
 /// The result of a health check.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,6 +41,7 @@ pub(crate) fn spawn_checks(pool: Arc<NodePool>, node: Arc<UpstreamNode>, options
         settings: options.settings.health,
         good: 0,
         bad: 0,
+        excused: 0,
         last: None,
         readiness: ReadinessCheck::default(),
         pool,
@@ -51,6 +57,7 @@ struct NodeCheck {
     settings: GatewayHealth,
     good: u32,
     bad: u32,
+    excused: u32,
     /// The last logged result.
     last: Option<CheckResult>,
     readiness: ReadinessCheck,
@@ -61,7 +68,10 @@ impl NodeCheck {
         let mut backoff = Backoff::new(FIRST_RETRY_DELAY, self.settings.interval);
         loop {
             let was_protected = self.node.is_protected();
-            let result = self.check().await;
+            let Some(result) = self.check().await else {
+                continue;
+            };
+            let result = self.beside_others(result).await;
             if result == CheckResult::Healthy {
                 let (connector, timeout) = (&self.pool.connector, self.settings.timeout);
                 self.readiness.run(connector, &self.node, timeout).await;
@@ -86,14 +96,36 @@ impl NodeCheck {
         }
     }
 
-    async fn check(&self) -> CheckResult {
+    /// `None` if the node is only busy.
+    async fn check(&mut self) -> Option<CheckResult> {
+        let (responses, timeout) = (self.node.responses(), self.settings.timeout);
+        let began = Instant::now();
         let checking = check(&self.pool, &self.node, &self.path, self.settings.expect);
-        match tokio::time::timeout(self.settings.timeout, checking).await {
-            Ok(result) => result,
-            Err(_elapsed) => {
-                CheckResult::Unhealthy(format!("no response within {:?}", self.settings.timeout))
-            }
+        let result = tokio::time::timeout(timeout, checking).await;
+        let result = result
+            .unwrap_or_else(|_| CheckResult::Unhealthy(format!("no response within {timeout:?}")));
+        let has_timed_out = matches!(result, CheckResult::Unhealthy(_))
+            && began.elapsed() >= timeout.min(self.pool.connector.connect_within);
+        if !has_timed_out {
+            self.excused = 0;
+        } else if self.excused < EXCUSED && self.node.responses() != responses {
+            self.excused += 1;
+            return None;
         }
+        Some(result)
+    }
+
+    /// An open node is healthy only if no other node asks for a login.
+    async fn beside_others(&self, result: CheckResult) -> CheckResult {
+        self.node.set_checked();
+        if result != CheckResult::Healthy || self.node.is_protected() {
+            return result;
+        }
+        self.pool.first_checks().await;
+        if expectation::requires_login(&self.pool.all()) {
+            return CheckResult::Unprotected;
+        }
+        result
     }
 
     fn apply(&mut self, result: CheckResult, was_protected: bool) {
@@ -177,7 +209,13 @@ async fn check(
             let found = (response.status(), is_protected);
             evaluate(
                 &response,
-                expectation::update(node, &pool.all(), found, configured),
+                expectation::update(
+                    node,
+                    &pool.all(),
+                    found,
+                    configured,
+                    pool.cluster.as_deref(),
+                ),
             )
         }
         Err(error) => CheckResult::Unhealthy(format!("no response: {error}")),

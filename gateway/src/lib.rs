@@ -43,7 +43,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use access_record::GatewayTelemetry;
 pub use connector::{ClientTls, UpstreamConnector, UpstreamTlsError};
-pub use discovery::{ClusterNodes, ConfiguredNodes, NodeDiscovery, NodeInfo};
+pub use discovery::{ClusterKnowledge, ClusterNodes, ConfiguredNodes, NodeDiscovery, NodeInfo};
 pub use options::GatewayOptions;
 pub use redirect::redirect_router;
 pub use responses::debug_router;
@@ -72,7 +72,8 @@ impl Gateway {
         telemetry: GatewayTelemetry,
         drain: &CancellationToken,
     ) -> Arc<Self> {
-        let pool = NodePool::build(&options, connector, telemetry.metrics.clone());
+        let cluster = nodes.iter().find_map(|nodes| nodes.cluster());
+        let pool = NodePool::build(&options, connector, cluster, telemetry.metrics.clone());
         pool.follow(nodes, drain);
         Arc::new(Self {
             retries: RetryBudget::new(options.settings.retries),

@@ -1,6 +1,9 @@
 //! The nodes, and the selection of one for a request.
 
+mod listing;
+
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use http::HeaderValue;
@@ -10,12 +13,10 @@ use roadstead_telemetry::metrics::GatewayMetrics;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::watch;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
 use crate::connector::UpstreamConnector;
-use crate::discovery::{NodeDiscovery, NodeInfo};
+use crate::discovery::ClusterKnowledge;
 use crate::expectation::requires_login;
-use crate::health;
 use crate::options::GatewayOptions;
 use crate::upstream_node::{NodeState, SelectedNode, UpstreamNode};
 
@@ -46,6 +47,9 @@ pub(crate) enum NoNodeReason {
 pub(crate) struct NodePool {
     nodes: RwLock<Arc<[Arc<UpstreamNode>]>>,
     pub(crate) connector: UpstreamConnector,
+    pub(crate) cluster: Option<Arc<ClusterKnowledge>>,
+    has_listed_all: AtomicBool,
+    has_checked_all: AtomicBool,
     options: GatewayOptions,
     /// Incremented when a node comes up.
     ups: watch::Sender<u64>,
@@ -57,78 +61,21 @@ impl NodePool {
     pub(crate) fn build(
         options: &GatewayOptions,
         connector: UpstreamConnector,
+        cluster: Option<Arc<ClusterKnowledge>>,
         metrics: GatewayMetrics,
     ) -> Arc<Self> {
         Arc::new(Self {
             nodes: RwLock::new(Arc::from([])),
             connector,
+            has_listed_all: AtomicBool::new(false),
+            has_checked_all: AtomicBool::new(cluster.is_none()),
+            cluster,
             options: options.clone(),
             ups: watch::Sender::new(0),
             // The first health checks are running: early requests wait for them.
             last_healthy: Mutex::new(Some(Instant::now())),
             metrics,
         })
-    }
-
-    /// Follows all discoveries until the drain.
-    pub(crate) fn follow(
-        self: &Arc<Self>,
-        all: Vec<Box<dyn NodeDiscovery>>,
-        drain: &CancellationToken,
-    ) {
-        let mut watched: Vec<_> = all
-            .into_iter()
-            .map(|nodes| nodes.watch(drain.clone()))
-            .collect();
-        self.set(&union(&mut watched));
-        let (pool, until) = (Arc::clone(self), drain.clone());
-        tokio::spawn(async move {
-            let following = async {
-                loop {
-                    let changes = watched.iter_mut().map(|list| Box::pin(list.changed()));
-                    if all_closed(changes).await {
-                        // No discovery is left: the last list stays valid.
-                        std::future::pending::<()>().await;
-                    }
-                    pool.set(&union(&mut watched));
-                }
-            };
-            until.run_until_cancelled(following).await
-        });
-    }
-
-    /// A new metadata service starts with an empty list, until the nodes have joined. So an empty list is ignored while
-    /// a node is healthy.
-    fn set(self: &Arc<Self>, listed: &[NodeInfo]) {
-        let before = self.all();
-        if listed.is_empty() && before.iter().any(|node| node.is_available(false)) {
-            tracing::warn!(
-                "ignored an empty node list while nodes are healthy; a new metadata service lists none until they have joined"
-            );
-            return;
-        }
-        let mut after = Vec::with_capacity(listed.len());
-        for info in listed {
-            if let Some(known) = before.iter().find(|node| node.name() == info.name) {
-                known.update(info);
-                after.push(Arc::clone(known));
-            } else {
-                tracing::info!(node = info.name, "node added");
-                let node = UpstreamNode::new(info.clone());
-                health::spawn_checks(Arc::clone(self), Arc::clone(&node), &self.options);
-                after.push(node);
-            }
-        }
-        for node in before.iter() {
-            if !after.iter().any(|kept| Arc::ptr_eq(kept, node)) {
-                tracing::info!(
-                    node = node.name(),
-                    "node removed; its requests in flight continue"
-                );
-                node.removed.cancel();
-            }
-        }
-        *self.nodes.write() = after.into();
     }
 
     pub(crate) fn all(&self) -> Arc<[Arc<UpstreamNode>]> {
@@ -327,35 +274,6 @@ fn preferred<'a>(choice: &[&'a Arc<UpstreamNode>], session: &str) -> Option<&'a 
         <[u8; 32]>::from(hash.finalize())
     };
     choice.iter().max_by_key(score).copied()
-}
-
-/// The union of all lists. The first entry wins for nodes with the same name.
-fn union(watched: &mut [watch::Receiver<Vec<NodeInfo>>]) -> Vec<NodeInfo> {
-    let mut all: Vec<NodeInfo> = Vec::new();
-    for list in watched {
-        for info in list.borrow_and_update().iter() {
-            if !all.iter().any(|known| known.name == info.name) {
-                all.push(info.clone());
-            }
-        }
-    }
-    all
-}
-
-/// Waits for the first change. True if there will be none.
-async fn all_closed<F>(changes: impl Iterator<Item = F>) -> bool
-where
-    F: Future<Output = Result<(), watch::error::RecvError>> + Unpin,
-{
-    let mut waiting: Vec<F> = changes.collect();
-    while !waiting.is_empty() {
-        let (changed, _, others) = futures::future::select_all(waiting).await;
-        if changed.is_ok() {
-            return false;
-        }
-        waiting = others;
-    }
-    true
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use roadstead_http_server::body::Body as Incoming;
 use crate::Gateway;
 use crate::attempts::Attempts;
 use crate::call::GatewayCall;
-use crate::exchange::{ErrorCause, UpstreamBody};
+use crate::exchange::UpstreamBody;
 use crate::responses;
 
 /// The request for a node.
@@ -51,7 +51,7 @@ pub(crate) async fn replay(
                 return Err(lost_response(call));
             }
             Ok(response) => return Ok(response),
-            Err(error) => may_have_succeeded |= !matches!(error.cause, ErrorCause::NotConnected(_)),
+            Err(error) => may_have_succeeded |= error.unsent.is_none(),
         }
     }
 }

@@ -1,103 +1,142 @@
 //! Limits the rate of retries, which must not add to an overload.
 
+use std::collections::HashMap;
+use std::time::Duration;
+
 use parking_lot::Mutex;
+use roadstead_admission::Client;
 use roadstead_config::GatewayRetries;
 use roadstead_util::millis;
 use tokio::time::Instant;
 
+/// The reserve can be saved for this time: when a node fails, many requests are retried at once.
+const SAVED_UP: Duration = Duration::from_secs(10);
+/// The maximum number of retries saved from requests.
+const MOST: u64 = 1000;
+/// Tokens are hundredths of a retry.
+const RETRY: u64 = 100;
+
 /// Limits the retries of all requests to a share of the requests, plus a number per second.
+///
+/// One client may use all of that. A second reserve is for the others: a client draws on it only while it has lately
+/// used less than is left there.
 #[derive(Debug)]
 pub(crate) struct RetryBudget {
     settings: GatewayRetries,
+    /// The tokens of a full reserve.
+    reserve: u64,
     state: Mutex<RetryTokens>,
 }
 
 #[derive(Debug)]
 struct RetryTokens {
-    /// In hundredths of a retry.
-    left: u64,
-    at: Instant,
+    common: u64,
+    spare: u64,
+    refilled: Instant,
+    /// Only clients that got a retry, so the budget bounds their number.
+    used: HashMap<Client, u64>,
+    used_since: Instant,
 }
-
-/// The reserve can be saved for this many seconds: when a node fails, many requests are retried at once.
-const SAVED_UP: u64 = 10;
-/// The maximum number of retries saved from requests.
-const MOST: u64 = 1000;
 
 impl RetryBudget {
     pub(crate) fn new(settings: GatewayRetries) -> Self {
-        let budget = Self {
+        let reserve = u64::from(settings.reserve) * SAVED_UP.as_secs() * RETRY;
+        Self {
             settings,
+            reserve,
             state: Mutex::new(RetryTokens {
-                left: 0,
-                at: Instant::now(),
+                common: reserve,
+                spare: reserve,
+                refilled: Instant::now(),
+                used: HashMap::new(),
+                used_since: Instant::now(),
             }),
-        };
-        budget.with(|tokens, reserve| tokens.left = reserve);
-        budget
-    }
-
-    fn with<T>(&self, act: impl FnOnce(&mut RetryTokens, u64) -> T) -> T {
-        let mut tokens = self.state.lock();
-        act(
-            &mut tokens,
-            u64::from(self.settings.reserve) * SAVED_UP * 100,
-        )
+        }
     }
 
     /// Counts a request.
     pub(crate) fn request(&self) {
-        let percent = u64::from(self.settings.percent);
-        self.with(|tokens, reserve| {
-            tokens.left = (tokens.left + percent).min(reserve + MOST * 100);
-        });
+        let mut tokens = self.state.lock();
+        let earned = tokens.common + u64::from(self.settings.percent);
+        tokens.common = earned.min(self.reserve + MOST * RETRY);
     }
 
     /// Takes one retry from the budget, if it allows that.
-    pub(crate) fn may_retry(&self) -> bool {
-        self.with(|tokens, reserve| {
-            let now = Instant::now();
-            let passed = millis(now - tokens.at);
-            let gained = passed.saturating_mul(u64::from(self.settings.reserve)) / 10;
-            if gained > 0 {
-                tokens.at = now;
-                if tokens.left < reserve {
-                    tokens.left = tokens.left.saturating_add(gained).min(reserve);
-                }
+    pub(crate) fn may_retry(&self, client: &Client) -> bool {
+        let mut tokens = self.state.lock();
+        self.refill(&mut tokens);
+        let used = tokens.used.get(client).copied().unwrap_or_default() + RETRY;
+        if tokens.common >= RETRY {
+            tokens.common -= RETRY;
+        } else if tokens.spare >= used {
+            tokens.spare -= RETRY;
+        } else {
+            return false;
+        }
+        tokens.used.insert(client.clone(), used);
+        true
+    }
+
+    fn refill(&self, tokens: &mut RetryTokens) {
+        let now = Instant::now();
+        let passed = millis(now - tokens.refilled);
+        let gained = passed.saturating_mul(u64::from(self.settings.reserve)) / 10;
+        if gained > 0 {
+            tokens.refilled = now;
+            for left in [&mut tokens.common, &mut tokens.spare] {
+                *left += gained.min(self.reserve.saturating_sub(*left));
             }
-            let may = tokens.left >= 100;
-            if may {
-                tokens.left -= 100;
-            }
-            may
-        })
+        }
+        if now - tokens.used_since > SAVED_UP {
+            (tokens.used, tokens.used_since) = (HashMap::new(), now);
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
+
+    const SETTINGS: GatewayRetries = GatewayRetries {
+        tries: 4,
+        percent: 20,
+        reserve: 2,
+    };
+
+    /// Takes all retries that this client gets.
+    fn retries(budget: &RetryBudget, client: u8) -> usize {
+        let client = Client::anonymous(Some([192, 0, 2, client].into()));
+        (0..10_000)
+            .take_while(|_| budget.may_retry(&client))
+            .count()
+    }
 
     #[tokio::test(start_paused = true)]
     async fn retries_are_a_share_of_requests_plus_a_reserve() {
-        let budget = RetryBudget::new(GatewayRetries {
-            tries: 4,
-            percent: 20,
-            reserve: 2,
-        });
-        let retries = |budget: &RetryBudget| (0..10_000).take_while(|_| budget.may_retry()).count();
-        assert_eq!(retries(&budget), 20, "ten seconds of the reserve");
+        let budget = RetryBudget::new(SETTINGS);
+        assert_eq!(retries(&budget, 0), 20, "ten seconds of the reserve");
         for _ in 0..50 {
             budget.request();
         }
-        assert_eq!(retries(&budget), 10);
+        assert_eq!(retries(&budget, 0), 10);
         tokio::time::sleep(Duration::from_secs(3)).await;
-        assert_eq!(retries(&budget), 6);
+        assert_eq!(retries(&budget, 0), 6);
         for _ in 0..1_000_000 {
             budget.request();
         }
-        assert_eq!(retries(&budget), 1020, "saved retries are limited");
+        assert_eq!(retries(&budget, 0), 1020, "saved retries are limited");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_client_leaves_retries_to_the_others_and_their_sum_is_limited() {
+        let budget = RetryBudget::new(SETTINGS);
+        for _ in 0..60 {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            assert!(retries(&budget, 0) > 0);
+        }
+        let first = retries(&budget, 1);
+        assert!(first >= 5, "{first}");
+        let others: usize = (2..=255).map(|client| retries(&budget, client)).sum();
+        assert!(first + others <= 20);
     }
 }

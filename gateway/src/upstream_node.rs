@@ -10,11 +10,12 @@
 //! A suspect node is checked at once, and gets no requests before the result. A node that passes checks but fails
 //! requests is ejected, for longer each time.
 
+mod connect_turns;
 mod idle_connections;
 mod standing;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -26,6 +27,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::connector::UpstreamConnection;
 use crate::discovery::NodeInfo;
+use connect_turns::ConnectTurns;
 use idle_connections::IdleConnections;
 use standing::NodeStanding;
 
@@ -55,10 +57,14 @@ pub(crate) struct UpstreamNode {
     expect: Mutex<Option<ExpectedStatus>>,
     /// Its last valid response to a health check asked for credentials. That stays so while it is down.
     is_protected: AtomicBool,
+    /// Its first health check has ended.
+    is_checked: AtomicBool,
     state: watch::Sender<NodeState>,
     record: Mutex<FailureRecord>,
     in_flight: AtomicUsize,
+    responses: AtomicU64,
     idle: IdleConnections,
+    pub(crate) connects: ConnectTurns,
     pub(crate) standing: NodeStanding,
     /// Requests an immediate health check.
     pub(crate) check_now: Notify,
@@ -82,6 +88,7 @@ impl UpstreamNode {
             draining: AtomicBool::new(info.draining),
             expect: Mutex::new(info.expect),
             is_protected: AtomicBool::new(false),
+            is_checked: AtomicBool::new(false),
             info,
             state: watch::Sender::new(NodeState::Down),
             record: Mutex::new(FailureRecord {
@@ -91,7 +98,9 @@ impl UpstreamNode {
                 ejected_until: now,
             }),
             in_flight: AtomicUsize::new(0),
+            responses: AtomicU64::new(0),
             idle: IdleConnections::default(),
+            connects: ConnectTurns::default(),
             standing: NodeStanding::default(),
             check_now: Notify::new(),
             removed: CancellationToken::new(),
@@ -119,6 +128,14 @@ impl UpstreamNode {
 
     pub(crate) fn set_protected(&self, is_protected: bool) {
         self.is_protected.store(is_protected, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_checked(&self) -> bool {
+        self.is_checked.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_checked(&self) {
+        self.is_checked.store(true, Ordering::Release);
     }
 
     pub(crate) fn name(&self) -> &str {
@@ -192,6 +209,15 @@ impl UpstreamNode {
             .send_if_modified(|state| std::mem::replace(state, NodeState::Down) != NodeState::Down)
     }
 
+    /// The number of its responses to clients' requests. While it grows, the node is busy at worst.
+    pub(crate) fn responses(&self) -> u64 {
+        self.responses.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn count_response(&self) {
+        self.responses.fetch_add(1, Ordering::Relaxed);
+    }
+
     /// Records a successful request.
     pub(crate) fn record_success(&self) {
         let mut record = self.record.lock();
@@ -206,8 +232,8 @@ impl UpstreamNode {
         self.check_now.notify_one();
     }
 
-    /// Records a failed request. Simultaneous failures count once. Returns whether the node was ejected.
-    pub(crate) fn record_failure(&self) -> bool {
+    /// Keeps requests from the node until it has passed a check. Returns whether it was up.
+    pub(crate) fn suspect(&self) -> bool {
         let was_up = self.state.send_if_modified(|state| {
             let is_up = *state == NodeState::Up;
             if is_up {
@@ -215,7 +241,15 @@ impl UpstreamNode {
             }
             is_up
         });
-        if !was_up {
+        if was_up {
+            self.check_now.notify_one();
+        }
+        was_up
+    }
+
+    /// Records a failed request. Simultaneous failures count once. Returns whether the node was ejected.
+    pub(crate) fn record_failure(&self) -> bool {
+        if !self.suspect() {
             return false;
         }
         let mut record = self.record.lock();
@@ -230,7 +264,6 @@ impl UpstreamNode {
         if ejected {
             self.mark_down();
         }
-        self.check_now.notify_one();
         ejected
     }
 
@@ -264,86 +297,4 @@ impl Drop for SelectedNode {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn up() -> Arc<UpstreamNode> {
-        let node = UpstreamNode::new(NodeInfo::at("a", 1));
-        assert!(!node.is_available(false), "not checked yet");
-        assert!(node.mark_up());
-        node
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_suspect_node_gets_no_requests_until_a_check() {
-        let node = up();
-        assert!(!node.record_failure());
-        assert!(!node.record_failure(), "simultaneous failures count once");
-        assert_eq!(node.state(), NodeState::Suspect);
-        assert!(!node.is_available(false));
-        node.check_now.notified().await;
-        assert!(!node.mark_up(), "it was never down");
-        assert!(node.is_available(false));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_node_that_fails_requests_is_ejected_for_longer_each_time() {
-        let node = up();
-        for waits in [0.5, 1.0, 2.0] {
-            while !node.record_failure() {
-                node.mark_up();
-            }
-            assert_eq!(node.state(), NodeState::Down);
-            let start = Instant::now();
-            while !node.mark_up() {
-                tokio::time::sleep(Duration::from_millis(100)).await;
-            }
-            let waited = start.elapsed().as_secs_f64();
-            assert!(
-                (waited - waits).abs() < 0.15,
-                "{waited} s instead of {waits}"
-            );
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn successful_requests_reset_the_failures() {
-        let node = up();
-        for _ in 0..10 {
-            assert!(!node.record_failure());
-            node.mark_up();
-            node.record_success();
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn the_share_of_a_new_node_grows() {
-        let slow = Duration::from_secs(10);
-        let node = up();
-        let first = node.load(slow);
-        assert!((first - 10.0).abs() < 0.01, "{first}");
-        tokio::time::sleep(slow / 2).await;
-        assert!((node.load(slow) - 2.0).abs() < 0.01);
-        tokio::time::sleep(slow / 2).await;
-        let _one = node.select();
-        assert!(
-            (node.load(slow) - 2.0).abs() < 0.01,
-            "one in flight, and the next one"
-        );
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn went_down_returns_when_the_node_is_down() {
-        let node = up();
-        let waiting = tokio::spawn({
-            let node = Arc::clone(&node);
-            async move { node.went_down().await }
-        });
-        node.record_failure();
-        tokio::task::yield_now().await;
-        assert!(!waiting.is_finished(), "a suspect node may be healthy");
-        assert!(node.mark_down());
-        waiting.await.unwrap();
-        assert!(!node.mark_down(), "it is down already");
-    }
-}
+mod tests;

@@ -3,6 +3,7 @@
 //! Two single-node registries cannot share a store. So the cases in which a transfer continues at another node use two
 //! registries with the same content, and in the upload cases the same node comes back.
 
+mod bursts;
 mod cluster;
 mod downloads;
 mod entry;

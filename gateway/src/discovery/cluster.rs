@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use roadstead_config::{ExpectedStatus, GatewaySettings};
 use roadstead_metadata_client::{ClusterView, Metadata as _, Node, RemoteMetadata};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -34,8 +34,43 @@ pub struct ClusterNodes {
     members: Vec<String>,
     fallback: ConfiguredNodes,
     file: Option<StateFile>,
+    knowledge: Arc<ClusterKnowledge>,
+}
+
+/// The gateway's knowledge of a cluster's nodes, to which discovery and health checks contribute.
+#[derive(Debug, Default)]
+pub struct ClusterKnowledge {
     known: Mutex<KnownNodes>,
     sender: watch::Sender<Vec<NodeInfo>>,
+    /// Notified with each change of the list.
+    changed: Notify,
+}
+
+impl ClusterKnowledge {
+    /// Records whether a node has asked its health check for credentials.
+    pub(crate) fn record_auth(&self, node: &str, is_protected: bool) {
+        self.update(|known| known.record_auth(node, is_protected));
+    }
+
+    /// Whether each source has had its say since the start. The list reports a change when this becomes true.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.known.lock().is_complete()
+    }
+
+    fn update(&self, change: impl FnOnce(&mut KnownNodes)) {
+        let mut known = self.known.lock();
+        let was_complete = known.is_complete();
+        change(&mut known);
+        let nodes = known.nodes();
+        let has_changed = self.sender.send_if_modified(|before| {
+            let is_new = *before != nodes || was_complete != known.is_complete();
+            *before = nodes;
+            is_new
+        });
+        if has_changed {
+            self.changed.notify_one();
+        }
+    }
 }
 
 impl ClusterNodes {
@@ -52,20 +87,16 @@ impl ClusterNodes {
             members,
             fallback: ConfiguredNodes::new(settings.fallback.clone(), resolve_every),
             file,
-            known: Mutex::default(),
-            sender: watch::Sender::default(),
+            knowledge: Arc::default(),
         }
     }
 
     fn update(&self, change: impl FnOnce(&mut KnownNodes)) {
-        let mut known = self.known.lock();
-        change(&mut known);
-        let nodes = known.nodes();
-        self.sender.send_if_modified(|before| {
-            let is_new = *before != nodes;
-            *before = nodes;
-            is_new
-        });
+        self.knowledge.update(change);
+    }
+
+    fn known(&self) -> MutexGuard<'_, KnownNodes> {
+        self.knowledge.known.lock()
     }
 
     async fn poll_leader(&self) {
@@ -81,7 +112,7 @@ impl ClusterNodes {
                 Err(_) if is_unreachable => {}
                 Err(error) => {
                     is_unreachable = true;
-                    let consequence = self.known.lock().consequence();
+                    let consequence = self.known().consequence();
                     tracing::warn!(%error, "metadata service unreachable; {consequence}");
                 }
             }
@@ -93,7 +124,7 @@ impl ClusterNodes {
     async fn poll_members(&self) {
         sleep(FIRST_ANSWER_WITHIN).await;
         loop {
-            if self.known.lock().is_unconfirmed() {
+            if self.known().is_unconfirmed() {
                 for answer in self.metadata.last_known(false).await {
                     let announced = answer.announced.iter().filter_map(|it| NodeInfo::parse(it));
                     self.update(|known| {
@@ -101,6 +132,7 @@ impl ClusterNodes {
                         known.add_announced(announced);
                     });
                 }
+                self.update(|known| known.has_asked_members = true);
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -114,11 +146,15 @@ impl ClusterNodes {
             let resolving = CancellationToken::new();
             let mut resolved = None;
             let until_confirmed = resolving.clone().drop_guard();
-            while self.known.lock().is_unconfirmed() {
+            while self.known().is_unconfirmed() {
                 let start = || Box::new(self.fallback.clone()).watch(resolving.clone());
+                let is_resolved = resolved.is_some() || self.fallback.is_fixed();
                 let resolved = resolved.get_or_insert_with(start);
                 let nodes = resolved.borrow_and_update().clone();
-                self.update(|known| known.set_fallback(nodes));
+                self.update(|known| {
+                    known.set_fallback(nodes);
+                    known.has_resolved_fallback |= is_resolved;
+                });
                 let _unchanged = tokio::time::timeout(POLL_INTERVAL, resolved.changed()).await;
             }
             drop(until_confirmed);
@@ -126,17 +162,33 @@ impl ClusterNodes {
         }
     }
 
-    /// Reads the list of the last run, and then saves each change.
-    async fn keep_file(&self) {
+    /// Returns the file of the last run. Its protected nodes count before any other source names an open one.
+    async fn restore(&self) -> Vec<u8> {
+        let Some(file) = &self.file else {
+            return Vec::new();
+        };
+        let saved = file.read().await.unwrap_or_default();
+        let last = NodeList::decode(&saved, &self.members).unwrap_or_default();
+        for node in &last.protected {
+            tracing::warn!(
+                node,
+                "the node asked for a login before this gateway's restart; nodes without auth get no requests"
+            );
+            self.knowledge.record_auth(node, true);
+        }
+        saved
+    }
+
+    /// Suggests the list of the last run, and then saves each change.
+    async fn keep_file(&self, mut saved: Vec<u8>) {
         let Some(file) = &self.file else { return };
-        let mut saved = file.read().await.unwrap_or_default();
         sleep(FIRST_ANSWER_WITHIN).await;
         if let Some(last) = NodeList::decode(&saved, &self.members) {
             self.update(|known| known.suggest(last, "metadata.dir"));
         }
         let mut has_failed = false;
         loop {
-            let list = self.known.lock().to_save();
+            let list = self.known().to_save();
             let content = list.map(|list| list.encode(&self.members));
             if let Some(content) = content.filter(|content| *content != saved) {
                 match file.write(content.clone()).await {
@@ -148,24 +200,30 @@ impl ClusterNodes {
                     }
                 }
             }
-            sleep(POLL_INTERVAL).await;
+            let changed = self.knowledge.changed.notified();
+            let _unchanged = tokio::time::timeout(POLL_INTERVAL, changed).await;
         }
     }
 }
 
 impl NodeDiscovery for ClusterNodes {
     fn watch(self: Box<Self>, drain: CancellationToken) -> watch::Receiver<Vec<NodeInfo>> {
-        let receiver = self.sender.subscribe();
+        let receiver = self.knowledge.sender.subscribe();
         let polling = Box::pin(async move {
+            let saved = self.restore().await;
             tokio::join!(
                 self.poll_leader(),
                 self.poll_members(),
                 self.resolve_fallback(),
-                self.keep_file()
+                self.keep_file(saved)
             );
         });
         tokio::spawn(async move { drain.run_until_cancelled(polling).await });
         receiver
+    }
+
+    fn cluster(&self) -> Option<Arc<ClusterKnowledge>> {
+        Some(Arc::clone(&self.knowledge))
     }
 }
 
@@ -175,6 +233,7 @@ fn list(view: &ClusterView) -> NodeList {
         nodes: view.nodes.values().filter_map(info).collect(),
         last_join: joined.max().unwrap_or_default(),
         expect: view.authentication.as_deref().map(expected),
+        ..NodeList::default()
     }
 }
 

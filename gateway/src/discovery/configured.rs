@@ -30,6 +30,12 @@ impl ConfiguredNodes {
         }
     }
 
+    /// Whether the list needs no DNS lookup.
+    pub(super) fn is_fixed(&self) -> bool {
+        let mut upstreams = self.upstreams.iter();
+        upstreams.all(|upstream| matches!(upstream, GatewayUpstream::Node { .. }))
+    }
+
     /// Resolves all names repeatedly. On an error, the previous nodes of a name stay.
     async fn keep_resolving(self, sender: watch::Sender<Vec<NodeInfo>>) {
         let mut resolver = None;

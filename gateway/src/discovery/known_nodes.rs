@@ -22,6 +22,8 @@ pub(super) struct NodeList {
     /// The log's time of the last join, by which lists are compared: health checks find the nodes that have left.
     pub(super) last_join: u64,
     pub(super) expect: Option<ExpectedStatus>,
+    /// Only in a saved list: see [`KnownNodes::record_auth`].
+    pub(super) protected: BTreeSet<String>,
 }
 
 #[derive(Debug, Default)]
@@ -32,12 +34,42 @@ pub(super) struct KnownNodes {
     /// Nodes without a lease by name, and when a member last reported each.
     announced: BTreeMap<String, (NodeInfo, Instant)>,
     fallback: Vec<NodeInfo>,
+    protected: BTreeSet<String>,
+    pub(super) has_asked_members: bool,
+    pub(super) has_resolved_fallback: bool,
 }
 
 impl KnownNodes {
     pub(super) fn is_unconfirmed(&self) -> bool {
         let confirmed = self.confirmed;
         confirmed.is_none_or(|(_, last)| last.elapsed() > CONFIRMED_FOR)
+    }
+
+    pub(super) fn is_complete(&self) -> bool {
+        self.confirmed.is_some() || (self.has_asked_members && self.has_resolved_fallback)
+    }
+
+    /// A node that asks for a login before the cluster enforces one stays listed, and closes the cluster. That ends when
+    /// the node is open again, when the cluster takes the demand over, or when a quorum does not list the node.
+    pub(super) fn record_auth(&mut self, node: &str, is_protected: bool) {
+        if !is_protected {
+            self.protected.remove(node);
+        } else if self.list.expect != Some(ExpectedStatus::Unauthorized) {
+            self.protected.insert(node.to_owned());
+            self.forget_unlisted();
+        }
+    }
+
+    /// Forgets the nodes that have not joined, once they had the time.
+    fn forget_unlisted(&mut self) {
+        let confirmed = self.confirmed.filter(|_| !self.is_unconfirmed());
+        if confirmed.is_some_and(|(first, _)| first.elapsed() > JOINS_WITHIN) {
+            self.announced.clear();
+            self.fallback.clear();
+            let listed = &self.list.nodes;
+            self.protected
+                .retain(|name| listed.iter().any(|node| node.name == *name));
+        }
     }
 
     /// Takes over the answer of a quorum.
@@ -47,10 +79,10 @@ impl KnownNodes {
         let first = continued.map_or(now, |(first, _)| first);
         self.confirmed = Some((first, now));
         self.list = list;
-        if first.elapsed() > JOINS_WITHIN {
-            self.announced.clear();
-            self.fallback.clear();
+        if self.list.expect == Some(ExpectedStatus::Unauthorized) {
+            self.protected.clear();
         }
+        self.forget_unlisted();
     }
 
     /// Considers a list that may be old. It can demand a login, and never lifts that demand.
@@ -89,11 +121,14 @@ impl KnownNodes {
         // Without a quorum the gateway cannot know whether a node has a lease; the node refuses writes itself.
         let takes_writes = self.is_unconfirmed();
         let unlisted = self.announced.values().map(|(node, _)| node);
-        let unlisted = unlisted.chain(&self.fallback).map(|node| NodeInfo {
+        let protected = self.protected.iter().filter_map(|it| NodeInfo::parse(it));
+        let unlisted = unlisted.chain(&self.fallback).cloned().chain(protected);
+        let unlisted = unlisted.map(|node| NodeInfo {
             takes_writes,
-            ..node.clone()
+            ..node
         });
-        let (expect, mut names) = (self.list.expect, BTreeSet::new());
+        let demanded = (!self.protected.is_empty()).then_some(ExpectedStatus::Unauthorized);
+        let (expect, mut names) = (demanded.or(self.list.expect), BTreeSet::new());
         let all = self.list.nodes.iter().cloned().chain(unlisted);
         all.filter(|node| names.insert(node.name.clone()))
             .map(|node| NodeInfo { expect, ..node })
@@ -107,7 +142,8 @@ impl KnownNodes {
         let unlisted = self.announced.values().map(|(node, _)| node);
         list.nodes
             .extend(unlisted.filter(|node| !is_listed(&node.name)).cloned());
-        (!list.nodes.is_empty()).then_some(list)
+        list.protected.clone_from(&self.protected);
+        (!list.nodes.is_empty() || !list.protected.is_empty()).then_some(list)
     }
 
     /// The effect of an unreachable metadata service, for the log.
@@ -128,12 +164,15 @@ impl NodeList {
     /// JSON. A later version may add fields.
     pub(super) fn encode(&self, members: &[String]) -> Vec<u8> {
         let node = |node: &NodeInfo| json!({"address": node.name, "draining": node.draining});
-        let saved = json!({
+        let mut saved = json!({
             "expect": self.expect.map(|status| if status == ExpectedStatus::Ok { 200 } else { 401 }),
             "last_join": self.last_join,
             "members": members,
             "nodes": self.nodes.iter().map(node).collect::<Vec<_>>(),
         });
+        if !self.protected.is_empty() {
+            saved["protected"] = json!(self.protected);
+        }
         saved.to_string().into_bytes()
     }
 
@@ -148,7 +187,12 @@ impl NodeList {
                 ..NodeInfo::parse(node["address"].as_str()?)?
             })
         };
+        let protected = saved["protected"].as_array().into_iter().flatten();
         Some(Self {
+            protected: protected
+                .filter_map(Value::as_str)
+                .map(str::to_owned)
+                .collect(),
             nodes: saved["nodes"].as_array()?.iter().filter_map(node).collect(),
             last_join: saved["last_join"].as_u64()?,
             expect: saved["expect"].as_u64().map(|status| match status {

@@ -2,8 +2,10 @@
 
 use roadstead_config::{Config, GatewaySettings};
 use roadstead_http_server::Readiness;
+use tokio_util::sync::CancellationToken;
 
 use super::*;
+use crate::discovery::NodeInfo;
 
 fn pool(names: &[&str]) -> Arc<NodePool> {
     let mut settings = GatewaySettings::default();
@@ -26,6 +28,7 @@ fn pool(names: &[&str]) -> Arc<NodePool> {
     let pool = NodePool::build(
         &options,
         connector,
+        None,
         GatewayMetrics::new("1", std::time::UNIX_EPOCH),
     );
     let nodes = names.iter().map(|name| {

@@ -12,6 +12,7 @@ fn list(host: &str, last_join: u64, expect: Option<ExpectedStatus>) -> NodeList 
         nodes: vec![NodeInfo::at(host, 1)],
         last_join,
         expect,
+        protected: BTreeSet::new(),
     }
 }
 
@@ -57,6 +58,47 @@ async fn nodes_without_a_lease_serve_reads_until_they_had_time_to_join() {
     }
     known.confirm(list("a", 1, OPEN));
     assert_eq!(hosts(&known), ["a"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_protected_node_closes_the_cluster_until_it_is_open_or_a_quorum_decides() {
+    let closed = || {
+        let mut known = KnownNodes::default();
+        known.record_auth("b:1", true);
+        known.suggest(list("a", 1, OPEN), "a test");
+        assert_eq!(hosts(&known), ["a", "b"]);
+        known
+    };
+    let expected = |known: &KnownNodes| known.nodes()[0].expect;
+    let mut known = closed();
+    known.record_auth("b:1", false);
+    assert_eq!(expected(&known), OPEN);
+
+    let mut known = closed();
+    known.confirm(list("b", 2, LOGIN));
+    known.record_auth("b:1", true);
+    known.confirm(list("c", 3, OPEN));
+    assert_eq!(expected(&known), OPEN, "auth was switched off");
+
+    let mut known = closed();
+    advance(JOINS_WITHIN * 2).await;
+    for _ in 0..=JOINS_WITHIN.as_secs() {
+        known.confirm(list("a", 1, OPEN));
+        assert_eq!(expected(&known), LOGIN);
+        advance(Duration::from_secs(1)).await;
+    }
+    known.confirm(list("a", 1, OPEN));
+    assert_eq!(expected(&known), OPEN, "the node has not joined");
+}
+
+#[test]
+fn saved_protected_nodes_are_frozen() {
+    let frozen =
+        br#"{"expect":null,"last_join":0,"members":["m:1"],"nodes":[],"protected":["b:1"]}"#;
+    let (mut known, members) = (KnownNodes::default(), ["m:1".to_owned()]);
+    known.record_auth("b:1", true);
+    assert_eq!(known.to_save().unwrap().encode(&members), frozen);
+    assert_eq!(NodeList::decode(frozen, &members), known.to_save());
 }
 
 #[test]

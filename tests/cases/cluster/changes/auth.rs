@@ -106,6 +106,48 @@ fn auth_is_switched_on_one_node_at_a_time_and_off_only_on_request() {
 }
 
 #[test]
+fn auth_that_is_switched_on_without_a_quorum_holds_at_new_and_restarted_gateways() {
+    let (home, (mut cluster, addrs, _)) = (scratch(), start(""));
+    let found_by = cluster.found_by();
+    let with_dir = format!("{found_by}metadata: {{dir: '{}'}}\n", home.path().display());
+    let wait_until_saved = |text: &str| {
+        wait_until("the gateway has saved its list", DEADLINE, || {
+            let saved = std::fs::read_to_string(home.path().join("gateway-nodes.json"));
+            saved.is_ok_and(|saved| saved.contains(text))
+        });
+    };
+    let answers = |gateway: &Gateway| gateway.client().get("/v2/_catalog").status;
+    let gateway = Gateway::start(&[], BELOW, &with_dir);
+    wait_until_saved(&addrs[1].to_string());
+    cluster.stop_metadata();
+    cluster.kill(1);
+    cluster.add_cold(&keys(addrs[1], &users(home.path())));
+    wait_until("auth is on", DEADLINE, || answers(&gateway) == 401);
+
+    let [open, protected] = addrs;
+    let fallback = format!("  health: {{expect: 200}}\n  fallback: ['{protected}']\n");
+    let new = Gateway::start(&[open], &fallback, &found_by);
+    wait_until("the new gateway has a node", DEADLINE, || {
+        let status = answers(&new);
+        assert_ne!(status, 200, "{}", new.log());
+        status == 401
+    });
+
+    wait_until_saved("protected");
+    drop((gateway, new));
+    cluster.kill(2);
+    let restarted = Gateway::start(&[], BELOW, &with_dir);
+    wait_until("the open node is refused", DEADLINE, || {
+        assert_eq!(answers(&restarted), 503);
+        restarted.log().contains("UNPROTECTED")
+    });
+    cluster.add_cold(&keys(addrs[1], ""));
+    wait_until("the change is undone", DEADLINE, || {
+        answers(&restarted) == 200
+    });
+}
+
+#[test]
 fn another_kind_of_auth_takes_over_only_on_request() {
     let home = scratch();
     let (mut cluster, addrs, gateway) = start(&users(home.path()));

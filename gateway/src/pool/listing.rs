@@ -1,0 +1,132 @@
+//! The list of nodes, from all discoveries.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use roadstead_config::ExpectedStatus;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use super::NodePool;
+use crate::discovery::{NodeDiscovery, NodeInfo};
+use crate::health;
+use crate::upstream_node::UpstreamNode;
+
+/// The interval at which a starting gateway looks whether all nodes are checked.
+const FIRST_CHECKS_EVERY: Duration = Duration::from_millis(10);
+
+impl NodePool {
+    /// Follows all discoveries until the drain.
+    pub(crate) fn follow(
+        self: &Arc<Self>,
+        all: Vec<Box<dyn NodeDiscovery>>,
+        drain: &CancellationToken,
+    ) {
+        let mut watched: Vec<_> = all
+            .into_iter()
+            .map(|nodes| nodes.watch(drain.clone()))
+            .collect();
+        self.take_over(&mut watched);
+        let (pool, until) = (Arc::clone(self), drain.clone());
+        tokio::spawn(async move {
+            let following = async {
+                loop {
+                    let changes = watched.iter_mut().map(|list| Box::pin(list.changed()));
+                    if all_closed(changes).await {
+                        // No discovery is left: the last list stays valid.
+                        std::future::pending::<()>().await;
+                    }
+                    pool.take_over(&mut watched);
+                }
+            };
+            until.run_until_cancelled(following).await
+        });
+    }
+
+    /// A new metadata service starts with an empty list, until the nodes have joined. So an empty list is ignored while
+    /// a node is healthy.
+    pub(super) fn set(self: &Arc<Self>, listed: &[NodeInfo]) {
+        let before = self.all();
+        if listed.is_empty() && before.iter().any(|node| node.is_available(false)) {
+            tracing::warn!(
+                "ignored an empty node list while nodes are healthy; a new metadata service lists none until they have joined"
+            );
+            return;
+        }
+        let mut after = Vec::with_capacity(listed.len());
+        for info in listed {
+            if let Some(known) = before.iter().find(|node| node.name() == info.name) {
+                known.update(info);
+                after.push(Arc::clone(known));
+            } else {
+                tracing::info!(node = info.name, "node added");
+                let node = UpstreamNode::new(info.clone());
+                health::spawn_checks(Arc::clone(self), Arc::clone(&node), &self.options);
+                after.push(node);
+            }
+        }
+        for node in before.iter() {
+            if !after.iter().any(|kept| Arc::ptr_eq(kept, node)) {
+                tracing::info!(
+                    node = node.name(),
+                    "node removed; its requests in flight continue"
+                );
+                node.removed.cancel();
+            }
+        }
+        *self.nodes.write() = after.into();
+    }
+
+    /// Waits until a starting gateway has found and checked all nodes of its cluster: any of them may have `auth`.
+    pub(crate) async fn first_checks(&self) {
+        while !self.has_checked_all.load(Ordering::Acquire) {
+            let is_listed = self.has_listed_all.load(Ordering::Acquire);
+            if is_listed && self.all().iter().all(|node| node.is_checked()) {
+                self.has_checked_all.store(true, Ordering::Release);
+            } else {
+                tokio::time::sleep(FIRST_CHECKS_EVERY).await;
+            }
+        }
+    }
+
+    fn take_over(self: &Arc<Self>, watched: &mut [watch::Receiver<Vec<NodeInfo>>]) {
+        // Read first: the lists are then at least as new.
+        let is_complete = self.cluster.as_ref().is_none_or(|it| it.is_complete());
+        self.set(&union(watched));
+        self.has_listed_all.store(is_complete, Ordering::Release);
+    }
+}
+
+/// The union of all lists. The first entry wins for nodes with the same name, but not over the demand for a login.
+fn union(watched: &mut [watch::Receiver<Vec<NodeInfo>>]) -> Vec<NodeInfo> {
+    let mut all: Vec<NodeInfo> = Vec::new();
+    for list in watched {
+        for info in list.borrow_and_update().iter() {
+            match all.iter().position(|known| known.name == info.name) {
+                None => all.push(info.clone()),
+                Some(first) if info.expect == Some(ExpectedStatus::Unauthorized) => {
+                    all[first].expect = info.expect;
+                }
+                Some(_) => {}
+            }
+        }
+    }
+    all
+}
+
+/// Waits for the first change. True if there will be none.
+async fn all_closed<F>(changes: impl Iterator<Item = F>) -> bool
+where
+    F: Future<Output = Result<(), watch::error::RecvError>> + Unpin,
+{
+    let mut waiting: Vec<F> = changes.collect();
+    while !waiting.is_empty() {
+        let (changed, _, others) = futures::future::select_all(waiting).await;
+        if changed.is_ok() {
+            return false;
+        }
+        waiting = others;
+    }
+    true
+}
