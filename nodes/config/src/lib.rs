@@ -12,6 +12,7 @@ mod auth;
 mod azure;
 mod cluster;
 mod config_path;
+mod disk_cache;
 mod doubt;
 mod environment;
 mod gateway;
@@ -58,6 +59,7 @@ pub use cluster::{ClusterCredentials, ClusterSettings, ClusterTls, MetadataMembe
 pub use config_path::{
     AmbiguousConfig, ProgramName, ShippedConfig, config_path, is_release_2_path,
 };
+pub use disk_cache::DiskCacheSettings;
 pub use doubt::{Doubt, Doubts};
 pub use environment::{
     AzureVariables, GoogleVariables, ProxyVariables, SystemdVariables, TraceCollector,

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::azure::AzureSettings;
+use crate::disk_cache::DiskCacheSettings;
 use crate::gcs::GcsSettings;
 use crate::mistake::ValueOrigin;
 use crate::reader::SettingReader;
@@ -37,6 +38,8 @@ pub struct StorageSettings {
     pub upload_purging: UploadPurging,
     /// `cache`: the cache of descriptors. Default: none.
     pub cache: Option<CacheKind>,
+    /// `cache.disk`. Default: none. Always none without a bucket.
+    pub disk_cache: Option<DiskCacheSettings>,
 }
 
 /// Settings under `storage.cache`: `blobdescriptor`, formerly `layerinfo`.
@@ -97,8 +100,10 @@ impl StorageSettings {
     /// `root` is the default directory of the filesystem driver.
     pub(crate) fn read(reader: &mut SettingReader<'_>, root: Option<PathBuf>) -> Self {
         let root = root.unwrap_or_else(|| PathBuf::from(DEFAULT_ROOT));
+        let driver = driver(reader, root);
         Self {
-            driver: driver(reader, root),
+            disk_cache: DiskCacheSettings::read(reader, &driver),
+            driver,
             delete_enabled: reader.flag("storage.delete.enabled"),
             read_only: reader.flag("storage.maintenance.readonly.enabled"),
             redirect_disabled: reader.read_or(

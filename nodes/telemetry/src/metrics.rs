@@ -8,6 +8,7 @@ mod admission;
 mod certificates;
 mod cluster;
 mod collection;
+mod disk_cache;
 mod exposition;
 mod gateway;
 mod http;
@@ -38,6 +39,7 @@ pub use self::http::{CompletedRequest, GaugeGuard};
 pub use admission::AdmissionMetrics;
 pub use cluster::LeaseStatus;
 pub use collection::{CollectionMetrics, Phase};
+pub use disk_cache::DiskCacheMetrics;
 pub use exposition::CONTENT_TYPE;
 pub use gateway::GatewayMetrics;
 pub use labels::{CacheBackend, CacheEvent, Handler, ProxiedContent, UpstreamResult};
@@ -57,6 +59,7 @@ struct RegistryFamilies {
     admission: AdmissionMetrics,
     cluster: cluster::ClusterMetrics,
     collection: CollectionMetrics,
+    disk_cache: DiskCacheMetrics,
     verify: VerifyMetrics,
     retention: RetentionMetrics,
     http: http::HttpMetrics,
@@ -85,6 +88,7 @@ doubtful_settings: registry.add("roadstead_doubtful_settings", "Doubtful setting
             admission: AdmissionMetrics::new(&mut registry),
             cluster: cluster::ClusterMetrics::new(&mut registry),
             collection: CollectionMetrics::new(&mut registry),
+            disk_cache: DiskCacheMetrics::new(&mut registry),
             verify: VerifyMetrics::new(&mut registry),
             retention: RetentionMetrics::new(&mut registry),
             http: http::HttpMetrics::new(&mut registry),
@@ -111,6 +115,11 @@ doubtful_settings: registry.add("roadstead_doubtful_settings", "Doubtful setting
     /// The metrics of the garbage collection.
     pub fn collection(&self) -> CollectionMetrics {
         self.0.collection.clone()
+    }
+
+    /// The metrics of the disk cache.
+    pub fn disk_cache(&self) -> DiskCacheMetrics {
+        self.0.disk_cache.clone()
     }
 
     /// The metrics of retention and quotas.

@@ -34,6 +34,8 @@ pub(super) const KEYS: &[KeyRow] = &[
     used("storage.maintenance.readonly.enabled"),
     used("storage.maintenance.uploadpurging.{enabled,age,interval,dryrun}"),
     used("storage.cache.{blobdescriptor,blobdescriptorsize,layerinfo}"),
+    used("storage.cache.disk.dir").path(),
+    used("storage.cache.disk.{maxsize,stale,pinned[]}"),
     refused("storage.{swift,oss}", OBJECTS),
     used(
         "storage.s3.{region,regionendpoint,forcepathstyle,bucket,encrypt,keyid,secure,skipverify,v4auth}",

@@ -201,6 +201,7 @@ fn every_storage() -> StorageSettings {
             dry_run: true,
         },
         cache: None,
+        disk_cache: None,
     }
 }
 

@@ -27,7 +27,7 @@ use bytes::Bytes;
 use crate::driver::{DirectoryEntry, FileStore, OpenFile, Put, Stat};
 use crate::{StoreError, StorePath};
 use file::FileObject;
-pub use file::drop_cached_pages;
+pub use file::{drop_cached_pages, local_content};
 pub use home::home;
 pub use tree::OpenRootError;
 use tree::Tree;

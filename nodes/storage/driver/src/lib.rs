@@ -26,7 +26,7 @@ pub use driver::{
     UploadStore, UploadWriter, UrlMethod,
 };
 pub use error::StoreError;
-pub use filesystem::{FilesystemDriver, OpenRootError, drop_cached_pages, home};
+pub use filesystem::{FilesystemDriver, OpenRootError, drop_cached_pages, home, local_content};
 pub use health::{StoreHealth, StoreOutage};
 pub use intercepted::Intercepted;
 pub use interceptor::{CallStats, DriverCall, Interceptor, Operation};

@@ -23,6 +23,11 @@ pub async fn drop_cached_pages(file: Arc<File>) {
     let _only_advice = tokio::task::spawn_blocking(advise).await;
 }
 
+/// The content of a local file, read as the filesystem driver reads its own.
+pub fn local_content(file: Arc<File>) -> Box<dyn FileContent> {
+    Box::new(FileObject { file })
+}
+
 /// An open file.
 #[derive(Debug)]
 pub(super) struct FileObject {

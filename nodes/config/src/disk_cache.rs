@@ -1,0 +1,64 @@
+//! `storage.cache.disk`: a cache of a bucket's blobs on the node's disk.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use crate::patterns;
+use crate::reader::SettingReader;
+use crate::scalar::{self, InvalidValue};
+use crate::storage::DriverKind;
+
+/// A smaller cache has no room beside its own records, and its size probably lacks a unit.
+const SMALLEST: u64 = 1_000_000;
+/// An outage that begins in the evening lasts until the morning.
+const STALE: Duration = Duration::from_hours(12);
+
+/// Settings under `storage.cache.disk`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DiskCacheSettings {
+    /// `dir`: the cache keeps its files in a subdirectory of it.
+    pub dir: PathBuf,
+    /// `maxsize`: the bytes that all its files may take.
+    pub max_size: u64,
+    /// `stale`: how long last-known tags and links are served while the store fails. Default: 12 h.
+    pub stale: Duration,
+    /// `pinned`: patterns of repositories whose images are kept whole. Default: none.
+    pub pinned: Vec<String>,
+}
+
+impl DiskCacheSettings {
+    pub(crate) fn read(reader: &mut SettingReader<'_>, driver: &DriverKind) -> Option<Self> {
+        let disk = &mut reader.below("storage.cache.disk");
+        let stale = disk.period_or("stale", STALE);
+        let pinned = disk.list("pinned", scalar::text);
+        patterns::check_repositories(disk, "pinned");
+        if disk.entries("").iter().all(|(_, value)| value.is_blank()) {
+            return None;
+        }
+        let dir = disk.required_path("dir", "write a directory, as in /var/cache/roadstead");
+        let max_size = disk.required("maxsize", "write the cache's size, as in 50GB", max_size);
+        if matches!(driver, DriverKind::Filesystem { .. } | DriverKind::InMemory) {
+            let text = "has no effect: the disk cache is for the drivers s3, azure and gcs";
+            disk.warning("", text);
+            return None;
+        }
+        Some(Self {
+            dir: dir?,
+            max_size: max_size?,
+            stale,
+            pinned,
+        })
+    }
+}
+
+fn max_size(text: &str) -> Result<u64, InvalidValue> {
+    match scalar::size(text)? {
+        ..SMALLEST => Err(InvalidValue::new(
+            "is less than 1MB; write a size with a unit, as in 50GB, or remove storage.cache.disk for no cache",
+        )),
+        bytes => Ok(bytes),
+    }
+}
+
+#[cfg(test)]
+mod tests;
