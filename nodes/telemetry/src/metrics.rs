@@ -13,6 +13,7 @@ mod exposition;
 mod gateway;
 mod http;
 mod labels;
+mod last_known;
 mod member;
 mod notifications;
 mod process;
@@ -43,6 +44,7 @@ pub use disk_cache::DiskCacheMetrics;
 pub use exposition::CONTENT_TYPE;
 pub use gateway::GatewayMetrics;
 pub use labels::{CacheBackend, CacheEvent, Handler, ProxiedContent, UpstreamResult};
+pub use last_known::LastKnownMetrics;
 pub use member::{MemberMetrics, RaftRole, RaftStatus};
 pub use notifications::EndpointMetrics;
 pub use retention::RetentionMetrics;
@@ -62,6 +64,7 @@ struct RegistryFamilies {
     disk_cache: DiskCacheMetrics,
     verify: VerifyMetrics,
     retention: RetentionMetrics,
+    last_known: LastKnownMetrics,
     http: http::HttpMetrics,
     storage: storage::StorageMetrics,
     notifications: notifications::NotificationMetrics,
@@ -91,6 +94,7 @@ doubtful_settings: registry.add("roadstead_doubtful_settings", "Doubtful setting
             disk_cache: DiskCacheMetrics::new(&mut registry),
             verify: VerifyMetrics::new(&mut registry),
             retention: RetentionMetrics::new(&mut registry),
+            last_known: LastKnownMetrics::new(&mut registry),
             http: http::HttpMetrics::new(&mut registry),
             storage: storage::StorageMetrics::new(&mut registry),
             notifications: notifications::NotificationMetrics::new(&mut registry),
@@ -125,6 +129,11 @@ doubtful_settings: registry.add("roadstead_doubtful_settings", "Doubtful setting
     /// The metrics of retention and quotas.
     pub fn retention(&self) -> RetentionMetrics {
         self.0.retention.clone()
+    }
+
+    /// The metrics of pulls during an outage of the storage.
+    pub fn last_known(&self) -> LastKnownMetrics {
+        self.0.last_known.clone()
     }
 
     /// The metrics of damage in the storage.
