@@ -122,20 +122,16 @@ pub(crate) fn is_probe(call: &GatewayCall) -> bool {
     )
 }
 
-fn path(call: &GatewayCall) -> &str {
-    call.target.split('?').next().unwrap_or_default()
-}
-
 /// `/v2/`, with which clients find out how to log in.
 fn is_ping(call: &GatewayCall) -> bool {
-    call.route.is_api && path(call).ends_with("/v2/")
+    call.route.is_api && call.path().ends_with("/v2/")
 }
 
 fn is_token_request(call: &GatewayCall) -> bool {
-    !call.route.is_api && path(call).ends_with("/auth/token")
+    !call.route.is_api && call.path().ends_with("/auth/token")
 }
 
 fn is_blob(call: &GatewayCall) -> bool {
-    let mut segments = path(call).trim_end_matches('/').rsplit('/');
+    let mut segments = call.path().trim_end_matches('/').rsplit('/');
     call.route.session.is_some() || call.route.is_api && segments.nth(1) == Some("blobs")
 }

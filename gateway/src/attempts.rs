@@ -48,6 +48,8 @@ struct AttemptRecord {
     deadline: CallDeadline,
     /// The last attempt got a response that another node may improve on.
     is_refused: bool,
+    /// A node could not read from its storage: a degraded one may still know the content.
+    has_missed: bool,
     /// Nodes that are avoided if another one serves the request.
     failing: Vec<Arc<UpstreamNode>>,
 }
@@ -81,9 +83,26 @@ impl<'c> Attempts<'c> {
         }
     }
 
+    /// Prefers other nodes to the one that has failed.
+    pub(crate) fn after(mut self, failed: Option<Arc<UpstreamNode>>) -> Self {
+        self.tried.extend(failed);
+        self
+    }
+
     /// Whether another node may have a better response, and may be asked.
     pub(crate) fn is_retryable<B>(&self, response: &Response<B>) -> bool {
-        is_unavailable(response) && !is_refusal(response) && self.may_go_on()
+        is_unavailable(response)
+            && !is_refusal(response)
+            && (self.may_go_on() || self.pick_degraded().is_some())
+    }
+
+    /// Each degraded node remembers other content, and a miss there costs the storage nothing. So all may be asked once,
+    /// outside the budget of retries.
+    fn pick_degraded(&self) -> Option<SelectedNode> {
+        let record = self.record.lock();
+        let may_ask = record.has_missed && record.deadline.has_time() && !self.call.has_closed();
+        let pick = || self.gateway.pool.pick_degraded(&self.tried);
+        may_ask.then(pick).flatten()
     }
 
     /// A client that has closed its side may still wait: the loss of a node is hidden from it, a refusal is not.
@@ -111,27 +130,37 @@ impl<'c> Attempts<'c> {
 
     /// The next node, or the error response for the client.
     pub(crate) async fn next(&mut self) -> Result<SelectedNode, Response<Body>> {
-        if self.failed > 0 {
-            let is_last = self.failed >= self.gateway.options.settings.retries.tries;
-            if is_last || !self.may_go_on() || !self.gateway.retries.may_retry(&self.call.client) {
-                return Err(responses::retries_exhausted());
-            }
-            let asked = self.record.get_mut().deadline.take_pause();
-            tokio::time::sleep(pause_after(self.failed).max(asked)).await;
-            if !self.may_go_on() {
-                return Err(responses::retries_exhausted());
-            }
+        let is_retry = self.failed > 0;
+        if is_retry && self.failed >= self.gateway.options.settings.retries.tries {
+            return Err(responses::retries_exhausted());
+        }
+        let selected = if !is_retry || self.pause_for_retry().await {
+            let selected = self.gateway.pool.pick(&self.criteria, &self.tried).await;
+            selected.map_err(|why| {
+                self.gateway.telemetry.metrics.shed();
+                responses::no_node(why)
+            })?
+        } else {
+            let degraded = self.pick_degraded();
+            degraded.ok_or_else(responses::retries_exhausted)?
+        };
+        if is_retry {
             self.gateway.telemetry.metrics.retried();
         }
         self.failed += 1;
-        let selected = self.gateway.pool.pick(&self.criteria, &self.tried).await;
-        let selected = selected.map_err(|why| {
-            self.gateway.telemetry.metrics.shed();
-            responses::no_node(why)
-        })?;
         self.tried.push(Arc::clone(selected.node()));
         self.call.stats.record_try(selected.node().name());
         Ok(selected)
+    }
+
+    /// Returns whether deadline and budget allow a retry.
+    async fn pause_for_retry(&mut self) -> bool {
+        if !self.may_go_on() || !self.gateway.retries.may_retry(&self.call.client) {
+            return false;
+        }
+        let asked = self.record.get_mut().deadline.take_pause();
+        tokio::time::sleep(pause_after(self.failed).max(asked)).await;
+        self.may_go_on()
     }
 
     /// Sends the request to the node, with a timeout.
@@ -211,8 +240,17 @@ impl<'c> Attempts<'c> {
         } else {
             record.deadline.refused_after(took);
         }
-        // A node without a lease refuses other methods, and still serves pulls.
-        if !is_refusal(response) && (failure.is_some() || self.call.method == Method::GET) {
+        if is_refusal(response) {
+            return;
+        }
+        let is_degraded = node.standing.is_degraded();
+        record.has_missed |= !self.criteria.writes && (is_degraded || failure.is_some());
+        if is_degraded {
+            if record.has_missed && !self.gateway.pool.has_ready(&self.tried) {
+                record.deadline.end();
+            }
+        } else if failure.is_some() || self.call.method == Method::GET {
+            // A node without a lease refuses other methods, and still serves pulls.
             record.failing.push(node);
         }
     }

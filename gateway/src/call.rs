@@ -140,6 +140,10 @@ impl GatewayCall {
         self.id.to_str().unwrap_or_default()
     }
 
+    pub(crate) fn path(&self) -> &str {
+        self.target.split('?').next().unwrap_or_default()
+    }
+
     fn incoming(&self, options: &GatewayOptions, body: Body) -> Incoming {
         let (stats, on_error) = (Arc::clone(&self.stats), Arc::clone(&self.stats));
         let is_sending = self.has_body() && !self.expects_continue;

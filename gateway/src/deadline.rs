@@ -65,7 +65,16 @@ impl CallDeadline {
     }
 
     pub(crate) fn allows_retry(&self) -> bool {
-        !self.is_over && REQUEST_DEADLINE.saturating_sub(self.spent) >= SHORTEST_DEADLINE
+        !self.is_over && self.has_time()
+    }
+
+    pub(crate) fn has_time(&self) -> bool {
+        REQUEST_DEADLINE.saturating_sub(self.spent) >= SHORTEST_DEADLINE
+    }
+
+    /// No further attempt may reach the storage.
+    pub(crate) fn end(&mut self) {
+        self.is_over = true;
     }
 
     pub(crate) fn take_pause(&mut self) -> Duration {

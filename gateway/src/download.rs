@@ -6,7 +6,7 @@ mod resume_plan;
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
@@ -25,6 +25,18 @@ use resume_plan::ResumePlan;
 /// The interval of checks on a stalled body.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
+/// A running node that was silent for so long before it failed has waited for its storage.
+const HANGS_AFTER: Duration = Duration::from_secs(2);
+
+/// A node that reports a failing storage may be silent for so long.
+const FAILING_IDLE: Duration = Duration::from_secs(10);
+
+/// With a hanging storage, a download ends this long after its last byte: clients are promised an end within 30 s.
+const GIVE_UP_AFTER: Duration = Duration::from_secs(27);
+
+/// Even then, another node gets this time.
+const LAST_CHANCE: Duration = Duration::from_secs(5);
+
 /// Downloads a blob, and resumes on another node if one fails.
 pub(crate) async fn blob(gateway: &Arc<Gateway>, call: &Arc<GatewayCall>) -> Response<Body> {
     match replay(gateway, call, None).await {
@@ -33,7 +45,7 @@ pub(crate) async fn blob(gateway: &Arc<Gateway>, call: &Arc<GatewayCall>) -> Res
             response.map(|body| {
                 Body::new(ProxiedBody {
                     plan,
-                    ..ProxiedBody::unchanged(gateway, body)
+                    ..ProxiedBody::unchanged(gateway, call, body)
                 })
             })
         }
@@ -47,8 +59,31 @@ pub(crate) struct ProxiedBody {
     plan: Option<ResumePlan>,
     length: SizeHint,
     idle: Duration,
-    /// Since when the node has sent nothing, and the next check; `None` while data arrives.
-    waiting: Option<(Instant, Pin<Box<Sleep>>)>,
+    call: Arc<GatewayCall>,
+    /// `None` while data arrives.
+    silence: Option<Silence>,
+}
+
+/// A time without data, at one node or several.
+struct Silence {
+    since: Instant,
+    /// The same at the current node.
+    node_since: Instant,
+    check: Pin<Box<Sleep>>,
+    /// Only if the storage seems to hang. Otherwise a node may take long, for example to continue a mirror's download.
+    give_up_at: Option<Instant>,
+}
+
+impl Silence {
+    fn begin() -> Self {
+        let now = Instant::now();
+        Self {
+            since: now,
+            node_since: now,
+            check: Box::pin(tokio::time::sleep_until(now + CHECK_INTERVAL)),
+            give_up_at: None,
+        }
+    }
 }
 
 type Polled = Poll<Option<Result<Frame<Bytes>, DownloadError>>>;
@@ -78,16 +113,23 @@ pub(crate) enum DownloadError {
     NotResumed,
     #[error("another node has different content")]
     ContentDiffers,
+    #[error("no node has continued the download in time")]
+    TimedOut,
 }
 
 impl ProxiedBody {
-    pub(crate) fn unchanged(gateway: &Gateway, body: UpstreamBody) -> Self {
+    pub(crate) fn unchanged(
+        gateway: &Gateway,
+        call: &Arc<GatewayCall>,
+        body: UpstreamBody,
+    ) -> Self {
         Self {
             length: body.size_hint(),
             state: DownloadPhase::Reading(body),
             plan: None,
             idle: gateway.options.settings.timeouts.idle,
-            waiting: None,
+            call: Arc::clone(call),
+            silence: None,
         }
     }
 
@@ -115,36 +157,54 @@ impl ProxiedBody {
         }
     }
 
-    /// Whether a silent node has timed out, or is down.
-    fn has_stalled(&mut self, context: &mut Context<'_>) -> bool {
-        let DownloadPhase::Reading(body) = &self.state else {
-            return false;
-        };
-        let (since, check) = self
-            .waiting
-            .get_or_insert_with(|| (Instant::now(), Box::pin(tokio::time::sleep(CHECK_INTERVAL))));
-        while check.as_mut().poll(context).is_ready() {
-            let is_down = body
-                .node()
-                .is_some_and(|node| node.state() == NodeState::Down);
-            if since.elapsed() >= self.idle || (is_down && self.plan.is_some()) {
-                return true;
+    /// Ready when a silent node has timed out or is down, and when the download's time is over.
+    fn poll_silence(&mut self, context: &mut Context<'_>) -> Poll<Result<(), DownloadError>> {
+        let silence = self.silence.get_or_insert_with(Silence::begin);
+        loop {
+            ready!(silence.check.as_mut().poll(context));
+            let now = Instant::now();
+            silence.check.as_mut().reset(now + CHECK_INTERVAL);
+            if silence.give_up_at.is_some_and(|at| now >= at) {
+                return Poll::Ready(Err(DownloadError::TimedOut));
             }
-            check.as_mut().reset(Instant::now() + CHECK_INTERVAL);
+            let DownloadPhase::Reading(body) = &self.state else {
+                continue;
+            };
+            let silent = now - silence.node_since;
+            let has_failed = body.node().is_some_and(|node| {
+                node.state() == NodeState::Down
+                    || (node.standing.is_degraded() && silent >= FAILING_IDLE)
+            });
+            if silent >= self.idle || (has_failed && self.plan.is_some()) {
+                return Poll::Ready(self.resume());
+            }
         }
-        false
     }
 
     fn resume(&mut self) -> Result<(), DownloadError> {
-        if let DownloadPhase::Reading(body) = &self.state
-            && let Some(node) = body.node()
-        {
-            tracing::info!(node = node.name(), "a node failed during a download");
-            node.record_failure();
+        let silence = self.silence.get_or_insert_with(Silence::begin);
+        let node = match &self.state {
+            DownloadPhase::Reading(body) => body.node().cloned(),
+            _other => None,
+        };
+        if let Some(node) = &node {
+            let silent = silence.node_since.elapsed();
+            if silent >= HANGS_AFTER && node.state() != NodeState::Down {
+                tracing::warn!(
+                    node = node.name(),
+                    seconds = silent.as_secs(),
+                    "a node stopped sending in the middle of a download; its storage may hang"
+                );
+                let at = (silence.since + GIVE_UP_AFTER).max(Instant::now() + LAST_CHANCE);
+                silence.give_up_at.get_or_insert(at);
+            } else {
+                tracing::info!(node = node.name(), "a node failed during a download");
+            }
+            // Not ejected: a failing storage breaks the downloads of all nodes.
+            node.suspect();
         }
         let plan = self.plan.take().ok_or(DownloadError::Aborted)?;
-        self.waiting = None;
-        self.state = DownloadPhase::Resuming(Box::pin(plan.resume()));
+        self.state = DownloadPhase::Resuming(Box::pin(plan.resume(node)));
         Ok(())
     }
 }
@@ -162,19 +222,23 @@ impl http_body::Body for ProxiedBody {
                 DownloadPhase::Over => return Poll::Ready(None),
                 DownloadPhase::Reading(body) => match Pin::new(body).poll_frame(context) {
                     Poll::Ready(frame) => {
-                        self.waiting = None;
+                        if matches!(frame, Some(Ok(_))) {
+                            self.silence = None;
+                        }
                         match self.read(frame) {
                             ReadStep::Deliver(polled) => return polled,
                             ReadStep::Skipped => Ok(()),
                             ReadStep::Failed => self.resume(),
                         }
                     }
-                    Poll::Pending if self.has_stalled(context) => self.resume(),
-                    Poll::Pending => return Poll::Pending,
+                    Poll::Pending => ready!(self.poll_silence(context)),
                 },
                 DownloadPhase::Resuming(resumed) => match resumed.as_mut().poll(context) {
-                    Poll::Pending => return Poll::Pending,
+                    Poll::Pending => ready!(self.poll_silence(context)),
                     Poll::Ready(Ok((body, plan))) => {
+                        if let Some(silence) = &mut self.silence {
+                            silence.node_since = Instant::now();
+                        }
                         self.state = DownloadPhase::Reading(body);
                         self.plan = Some(plan);
                         Ok(())
@@ -183,7 +247,8 @@ impl http_body::Body for ProxiedBody {
                 },
             };
             if let Err(error) = step {
-                tracing::warn!(%error, "aborted a download");
+                let (id, path) = (self.call.id(), self.call.path());
+                tracing::warn!(%error, id, path, "aborted a download");
                 self.state = DownloadPhase::Over;
                 return Poll::Ready(Some(Err(error)));
             }

@@ -160,7 +160,7 @@ async fn forward(
         _ => pass_on(gateway, call, body).await,
     };
     match result {
-        Ok(response) => response.map(|body| Body::new(ProxiedBody::unchanged(gateway, body))),
+        Ok(response) => response.map(|body| Body::new(ProxiedBody::unchanged(gateway, call, body))),
         Err(response) => response,
     }
 }

@@ -115,14 +115,9 @@ impl NodePool {
     /// The concurrent requests that the nodes take together. Without a healthy node, those that may wait for one.
     pub(crate) fn capacity(&self) -> usize {
         let nodes = self.nodes.read();
-        let requires_login = requires_login(&nodes);
-        let allowed = nodes
-            .iter()
-            .filter(|node| !requires_login || node.is_protected());
-        let healthy = allowed.filter(|node| node.is_available(false));
-        let ready = healthy.clone().filter(|node| node.standing.is_ready());
-        let ready = ready.count();
-        let used = if ready > 0 { ready } else { healthy.count() };
+        let readiness = healthy(&nodes, false).map(|node| node.standing.readiness());
+        let best = readiness.clone().min();
+        let used = readiness.filter(|it| Some(*it) == best).count();
         used.max(1)
             .saturating_mul(self.options.settings.limits.per_node)
     }
@@ -181,19 +176,17 @@ impl NodePool {
         criteria: &NodeCriteria,
         tried: &[Arc<UpstreamNode>],
     ) -> Result<SelectedNode, NoNodeReason> {
-        let all = self.all();
-        let requires_login = requires_login(&all);
-        let healthy: Vec<&Arc<UpstreamNode>> = all
-            .iter()
-            .filter(|node| !requires_login || node.is_protected())
-            .filter(|node| node.is_available(criteria.writes))
-            .collect();
-        if healthy.is_empty() {
+        let (all, per_node) = (self.nodes.read(), self.options.settings.limits.per_node);
+        // Ready nodes, of those the ones with room, then untried ones, then those without a recent failure.
+        let mut choice = best(healthy(&all, criteria.writes), |node| {
+            let (readiness, is_avoided) = node.standing.rank();
+            let is_full = node.in_flight() >= per_node;
+            (readiness, is_full, !is_untried(node, tried), is_avoided)
+        });
+        if choice.is_empty() {
             return Err(NoNodeReason::NoneHealthy);
         }
         *self.last_healthy.lock() = Some(Instant::now());
-        let per_node = self.options.settings.limits.per_node;
-        let mut choice = best(healthy, tried, per_node);
         choice.retain(|node| node.in_flight() < per_node);
         let selected = match &criteria.session {
             Some(session) => preferred(&choice, session),
@@ -204,6 +197,22 @@ impl NodePool {
             .ok_or(NoNodeReason::AllBusy)
     }
 
+    /// An untried degraded node with room, for a read.
+    pub(crate) fn pick_degraded(&self, tried: &[Arc<UpstreamNode>]) -> Option<SelectedNode> {
+        let (all, per_node) = (self.nodes.read(), self.options.settings.limits.per_node);
+        let choice: Vec<_> = healthy(&all, false)
+            .filter(|node| node.standing.is_degraded() && is_untried(node, tried))
+            .filter(|node| node.in_flight() < per_node)
+            .collect();
+        self.less_loaded(&choice).map(UpstreamNode::select)
+    }
+
+    /// Whether an untried node has a working storage.
+    pub(crate) fn has_ready(&self, tried: &[Arc<UpstreamNode>]) -> bool {
+        let all = self.nodes.read();
+        healthy(&all, false).any(|node| node.standing.is_ready() && is_untried(node, tried))
+    }
+
     /// Whether an untried node is as good as the last tried one.
     pub(crate) fn has_alternative(
         &self,
@@ -211,7 +220,7 @@ impl NodePool {
         tried: &[Arc<UpstreamNode>],
     ) -> bool {
         let last = tried.last().map(|node| node.standing.rank());
-        self.all().iter().any(|node| {
+        self.nodes.read().iter().any(|node| {
             node.is_available(criteria.writes)
                 && is_untried(node, tried)
                 && Some(node.standing.rank()) <= last
@@ -241,19 +250,25 @@ fn is_untried(node: &Arc<UpstreamNode>, tried: &[Arc<UpstreamNode>]) -> bool {
     !tried.iter().any(|before| Arc::ptr_eq(before, node))
 }
 
-/// Keeps the ready nodes, of those the ones with room, then the untried ones, then the ones without a recent failure: each if
-/// there are any.
-fn best<'a>(
-    healthy: Vec<&'a Arc<UpstreamNode>>,
-    tried: &[Arc<UpstreamNode>],
-    per_node: usize,
+/// The nodes that may get a request.
+fn healthy(
+    all: &[Arc<UpstreamNode>],
+    writes: bool,
+) -> impl Iterator<Item = &Arc<UpstreamNode>> + Clone {
+    let requires_login = requires_login(all);
+    let all = all.iter();
+    all.filter(move |node| (!requires_login || node.is_protected()) && node.is_available(writes))
+}
+
+/// The nodes with the lowest rank.
+fn best<'a, R: Ord + Copy>(
+    nodes: impl Iterator<Item = &'a Arc<UpstreamNode>>,
+    rank: impl Fn(&Arc<UpstreamNode>) -> R,
 ) -> Vec<&'a Arc<UpstreamNode>> {
-    let (mut best, mut lowest) = (Vec::with_capacity(healthy.len()), [true; 4]);
-    for node in healthy {
-        let (is_unready, is_avoided) = node.standing.rank();
-        let is_full = node.in_flight() >= per_node;
-        let rank = [is_unready, is_full, !is_untried(node, tried), is_avoided];
-        if rank < lowest {
+    let (mut best, mut lowest) = (Vec::new(), None);
+    for node in nodes {
+        let rank = Some(rank(node));
+        if lowest.is_none() || rank < lowest {
             best.clear();
             lowest = rank;
         }

@@ -9,7 +9,7 @@ use roadstead_http_server::GATEWAY_AGENT;
 use tokio::time::Instant;
 
 use crate::connector::UpstreamConnector;
-use crate::upstream_node::{NodeState, UpstreamNode};
+use crate::upstream_node::{NodeReadiness, NodeState, UpstreamNode};
 
 /// A registry without `/readyz` logs each request for it. It is asked again after this time, or after a restart.
 const ASK_AGAIN_AFTER: Duration = Duration::from_mins(10);
@@ -17,10 +17,14 @@ const ASK_AGAIN_AFTER: Duration = Duration::from_mins(10);
 /// Enough for the names of all failing checks.
 const LONGEST_BODY: usize = 1024;
 
+/// In a response of `/readyz`: the node is ready, but its storage fails.
+const DEGRADED: &str = "roadstead-degraded";
+
 /// A node's response to `/readyz`.
 #[derive(Debug, PartialEq, Eq)]
 enum ReadyzAnswer {
     Ready,
+    Degraded,
     /// With the reason.
     Unready(String),
     /// The node has no such path.
@@ -51,18 +55,25 @@ impl ReadinessCheck {
             Err(_elapsed) => ReadyzAnswer::Unready(format!("no response within {timeout:?}")),
         };
         self.unsupported_at = (answer == ReadyzAnswer::Unsupported).then(Instant::now);
-        let is_ready = !matches!(answer, ReadyzAnswer::Unready(_));
-        if !node.standing.set_ready(is_ready) {
+        let readiness = match answer {
+            ReadyzAnswer::Ready | ReadyzAnswer::Unsupported => NodeReadiness::Ready,
+            ReadyzAnswer::Degraded => NodeReadiness::Degraded,
+            ReadyzAnswer::Unready(_) => NodeReadiness::Unready,
+        };
+        if !node.standing.set_readiness(readiness) {
             return;
         }
-        if let ReadyzAnswer::Unready(why) = answer {
-            tracing::warn!(
+        match answer {
+            ReadyzAnswer::Unready(why) => tracing::warn!(
                 node = node.name(),
                 why,
                 "node is not ready; it gets requests only while no node is ready"
-            );
-        } else {
-            tracing::info!(node = node.name(), "node is ready again");
+            ),
+            ReadyzAnswer::Degraded => tracing::warn!(
+                node = node.name(),
+                "node is degraded: its storage fails; nodes with a working storage are preferred"
+            ),
+            _ready => tracing::info!(node = node.name(), "node is ready again"),
         }
     }
 }
@@ -87,6 +98,7 @@ async fn ask(connector: &UpstreamConnector, node: &UpstreamNode) -> Option<Ready
         StatusCode::NOT_FOUND | StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
             ReadyzAnswer::Unsupported
         }
+        _ if response.headers().contains_key(DEGRADED) => ReadyzAnswer::Degraded,
         _ => ReadyzAnswer::Ready,
     })
 }

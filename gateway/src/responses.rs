@@ -188,6 +188,7 @@ fn nodes(gateway: &Gateway) -> serde_json::Value {
     let state = |node: &Arc<UpstreamNode>| {
         let word = match node.state() {
             NodeState::Up if node.is_draining() => "draining",
+            NodeState::Up if node.standing.is_degraded() => "degraded",
             NodeState::Up if !node.standing.is_ready() => "unready",
             NodeState::Up if node.standing.is_avoided() => "failing",
             NodeState::Up => "up",
@@ -213,6 +214,8 @@ impl Gateway {
             metrics.set_in_flight(node.name(), node.in_flight());
             let is_preferred = node.standing.is_ready() && !node.standing.is_avoided();
             metrics.node_ready(node.name(), node.is_available(false) && is_preferred);
+            let is_degraded = node.state() == NodeState::Up && node.standing.is_degraded();
+            metrics.node_degraded(node.name(), is_degraded);
         }
         self.telemetry.metrics.memory(BUFFERS.content());
     }

@@ -29,6 +29,7 @@ use crate::connector::UpstreamConnection;
 use crate::discovery::NodeInfo;
 use connect_turns::ConnectTurns;
 use idle_connections::IdleConnections;
+pub(crate) use standing::NodeReadiness;
 use standing::NodeStanding;
 
 /// Consecutive failures, each followed by a successful check, that eject a node, and the shortest and longest ejection.

@@ -5,6 +5,7 @@
 
 mod bursts;
 mod cluster;
+mod degraded;
 mod downloads;
 mod entry;
 mod health;

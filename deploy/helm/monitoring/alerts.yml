@@ -188,7 +188,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The gateways avoid the node {{ $labels.node }}
-          description: It is drained, its /readyz answers 503, or it fails requests that other nodes serve. The gateways' logs have the reason.
+          description: It is drained or degraded, its /readyz answers 503, or it fails requests that other nodes serve. The gateways' logs have the reason.
 
       - alert: RoadsteadGatewayRefuses
         expr: sum by (namespace, job) (rate(roadstead_gateway_shed_total[5m])) > 0

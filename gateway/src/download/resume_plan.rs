@@ -16,6 +16,7 @@ use crate::attempts::Attempts;
 use crate::call::GatewayCall;
 use crate::exchange::{UpstreamBody, is_unavailable};
 use crate::replay;
+use crate::upstream_node::UpstreamNode;
 
 /// Conditions of the client, which `If-Range` replaces.
 const CONDITIONS: [HeaderName; 4] = [
@@ -147,7 +148,10 @@ impl ResumePlan {
     }
 
     /// Requests the rest from other nodes until one responds.
-    pub(super) async fn resume(mut self) -> Result<(UpstreamBody, Self), DownloadError> {
+    pub(super) async fn resume(
+        mut self,
+        failed: Option<Arc<UpstreamNode>>,
+    ) -> Result<(UpstreamBody, Self), DownloadError> {
         self.attempts += 1;
         let tries = self.gateway.options.settings.retries.tries;
         // A response with several ranges begins with bytes that are skipped.
@@ -155,7 +159,7 @@ impl ResumePlan {
             return Err(DownloadError::NotResumed);
         }
         let call = Arc::clone(&self.call);
-        let mut nodes = Attempts::of(&self.gateway, &call);
+        let mut nodes = Attempts::of(&self.gateway, &call).after(failed);
         loop {
             let Ok(selected) = nodes.next().await else {
                 return Err(DownloadError::NotResumed);

@@ -6,6 +6,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::*;
 use crate::discovery::NodeInfo;
+use crate::upstream_node::NodeReadiness;
 
 fn pool(names: &[&str]) -> Arc<NodePool> {
     let mut settings = GatewaySettings::default();
@@ -128,7 +129,7 @@ async fn the_capacity_is_that_of_the_ready_nodes_and_can_be_used() {
     let pool = pool(&["a", "b", "c"]);
     assert_eq!(pool.capacity(), 6);
     let nodes = pool.all();
-    nodes[0].standing.set_ready(false);
+    nodes[0].standing.set_readiness(NodeReadiness::Unready);
     let pick = || pool.try_pick(&NodeCriteria::default(), &nodes[1..2]).ok();
     let selected: Vec<_> = std::iter::from_fn(pick).collect();
     assert_eq!((selected.len(), pool.capacity()), (4, 4));
@@ -146,7 +147,7 @@ async fn unready_and_failing_nodes_are_selected_only_without_a_better_one() {
         }
     };
     assert!(pool.has_alternative(&any, &nodes[2..]));
-    nodes[0].standing.set_ready(false);
+    nodes[0].standing.set_readiness(NodeReadiness::Unready);
     nodes[1].standing.avoid();
     assert!(!pool.has_alternative(&any, &nodes[2..]));
     assert_picks(&[], "c:1");
@@ -155,6 +156,24 @@ async fn unready_and_failing_nodes_are_selected_only_without_a_better_one() {
     nodes[1].mark_down();
     nodes[2].mark_down();
     assert_picks(&[], "a:1");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_degraded_node_ranks_between_ready_and_unready_ones() {
+    let pool = pool(&["a", "b", "c"]);
+    let (nodes, any) = (pool.all(), NodeCriteria::default());
+    nodes[1].standing.set_readiness(NodeReadiness::Degraded);
+    nodes[2].standing.set_readiness(NodeReadiness::Unready);
+    assert_eq!(pool.pick_degraded(&[]).unwrap().node().name(), "b:1");
+    assert!(pool.pick_degraded(&nodes[1..]).is_none());
+    for node in nodes.iter() {
+        assert_eq!(
+            pool.try_pick(&any, &nodes[..1]).unwrap().node().name(),
+            node.name()
+        );
+        assert_eq!(pool.capacity(), 2);
+        node.mark_down();
+    }
 }
 
 /// A restarted gateway has not checked any node yet.

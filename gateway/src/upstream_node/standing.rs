@@ -1,6 +1,6 @@
 //! The reasons to prefer other nodes to a healthy one. None of them takes the last node away.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -13,22 +13,44 @@ use super::FORGIVE_AFTER;
 /// has recovered.
 const AVOIDANCE: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(30));
 
+/// A node's answer to `/readyz`. Lower is better.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum NodeReadiness {
+    #[default]
+    Ready,
+    /// Its storage fails: it serves what it last knew, and refuses the rest at once.
+    Degraded,
+    Unready,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct NodeStanding {
-    is_unready: AtomicBool,
+    readiness: AtomicU8,
     /// The end of the last avoidance, and the number of those before it.
     avoided: Mutex<Option<(Instant, u32)>>,
 }
 
 impl NodeStanding {
-    pub(crate) fn is_ready(&self) -> bool {
-        !self.is_unready.load(Ordering::Relaxed)
+    pub(crate) fn readiness(&self) -> NodeReadiness {
+        match self.readiness.load(Ordering::Relaxed) {
+            0 => NodeReadiness::Ready,
+            1 => NodeReadiness::Degraded,
+            _ => NodeReadiness::Unready,
+        }
     }
 
-    /// Returns whether that is new.
-    pub(crate) fn set_ready(&self, is_ready: bool) -> bool {
-        let is_new = self.is_unready.swap(!is_ready, Ordering::Relaxed) == is_ready;
-        if is_new && is_ready {
+    pub(crate) fn is_ready(&self) -> bool {
+        self.readiness() == NodeReadiness::Ready
+    }
+
+    pub(crate) fn is_degraded(&self) -> bool {
+        self.readiness() == NodeReadiness::Degraded
+    }
+
+    /// Returns whether that is new. Earlier failures are explained or over then.
+    pub(crate) fn set_readiness(&self, readiness: NodeReadiness) -> bool {
+        let is_new = self.readiness.swap(readiness as u8, Ordering::Relaxed) != readiness as u8;
+        if is_new && readiness != NodeReadiness::Unready {
             *self.avoided.lock() = None;
         }
         is_new
@@ -53,8 +75,8 @@ impl NodeStanding {
     }
 
     /// Lower is better.
-    pub(crate) fn rank(&self) -> (bool, bool) {
-        (!self.is_ready(), self.is_avoided())
+    pub(crate) fn rank(&self) -> (NodeReadiness, bool) {
+        (self.readiness(), self.is_avoided())
     }
 }
 
@@ -73,8 +95,9 @@ mod tests {
             assert!(!standing.is_avoided());
         }
         standing.avoid();
-        assert!(!standing.set_ready(true) && standing.is_avoided());
-        assert!(standing.set_ready(false) && standing.set_ready(true));
+        assert!(!standing.set_readiness(NodeReadiness::Ready) && standing.is_avoided());
+        assert!(standing.set_readiness(NodeReadiness::Unready));
+        assert!(standing.set_readiness(NodeReadiness::Ready));
         assert!(!standing.is_avoided());
     }
 }

@@ -73,7 +73,8 @@ impl Site {
         self.proxies.0[0].set(ProxyFault::Down);
         wait_until("the gateway avoids the node", SOON, || {
             self.assert_serves_all_kinds();
-            self.gateway.node_state(self.nodes[0]) == "failing"
+            let state = self.gateway.node_state(self.nodes[0]);
+            state == "failing" || state == "degraded"
         });
         self.proxies.set(ProxyFault::None);
         self.gateway.wait_until(self.nodes[0], "up");
@@ -143,6 +144,25 @@ fn a_hanging_store_gives_503_in_time_and_gets_no_request_for_a_client_that_left(
     site.proxies.set(ProxyFault::None);
     let pulled = request(&site.gateway.client(), "tag", &site.image);
     pulled.expect_status(200);
+}
+
+#[test]
+fn a_gateway_avoids_the_one_node_whose_store_hangs() {
+    let site = Site::start();
+    let client = Client::with_timeout(&format!("http://{}", site.gateway.addr()), REFUSED_WITHIN);
+    site.proxies.0[0].set(ProxyFault::Hanging);
+    wait_until("the node is degraded", SOON, || {
+        request(&client, "list", &site.image).expect_status(200);
+        site.gateway.node_state(site.nodes[0]) == "degraded"
+    });
+    let retries = || site.gateway.metric("roadstead_gateway_retries_total");
+    let before = retries();
+    for _ in 0..3 {
+        site.assert_serves_all_kinds();
+    }
+    assert!(retries() - before < 0.5, "{}", site.gateway.log());
+    site.proxies.set(ProxyFault::None);
+    site.gateway.wait_until(site.nodes[0], "up");
 }
 
 /// A short deadline, so that a commit of a few seconds outlasts it.

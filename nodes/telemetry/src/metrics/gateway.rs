@@ -34,6 +34,7 @@ struct GatewayFamilies {
     memory: Gauge,
     up: Family<Labels, Gauge>,
     ready: Family<Labels, Gauge>,
+    degraded: Family<Labels, Gauge>,
     storage_failures: Family<Labels, Counter>,
     in_flight: Family<Labels, Gauge>,
 }
@@ -76,6 +77,10 @@ impl GatewayMetrics {
             ready: registry.add(
                 "roadstead_gateway_node_ready",
                 "1 for a healthy node that is ready and not avoided after a failure",
+            ),
+            degraded: registry.add(
+                "roadstead_gateway_node_degraded",
+                "1 for a healthy node that serves what it last knew, because its storage fails",
             ),
             storage_failures: registry.add(
                 "roadstead_gateway_node_storage_failures",
@@ -131,6 +136,12 @@ impl GatewayMetrics {
         self.0.ready.get_or_create(&of_node(node)).set(ready.into());
     }
 
+    /// Whether a node reports that its storage fails.
+    pub fn node_degraded(&self, node: &str, is_degraded: bool) {
+        let degraded = self.0.degraded.get_or_create(&of_node(node));
+        degraded.set(is_degraded.into());
+    }
+
     /// Counts a request that a node's storage failed.
     pub fn storage_failed(&self, node: &str) {
         self.0.storage_failures.get_or_create(&of_node(node)).inc();
@@ -146,6 +157,7 @@ impl GatewayMetrics {
     pub fn forget_node(&self, node: &str) {
         self.0.up.remove(&of_node(node));
         self.0.ready.remove(&of_node(node));
+        self.0.degraded.remove(&of_node(node));
         self.0.storage_failures.remove(&of_node(node));
         self.0.in_flight.remove(&of_node(node));
     }
@@ -192,6 +204,7 @@ mod tests {
         metrics.node_up("b:1", false);
         for node in ["a:1", "b:1"] {
             metrics.node_ready(node, false);
+            metrics.node_degraded(node, true);
             metrics.storage_failed(node);
         }
         metrics.forget_node("b:1");
