@@ -27,6 +27,7 @@ const ALLOWED: &str = "
     objects: http-client storage-driver
     s3: config http-client objects pem storage-driver
     clouds: config http-client objects pem storage-driver
+    redirects: config http-client pem storage-driver
     cache: config oci
     auth: config http-client oci pem
     events: config http-client oci storage-driver
@@ -34,13 +35,13 @@ const ALLOWED: &str = "
     tag-rules: config oci
     upstream: config http-client oci
     verify: config garbage oci storage-driver
-    content: auth cache config garbage http-server metadata-client oci storage-driver tag-rules telemetry verify
+    content: auth cache config garbage http-server metadata-client oci redirects storage-driver tag-rules telemetry verify
     logins: auth config metadata-client oci storage-driver telemetry
     mirror: config content garbage http-server metadata-client oci storage-driver telemetry upstream
     jobs: config content events garbage metadata-client mirror oci storage-driver tag-rules telemetry verify
     ui: content garbage oci storage-driver tag-rules
     api: admission auth config content events http-server jobs logins metadata-client mirror oci storage-driver telemetry ui
-    roadstead: acme api auth cache clouds config content events garbage gateway http-client http-server jobs listen logins metadata-client metadata-server mirror objects pem s3 storage-driver tag-rules telemetry verify
+    roadstead: acme api auth cache clouds config content events garbage gateway http-client http-server jobs listen logins metadata-client metadata-server mirror objects pem redirects s3 storage-driver tag-rules telemetry verify
     gateway: admission config http-server metadata-client oci pem telemetry
     powercut:
     bench:
@@ -57,7 +58,8 @@ const ONLY_IN: &str = "
     hyper-rustls: http-client
     instant-acme: acme
     rcgen: acme metadata-client
-    aws-lc-rs: acme auth metadata-client
+    aws-lc-rs: acme auth metadata-client redirects
+    aws-lc-sys: redirects
     aws-sdk-s3: s3
     aws-config: s3
     object_store: clouds

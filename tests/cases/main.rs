@@ -4,6 +4,7 @@ mod acme;
 mod api;
 mod auth;
 mod cache;
+mod cdn;
 mod clients;
 mod clouds;
 mod cluster;

@@ -1,6 +1,7 @@
 # Middleware: downloads through a content delivery network or a redirect.
 version: 0.1
-storage: inmemory
+storage:
+  s3: {bucket: images, region: eu-central-1, rootdirectory: /registry}
 middleware:
   storage:
     - name: cloudfront

@@ -79,6 +79,9 @@ pub use immutable::ImmutableRule;
 pub use letsencrypt::{Challenge, ExternalAccount, LetsEncryptSettings};
 pub use limits::{ClientLimits, RequestLimits};
 pub use log::{HookLevel, LogFormat, LogLevel, LogSettings, MailHook};
+pub use middleware::{
+    CloudFrontSettings, IpRangeSettings, RedirectSettings, RedirectTarget, UrlRewrite,
+};
 pub use mirror::{AnonymousPulls, MirrorCredentials, MirrorSettings};
 pub use mistake::{Mistake, Mistakes, ValueOrigin, Warning, without_password};
 pub use node::MAX_BYTES;
@@ -123,6 +126,8 @@ pub struct Config {
     pub log: LogSettings,
     /// `storage`.
     pub storage: StorageSettings,
+    /// `middleware.storage`. Default: clients are redirected to the store.
+    pub redirects: RedirectSettings,
     /// `http`.
     pub http: HttpSettings,
     /// `auth`.
@@ -328,9 +333,9 @@ impl Config {
             let text = "has no effect without storage.cache.blobdescriptor: redis";
             reader.warning("redis", text);
         }
-        middleware::check(reader, &storage.driver);
         Self {
             log,
+            redirects: RedirectSettings::read(reader, &storage),
             storage,
             http,
             auth,

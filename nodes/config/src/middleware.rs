@@ -1,180 +1,170 @@
-//! `middleware`: programs between clients and content. Not supported.
+//! `middleware`: programs between clients and content.
 //!
-//! Middleware of `storage` changes the URLs to which clients are redirected for blobs. Content in files is served by
-//! this process, so a warning is enough; with a bucket, clients would be sent to the wrong URLs, which is refused.
+//! Middleware of `storage` changes the URLs to which clients are redirected for blobs. Each entry wraps those before
+//! it, as in the CNCF registry; the list is reduced here to what has an effect.
+//!
 //! Middleware of `registry` and `repository` is compiled into the CNCF registry by its operators and may restrict
 //! access: serving without it could be unsafe.
 
-use crate::DriverKind;
+mod options;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
 use crate::reader::SettingReader;
 use crate::scalar::{self, InvalidValue};
-use crate::url;
+use crate::{DriverKind, HttpUrl, StorageSettings};
 
-const OF_STORAGE: &[&str] = &["cloudfront", "redirect", "rewrite"];
-const CLOUDFRONT_NEEDS: &[(&str, &str)] = &[
-    ("options.baseurl", "write the distribution's URL"),
-    (
-        "options.privatekey",
-        "write the path of the key that signs URLs",
-    ),
-    ("options.keypairid", "write the id of that key"),
-];
-const REDIRECT_NEEDS: &[(&str, &str)] =
-    &[("options.baseurl", "write where blobs are downloaded from")];
-
-const NO_OTHER_HOST: &str =
-    "clients are not sent to its baseurl for blobs; remove it, or write disabled: true";
-const NO_REWRITING: &str = "the URLs that clients are redirected to are not rewritten; write disabled: true, and \
-     storage.redirect.disable: true if clients do not reach the store by its own name";
-const BUCKET: &str = "is not supported with a bucket yet: clients would be sent to the bucket instead; remove it, or \
-     write disabled: true and storage.redirect.disable: true";
 const BUILT_IN: &str =
     "is not supported, and serving without it could be unsafe; remove it, or write disabled: true";
 
-/// Reports mistakes and unsupported middleware.
-pub(crate) fn check(reader: &mut SettingReader<'_>, driver: &DriverKind) {
-    let on_bucket = matches!(
-        driver,
-        DriverKind::S3(_) | DriverKind::Azure(_) | DriverKind::Gcs(_)
-    );
-    reader.each("middleware.storage", |entry| storage(entry, on_bucket));
-    for list in ["middleware.registry", "middleware.repository"] {
-        reader.each::<()>(list, |entry| {
-            if entry.flag("disabled") {
-                return None;
+/// `middleware.storage`: the URLs to which clients are redirected for blobs.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RedirectSettings {
+    /// The source of the URLs.
+    pub target: RedirectTarget,
+    /// `rewrite`: changes to these URLs, in order.
+    pub rewrites: Vec<UrlRewrite>,
+}
+
+/// The server that sends blobs to redirected clients.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum RedirectTarget {
+    /// The store, if it has URLs.
+    #[default]
+    Store,
+    /// `cloudfront`: a distribution in front of an S3 bucket.
+    CloudFront(Box<CloudFrontSettings>),
+    /// `redirect`: a server that has the storage's files below this URL, which does not end with a slash.
+    BaseUrl(String),
+}
+
+/// The options of `cloudfront`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CloudFrontSettings {
+    /// `baseurl`, with a scheme and a final slash.
+    pub base_url: String,
+    /// `storage.s3.rootdirectory`, without slashes at its ends.
+    pub root: String,
+    /// `privatekey`: the file of the RSA key that signs URLs.
+    pub private_key: PathBuf,
+    /// `keypairid`: the id of its public key at Amazon.
+    pub key_pair_id: String,
+    /// `duration`: the time for which a URL is valid. Default: 20 minutes.
+    pub duration: Duration,
+    /// `ipfilteredby`: clients that are sent to the bucket instead. Default: none.
+    pub direct: Option<IpRangeSettings>,
+}
+
+/// The addresses of clients inside Amazon's network.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct IpRangeSettings {
+    /// `iprangesurl`. Default: Amazon's list.
+    pub url: HttpUrl,
+    /// `updatefrequency`. Default: 12 hours.
+    pub interval: Duration,
+    /// `awsregion`, in lower case. Empty: all regions.
+    pub regions: Vec<String>,
+}
+
+/// The options of `rewrite`. Absent ones change nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct UrlRewrite {
+    /// `scheme`: `http` or `https`.
+    pub scheme: Option<&'static str>,
+    /// `host`, with or without a port.
+    pub host: Option<String>,
+    /// `trimpathprefix`: removed from the beginning of the path.
+    pub trim_path_prefix: Option<String>,
+}
+
+/// One entry of `middleware.storage`.
+enum Middleware {
+    CloudFront(Box<CloudFrontSettings>),
+    Redirect(String),
+    Rewrite(UrlRewrite),
+}
+
+impl RedirectSettings {
+    /// Also refuses all other middleware.
+    pub(crate) fn read(reader: &mut SettingReader<'_>, storage: &StorageSettings) -> Self {
+        for list in ["middleware.registry", "middleware.repository"] {
+            reader.each::<()>(list, |entry| {
+                if entry.flag("disabled") {
+                    return None;
+                }
+                entry.required("name", "write the name of the middleware", |_| {
+                    Err(InvalidValue::new(BUILT_IN))
+                })
+            });
+        }
+        let mut settings = Self::default();
+        reader.each("middleware.storage", |entry| {
+            let middleware = Middleware::read(entry)?;
+            if let Some(warning) = settings.wrap(middleware, storage) {
+                entry.warning("", warning);
             }
-            entry.required("name", "write the name of the middleware", |_| {
-                Err(InvalidValue::new(BUILT_IN))
-            })
+            Some(())
         });
+        settings
+    }
+
+    /// Adds the next entry. Returns a warning if this or an earlier one has no effect.
+    fn wrap(&mut self, middleware: Middleware, storage: &StorageSettings) -> Option<&'static str> {
+        let is_first = *self == Self::default();
+        let has_urls = self.target != RedirectTarget::Store
+            || matches!(
+                storage.driver,
+                DriverKind::S3(_) | DriverKind::Azure(_) | DriverKind::Gcs(_)
+            );
+        match (middleware, &storage.driver) {
+            _ if storage.redirect_disabled => Some(
+                "has no effect, since storage.redirect.disable is true: the registry sends all blobs itself",
+            ),
+            (Middleware::CloudFront(mut cloudfront), DriverKind::S3(s3)) if is_first => {
+                cloudfront.root.clone_from(&s3.root);
+                self.target = RedirectTarget::CloudFront(cloudfront);
+                None
+            }
+            (Middleware::CloudFront(_), DriverKind::S3(_)) => Some(
+                "cloudfront has no effect after other middleware; move it to the top of the list",
+            ),
+            (Middleware::CloudFront(_), _) => Some(
+                "cloudfront has no effect, since it needs storage.s3; with other storage, use redirect",
+            ),
+            (Middleware::Redirect(url), _) => {
+                self.target = RedirectTarget::BaseUrl(url);
+                self.rewrites.clear();
+                (!is_first).then_some(
+                    "redirect replaces all URLs, so the middleware before it has no effect; remove one of them",
+                )
+            }
+            (Middleware::Rewrite(rewrite), _) if has_urls => {
+                self.rewrites.push(rewrite);
+                None
+            }
+            (Middleware::Rewrite(_), _) => Some(
+                "rewrite has no effect, since this storage has no URLs; to send clients to another server, use redirect",
+            ),
+        }
     }
 }
 
-/// The options that are checked depend on the name, so the table of keys cannot check them. A disabled entry may be
-/// incomplete.
-fn storage(entry: &mut SettingReader<'_>, on_bucket: bool) -> Option<()> {
-    let disabled = entry.flag("disabled");
-    let require = |entry: &mut SettingReader<'_>, options: &[(&str, &str)]| {
-        for (key, what_to_write) in options {
-            if entry.text(key).is_none() && !disabled {
-                entry.missing(key, what_to_write);
-            }
-        }
-    };
-    let name = entry.required("name", "write cloudfront, redirect or rewrite", |text| {
-        let name = OF_STORAGE.iter().find(|name| **name == text);
-        name.ok_or_else(|| scalar::not_one_of(text, OF_STORAGE))
-    });
-    let consequence = match *name? {
-        "cloudfront" => {
-            entry.read("options.baseurl", url::parse);
-            require(entry, CLOUDFRONT_NEEDS);
-            for key in ["duration", "updatefrequency", "updatefrenquency"] {
-                entry.read(&format!("options.{key}"), scalar::positive_duration);
-            }
-            entry.read("options.ipfilteredby", |text| {
-                scalar::word(text, &["none", "aws", "awsregion"])
-            });
-            if entry.text("options.ipfilteredby").as_deref() == Some("awsregion") {
-                require(
-                    entry,
-                    &[("options.awsregion", "ipfilteredby: awsregion needs it")],
-                );
-            }
-            entry.read("options.iprangesurl", url::parse);
-            NO_OTHER_HOST
-        }
-        "redirect" => {
-            entry.read("options.baseurl", url::parse);
-            require(entry, REDIRECT_NEEDS);
-            NO_OTHER_HOST
-        }
-        _ => NO_REWRITING,
-    };
-    match (disabled, on_bucket) {
-        (true, _) => {}
-        (false, true) => entry.mistake("name", BUCKET),
-        (false, false) => entry.warning("", consequence),
+impl Middleware {
+    /// `None` for a disabled entry, which is checked, but may be incomplete.
+    fn read(entry: &mut SettingReader<'_>) -> Option<Self> {
+        let enabled = !entry.flag("disabled");
+        let name = entry.required("name", "write cloudfront, redirect or rewrite", |text| {
+            scalar::word(text, &["cloudfront", "redirect", "rewrite"])
+        });
+        let middleware = match name? {
+            "cloudfront" => Self::CloudFront(Box::new(options::cloudfront(entry, enabled)?)),
+            "redirect" => Self::Redirect(options::redirect(entry, enabled)?),
+            _ => Self::Rewrite(options::rewrite(entry)),
+        };
+        enabled.then_some(middleware)
     }
-    Some(())
 }
 
 #[cfg(test)]
-mod tests {
-    use crate::Config;
-
-    fn reported(middleware: &str) -> Vec<String> {
-        let text = format!("version: 0.1\nstorage: inmemory\nmiddleware: {{{middleware}}}\n");
-        let lines = match Config::load(&text, []) {
-            Ok(loaded) => {
-                let warnings = loaded.warnings.iter().map(ToString::to_string);
-                warnings.collect::<Vec<_>>().join("\n")
-            }
-            Err(refused) => refused.to_string(),
-        };
-        let unsupported = "have no effect in this version yet: middleware";
-        lines
-            .lines()
-            .filter(|line| !line.contains(unsupported))
-            .map(str::to_owned)
-            .collect()
-    }
-
-    #[test]
-    fn mistakes_in_unsupported_middleware_are_reported() {
-        let given = "storage: [{name: cloudfrond}, {}, {name: cloudfront, options: {baseurl: cdn, \
-             keypairid: k, duration: 0s, ipfilteredby: awsregion, basurl: x}}, {name: redirect}]";
-        let expected = [
-            "middleware.storage[0].name (line 3): \"cloudfrond\" is not one of cloudfront, redirect, rewrite; did \
-             you mean cloudfront?",
-            "middleware.storage[1].name (line 3): is missing; write cloudfront, redirect or rewrite",
-            "middleware.storage[2].options.baseurl (line 3): \"cdn\" is not a URL; write for example \
-             https://registry.example",
-            "middleware.storage[2].options.privatekey (line 3): is missing; write the path of the key that signs URLs",
-            "middleware.storage[2].options.duration (line 3): \"0s\" must be longer than zero",
-            "middleware.storage[2].options.awsregion (line 3): is missing; ipfilteredby: awsregion needs it",
-            "middleware.storage[3].options.baseurl (line 3): is missing; write where blobs are downloaded from",
-        ];
-        let reported = reported(given);
-        let mistakes: Vec<_> = reported
-            .iter()
-            .filter(|line| !line.starts_with("warning: "))
-            .collect();
-        assert_eq!(mistakes, expected.iter().collect::<Vec<_>>());
-        let report_unknown_key = "warning: middleware.storage[2].options.basurl (line 3): ignoring a key that the configuration \
-             format does not have; did you mean baseurl?";
-        assert!(
-            reported.iter().any(|line| line == report_unknown_key),
-            "{reported:?}"
-        );
-    }
-
-    #[test]
-    fn middleware_that_may_restrict_access_is_refused_unless_disabled() {
-        for list in ["registry", "repository"] {
-            let reported_for =
-                |rest: &str| reported(&format!("{list}: [{{name: guard{rest}}}]")).concat();
-            let expected =
-                format!("middleware.{list}[0].name (line 3): \"guard\" is not supported");
-            assert!(
-                reported_for("").starts_with(&expected),
-                "{}",
-                reported_for("")
-            );
-            assert_eq!(reported_for(", disabled: true, options: {a: b}"), "");
-            let nameless = reported(&format!("{list}: [{{}}]")).concat();
-            assert!(
-                nameless.contains("is missing; write the name of the middleware"),
-                "{nameless}"
-            );
-        }
-    }
-
-    #[test]
-    fn disabled_middleware_may_be_incomplete() {
-        assert_eq!(
-            reported("storage: [{name: cloudfront, disabled: true}]"),
-            Vec::<String>::new()
-        );
-    }
-}
+mod tests;

@@ -13,6 +13,7 @@ use roadstead_jobs::{AdminSocket, Jobs, SocketKind};
 use roadstead_listen::{ServerTls, SystemdSockets};
 use roadstead_metadata_client::LocalMetadata;
 use roadstead_mirror::Upstreams;
+use roadstead_redirects::Redirects;
 use roadstead_storage_driver::claim::Claim;
 use roadstead_telemetry::log::LogHandle;
 use roadstead_telemetry::metrics::Metrics;
@@ -99,6 +100,13 @@ struct ServerProcess {
 async fn serve(config: Config, process: ServerProcess, log: LogHandle) -> Result<ExitCode> {
     let signals = signals::listen(log)?;
     let tls = listeners::tls(&config.http)?;
+    let redirects = Box::pin(Redirects::start(
+        &config.redirects,
+        roadstead_util::system_clock(),
+    ));
+    let redirects = redirects
+        .await
+        .context("privatekey of the middleware cloudfront")?;
     let telemetry = Telemetry::build(&config)?;
     let drain = signals.drain.clone();
     let role = process.role;
@@ -114,7 +122,8 @@ async fn serve(config: Config, process: ServerProcess, log: LogHandle) -> Result
     let mut store = store?;
     let _lock = store.lock.take();
     let claim = ClaimTask::start(&mut store, drain);
-    let served = serve_from(store, &config, process, tls, &telemetry, signals).await;
+    let keyed = (tls, redirects);
+    let served = serve_from(store, &config, process, keyed, &telemetry, signals).await;
     // The claim is released after a failed start, too, so that the next start need not wait for it.
     let code = claim.end().await;
     log::finish_access_log(telemetry.access_log).await;
@@ -128,12 +137,12 @@ async fn serve_from(
     store: OpenStorage,
     config: &Config,
     process: ServerProcess,
-    tls: Option<ServerTls>,
+    (tls, redirects): (Option<ServerTls>, Redirects),
     telemetry: &Telemetry,
     signals: Signals,
 ) -> Result<DrainOutcome> {
     let (drain, role, metrics) = (signals.drain.clone(), process.role, &telemetry.metrics);
-    let backend = open_backend(&store, config, role, telemetry).await?;
+    let backend = open_backend(&store, config, role, telemetry, redirects).await?;
     let driver = Arc::clone(&backend.store);
     let shared = store.node.as_ref().map(StartingNode::metadata);
     let (deliveries, events) =
@@ -198,6 +207,7 @@ async fn open_backend(
     config: &Config,
     role: ServerRole,
     telemetry: &Telemetry,
+    redirects: Redirects,
 ) -> Result<Backend> {
     let lease = match &store.node {
         Some(node) => Some(node.claim_lease.clone()),
@@ -206,10 +216,12 @@ async fn open_backend(
     let cache = wiring::cache::build(config, telemetry.metrics.clone(), lease, role).await?;
     let driver = telemetry.metered_storage(Arc::clone(&store.driver));
     let metadata = telemetry.metered_metadata(Arc::clone(&store.metadata));
-    Ok(match role {
+    let mut backend = match role {
         ServerRole::Alone => Backend::open(driver, metadata, config.clone(), cache).await?,
         ServerRole::Node => Backend::of_node(driver, metadata, config.clone(), cache).await?,
-    })
+    };
+    backend.redirects = redirects;
+    Ok(backend)
 }
 
 /// Ends the mirrors' downloads that a crash has interrupted. `log` has the upload sessions of a single registry: in a

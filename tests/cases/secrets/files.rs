@@ -53,6 +53,11 @@ fn identity_rule() -> Value {
     json!({"issuer": "https://127.0.0.1:1", "audience": "a", "claims": {"sub": "a"}, "repositories": ["a"], "actions": ["pull"]})
 }
 
+fn with_cloudfront(config: &mut Value) {
+    config["storage"] = json!({"s3": {"bucket": "a", "region": "a", "regionendpoint": "http://127.0.0.1:1", "accesskey": "a", "secretkey": "a"}});
+    config["middleware"] = json!({"storage": [{"name": "cloudfront", "options": {"baseurl": "a.example", "keypairid": "a"}}]});
+}
+
 /// The subcommand that reads the file of a setting, and an otherwise valid configuration for it.
 fn reader(setting: &str, file: &Path, good: &Path) -> (&'static str, Value) {
     let [certificate, key] = ["certificate.pem", "key.pem"].map(|name| json!(good.join(name)));
@@ -105,6 +110,7 @@ fn reader(setting: &str, file: &Path, good: &Path) -> (&'static str, Value) {
             config["redis"] = json!({"addr": "127.0.0.1:1", "tls": {"enabled": true, "certificate": certificate, "key": key}});
         }
         "cluster.tls" => {}
+        "middleware.storage[].options" => with_cloudfront(&mut config),
         "storage.gcs" => config["storage"] = json!({"gcs": {"bucket": "a"}}),
         "proxy" | "mirrors.*" => put(
             &mut config,
@@ -197,7 +203,14 @@ fn each_setting_with_a_file_is_tested() {
 const HTTP: &[&str] = &["http."];
 const GATEWAY: &[&str] = &["gateway."];
 const OTHERS: &[&str] = &[
-    "access.", "auth.", "cluster.", "mirrors.", "proxy.", "redis.", "storage.",
+    "access.",
+    "auth.",
+    "cluster.",
+    "middleware.",
+    "mirrors.",
+    "proxy.",
+    "redis.",
+    "storage.",
 ];
 
 #[test]

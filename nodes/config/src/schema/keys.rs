@@ -76,13 +76,11 @@ pub(super) const KEYS: &[KeyRow] = &[
     used("auth.token.{realm,signingalgorithms[],autoredirect,autoredirectpath}"),
     not_yet("middleware.registry[].{name,disabled,options.**}"),
     not_yet("middleware.repository[].{name,disabled,options.**}"),
-    not_yet("middleware.storage[].{name,disabled}"),
-    not_yet("middleware.storage[].options.{baseurl,keypairid,duration,ipfilteredby}"),
-    not_yet("middleware.storage[].options.privatekey").file(),
-    not_yet(
-        "middleware.storage[].options.{awsregion,updatefrequency,updatefrenquency,iprangesurl}",
-    ),
-    not_yet("middleware.storage[].options.{scheme,host,trimpathprefix}"),
+    used("middleware.storage[].{name,disabled}"),
+    used("middleware.storage[].options.{baseurl,keypairid,duration,ipfilteredby}"),
+    used("middleware.storage[].options.privatekey").file(),
+    used("middleware.storage[].options.{awsregion,updatefrequency,updatefrenquency,iprangesurl}"),
+    used("middleware.storage[].options.{scheme,host,trimpathprefix}"),
     not_yet("policy.repository.classes[]").checked_by(repository_class),
     // The HTTP server.
     used("http.{addr,net,host,prefix,relativeurls,draintimeout,http2.disabled}"),

@@ -86,22 +86,6 @@ fn an_unsupported_driver_is_refused() {
 }
 
 #[test]
-fn a_redirect_middleware_of_a_bucket_is_refused() {
-    let text = "version: 0.1\nstorage: {s3: {bucket: b, region: r}}\nmiddleware:\n  storage:\n";
-    let reported = |item: &str| {
-        let loaded = Config::load(&format!("{text}    - {item}\n"), []);
-        loaded.map(drop).map_err(|mistakes| mistakes.to_string())
-    };
-    let refused =
-        reported("{name: cloudfront, options: {baseurl: 'https://a.example'}}").unwrap_err();
-    assert!(
-        refused.contains("middleware.storage[0].name (line 5): is not supported with a bucket"),
-        "{refused}"
-    );
-    assert_eq!(reported("{name: cloudfront, disabled: true}"), Ok(()));
-}
-
-#[test]
 fn a_mistyped_driver_is_reported_once() {
     let expected = "storage.filesytem (line 2): there is no such storage driver or option of storage; \
                     did you mean filesystem?";

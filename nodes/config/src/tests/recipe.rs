@@ -56,6 +56,7 @@ fn every_key_that_is_marked_as_used_is_read() {
     for yaml in [
         "{gateway: {tls: {certificate: x, key: x}, upstreamtls: {ca: x}}}",
         "{metadata: {id: 1}}",
+        "{middleware: {storage: [{name: cloudfront}, {name: rewrite}]}}",
     ] {
         read(yaml);
     }

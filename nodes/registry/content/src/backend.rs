@@ -14,6 +14,7 @@ use roadstead_config::Config;
 use roadstead_garbage::MirrorScope;
 use roadstead_metadata_client::{AuthStatus, Lease, Metadata, SINGLE_NODE_EPOCH, Unavailable};
 use roadstead_oci::{Digest, Name};
+use roadstead_redirects::Redirects;
 use roadstead_storage_driver::{Driver, StorePath, layout};
 use roadstead_tag_rules::ImmutableTags;
 use roadstead_verify::DamageRecords;
@@ -49,6 +50,8 @@ pub struct Backend {
     pub mirrored: Arc<MirrorScope>,
     /// Bounds the number of long lists that are made at a time.
     pub slots: Arc<Slots>,
+    /// Makes the URLs to which clients are sent for blobs.
+    pub redirects: Redirects,
     /// Set by operators at the debug address.
     refuses_writes: Arc<AtomicBool>,
 }
@@ -113,6 +116,7 @@ impl Backend {
             auth_status: AuthStatus::default(),
             background: TaskTracker::new(),
             slots: Arc::new(Slots::new()),
+            redirects: Redirects::default(),
             refuses_writes: Arc::default(),
         })
     }

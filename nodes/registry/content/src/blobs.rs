@@ -3,8 +3,8 @@
 mod held;
 mod mount;
 
+use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use roadstead_cache::{CacheKey, CachedDescriptor, Ticket};
 use roadstead_oci::{Digest, Name};
@@ -21,9 +21,6 @@ use crate::error::RegistryError;
 use crate::in_flight::InFlightGuard;
 use crate::missing::Missing;
 use held::held;
-
-/// Time in which a client may begin to read at the URL of a redirect, as in the CNCF registry.
-const REDIRECT_FOR: Duration = Duration::from_mins(20);
 
 /// The blobs of all repositories: `/v2/<name>/blobs/<digest>`.
 #[derive(Debug)]
@@ -208,21 +205,19 @@ impl Blobs {
         Ok((linked, opened))
     }
 
-    /// The URL at which the store serves the blob itself, if it does and redirects are on.
+    /// The URL at which the store or a CDN serves the blob to this client, if there is one and redirects are on.
     pub async fn redirect_url(
         &self,
         digest: &Digest,
         fetch: UrlMethod,
+        client: Option<IpAddr>,
     ) -> Result<Option<String>, RegistryError> {
         if self.backend.config.storage.redirect_disabled {
             return Ok(None);
         }
         let data = layout::blob_data(digest);
-        Ok(self
-            .backend
-            .store
-            .redirect(&data, fetch, REDIRECT_FOR)
-            .await?)
+        let (redirects, store) = (&self.backend.redirects, &*self.backend.store);
+        Ok(redirects.url(store, &data, fetch, client).await?)
     }
 
     /// The size of a blob that exists.

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use super::{in_memory, read};
 use crate::{
-    AnonymousPulls, CheckSchedule, Endpoint, EventAction, FileCheck, HealthSettings, HookLevel,
-    HttpCheck, HttpUrl, LogFormat, LogLevel, LogSettings, MailHook, MirrorCredentials,
-    MirrorSettings, NotificationSettings, Secret, TcpCheck,
+    AnonymousPulls, CheckSchedule, CloudFrontSettings, Endpoint, EventAction, FileCheck,
+    HealthSettings, HookLevel, HttpCheck, HttpUrl, IpRangeSettings, LogFormat, LogLevel,
+    LogSettings, MailHook, MirrorCredentials, MirrorSettings, NotificationSettings,
+    RedirectSettings, RedirectTarget, Secret, TcpCheck, UrlRewrite,
 };
 
 fn url(text: &str) -> HttpUrl {
@@ -189,15 +190,28 @@ fn mirrors() {
 #[test]
 fn middleware() {
     let (config, reported) = read(include_str!("../../../samples/middleware.yml"));
-    let expected = [
-        "warning: these settings have no effect in this version yet: middleware",
-        "warning: middleware.storage[0] (line 6): clients are not sent to its baseurl for blobs; remove it, or write \
-         disabled: true",
-        "warning: middleware.storage[2] (line 20): the URLs that clients are redirected to are not rewritten; write \
-         disabled: true, and storage.redirect.disable: true if clients do not reach the store by its own name",
-    ];
-    assert_eq!(reported, expected);
-    assert_eq!(config, in_memory());
+    assert_eq!(reported, Vec::<String>::new());
+    let cloudfront = CloudFrontSettings {
+        base_url: "https://cdn.example/".to_owned(),
+        root: "registry".to_owned(),
+        private_key: "/secrets/cloudfront.pem".into(),
+        key_pair_id: "K1".to_owned(),
+        duration: Duration::from_mins(20),
+        direct: Some(IpRangeSettings {
+            url: url("https://ranges.example/ip.json"),
+            interval: Duration::from_hours(12),
+            regions: vec!["eu-central-1".to_owned(), "eu-west-1".to_owned()],
+        }),
+    };
+    let expected = RedirectSettings {
+        target: RedirectTarget::CloudFront(Box::new(cloudfront)),
+        rewrites: vec![UrlRewrite {
+            scheme: Some("https"),
+            host: Some("downloads.example".to_owned()),
+            trim_path_prefix: Some("/registry".to_owned()),
+        }],
+    };
+    assert_eq!(config.redirects, expected);
 }
 
 #[test]

@@ -1,0 +1,72 @@
+//! The URLs to which clients are redirected for blobs: the store's own, or a CDN's (`middleware.storage`).
+//!
+//! A signed URL gives access to a blob, so no log line, error or `Debug` output of this crate contains one.
+
+mod cloudfront;
+mod ip_ranges;
+mod rsa;
+mod url;
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use roadstead_config::{RedirectSettings, RedirectTarget, UrlRewrite};
+use roadstead_storage_driver::{Driver, StoreError, StorePath, UrlMethod};
+use roadstead_util::Clock;
+
+use cloudfront::CloudFront;
+pub use rsa::KeyError;
+
+/// Time in which a client may begin to read at a URL of the store, as in the CNCF registry.
+const STORE_URL_LIFETIME: Duration = Duration::from_mins(20);
+
+/// Makes the URLs of redirects. By default they are the store's own. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub struct Redirects {
+    target: Arc<Target>,
+    rewrites: Arc<[UrlRewrite]>,
+}
+
+#[derive(Debug, Default)]
+enum Target {
+    #[default]
+    Store,
+    CloudFront(CloudFront),
+    BaseUrl(String),
+}
+
+impl Redirects {
+    /// Reads the signing key, and begins to keep the list of IP ranges current, if the settings have them.
+    pub async fn start(settings: &RedirectSettings, clock: Clock) -> Result<Self, KeyError> {
+        let target = match &settings.target {
+            RedirectTarget::Store => Target::Store,
+            RedirectTarget::CloudFront(cloudfront) => {
+                Target::CloudFront(CloudFront::start(cloudfront, clock).await?)
+            }
+            RedirectTarget::BaseUrl(base) => Target::BaseUrl(url::encode_url(base)),
+        };
+        Ok(Self {
+            target: Arc::new(target),
+            rewrites: settings.rewrites.as_slice().into(),
+        })
+    }
+
+    /// The URL at which this client reads a file of the store. `None`: the registry has to send it.
+    pub async fn url(
+        &self,
+        store: &dyn Driver,
+        path: &StorePath,
+        method: UrlMethod,
+        client: Option<IpAddr>,
+    ) -> Result<Option<String>, StoreError> {
+        let url = match &*self.target {
+            Target::BaseUrl(base) => Some(format!("{base}/{}", path.relative())),
+            Target::CloudFront(cloudfront) if cloudfront.serves(client) => cloudfront.url(path),
+            Target::CloudFront(_) | Target::Store => {
+                store.redirect(path, method, STORE_URL_LIFETIME).await?
+            }
+        };
+        Ok(url.map(|url| self.rewrites.iter().fold(url, url::rewrite)))
+    }
+}
