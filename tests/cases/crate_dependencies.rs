@@ -24,6 +24,7 @@ const ALLOWED: &str = "
     metadata-server: machine metadata-client proto telemetry
     acme: http-client listen metadata-client pem
     storage-driver: oci
+    sharing: oci storage-driver
     objects: http-client storage-driver
     s3: config http-client objects pem storage-driver
     clouds: config http-client objects pem storage-driver
@@ -35,13 +36,13 @@ const ALLOWED: &str = "
     tag-rules: config oci
     upstream: config http-client oci
     verify: config garbage oci storage-driver
-    content: auth cache config garbage http-server metadata-client oci redirects storage-driver tag-rules telemetry verify
+    content: auth cache config garbage http-server metadata-client oci redirects sharing storage-driver tag-rules telemetry verify
     logins: auth config metadata-client oci storage-driver telemetry
     mirror: config content garbage http-server metadata-client oci storage-driver telemetry upstream
     jobs: config content events garbage metadata-client mirror oci storage-driver tag-rules telemetry verify
     ui: content garbage oci storage-driver tag-rules
     api: admission auth config content events http-server jobs logins metadata-client mirror oci storage-driver telemetry ui
-    roadstead: acme api auth cache clouds config content events garbage gateway http-client http-server jobs listen logins metadata-client metadata-server mirror objects pem redirects s3 storage-driver tag-rules telemetry verify
+    roadstead: acme api auth cache clouds config content events garbage gateway http-client http-server jobs listen logins metadata-client metadata-server mirror objects pem redirects s3 sharing storage-driver tag-rules telemetry verify
     gateway: admission config http-server metadata-client oci pem telemetry
     powercut:
     bench:

@@ -221,6 +221,7 @@ async fn open_backend(
         ServerRole::Node => Backend::of_node(driver, metadata, config.clone(), cache).await?,
     };
     backend.redirects = redirects;
+    telemetry.count_shared_reads(&backend.reads);
     Ok(backend)
 }
 

@@ -94,7 +94,7 @@ impl MultipartRanges {
 struct PartsStream {
     store: Arc<dyn Driver>,
     path: StorePath,
-    /// Used for the first part.
+    /// Used for the first part, and for all if it can be duplicated.
     opened: Option<OpenFile>,
     of: MultipartRanges,
     /// Parts that have not begun.
@@ -157,11 +157,12 @@ impl PartsStream {
             }
             end = next.end;
         }
-        let OpenFile { object, .. } = if let Some(opened) = self.opened.take() {
-            opened
+        let again = self.opened.as_ref().and_then(|it| it.object.duplicate());
+        let object = if let Some(object) = again.or_else(|| Some(self.opened.take()?.object)) {
+            object
         } else {
             let opened = self.store.open(&self.path).await;
-            opened.map_err(io::Error::other)?
+            opened.map_err(io::Error::other)?.object
         };
         Ok(Reading {
             pieces: object.read(at..end),

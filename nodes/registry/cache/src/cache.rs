@@ -73,6 +73,12 @@ impl Cache {
         self.0.memory.ticket()
     }
 
+    /// A number that is the same for two requests only if the content was not removed between their tickets. `None` if
+    /// this process may have missed a removal, or one is in progress.
+    pub fn ticket_number(&self, ticket: Ticket, key: &CacheKey) -> Option<u64> {
+        (self.0.is_trusted() && self.0.memory.is_current(ticket, key)).then_some(ticket.0)
+    }
+
     /// Finds content that exists. An entry from Redis is copied to the memory with the ticket.
     pub async fn find(&self, ticket: Ticket, key: &CacheKey) -> Option<CachedDescriptor> {
         let CacheTiers {

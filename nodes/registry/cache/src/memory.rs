@@ -20,7 +20,7 @@ const GROUPS: usize = 1024;
 
 /// The time before a request read the store. The default is void: an insertion with it is ignored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Ticket(u64);
+pub struct Ticket(pub(crate) u64);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {

@@ -10,13 +10,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use roadstead_cache::{Cache, CacheKey, CachedDescriptor, Ticket, TrustedWhile};
-use roadstead_config::Config;
+use roadstead_config::{Config, DriverKind};
 use roadstead_garbage::MirrorScope;
 use roadstead_metadata_client::{AuthStatus, Lease, Metadata, SINGLE_NODE_EPOCH, Unavailable};
 use roadstead_oci::{Digest, Name};
 use roadstead_redirects::Redirects;
+use roadstead_sharing::SharedReads;
 use roadstead_storage_driver::{Driver, StorePath, layout};
 use roadstead_tag_rules::ImmutableTags;
+use roadstead_util::BUFFERS;
 use roadstead_verify::DamageRecords;
 use tokio_util::task::TaskTracker;
 
@@ -31,6 +33,8 @@ use crate::mirror_scope::mirror_scope;
 #[derive(Clone)]
 pub struct Backend {
     pub store: Arc<dyn Driver>,
+    /// The store for pulls: in a bucket, equal reads at the same time cost one request.
+    pub reads: SharedReads,
     pub metadata: Arc<dyn Metadata>,
     pub cache: Cache,
     pub config: Arc<Config>,
@@ -98,17 +102,24 @@ impl Backend {
             let begun = store.begin_epoch(SINGLE_NODE_EPOCH).await;
             begun.map_err(Unavailable::because)?;
         }
+        let reads = match config.storage.driver {
+            DriverKind::S3(_) | DriverKind::Azure(_) | DriverKind::Gcs(_) => {
+                SharedReads::new(Arc::clone(&store), &BUFFERS)
+            }
+            _ => SharedReads::direct(Arc::clone(&store)),
+        };
         Ok(Self {
             collection: CollectionTracker::new(
                 Arc::clone(&store),
                 Arc::clone(&metadata),
                 cache.clone(),
             ),
-            damage: damage::records(&store, &config, &cache),
+            damage: damage::records(&store, &config, &cache, &reads),
             immutable: Arc::new(ImmutableTags::new(&config.immutable)),
             mirrored: Arc::new(mirror_scope(&config)),
             keys: keys.with_previous(&config.http),
             store,
+            reads,
             metadata,
             cache,
             config: Arc::new(config),
@@ -164,6 +175,12 @@ impl Backend {
         }
         self.forget(key).await;
         Ok(None)
+    }
+
+    /// The ticket with which a pull takes what a running read of [`Self::reads`] finds.
+    pub(crate) fn sharing_ticket(&self, ticket: Ticket, key: &CacheKey) -> Option<u64> {
+        let is_needed = self.reads.is_shared();
+        is_needed.then(|| self.cache.ticket_number(ticket, key))?
     }
 
     /// Removes content from the cache that a push refers to and the store lacks, so that the client can push it again.

@@ -100,7 +100,7 @@ impl Blobs {
                     Missing::BeingCollected,
                 ));
             }
-            let found = self.look_up(name, digest, admission.ticket()).await?;
+            let found = self.look_up(name, digest, admission).await?;
             let is_wider = found.digest != *digest && admission.add_objects([data(&found.digest)]);
             if !is_wider && self.backend.is_valid(admission)? {
                 return Ok(found);
@@ -113,9 +113,9 @@ impl Blobs {
         &self,
         name: &Name,
         digest: &Digest,
-        ticket: Ticket,
+        admission: &Admission,
     ) -> Result<FoundBlob, RegistryError> {
-        let key = CacheKey::blob(name, digest);
+        let (key, ticket) = (CacheKey::blob(name, digest), admission.ticket());
         let link = layout::layer_link(name, digest);
         // The cache knows nothing of damage, and may have the size of bytes that have been replaced.
         let damage = &self.backend.damage;
@@ -131,7 +131,7 @@ impl Blobs {
                 in_flight: None,
             });
         }
-        let (digest, opened) = self.stored_blob(&key, ticket).await?;
+        let (digest, opened) = self.stored_blob(&key, ticket, admission.is_pull()).await?;
         Ok(FoundBlob {
             digest,
             size: opened.size,
@@ -147,21 +147,30 @@ impl Blobs {
         Ok(held(self.open_found(name, found).await?, in_flight))
     }
 
-    async fn open_found(&self, name: &Name, found: FoundBlob) -> Result<OpenFile, RegistryError> {
-        if let Some(opened) = found.opened {
-            return Ok(opened);
+    /// The one place where a pull opens the bytes of a stored blob. `opened` is set if its lookup asked the store.
+    async fn open_bytes(
+        &self,
+        digest: &Digest,
+        size: u64,
+        opened: Option<OpenFile>,
+    ) -> Result<OpenFile, StoreError> {
+        match opened {
+            Some(opened) => Ok(opened),
+            None => self.backend.reads.open_known(digest, size).await,
         }
-        match self
-            .backend
-            .store
-            .open(&layout::blob_data(&found.digest))
-            .await
-        {
+    }
+
+    async fn open_found(&self, name: &Name, found: FoundBlob) -> Result<OpenFile, RegistryError> {
+        let opened = match found.opened {
+            Some(arriving) if !found.is_stored => return Ok(arriving),
+            opened => opened,
+        };
+        match self.open_bytes(&found.digest, found.size, opened).await {
             Err(StoreError::NotFound(_)) => {
                 let key = CacheKey::blob(name, &found.digest);
                 self.backend.forget(&key).await;
                 // The request is no longer registered as in flight, so it must not add to the cache.
-                let (_, opened) = self.stored_blob(&key, Ticket::default()).await?;
+                let (_, opened) = self.stored_blob(&key, Ticket::default(), true).await?;
                 Ok(opened)
             }
             Ok(opened) if opened.size != found.size => {
@@ -185,12 +194,16 @@ impl Blobs {
         &self,
         key: &CacheKey,
         ticket: Ticket,
+        is_pull: bool,
     ) -> Result<(Digest, OpenFile), RegistryError> {
         let CacheKey { name, digest, .. } = key;
         let unknown = |why| RegistryError::blob_unknown(name, digest, why);
-        let linked = self.backend.linked_blob(name, digest).await?;
+        // The check of a push takes only answers that the store gives after its admission.
+        let shared = self.backend.sharing_ticket(ticket, key).filter(|_| is_pull);
+        let link = layout::layer_link(name, digest);
+        let linked = self.backend.pull_link(&link, shared).await?;
         let linked = linked.ok_or_else(|| unknown(Missing::NotInRepository))?;
-        let opened = self.backend.store.open(&layout::blob_data(&linked)).await;
+        let opened = self.backend.reads.open(&linked, shared).await;
         let opened = opened
             .optional()?
             .ok_or_else(|| unknown(Missing::NoBytes))?;

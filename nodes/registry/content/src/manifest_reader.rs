@@ -8,7 +8,8 @@ use bytes::Bytes;
 use futures::TryStreamExt as _;
 use roadstead_cache::{Cache, TypedManifest};
 use roadstead_oci::{Digest, Manifest};
-use roadstead_storage_driver::{Driver, OpenFile, StoreError, StorePath, layout};
+use roadstead_sharing::SharedReads;
+use roadstead_storage_driver::{Driver, OpenFile, StoreError, layout};
 
 use crate::error::RegistryError;
 use crate::memory_budget::{MemoryBudget, MemoryPermit, SMALL, Slot};
@@ -22,7 +23,7 @@ const MANIFESTS_IN_MEMORY: u32 = 8 * 1024;
 /// Reads whole manifests. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct ManifestReader {
-    store: Arc<dyn Driver>,
+    reads: SharedReads,
     cache: Cache,
     memory: MemoryBudget,
 }
@@ -83,9 +84,17 @@ impl ManifestReader {
     pub(crate) fn new(store: Arc<dyn Driver>, cache: Cache) -> Self {
         let memory = MemoryBudget::of_kib(MANIFESTS_IN_MEMORY);
         Self {
-            store,
+            reads: SharedReads::direct(store),
             cache,
             memory,
+        }
+    }
+
+    /// A reader with the same cache and memory.
+    pub(crate) fn through(&self, reads: SharedReads) -> Self {
+        Self {
+            reads,
+            ..self.clone()
         }
     }
 
@@ -124,9 +133,8 @@ impl ManifestReader {
         digest: &Digest,
         slot: Option<&Slot<'_>>,
     ) -> Result<Option<ManifestContent>, RegistryError> {
-        let data = layout::blob_data(digest);
-        let content = match self.store.get(&data, SMALL).await {
-            Err(StoreError::TooLarge { .. }) => self.read_large(&data, slot).await,
+        let content = match self.reads.content(digest, SMALL).await {
+            Err(StoreError::TooLarge { .. }) => self.read_large(digest, slot).await,
             Ok(bytes) => Ok(ManifestContent::new(bytes, true)),
             Err(error) => Err(error.into()),
         };
@@ -139,28 +147,28 @@ impl ManifestReader {
 
     async fn read_large(
         &self,
-        data: &StorePath,
+        digest: &Digest,
         slot: Option<&Slot<'_>>,
     ) -> Result<ManifestContent, RegistryError> {
         if let Some(slot) = slot {
             slot.acquire().await?;
         }
-        let size = self.store.stat(data).await?.size;
-        let room = self.memory.wait(size).await?;
+        let opened = self.reads.open(digest, None).await?;
+        let room = self.memory.wait(opened.size).await?;
         Ok(ManifestContent {
             _permit: Some(room),
-            ..ManifestContent::new(self.read_whole(data).await?, true)
+            ..ManifestContent::new(Self::read_whole(digest, opened).await?, true)
         })
     }
 
     /// Reads in pieces, so that threads that wait for the disk do not each need memory for the whole manifest.
-    async fn read_whole(&self, data: &StorePath) -> Result<Bytes, RegistryError> {
-        let OpenFile { size, object, .. } = self.store.open(data).await?;
+    async fn read_whole(digest: &Digest, opened: OpenFile) -> Result<Bytes, RegistryError> {
+        let OpenFile { size, object, .. } = opened;
         let Some(length) = usize::try_from(size)
             .ok()
             .filter(|size| *size <= READ_LIMIT)
         else {
-            let (path, limit) = (data.clone(), READ_LIMIT);
+            let (path, limit) = (layout::blob_data(digest), READ_LIMIT);
             return Err(StoreError::TooLarge { path, limit }.into());
         };
         let mut whole = Vec::with_capacity(length);

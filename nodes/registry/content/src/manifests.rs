@@ -33,6 +33,7 @@ pub use delete_repository::DeletedContent;
 pub struct Manifests {
     backend: Backend,
     pub reader: ManifestReader,
+    pull_reader: ManifestReader,
     tags: Tags,
     /// Records the subject of each manifest that is pushed.
     referrers: Arc<SubjectIndex>,
@@ -80,6 +81,7 @@ impl Manifests {
         quotas: Arc<Quotas>,
     ) -> Self {
         Self {
+            pull_reader: reader.through(backend.reads.clone()),
             backend,
             reader,
             tags,
@@ -99,7 +101,7 @@ impl Manifests {
         let requested = match reference {
             Reference::Tag(tag) => {
                 let link = layout::tag_current(name, tag);
-                self.backend.read_link(&link).await?
+                self.backend.pull_link(&link, None).await?
             }
             Reference::Digest(digest) => Some(digest.clone()),
         };
@@ -146,7 +148,9 @@ impl Manifests {
             }
             self.backend.forget(&key).await;
         }
-        let Some(digest) = self.backend.linked_manifest(name, requested).await? else {
+        let link = layout::revision_link(name, requested);
+        let shared = self.backend.sharing_ticket(ticket, &key);
+        let Some(digest) = self.backend.pull_link(&link, shared).await? else {
             return Ok(Err(Missing::NotInRepository));
         };
         let content = match self.sound_content(&digest).await? {
@@ -172,7 +176,7 @@ impl Manifests {
         if self.backend.damage.is_damaged(digest).await? {
             return Ok(Err(Missing::Damaged));
         }
-        match self.reader.content(digest).await? {
+        match self.pull_reader.content(digest).await? {
             Some(content) if content.is_cached() => Ok(Ok(content)),
             Some(content) if content.matches(digest) => {
                 if content.len() <= SMALL
@@ -196,7 +200,7 @@ impl Manifests {
         if content.len() <= SMALL || !content.is_stored {
             return Ok(ManifestBody::Whole(content.bytes));
         }
-        let opened = self.backend.store.open(&layout::blob_data(digest)).await?;
+        let opened = self.backend.reads.open(digest, None).await?;
         let checked = CheckedContent::new(opened.object, digest, &self.backend);
         if opened.size != content.len() as u64 {
             checked.examine();

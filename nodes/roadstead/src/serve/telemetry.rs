@@ -6,6 +6,7 @@ use anyhow::Result;
 use roadstead_api::RequestTelemetry;
 use roadstead_config::Config;
 use roadstead_metadata_client::{Metadata, ProposalSample};
+use roadstead_sharing::{SharedReads, SharingEvent};
 use roadstead_storage_driver::{Driver, DriverMeter, MeteredDriver};
 use roadstead_telemetry::access::AccessLog;
 use roadstead_telemetry::metrics::Metrics;
@@ -52,6 +53,15 @@ impl Telemetry {
         let meter: DriverMeter =
             Arc::new(move |driver, action, took| metrics.storage_action(driver, action, took));
         Arc::new(MeteredDriver::new(store, meter))
+    }
+
+    pub(super) fn count_shared_reads(&self, reads: &SharedReads) {
+        let metrics = self.metrics.clone();
+        reads.observe(move |event| match event {
+            SharingEvent::Read => metrics.read_shared(),
+            SharingEvent::Bytes(bytes) => metrics.bytes_shared(bytes),
+            SharingEvent::Memory(bytes) => metrics.set_shared_memory(bytes),
+        });
     }
 
     /// The metadata service with metrics.

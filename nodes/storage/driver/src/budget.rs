@@ -1,7 +1,9 @@
 //! The deadline and the retries of one client's request, for all its calls of a driver.
 //!
-//! The budget belongs to the task. A task that works for the request takes it along with [`inherit`]; shared work and jobs
-//! have none.
+//! The budget belongs to the task. A task that works for the request takes it along with [`inherit`]; work for several
+//! requests has [one of its own](RequestBudget::for_shared_work), and jobs have none.
+
+mod shared_work;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -59,9 +61,11 @@ struct SharedBudget {
     state: Mutex<BudgetState>,
     has_left: AtomicBool,
     expiry: Notify,
+    /// The requests that wait for shared work.
+    waiting: Mutex<Vec<RequestBudget>>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone, Copy)]
 struct BudgetState {
     /// The arrival of the request, or the last answer of the store.
     progress_at: Instant,
@@ -110,6 +114,7 @@ impl RequestBudget {
             options,
             has_left: AtomicBool::new(false),
             expiry: Notify::new(),
+            waiting: Mutex::default(),
         }))
     }
 
@@ -134,7 +139,9 @@ impl RequestBudget {
 
     /// Whether the client has left, or may have.
     pub fn has_closed(&self) -> bool {
-        self.0.has_left.load(Ordering::Relaxed) || self.0.options.has_closed.load(Ordering::Relaxed)
+        self.0.has_left.load(Ordering::Relaxed)
+            || self.0.options.has_closed.load(Ordering::Relaxed)
+            || self.have_waiting_closed()
     }
 
     /// Whether the client has left before the request began to write.
@@ -144,12 +151,14 @@ impl RequestBudget {
 
     /// Starts the time limit again.
     pub fn progress(&self) {
+        self.tell_waiting(Self::progress);
         let mut state = self.0.state.lock();
         (state.progress_at, state.waiting_since) = (Instant::now(), None);
     }
 
     /// Records that the store has carried out a request.
     pub fn succeeded(&self) {
+        self.tell_waiting(Self::succeeded);
         self.progress();
         self.0.state.lock().has_succeeded = true;
     }
@@ -160,6 +169,7 @@ impl RequestBudget {
 
     /// Records that a call of the storage has failed after its retries.
     pub fn failed(&self, setback: StoreSetback) {
+        self.tell_waiting(|request| request.failed(setback));
         let mut state = self.0.state.lock();
         let known = state.setback.get_or_insert_default();
         known.pause = known.pause.max(setback.pause);
@@ -191,9 +201,16 @@ impl RequestBudget {
 
     /// `None` once it has passed during a wait.
     fn deadline(&self) -> Option<Instant> {
+        let of_waiting = self
+            .0
+            .waiting
+            .lock()
+            .iter()
+            .filter_map(Self::deadline)
+            .max();
         let (state, limit) = (self.0.state.lock(), self.0.options.limit);
         let least = state.waiting_since.map(|at| at + limit.min(LEAST_WAIT));
-        let deadline = least.max(Some(state.progress_at + limit));
+        let deadline = least.max(Some(state.progress_at + limit)).max(of_waiting);
         deadline.filter(|_| !state.is_expired)
     }
 

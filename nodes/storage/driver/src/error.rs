@@ -69,6 +69,29 @@ impl StoreError {
         matches!(self, Self::Io { what, .. } if what == StoreOutage::NAME)
     }
 
+    /// An error of the same kind and text, for another caller of the same read.
+    #[must_use]
+    pub fn duplicate(&self) -> Self {
+        let copy = |error: &io::Error| io::Error::new(error.kind(), error.to_string());
+        match self {
+            Self::NotFound(path) => Self::NotFound(path.clone()),
+            Self::TooLarge { path, limit } => Self::TooLarge {
+                path: path.clone(),
+                limit: *limit,
+            },
+            Self::Full(error) => Self::Full(copy(error)),
+            Self::ReadOnly(error) => Self::ReadOnly(copy(error)),
+            Self::Vanished => Self::Vanished,
+            Self::Fenced => Self::Fenced,
+            Self::NotBegun => Self::NotBegun,
+            Self::Damaged => Self::Damaged,
+            Self::Io { what, source } => Self::Io {
+                what: what.clone(),
+                source: copy(source),
+            },
+        }
+    }
+
     /// Whether writes fail until an operator acts.
     pub fn is_write_refused(&self) -> bool {
         matches!(self, Self::Full(_) | Self::ReadOnly(_) | Self::Vanished)

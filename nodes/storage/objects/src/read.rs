@@ -96,7 +96,7 @@ impl fmt::Debug for ObjectBody {
 }
 
 /// An object, at its version of when it was opened.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct OpenObject {
     service: Arc<dyn ObjectService>,
     object: ObjectInfo,
@@ -112,6 +112,14 @@ pub(crate) fn open(service: &Arc<dyn ObjectService>, object: ObjectInfo) -> Open
 }
 
 impl FileContent for OpenObject {
+    fn duplicate(&self) -> Option<Box<dyn FileContent>> {
+        Some(Box::new(self.clone()))
+    }
+
+    fn version(&self) -> Option<&str> {
+        Some(&self.object.version)
+    }
+
     fn read(self: Box<Self>, range: Range<u64>) -> ByteStream {
         download(self, range)
     }

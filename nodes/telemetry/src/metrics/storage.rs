@@ -35,6 +35,9 @@ pub(crate) struct StorageMetrics {
     redis_up: Gauge,
     cached_bytes: Gauge,
     evicted: Gauge,
+    shared_reads: Counter,
+    shared_bytes: Counter,
+    shared_memory: Gauge,
 }
 
 impl StorageMetrics {
@@ -48,6 +51,18 @@ impl StorageMetrics {
             evicted: registry.add(
                 "roadstead_cache_evictions",
                 "Evictions from the cache in memory since the start",
+            ),
+            shared_reads: registry.add(
+                "roadstead_shared_reads",
+                "Reads of a bucket that got the answer to an equal read",
+            ),
+            shared_bytes: registry.add(
+                "roadstead_shared_read_bytes",
+                "Bytes of blobs that a download got from another download's request to a bucket",
+            ),
+            shared_memory: registry.add(
+                "roadstead_shared_memory_bytes",
+                "Memory for the blocks of blobs that downloads share",
             ),
             actions: registry.add_with(
                 "registry_storage_action_seconds",
@@ -126,6 +141,21 @@ impl Metrics {
         operations
             .get_or_create(&OperationLabels { operation })
             .observe(took.as_secs_f64());
+    }
+
+    /// Counts a read that got the answer to an equal read.
+    pub fn read_shared(&self) {
+        self.0.storage.shared_reads.inc();
+    }
+
+    /// Counts bytes that a download got from another download's request.
+    pub fn bytes_shared(&self, bytes: usize) {
+        self.0.storage.shared_bytes.inc_by(bytes as u64);
+    }
+
+    /// The memory for the blocks that downloads share.
+    pub fn set_shared_memory(&self, bytes: usize) {
+        self.0.storage.shared_memory.set(gauge_value(bytes));
     }
 
     /// Whether the cache uses its Redis now.

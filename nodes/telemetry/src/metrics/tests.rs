@@ -232,6 +232,9 @@ const FAMILIES: &[(&str, &str, &str)] = &[
     ("roadstead_retention_restored_tags_total", "counter", ""),
     ("roadstead_retention_runs_total", "counter", ""),
     ("roadstead_retention_waiting_tags", "gauge", ""),
+    ("roadstead_shared_memory_bytes", "gauge", ""),
+    ("roadstead_shared_read_bytes_total", "counter", ""),
+    ("roadstead_shared_reads_total", "counter", ""),
     ("roadstead_stale_responses_total", "counter", ""),
     ("roadstead_upload_sessions", "gauge", ""),
     (

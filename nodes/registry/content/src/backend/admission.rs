@@ -73,6 +73,11 @@ impl Admission {
         self.ticket
     }
 
+    /// Whether the client only reads: it does not rely on the answer for a push.
+    pub(crate) fn is_pull(&self) -> bool {
+        self.kind == AdmissionKind::Lookup
+    }
+
     /// The request counts as in flight while a clone of this guard exists.
     pub fn in_flight(&self) -> Arc<InFlightGuard> {
         Arc::clone(&self.in_flight)

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use roadstead_cache::Cache;
 use roadstead_config::Config;
 use roadstead_oci::Digest;
+use roadstead_sharing::SharedReads;
 use roadstead_storage_driver::{
     Driver, PublishAttempt, PublishOutcome, StagedUpload, StoreError, layout,
 };
@@ -21,11 +22,13 @@ pub(crate) fn records(
     store: &Arc<dyn Driver>,
     config: &Config,
     cache: &Cache,
+    reads: &SharedReads,
 ) -> Arc<DamageRecords> {
-    let cache = cache.clone();
+    let (cache, reads) = (cache.clone(), reads.clone());
     let clear = move || {
         cache.clear();
         cache.clear_manifests();
+        reads.forget_blobs();
     };
     Arc::new(DamageRecords::new(
         Arc::clone(store),
@@ -74,6 +77,7 @@ impl Backend {
                 tracing::warn!(%digest, "an upload has replaced stored content of the wrong size");
                 self.damage.remove_record(digest).await;
                 // Caches may have the wrong size.
+                self.reads.forget_blobs();
                 Box::pin(self.damage.announce()).await;
             }
             PublishOutcome::Identical if !self.damage.is_recorded(digest) => {}

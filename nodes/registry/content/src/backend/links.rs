@@ -7,7 +7,8 @@ use roadstead_garbage::FetchRecord;
 use roadstead_metadata_client::{Timestamp, Unavailable};
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_storage_driver::{
-    Driver, Existing, FencedPut, FencingToken, Optional as _, Put, StoreError, StorePath, layout,
+    Driver, Existing, FencedPut, FencingToken, FileStore, Optional as _, Put, StoreError,
+    StorePath, layout,
 };
 
 use crate::backend::Backend;
@@ -20,6 +21,15 @@ impl Backend {
     pub async fn read_link(&self, link: &StorePath) -> Result<Option<Digest>, RegistryError> {
         let content = self.store.get(link, layout::LINK_LIMIT).await;
         link_digest(link, content)
+    }
+
+    /// As [`read_link`](Self::read_link), for a pull. `ticket` is from `sharing_ticket`; a tag has none.
+    pub async fn pull_link(
+        &self,
+        link: &StorePath,
+        ticket: Option<u64>,
+    ) -> Result<Option<Digest>, RegistryError> {
+        link_digest(link, self.reads.link(link, ticket).await)
     }
 
     /// The digest under which the blob is stored.
@@ -185,7 +195,7 @@ pub fn link_digest(
     }
 }
 
-pub async fn exists(store: &dyn Driver, path: &StorePath) -> Result<bool, RegistryError> {
+pub async fn exists(store: &dyn FileStore, path: &StorePath) -> Result<bool, RegistryError> {
     Ok(store.stat(path).await.optional()?.is_some())
 }
 

@@ -16,6 +16,11 @@ struct HeldContent {
 }
 
 impl FileContent for HeldContent {
+    fn duplicate(&self) -> Option<Box<dyn FileContent>> {
+        let (content, in_flight) = (self.content.duplicate()?, Arc::clone(&self.in_flight));
+        Some(Box::new(Self { content, in_flight }))
+    }
+
     fn read(self: Box<Self>, range: Range<u64>) -> ByteStream {
         let Self { content, in_flight } = *self;
         let held = content.read(range).inspect(move |_piece| {

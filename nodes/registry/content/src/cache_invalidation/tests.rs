@@ -266,10 +266,7 @@ async fn without_a_lease_a_node_serves_pulls_but_confirms_and_caches_nothing() {
     assert_eq!(registry.backend.admit(&mut admission).await.unwrap(), []);
     // The node regains its lease before the store responds.
     other.clock.fetch_sub(8, Ordering::Relaxed);
-    let read = registry
-        .blobs
-        .look_up(&name, &digest, admission.ticket())
-        .await;
+    let read = registry.blobs.look_up(&name, &digest, &admission).await;
     assert!(read.is_ok() && registry.backend.is_valid(&admission).unwrap());
     assert!(
         cluster.count_requests(other.has("blob")).await > 0,

@@ -146,6 +146,16 @@ pub trait FileContent: Send + Sync + fmt::Debug {
         None
     }
 
+    /// The same content for another read, where that needs no request.
+    fn duplicate(&self) -> Option<Box<dyn FileContent>> {
+        None
+    }
+
+    /// The store's name for this version of the file, where it has one.
+    fn version(&self) -> Option<&str> {
+        None
+    }
+
     /// The bytes of `range`, which lies within the size. A file that turns out shorter is an error in the stream.
     fn read(self: Box<Self>, range: Range<u64>) -> ByteStream;
 }

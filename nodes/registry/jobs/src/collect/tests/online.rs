@@ -298,10 +298,7 @@ async fn a_dropped_request_leaves_no_removed_blob_in_the_cache() {
     assert_eq!(registry.backend.admit(&mut admission).await.unwrap(), []);
     let version = test.condemn("blob").await;
     registry.backend.collection.refresh().await.unwrap();
-    let found = registry
-        .blobs
-        .look_up(&name, &digest, admission.ticket())
-        .await;
+    let found = registry.blobs.look_up(&name, &digest, &admission).await;
     assert!(found.is_ok(), "not removed yet");
     drop((found, admission));
     test.follow();

@@ -1,0 +1,265 @@
+//! Equal calls at the same time share one, and no caller gets an answer from before its arrival.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::hash::Hash;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use roadstead_storage_driver::StoreError;
+use roadstead_storage_driver::budget::RequestBudget;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
+use tracing::Instrument as _;
+
+use crate::observer::{Observer, SharingEvent};
+
+/// The age of a call from which later callers do not wait for it: one connection that hangs must not stop all readers.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(2);
+
+/// The number of the next call. Unlike a clock, it orders any two events.
+static NEXT_CALL: AtomicU64 = AtomicU64::new(0);
+
+/// An error that each caller of a shared call can get.
+pub trait SharedError: From<StoreError> + Send + Sync + 'static {
+    /// An error with the same meaning and text.
+    #[must_use]
+    fn for_caller(&self) -> Self;
+}
+
+impl SharedError for StoreError {
+    fn for_caller(&self) -> Self {
+        self.duplicate()
+    }
+}
+
+/// The calls whose answer a caller may take.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Freshness {
+    /// Any answer of this call or a later one.
+    since: u64,
+    earlier: Earlier,
+}
+
+/// Whether a caller takes what a call has found that was running at its arrival. It never takes a miss or an error.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Earlier {
+    Refused,
+    /// If that call has the same ticket.
+    WithTicket(u64),
+    Accepted,
+}
+
+impl Freshness {
+    pub(crate) fn now(earlier: Earlier) -> Self {
+        let since = NEXT_CALL.load(Ordering::SeqCst);
+        Self { since, earlier }
+    }
+
+    fn accepts(self, of_call: Earlier) -> bool {
+        match self.earlier {
+            Earlier::Refused => false,
+            Earlier::WithTicket(_) => self.earlier == of_call,
+            Earlier::Accepted => true,
+        }
+    }
+}
+
+/// Callers share a call only if they would repeat it alike: `has_retry` and `is_retry` of their budget. Jobs have none.
+type CallKey<K> = (K, Option<(bool, bool)>);
+type Running<K, V, E> = Mutex<HashMap<CallKey<K>, Weak<Call<V, E>>>>;
+type Answer<V, E> = Option<Result<V, E>>;
+
+/// Calls in progress, by key. A key must hold all that the answer depends on.
+pub struct SharedCalls<K, V, E = StoreError> {
+    running: Arc<Running<K, V, E>>,
+    observer: Observer,
+}
+
+/// Ends when its last caller drops it.
+struct Call<V, E> {
+    number: u64,
+    began: Instant,
+    earlier: Earlier,
+    budget: Option<RequestBudget>,
+    answer: watch::Receiver<Answer<V, E>>,
+}
+
+/// The call that a caller finds.
+enum Turn<V, E> {
+    /// The caller has to run it.
+    First(Arc<Call<V, E>>, watch::Sender<Answer<V, E>>),
+    Fresh(Arc<Call<V, E>>),
+    Earlier(Arc<Call<V, E>>),
+}
+
+impl<K, V, E> SharedCalls<K, V, E>
+where
+    K: Clone + Eq + Hash + Send + Sync + 'static,
+    V: Clone + Send + Sync + 'static,
+    E: SharedError,
+{
+    pub(crate) fn new(observer: &Observer) -> Self {
+        Self {
+            running: Arc::default(),
+            observer: observer.clone(),
+        }
+    }
+
+    /// The answer of a call that begins from now on: that of `read`, or an equal one of another caller.
+    pub async fn next<F>(&self, key: K, read: F) -> Result<V, E>
+    where
+        F: Future<Output = Result<V, E>> + Send + 'static,
+    {
+        let freshness = Freshness::now(Earlier::Refused);
+        self.read(key, freshness, read).await
+    }
+
+    pub(crate) async fn read<F>(&self, key: K, freshness: Freshness, read: F) -> Result<V, E>
+    where
+        F: Future<Output = Result<V, E>> + Send + 'static,
+    {
+        let budget = RequestBudget::current();
+        let options = budget.as_ref().map(RequestBudget::options);
+        let key = (key, options.map(|it| (it.has_retry, it.is_retry)));
+        let call = loop {
+            match self.turn(&key, freshness, budget.as_ref()) {
+                Turn::First(call, sender) => {
+                    self.spawn(key, &call, sender, read);
+                    break call;
+                }
+                Turn::Fresh(call) => {
+                    if let Some((shared, own)) = call.budget.as_ref().zip(budget.as_ref()) {
+                        shared.work_for(own);
+                    }
+                    self.observer.notify(SharingEvent::Read);
+                    break call;
+                }
+                Turn::Earlier(call) => {
+                    let answer = timeout_at(call.began + PATIENCE, call.answer()).await;
+                    if let Ok(Ok(found)) = answer
+                        && freshness.accepts(call.earlier)
+                    {
+                        if let Some(budget) = &budget {
+                            budget.succeeded();
+                        }
+                        self.observer.notify(SharingEvent::Read);
+                        return Ok(found);
+                    }
+                }
+            }
+        };
+        let Some(budget) = budget else {
+            return call.answer().await;
+        };
+        let answer = budget.wait(call.answer()).await;
+        answer.unwrap_or_else(|| {
+            Err(no_answer(
+                "no answer before the deadline of the client's request",
+            ))
+        })
+    }
+
+    fn turn(
+        &self,
+        key: &CallKey<K>,
+        freshness: Freshness,
+        budget: Option<&RequestBudget>,
+    ) -> Turn<V, E> {
+        let mut running = self.running.lock();
+        match running.get(key).and_then(Weak::upgrade) {
+            Some(call) if call.number >= freshness.since => return Turn::Fresh(call),
+            Some(call) if call.began.elapsed() < PATIENCE => return Turn::Earlier(call),
+            _ => {}
+        }
+        let (sender, answer) = watch::channel(None);
+        let call = Arc::new(Call {
+            number: NEXT_CALL.fetch_add(1, Ordering::SeqCst),
+            began: Instant::now(),
+            earlier: freshness.earlier,
+            budget: budget.map(RequestBudget::for_shared_work),
+            answer,
+        });
+        running.insert(key.clone(), Arc::downgrade(&call));
+        Turn::First(call, sender)
+    }
+
+    /// Runs the call in a task of its own, so that it outlives its first caller.
+    fn spawn(
+        &self,
+        key: CallKey<K>,
+        call: &Arc<Call<V, E>>,
+        sender: watch::Sender<Answer<V, E>>,
+        read: impl Future<Output = Result<V, E>> + Send + 'static,
+    ) {
+        let registration = Registration {
+            running: Arc::clone(&self.running),
+            key,
+            call: Arc::downgrade(call),
+        };
+        let read = RequestBudget::scope(call.budget.clone(), read);
+        let run = async move {
+            // The read first: at a deadline, the driver has to learn that its store did not answer.
+            let answer = tokio::select! {
+                biased;
+                answer = read => Some(answer),
+                () = sender.closed() => None,
+            };
+            drop(registration);
+            sender.send_replace(answer);
+        };
+        tokio::spawn(run.in_current_span());
+    }
+}
+
+impl<V: Clone, E: SharedError> Call<V, E> {
+    async fn answer(&self) -> Result<V, E> {
+        let mut answer = self.answer.clone();
+        let answer = answer.wait_for(Option::is_some).await;
+        match answer.as_deref() {
+            Ok(Some(Ok(found))) => Ok(found.clone()),
+            Ok(Some(Err(error))) => Err(error.for_caller()),
+            Ok(None) | Err(_) => Err(no_answer("the read ended without an answer")),
+        }
+    }
+}
+
+fn no_answer<E: SharedError>(cause: &'static str) -> E {
+    StoreError::other("waiting for the storage".to_owned(), cause).into()
+}
+
+/// Removes a call however it ends, unless a later one has taken its place.
+struct Registration<K: Eq + Hash, V, E> {
+    running: Arc<Running<K, V, E>>,
+    key: CallKey<K>,
+    call: Weak<Call<V, E>>,
+}
+
+impl<K: Eq + Hash, V, E> Drop for Registration<K, V, E> {
+    fn drop(&mut self) {
+        let mut running = self.running.lock();
+        if running
+            .get(&self.key)
+            .is_some_and(|it| it.ptr_eq(&self.call))
+        {
+            running.remove(&self.key);
+        }
+    }
+}
+
+impl<K, V, E> Clone for SharedCalls<K, V, E> {
+    fn clone(&self) -> Self {
+        Self {
+            running: Arc::clone(&self.running),
+            observer: self.observer.clone(),
+        }
+    }
+}
+
+impl<K, V, E> fmt::Debug for SharedCalls<K, V, E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("SharedCalls")
+    }
+}

@@ -1,0 +1,39 @@
+//! Events for metrics.
+
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+
+/// Work that the store was spared, and the memory that this takes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SharingEvent {
+    /// A read got the answer to another read.
+    Read,
+    /// A download got so many bytes that another download had requested.
+    Bytes(usize),
+    /// Blocks of blobs now take so many bytes.
+    Memory(usize),
+}
+
+type Listener = Box<dyn Fn(SharingEvent) + Send + Sync>;
+
+/// Drops events until it has a listener. Cheap to clone.
+#[derive(Clone, Default)]
+pub(crate) struct Observer(Arc<OnceLock<Listener>>);
+
+impl Observer {
+    pub(crate) fn set(&self, listener: Listener) {
+        drop(self.0.set(listener));
+    }
+
+    pub(crate) fn notify(&self, event: SharingEvent) {
+        if let Some(listener) = self.0.get() {
+            listener(event);
+        }
+    }
+}
+
+impl fmt::Debug for Observer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Observer")
+    }
+}
