@@ -673,6 +673,9 @@ pub struct ProposeRequest {
     /// Commands to log first, with the same deadline: 64 at most. Earlier releases ignore them.
     #[prost(bytes = "vec", repeated, tag = "3")]
     pub deferred: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    /// The caller relays the tags that it changes. Without it, a join is answered when no node trusts tags any more.
+    #[prost(bool, tag = "4")]
+    pub relays_tags: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProposeResponse {
@@ -931,6 +934,58 @@ pub struct AnnounceRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AnnounceResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ChangedTag {
+    #[prost(string, tag = "1")]
+    pub repository: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub tag: ::prost::alloc::string::String,
+    #[prost(bool, tag = "3")]
+    pub removed: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RelayPosition {
+    #[prost(uint64, tag = "1")]
+    pub term: u64,
+    #[prost(uint64, tag = "2")]
+    pub leader: u64,
+    /// Counts the changes under this leader.
+    #[prost(uint64, tag = "3")]
+    pub number: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PollTagsRequest {
+    #[prost(uint64, tag = "1")]
+    pub epoch: u64,
+    /// Of the last response that the node has applied.
+    #[prost(message, optional, tag = "2")]
+    pub known: ::core::option::Option<RelayPosition>,
+    /// Milliseconds to wait for a change.
+    #[prost(uint64, tag = "3")]
+    pub wait: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PollTagsResponse {
+    #[prost(message, optional, tag = "1")]
+    pub position: ::core::option::Option<RelayPosition>,
+    /// Newest first.
+    #[prost(message, repeated, tag = "2")]
+    pub changed: ::prost::alloc::vec::Vec<ChangedTag>,
+    /// Any other tag may have changed, too.
+    #[prost(bool, tag = "3")]
+    pub missed: bool,
+    /// The node may trust tags for 900 ms from its request on.
+    #[prost(bool, tag = "4")]
+    pub trusted: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DropTagsRequest {
+    /// 1,000 at most.
+    #[prost(message, repeated, tag = "1")]
+    pub changed: ::prost::alloc::vec::Vec<ChangedTag>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DropTagsResponse {}
 /// Generated client implementations.
 pub mod metadata_client {
     #![allow(
@@ -1421,6 +1476,57 @@ pub mod metadata_client {
                 .insert(GrpcMethod::new("roadstead.metadata.v1.Metadata", "Announce"));
             self.inner.unary(req, path, codec).await
         }
+        /// The tags that other nodes have changed. Acknowledges all up to the known position. Not a log entry. Earlier releases
+        /// lack this call and the next.
+        pub async fn poll_tags(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PollTagsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PollTagsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/roadstead.metadata.v1.Metadata/PollTags",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("roadstead.metadata.v1.Metadata", "PollTags"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Answers when every node has dropped these tags, or trusts none. Not a log entry.
+        pub async fn drop_tags(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DropTagsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DropTagsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/roadstead.metadata.v1.Metadata/DropTags",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("roadstead.metadata.v1.Metadata", "DropTags"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -1563,6 +1669,23 @@ pub mod metadata_server {
             request: tonic::Request<super::AnnounceRequest>,
         ) -> std::result::Result<
             tonic::Response<super::AnnounceResponse>,
+            tonic::Status,
+        >;
+        /// The tags that other nodes have changed. Acknowledges all up to the known position. Not a log entry. Earlier releases
+        /// lack this call and the next.
+        async fn poll_tags(
+            &self,
+            request: tonic::Request<super::PollTagsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PollTagsResponse>,
+            tonic::Status,
+        >;
+        /// Answers when every node has dropped these tags, or trusts none. Not a log entry.
+        async fn drop_tags(
+            &self,
+            request: tonic::Request<super::DropTagsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DropTagsResponse>,
             tonic::Status,
         >;
     }
@@ -2337,6 +2460,92 @@ pub mod metadata_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = AnnounceSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/roadstead.metadata.v1.Metadata/PollTags" => {
+                    #[allow(non_camel_case_types)]
+                    struct PollTagsSvc<T: Metadata>(pub Arc<T>);
+                    impl<T: Metadata> tonic::server::UnaryService<super::PollTagsRequest>
+                    for PollTagsSvc<T> {
+                        type Response = super::PollTagsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PollTagsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Metadata>::poll_tags(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PollTagsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/roadstead.metadata.v1.Metadata/DropTags" => {
+                    #[allow(non_camel_case_types)]
+                    struct DropTagsSvc<T: Metadata>(pub Arc<T>);
+                    impl<T: Metadata> tonic::server::UnaryService<super::DropTagsRequest>
+                    for DropTagsSvc<T> {
+                        type Response = super::DropTagsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DropTagsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Metadata>::drop_tags(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DropTagsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

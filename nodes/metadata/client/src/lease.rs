@@ -88,6 +88,11 @@ impl Lease {
             .then_some(epoch)
     }
 
+    /// The time by the clock of this lease.
+    pub(crate) fn now(&self) -> Duration {
+        (self.elapsed)()
+    }
+
     /// The last epoch, and the time since its last renewal; `None` before the first.
     pub fn last_renewal(&self) -> Option<(u64, Duration)> {
         let HeldLeaseState { epoch, renewed, .. } = *self.state.lock();

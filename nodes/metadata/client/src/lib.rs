@@ -15,6 +15,7 @@ mod remote;
 mod sealed_records;
 mod secrets;
 mod setting_change;
+mod tag_relay;
 pub mod transport;
 
 use std::collections::BTreeMap;
@@ -52,12 +53,16 @@ pub use roadstead_machine::{
     encode_command, encode_nodes, encode_outcome,
 };
 pub use roadstead_proto::metadata::v1::{
-    Certificate, Member, SecretStatus, SettingChanges, StatusResponse,
+    Certificate, DropTagsRequest, Member, PollTagsRequest, PollTagsResponse, SecretStatus,
+    SettingChanges, StatusResponse,
 };
 pub use sealed_records::SealedRecords;
 pub use secrets::{SigningSecret, SigningSecrets};
 pub use setting_change::{
     AuthStatus, ChangeHooks, OutdatedMembers, PreviousSecret, outdated_members,
+};
+pub use tag_relay::{
+    ChangedTag, MAX_CHANGED_TAGS, TAG_LEASE, TAG_LEASE_WAIT, TagUpdate, follow_tags, relay_tags,
 };
 
 /// The metadata service.
@@ -127,6 +132,16 @@ pub trait Metadata: Send + Sync + fmt::Debug {
         known: Option<u64>,
         wait: Duration,
     ) -> Result<Option<AccessTokens>, Unavailable>;
+
+    /// The tags that nodes have changed: see [`follow_tags`].
+    async fn poll_tags(&self, _poll: PollTagsRequest) -> Result<PollTagsResponse, Unavailable> {
+        Err(Unavailable::because("it relays no tags"))
+    }
+
+    /// Has all nodes drop tags: see [`relay_tags`].
+    async fn drop_tags(&self, _tags: DropTagsRequest) -> Result<(), Unavailable> {
+        Err(Unavailable::because("it relays no tags"))
+    }
 
     /// The current time of the log.
     async fn now(&self) -> Result<Timestamp, Unavailable>;

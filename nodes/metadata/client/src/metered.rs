@@ -12,7 +12,10 @@ use roadstead_machine::{
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::{ClusterView, MemberAnswer, Metadata, Renewal, SigningSecrets, Unavailable};
+use crate::{
+    ClusterView, DropTagsRequest, MemberAnswer, Metadata, PollTagsRequest, PollTagsResponse,
+    Renewal, SigningSecrets, Unavailable,
+};
 
 /// One proposal: the labels of its command and outcome, and its duration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -149,6 +152,14 @@ impl Metadata for MeteredMetadata {
         wait: Duration,
     ) -> Result<Option<AccessTokens>, Unavailable> {
         self.metadata.access_tokens(known, wait).await
+    }
+
+    async fn poll_tags(&self, poll: PollTagsRequest) -> Result<PollTagsResponse, Unavailable> {
+        self.metadata.poll_tags(poll).await
+    }
+
+    async fn drop_tags(&self, tags: DropTagsRequest) -> Result<(), Unavailable> {
+        self.metadata.drop_tags(tags).await
     }
 
     async fn now(&self) -> Result<Timestamp, Unavailable> {

@@ -113,6 +113,7 @@ impl RemoteMetadata {
             command: encode(&repeatable(command)?)?,
             until,
             deferred: deferred.iter().map(encode).collect::<Result<_, _>>()?,
+            relays_tags: true,
         };
         let propose = |mut member: MemberClient| {
             let request = request.clone();
@@ -346,6 +347,25 @@ impl Metadata for RemoteMetadata {
     ) -> Result<Option<AccessTokens>, Unavailable> {
         let ask = |member| calls::access_tokens(member, known, wait);
         self.group.call_long(self.budget, wait, ask).await
+    }
+
+    async fn poll_tags(
+        &self,
+        poll: wire::PollTagsRequest,
+    ) -> Result<wire::PollTagsResponse, Unavailable> {
+        let ask = |mut member: MemberClient| async move {
+            Ok(member.poll_tags(poll).await?.into_inner())
+        };
+        let wait = Duration::from_millis(poll.wait);
+        self.group.call_long(self.budget, wait, ask).await
+    }
+
+    async fn drop_tags(&self, tags: wire::DropTagsRequest) -> Result<(), Unavailable> {
+        let ask = |mut member: MemberClient| {
+            let tags = tags.clone();
+            async move { member.drop_tags(tags).await.map(drop) }
+        };
+        self.group.call(self.budget, ask).await
     }
 
     async fn now(&self) -> Result<Timestamp, Unavailable> {

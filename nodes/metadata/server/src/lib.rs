@@ -27,6 +27,7 @@ mod simulation;
 mod status;
 mod step_down;
 mod store;
+mod tag_relay;
 mod types;
 
 pub use monitor::MemberMonitor;

@@ -34,6 +34,7 @@ use crate::server::{MemberFailure, MemberStartError};
 use crate::services::{ClusterService, LastKnownState, MetadataService, PeerService};
 use crate::step_down::StepDown;
 use crate::store::MemberStore;
+use crate::tag_relay::TagRelay;
 use crate::types::Raft;
 
 /// Identity, clocks and initial state of a member.
@@ -178,6 +179,7 @@ impl RaftMember {
             proposer,
             leases,
             callers: self.callers.clone(),
+            tags: TagRelay::new(self.raft.clone(), reads.clone(), self.store.clone()),
             reads,
             last_known: LastKnownState::new(self.store.clone()),
             clock: Arc::clone(&self.settings.clock),

@@ -1,17 +1,21 @@
 //! Both tiers as one cache.
 
+mod leases;
+
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use roadstead_oci::Digest;
 use tokio::time::Instant;
 
+use crate::change::{Dropped, Listeners};
 use crate::content::{CacheKey, CachedDescriptor, ContentKind, TypedManifest};
 use crate::generation::{GenerationSource, RedisGeneration};
 use crate::memory::{MemoryTier, Stats, Ticket};
 use crate::observer::{CacheObservation, CacheObserver, CacheTier, LookupResult};
 use crate::options::{CacheOptions, TrustedWhile};
 use crate::redis::{RedisEntry, RedisTier};
+use leases::Leases;
 
 /// Cheap to clone.
 #[derive(Clone, Debug)]
@@ -27,6 +31,8 @@ struct CacheTiers {
     trusted_while_also: OnceLock<TrustedWhile>,
     has_descriptors: bool,
     observer: CacheObserver,
+    leases: Option<Leases>,
+    listeners: Listeners,
 }
 
 impl Cache {
@@ -49,6 +55,8 @@ impl Cache {
             trusted_while: options.trusted_while,
             trusted_while_also: OnceLock::new(),
             observer,
+            leases: options.leases.map(Leases::new),
+            listeners: Listeners::default(),
         }))
     }
 
@@ -64,19 +72,31 @@ impl Cache {
             trusted_while_also: OnceLock::new(),
             has_descriptors: false,
             observer,
+            leases: None,
+            listeners: Listeners::default(),
         }))
+    }
+
+    /// Tells a listener of each tag and link that is dropped, whether it was cached or not, and before the change is
+    /// acknowledged. It must return at once.
+    pub fn listen(&self, listener: impl Fn(Dropped<'_>) + Send + Sync + 'static) {
+        self.0.listeners.add(listener);
     }
 
     /// Take a ticket before the store is read or written, and before any other condition is checked: `insert` ignores
     /// content that was removed since.
     pub fn ticket(&self) -> Ticket {
-        self.0.memory.ticket()
+        let mut ticket = self.0.memory.ticket();
+        if let Some(leases) = &self.0.leases {
+            ticket.taken = leases.now();
+        }
+        ticket
     }
 
     /// A number that is the same for two requests only if the content was not removed between their tickets. `None` if
     /// this process may have missed a removal, or one is in progress.
     pub fn ticket_number(&self, ticket: Ticket, key: &CacheKey) -> Option<u64> {
-        (self.0.is_trusted() && self.0.memory.is_current(ticket, key)).then_some(ticket.0)
+        (self.0.is_trusted() && self.0.memory.is_current(ticket, key)).then_some(ticket.clock)
     }
 
     /// Finds content that exists. An entry from Redis is copied to the memory with the ticket.
@@ -146,6 +166,7 @@ impl Cache {
     /// removes the content.
     pub async fn begin_removal(&self, key: &CacheKey) -> CacheRemoval {
         self.0.memory.begin_removal(key);
+        self.0.listeners.notify(Dropped::Link(key));
         let removal = CacheRemoval {
             cache: self.clone(),
             key: key.clone(),
@@ -169,6 +190,7 @@ impl Cache {
     /// Removes all descriptors.
     pub fn clear(&self) {
         self.0.memory.clear();
+        self.0.listeners.notify(Dropped::AnyLink);
         self.0.generation.void();
     }
 
@@ -231,6 +253,11 @@ impl Cache {
 }
 
 impl CacheTiers {
+    fn end_removal(&self, key: &CacheKey) {
+        self.listeners.notify(Dropped::Link(key));
+        self.memory.end_removal(key);
+    }
+
     fn is_trusted(&self) -> bool {
         let also = self.trusted_while_also.get();
         self.trusted_while.holds() && also.is_none_or(TrustedWhile::holds)
@@ -252,7 +279,7 @@ impl CacheRemoval {
     pub async fn end(mut self) -> bool {
         let is_cleared = self.clear_redis().await;
         self.is_ended = true;
-        self.cache.0.memory.end_removal(&self.key);
+        self.cache.0.end_removal(&self.key);
         is_cleared
     }
 
@@ -269,7 +296,7 @@ impl Drop for CacheRemoval {
     fn drop(&mut self) {
         if !self.is_ended {
             self.cache.0.generation.void();
-            self.cache.0.memory.end_removal(&self.key);
+            self.cache.0.end_removal(&self.key);
         }
     }
 }

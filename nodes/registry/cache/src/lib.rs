@@ -1,10 +1,11 @@
-//! A cache of blob and manifest descriptors, and of the bytes of manifests.
+//! A cache of blob and manifest descriptors, of the bytes of manifests, and of hot tags.
 //!
 //! It has two tiers: the memory of this process, and Redis with the keys of the CNCF registry. A failure of the cache
 //! never fails a request, and the cache never reports deleted content: `DESIGN.md` has the reasons.
 
 mod bounded_lru;
 mod cache;
+mod change;
 mod content;
 mod generation;
 mod memory;
@@ -13,8 +14,11 @@ mod options;
 mod redis;
 
 pub use cache::{Cache, CacheRemoval};
+pub use change::{Dropped, TagChange};
 pub use content::{CacheKey, CachedDescriptor, ContentKind, TypedManifest};
 pub use generation::GenerationSource;
 pub use memory::{Stats, Ticket};
 pub use observer::{CacheObservation, CacheObserver, CacheTier, LookupResult};
-pub use options::{CacheOptions, Descriptors, RedisOptions, RedisTimeLimits, TlsPem, TrustedWhile};
+pub use options::{
+    CacheOptions, Descriptors, LeaseOptions, RedisOptions, RedisTimeLimits, TlsPem, TrustedWhile,
+};

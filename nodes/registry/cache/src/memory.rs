@@ -4,11 +4,12 @@
 //! [`Ticket`] before it reads the store, and its insertion is ignored if the content may have been removed since.
 
 use std::collections::HashMap;
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::hash::{DefaultHasher, Hash, Hasher as _};
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use roadstead_oci::{Digest, Manifest};
+use roadstead_oci::{Digest, Manifest, Name, Tag};
 
 use crate::bounded_lru::BoundedLru;
 use crate::content::{CacheKey, CachedDescriptor, TypedManifest};
@@ -20,7 +21,11 @@ const GROUPS: usize = 1024;
 
 /// The time before a request read the store. The default is void: an insertion with it is ignored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Ticket(pub(crate) u64);
+pub struct Ticket {
+    pub(crate) clock: u64,
+    /// By the clock of the leases, if the cache has any.
+    pub(crate) taken: Duration,
+}
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
@@ -50,6 +55,8 @@ struct DescriptorCache {
     clock: u64,
     /// The time when all entries were removed.
     cleared: u64,
+    /// The time when all tags were dropped.
+    tags_dropped: u64,
     /// The time of the last removal in each group.
     removed: Box<[u64]>,
     /// Content that is being removed, with the number of removals in progress.
@@ -75,6 +82,7 @@ impl MemoryTier {
                 trusted,
                 clock: 1,
                 cleared: 0,
+                tags_dropped: 0,
                 removed: vec![0; GROUPS].into(),
                 removing: HashMap::new(),
                 hits: 0,
@@ -89,7 +97,10 @@ impl MemoryTier {
     }
 
     pub(crate) fn ticket(&self) -> Ticket {
-        Ticket(self.descriptors.lock().clock)
+        Ticket {
+            clock: self.descriptors.lock().clock,
+            taken: Duration::ZERO,
+        }
     }
 
     pub(crate) fn get(&self, key: &CacheKey) -> Option<CachedDescriptor> {
@@ -113,6 +124,31 @@ impl MemoryTier {
     /// Whether content that the store returned after the ticket still exists.
     pub(crate) fn is_current(&self, ticket: Ticket, key: &CacheKey) -> bool {
         self.descriptors.lock().is_current(ticket, key)
+    }
+
+    /// Whether a tag that the store returned after the ticket has still this manifest, as far as this process knows.
+    pub(crate) fn is_tag_current(
+        &self,
+        ticket: Ticket,
+        (name, tag): &(Name, Tag),
+        manifest: &CacheKey,
+    ) -> bool {
+        let group = group(&(name, tag));
+        let descriptors = self.descriptors.lock();
+        ticket.clock > descriptors.tags_dropped.max(descriptors.removed[group])
+            && descriptors.is_current(ticket, manifest)
+    }
+
+    pub(crate) fn drop_tag(&self, name: &Name, tag: &Tag) {
+        let descriptors = &mut *self.descriptors.lock();
+        descriptors.removed[group(&(name, tag))] = descriptors.clock;
+        descriptors.clock += 1;
+    }
+
+    pub(crate) fn drop_all_tags(&self) {
+        let descriptors = &mut *self.descriptors.lock();
+        descriptors.tags_dropped = descriptors.clock;
+        descriptors.clock += 1;
     }
 
     /// Inserts content. Returns `false`, and ignores it, if it may have been removed since the ticket.
@@ -220,8 +256,8 @@ impl MemoryTier {
 impl DescriptorCache {
     fn is_current(&self, ticket: Ticket, key: &CacheKey) -> bool {
         self.trusted
-            && ticket.0 > self.cleared
-            && ticket.0 > self.removed[group(key)]
+            && ticket.clock > self.cleared
+            && ticket.clock > self.removed[group(key)]
             && !self.removing.contains_key(key)
     }
 
@@ -242,7 +278,7 @@ impl DescriptorCache {
     }
 }
 
-fn group(key: &CacheKey) -> usize {
+fn group(key: &impl Hash) -> usize {
     let mut hasher = DefaultHasher::new();
     key.hash(&mut hasher);
     usize::try_from(hasher.finish() % GROUPS as u64).unwrap_or(0)

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_config::{RedisSettings, RedisTimeouts};
+use roadstead_util::TimeSource;
 
 use crate::generation::GenerationSource;
 
@@ -24,6 +25,20 @@ pub struct CacheOptions {
     /// A further condition for trust, which is checked each time.
     pub trusted_while: TrustedWhile,
     pub generation: GenerationSource,
+    /// Answers pulls from recent reads. `None` for a store that costs next to nothing to read.
+    pub leases: Option<LeaseOptions>,
+}
+
+/// Leases of tags and links.
+#[derive(Clone, Debug)]
+pub struct LeaseOptions {
+    /// Monotonic, and must keep running while the machine is suspended.
+    pub clock: Arc<dyn TimeSource<Duration>>,
+    /// How long a tag is trusted from the start of its read.
+    pub tag_lease: Duration,
+    /// No other process changes tags. Otherwise they are trusted only as long as
+    /// [`Cache::trust_tags_until`](crate::Cache::trust_tags_until) says.
+    pub is_alone: bool,
 }
 
 /// Reports whether this process still has the store for itself; must not block. When the condition holds again, earlier
@@ -82,6 +97,7 @@ impl Default for CacheOptions {
             trusted: true,
             trusted_while: TrustedWhile::default(),
             generation: GenerationSource::Random,
+            leases: None,
         }
     }
 }

@@ -190,7 +190,8 @@ impl Backend {
                 CacheKey::blob(name, digest),
                 CacheKey::manifest(name, digest),
             ] {
-                if self.cache.describe(&key).await.is_some() {
+                let is_leased = self.cache.leased_link(&key).is_some();
+                if is_leased || self.cache.describe(&key).await.is_some() {
                     self.forget(&key).await;
                 }
             }

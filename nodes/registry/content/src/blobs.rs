@@ -119,13 +119,20 @@ impl Blobs {
         let link = layout::layer_link(name, digest);
         // The cache knows nothing of damage, and may have the size of bytes that have been replaced.
         let damage = &self.backend.damage;
+        let known = self.backend.known_to_exist(ticket, &key, link);
+        let leased = || {
+            self.backend
+                .cache
+                .leased_link(&key)
+                .filter(|_| admission.is_pull())
+        };
         if !damage.is_recorded(digest)
-            && let Some(known) = self.backend.known_to_exist(ticket, &key, link).await?
-            && !damage.is_size_suspect(digest, known.size, None)
+            && let Some(size) = known.await?.map(|known| known.size).or_else(leased)
+            && !damage.is_size_suspect(digest, size, None)
         {
             return Ok(FoundBlob {
                 digest: digest.clone(),
-                size: known.size,
+                size,
                 opened: None,
                 is_stored: true,
                 in_flight: None,
@@ -211,9 +218,9 @@ impl Blobs {
             return Err(unknown(Missing::Damaged));
         }
         if linked == *digest {
-            self.backend
-                .cache
-                .insert(ticket, key, &CachedDescriptor::of_blob(opened.size));
+            let cache = &self.backend.cache;
+            cache.insert(ticket, key, &CachedDescriptor::of_blob(opened.size));
+            cache.lease_link(ticket, key, opened.size);
         }
         Ok((linked, opened))
     }

@@ -15,10 +15,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
-use roadstead_cache::{Cache, CacheKey, CacheRemoval};
+use roadstead_cache::{Cache, CacheKey, CacheRemoval, TagChange};
 use roadstead_metadata_client::{
     Command, GcObject, InvalidationCommand, InvalidationId, InvalidationOutcome,
-    InvalidationUpdate, Lease, Metadata, Outcome, Unavailable,
+    InvalidationUpdate, Lease, Metadata, Outcome, TagUpdate, Unavailable, follow_tags,
 };
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep, timeout};
@@ -188,10 +188,32 @@ impl CacheInvalidation {
         self.set_applied(state);
     }
 
-    /// Applies and acknowledges the deletions of other nodes, until cancelled.
+    /// Applies and acknowledges the deletions of other nodes and their changes of tags, until cancelled.
     pub(crate) async fn follow(&self, lease: Lease, cancelled: CancellationToken) {
+        let tags = cancelled.run_until_cancelled(self.follow_tags(lease.clone()));
         let following = self.follow_deletions(lease, &cancelled);
-        tokio::join!(following, self.0.pauses.watch(&cancelled));
+        tokio::join!(following, tags, self.0.pauses.watch(&cancelled));
+    }
+
+    async fn follow_tags(&self, lease: Lease) {
+        let cache = &self.0.cache;
+        let apply = |update: TagUpdate| {
+            if update.has_missed {
+                cache.drop_all_tags();
+            }
+            for it in update.changed.iter().rev() {
+                let change = if it.is_removed {
+                    TagChange::Removed
+                } else {
+                    TagChange::Written
+                };
+                cache.drop_tag(&it.name, &it.tag, change);
+            }
+            cache.trust_tags_until(update.trusted_until);
+        };
+        if cache.has_leases() {
+            follow_tags(&*self.0.metadata, &lease, apply).await;
+        }
     }
 
     async fn follow_deletions(&self, lease: Lease, cancelled: &CancellationToken) {

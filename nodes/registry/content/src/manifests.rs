@@ -97,12 +97,8 @@ impl Manifests {
         reference: &Reference,
     ) -> Result<StoredManifest, RegistryError> {
         let unknown = |why| RegistryError::manifest_unknown(name, reference, why);
-        // The cache never has the manifest of a tag.
         let requested = match reference {
-            Reference::Tag(tag) => {
-                let link = layout::tag_current(name, tag);
-                self.backend.pull_link(&link, None).await?
-            }
+            Reference::Tag(tag) => self.backend.pull_tag(name, tag).await?,
             Reference::Digest(digest) => Some(digest.clone()),
         };
         let requested = requested.ok_or_else(|| unknown(Missing::TagUnknown))?;
@@ -137,12 +133,8 @@ impl Manifests {
     ) -> Result<Result<StoredManifest, Missing>, RegistryError> {
         let key = CacheKey::manifest(name, requested);
         let link = layout::revision_link(name, requested);
-        if self
-            .backend
-            .known_to_exist(ticket, &key, link)
-            .await?
-            .is_some()
-        {
+        let known = self.backend.known_to_exist(ticket, &key, link).await?;
+        if known.is_some() || self.backend.cache.leased_link(&key).is_some() {
             if let Ok(content) = self.sound_content(requested).await? {
                 return Ok(Ok(StoredManifest::of(requested.clone(), content)));
             }
@@ -164,6 +156,7 @@ impl Manifests {
                 media_type: stored.media_type.clone(),
             };
             self.backend.cache.insert(ticket, &key, &descriptor);
+            self.backend.cache.lease_link(ticket, &key, descriptor.size);
         }
         Ok(Ok(stored))
     }

@@ -1,5 +1,6 @@
 //! Tags: listed in byte order, a page at a time, and deleted.
 
+mod changes;
 mod creation_lock;
 pub(crate) mod immutable;
 pub(crate) mod moves;
@@ -8,6 +9,7 @@ mod restorable;
 mod undeletable;
 
 use bytes::Bytes;
+use roadstead_cache::TagChange;
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_sharing::SharedCalls;
 use roadstead_storage_driver::{
@@ -169,6 +171,8 @@ impl Tags {
         self.check_deletable(name, tag)?;
         let link = layout::tag_current(name, tag);
         let Some((seen, content)) = self.read_version(&link).await? else {
+            // An earlier attempt may have ended before it reported the removal.
+            self.backend.cache.drop_tag(name, tag, TagChange::Removed);
             return Err(RegistryError::manifest_unknown(
                 name,
                 tag,
@@ -200,7 +204,9 @@ impl Tags {
             }
             Ok(())
         };
-        end_announced_removal(announced, removed.await).await?;
+        let removed = removed.await;
+        self.report_removed(name, std::slice::from_ref(tag)).await;
+        end_announced_removal(announced, removed).await?;
         Ok(true)
     }
 

@@ -5,9 +5,10 @@ use std::path::PathBuf;
 use anyhow::{Context as _, Result};
 use roadstead_cache::{
     Cache, CacheObservation, CacheObserver, CacheOptions, CacheTier, Descriptors, GenerationSource,
-    LookupResult, RedisOptions, RedisTimeLimits, TlsPem, TrustedWhile,
+    LeaseOptions, LookupResult, RedisOptions, RedisTimeLimits, TlsPem, TrustedWhile,
 };
-use roadstead_config::{CacheKind, Config, RedisSettings, RedisTls};
+use roadstead_config::{CacheKind, Config, DriverKind, RedisSettings, RedisTls};
+use roadstead_metadata_client::{TAG_LEASE, boot_clock};
 use roadstead_pem::{Contents, Pair, to_pem};
 use roadstead_storage_driver::claim::ClaimLease;
 use roadstead_telemetry::metrics::{CacheBackend, CacheEvent, Metrics};
@@ -16,8 +17,9 @@ use rustls::RootCertStore;
 
 use crate::serve::ServerRole;
 
-/// Builds the configured cache of descriptors, and the cache of manifests, which needs no setting. With a claim on
-/// the storage, descriptors are used only while its lease is held: otherwise another registry may delete content.
+/// Builds the configured cache of descriptors, and the caches of manifests and of a bucket's hot tags, which need no
+/// setting. With a claim on the storage, tags and descriptors are used only while its lease is held: otherwise another
+/// registry may change them.
 pub(crate) async fn build(
     config: &Config,
     metrics: Metrics,
@@ -30,6 +32,13 @@ pub(crate) async fn build(
         ServerRole::Alone => GenerationSource::Random,
         ServerRole::Node => GenerationSource::Caller,
     };
+    if let DriverKind::S3(_) | DriverKind::Azure(_) | DriverKind::Gcs(_) = config.storage.driver {
+        options.leases = Some(LeaseOptions {
+            clock: boot_clock(),
+            tag_lease: TAG_LEASE,
+            is_alone: role == ServerRole::Alone,
+        });
+    }
     if let Some(lease) = lease {
         options.trusted_while = TrustedWhile::new(move || lease.is_held());
     }

@@ -7,9 +7,9 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use futures::{Stream, stream};
 use roadstead_machine::{
-    CollectionStamp, FormatError, Machine, NodeId, Session, SessionId, Timestamp, decode_command,
-    encode_access_tokens, encode_collection, encode_invalidated, encode_nodes, encode_outcome,
-    encode_session_status,
+    ClusterOutcome, CollectionStamp, FormatError, Machine, NodeId, Outcome, Session, SessionId,
+    Timestamp, decode_command, decode_outcome, encode_access_tokens, encode_collection,
+    encode_invalidated, encode_nodes, encode_outcome, encode_session_status,
 };
 use roadstead_metadata_client::{MAX_DEFERRED, SealedRecords, SigningSecrets};
 use roadstead_proto::metadata::v1 as wire;
@@ -24,6 +24,7 @@ use crate::propose::Proposer;
 use crate::read_barrier::ReadBarrier;
 use crate::services::{LastKnownState, status_of};
 use crate::store::MemberStore;
+use crate::tag_relay::TagRelay;
 
 /// Segments or staging keys in one message of a stream: far below its limit.
 const ITEMS: usize = 256;
@@ -50,6 +51,7 @@ pub(crate) struct MetadataService {
     pub(crate) leases: Leases,
     pub(crate) last_known: LastKnownState,
     pub(crate) callers: Callers,
+    pub(crate) tags: TagRelay,
 }
 
 type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
@@ -98,6 +100,13 @@ impl MetadataService {
     }
 }
 
+fn has_joined(outcome: &[u8]) -> bool {
+    matches!(
+        decode_outcome(outcome),
+        Ok(Outcome::Cluster(ClusterOutcome::Joined { .. }))
+    )
+}
+
 fn session_id(bytes: &[u8]) -> Result<SessionId, Status> {
     let id = bytes.try_into();
     id.map(SessionId)
@@ -132,6 +141,7 @@ impl Metadata for MetadataService {
             command,
             until,
             deferred,
+            relays_tags,
         } = request.into_inner();
         if deferred.len() > MAX_DEFERRED {
             return Err(Status::out_of_range("too many deferred commands"));
@@ -141,8 +151,13 @@ impl Metadata for MetadataService {
         let commands = deferred.iter().chain([&command]);
         let proposals = commands.map(|command| self.log(command, until));
         let mut outcomes = try_join_all(proposals).await?;
+        let outcome = outcomes.pop().unwrap_or_default();
+        if !relays_tags && has_joined(&outcome) {
+            // A node of an earlier release: before it may move a tag, all others must have stopped trusting theirs.
+            self.tags.relay(Vec::new()).await?;
+        }
         Ok(Response::new(wire::ProposeResponse {
-            outcome: outcomes.pop().unwrap_or_default(),
+            outcome,
             present: self.present(),
             deferred: outcomes,
         }))
@@ -375,6 +390,22 @@ impl Metadata for MetadataService {
     ) -> Result<Response<wire::AnnounceResponse>, Status> {
         self.last_known.announce(request.into_inner())?;
         Ok(Response::new(wire::AnnounceResponse {}))
+    }
+
+    async fn poll_tags(
+        &self,
+        request: Request<wire::PollTagsRequest>,
+    ) -> Result<Response<wire::PollTagsResponse>, Status> {
+        let answer = self.tags.poll(request.into_inner()).await?;
+        Ok(Response::new(answer))
+    }
+
+    async fn drop_tags(
+        &self,
+        request: Request<wire::DropTagsRequest>,
+    ) -> Result<Response<wire::DropTagsResponse>, Status> {
+        self.tags.relay(request.into_inner().changed).await?;
+        Ok(Response::new(wire::DropTagsResponse {}))
     }
 
     type UnheldStream = ResponseStream<wire::UnheldPiece>;

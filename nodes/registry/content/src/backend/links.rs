@@ -23,13 +23,22 @@ impl Backend {
         link_digest(link, content)
     }
 
-    /// As [`read_link`](Self::read_link), for a pull. `ticket` is from `sharing_ticket`; a tag has none.
+    /// As [`read_link`](Self::read_link), for a pull. `ticket` is from `sharing_ticket`.
     pub async fn pull_link(
         &self,
         link: &StorePath,
         ticket: Option<u64>,
     ) -> Result<Option<Digest>, RegistryError> {
         link_digest(link, self.reads.link(link, ticket).await)
+    }
+
+    /// The digest in a tag, for a pull. A hot tag of a bucket comes from memory.
+    pub async fn pull_tag(&self, name: &Name, tag: &Tag) -> Result<Option<Digest>, RegistryError> {
+        let read = || {
+            let (reads, link) = (self.reads.clone(), layout::tag_current(name, tag));
+            async move { link_digest(&link, reads.link(&link, None).await) }
+        };
+        self.cache.tag(name, tag, read).await
     }
 
     /// The digest under which the blob is stored.

@@ -147,8 +147,10 @@ impl Manifests {
         let under_way = self.deletions.begin(name, digest);
         let removed = self.delete_links(&under_way.deletion, announced.as_ref());
         let removed = removed.await;
+        let before = untagged.len();
         untagged.append(&mut lock(&under_way.deletion.untagged));
         drop(under_way);
+        self.tags.report_removed(name, &untagged[before..]).await;
         end_announced_removal(announced, removed).await
     }
 

@@ -97,18 +97,19 @@ impl Tags {
         self.check_free(name, digest, tags).await
     }
 
+    pub(super) async fn creates_once(&self) -> Result<bool, RegistryError> {
+        let test = || self.backend.store.creates_once();
+        Ok(*self.creations.creates_once.get_or_try_init(test).await?)
+    }
+
     /// `None` where the store decides, and for a process that is alone on its store.
     async fn lock_between_nodes(
         &self,
         admission: &Admission,
         name: &Name,
     ) -> Result<Option<CreationLock>, RegistryError> {
-        let (backend, tested) = (&self.backend, &self.creations.creates_once);
-        if backend.lease.is_unlimited()
-            || *tested
-                .get_or_try_init(|| backend.store.creates_once())
-                .await?
-        {
+        let backend = &self.backend;
+        if backend.lease.is_unlimited() || self.creates_once().await? {
             return Ok(None);
         }
         let lock = Box::pin(CreationLock::acquire(backend, name, admission.epoch()?));

@@ -98,7 +98,9 @@ impl Tags {
                 .map_or(Existing::Replace, |seen| Existing::KeepNewer(seen.clone())),
         });
         let writes = indexes.chain(moved).collect();
-        self.backend.write_links(admission, writes).await
+        let written = self.backend.write_links(admission, writes).await;
+        self.report_written(name, tags, &moves.seen).await;
+        written
     }
 }
 

@@ -39,7 +39,10 @@ impl Tags {
             put: link_to(link.clone(), &intended),
             existing: Existing::KeepNewer(seen),
         };
-        backend.write_links(&admission, vec![write]).await?;
+        let written = backend.write_links(&admission, vec![write]).await;
+        self.report_written(name, std::slice::from_ref(tag), &[])
+            .await;
+        written?;
         tracing::warn!(repository = %name, %tag, digest = %intended, "rewrote the damaged link of a tag");
         Ok(backend.read_link(&link).await? == Some(intended))
     }

@@ -7,7 +7,7 @@ use futures::future::{join_all, try_join_all};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_content::{RegistryError, RepositoryGraph};
 use roadstead_garbage::{RemovedTag, record_removed_tags, store_time};
-use roadstead_metadata_client::Timestamp;
+use roadstead_metadata_client::{MAX_GC_OBJECTS, Timestamp};
 use roadstead_oci::{Digest, Name};
 use roadstead_storage_driver::{Expected, layout};
 use roadstead_tag_rules::{Decision, TaggedImage};
@@ -16,8 +16,8 @@ use super::planner::{RepositoryDecisions, TagToRemove};
 use super::run::RetentionOutput;
 use super::{AT_ONCE, Retention};
 
-/// Tags that are listed, and then removed, together.
-const BATCH: usize = 1000;
+/// Tags that are listed, announced, and then removed, together.
+const BATCH: usize = MAX_GC_OBJECTS;
 
 /// Some stores report the time of a file in whole seconds in one answer and in milliseconds in another.
 const TIME_STEP: Duration = Duration::from_secs(1);
@@ -43,9 +43,15 @@ impl Retention {
         for batch in to_remove.chunks(BATCH) {
             let entries = self.list_entries(name, batch, &kept, &graph).await?;
             record_removed_tags(self.store(), &entries).await?;
-            for together in batch.chunks(AT_ONCE) {
-                removed += self.remove_reported(name, together, print).await?;
-            }
+            let removal = Box::pin(async {
+                for together in batch.chunks(AT_ONCE) {
+                    removed += self.remove_reported(name, together, print).await?;
+                }
+                Ok(())
+            });
+            let manifests = batch.iter().map(|(image, _)| &image.digest).collect();
+            let tags = &self.content.tags;
+            tags.while_announced(name, manifests, removal).await?;
         }
         Ok(removed)
     }
@@ -71,6 +77,7 @@ impl Retention {
                 gone.push(tag.clone());
             }
         }
+        self.content.tags.report_removed(name, &gone).await;
         if let Some(notifier) = &self.notifier {
             notifier.untagged(name, gone.iter()).await;
         }

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use roadstead_metadata_client::{
-    AccessTokens, ClusterView, CollectionStamp, CollectionState, Command, InvalidationUpdate,
-    MemberAnswer, Metadata, NodeId, Outcome, RemoteMetadata, Renewal, Segment, SessionId,
-    SessionStatus, SigningSecrets, Timestamp, Unavailable,
+    AccessTokens, ClusterView, CollectionStamp, CollectionState, Command, DropTagsRequest,
+    InvalidationUpdate, MemberAnswer, Metadata, NodeId, Outcome, PollTagsRequest, PollTagsResponse,
+    RemoteMetadata, Renewal, Segment, SessionId, SessionStatus, SigningSecrets, Timestamp,
+    Unavailable,
 };
 use tokio_util::sync::CancellationToken;
 
@@ -110,6 +111,14 @@ impl Metadata for MetadataGate {
         wait: Duration,
     ) -> Result<Option<AccessTokens>, Unavailable> {
         self.remote()?.access_tokens(known, wait).await
+    }
+
+    async fn poll_tags(&self, poll: PollTagsRequest) -> Result<PollTagsResponse, Unavailable> {
+        self.remote()?.poll_tags(poll).await
+    }
+
+    async fn drop_tags(&self, tags: DropTagsRequest) -> Result<(), Unavailable> {
+        self.remote()?.drop_tags(tags).await
     }
 
     async fn now(&self) -> Result<Timestamp, Unavailable> {

@@ -194,6 +194,10 @@ impl FileVersion {
         self.version.as_deref()?.downcast_ref()
     }
 
+    pub fn exists(&self) -> bool {
+        self.version.is_some()
+    }
+
     pub fn at(&self) -> SystemTime {
         self.at
     }

@@ -1,0 +1,205 @@
+//! Tags and links that pulls have read from a bucket a moment ago.
+//!
+//! An entry keeps the ticket from before its read. It is valid for a short time from then on, unless its tag or link was
+//! dropped since. A tag also goes with its manifest's link: nodes announce that before they remove the tag.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use roadstead_oci::{Digest, Name, Tag};
+
+use super::Cache;
+use crate::bounded_lru::BoundedLru;
+use crate::change::{Dropped, TagChange};
+use crate::content::CacheKey;
+use crate::memory::Ticket;
+use crate::options::LeaseOptions;
+
+/// Every removal of a link is announced, so this only bounds how long a change by hand goes unnoticed. It covers a
+/// roll-out, whose clients reach the layers at different times.
+const LINK_LEASE: Duration = Duration::from_secs(5);
+
+/// A tag that is asked for this long before its lease ends is read again in the background.
+const RENEW_AHEAD: Duration = Duration::from_millis(250);
+
+/// For tags, and again for links: about 10,000 entries.
+const BYTES: usize = 4 << 20;
+
+#[derive(Debug)]
+pub(super) struct Leases {
+    options: LeaseOptions,
+    tags: Mutex<LeasedTags>,
+    /// With the size of the content.
+    links: Mutex<BoundedLru<CacheKey, (Ticket, u64)>>,
+}
+
+#[derive(Debug)]
+struct LeasedTags {
+    entries: BoundedLru<(Name, Tag), LeasedTag>,
+    /// Until then, no change of a tag is acknowledged before this process has dropped the tag.
+    informed_until: Duration,
+}
+
+#[derive(Debug)]
+struct LeasedTag {
+    manifest: CacheKey,
+    ticket: Ticket,
+    is_renewing: Cell<bool>,
+}
+
+impl Leases {
+    pub(super) fn new(options: LeaseOptions) -> Self {
+        let informed_until = if options.is_alone {
+            Duration::MAX
+        } else {
+            Duration::ZERO
+        };
+        Self {
+            options,
+            tags: Mutex::new(LeasedTags {
+                entries: BoundedLru::new(BYTES, None),
+                informed_until,
+            }),
+            links: Mutex::new(BoundedLru::new(BYTES, None)),
+        }
+    }
+
+    pub(super) fn now(&self) -> Duration {
+        (self.options.clock)()
+    }
+}
+
+impl Cache {
+    /// Whether pulls are answered from recent reads. Then each change of a tag has to reach all nodes.
+    pub fn has_leases(&self) -> bool {
+        self.0.leases.is_some()
+    }
+
+    fn trusted_leases(&self) -> Option<&Leases> {
+        self.0.leases.as_ref().filter(|_| self.0.is_trusted())
+    }
+
+    /// The manifest of a tag for a pull: from a recent read, or else from `read`. That must not return what the store
+    /// had before it was called.
+    pub async fn tag<E, F>(
+        &self,
+        name: &Name,
+        tag: &Tag,
+        read: impl FnOnce() -> F,
+    ) -> Result<Option<Digest>, E>
+    where
+        F: Future<Output = Result<Option<Digest>, E>> + Send + 'static,
+        E: 'static,
+    {
+        let Some(leases) = self.trusted_leases() else {
+            return read().await;
+        };
+        let key = (name.clone(), tag.clone());
+        let Some((digest, is_due)) = self.leased_tag(leases, &key) else {
+            let ticket = self.ticket();
+            let found = read().await?;
+            self.lease_tag(ticket, key, found.as_ref());
+            return Ok(found);
+        };
+        if is_due {
+            let (cache, ticket) = (self.clone(), self.ticket());
+            let reading = read();
+            tokio::spawn(async move {
+                // After a failure the lease ends, and the next pull reports the error.
+                if let Ok(found) = reading.await {
+                    cache.lease_tag(ticket, key, found.as_ref());
+                }
+            });
+        }
+        Ok(Some(digest))
+    }
+
+    /// Also returns whether the caller has to renew the lease.
+    fn leased_tag(&self, leases: &Leases, key: &(Name, Tag)) -> Option<(Digest, bool)> {
+        let now = leases.now();
+        let mut tags = leases.tags.lock();
+        if now >= tags.informed_until {
+            return None;
+        }
+        let entry = tags.entries.get(key)?;
+        let end = entry.ticket.taken + leases.options.tag_lease;
+        let memory = &self.0.memory;
+        if now >= end || !memory.is_tag_current(entry.ticket, key, &entry.manifest) {
+            return None;
+        }
+        let is_due = now + RENEW_AHEAD >= end && !entry.is_renewing.replace(true);
+        Some((entry.manifest.digest.clone(), is_due))
+    }
+
+    fn lease_tag(&self, ticket: Ticket, key: (Name, Tag), found: Option<&Digest>) {
+        let Some(leases) = self.trusted_leases() else {
+            return;
+        };
+        let mut tags = leases.tags.lock();
+        let known = tags.entries.get(&key);
+        if known.is_some_and(|known| known.ticket.taken > ticket.taken) {
+            return;
+        }
+        let Some(digest) = found else {
+            tags.entries.remove(&key);
+            return;
+        };
+        let manifest = CacheKey::manifest(&key.0, digest);
+        let weight = key.0.as_str().len() + key.1.as_str().len() + manifest.weight();
+        let entry = LeasedTag {
+            manifest,
+            ticket,
+            is_renewing: Cell::new(false),
+        };
+        tags.entries.insert(key, entry, weight);
+    }
+
+    /// Call it after the store has answered a write or a removal of the tag, also with an error.
+    pub fn drop_tag(&self, name: &Name, tag: &Tag, change: TagChange) {
+        if self.has_leases() {
+            self.0.memory.drop_tag(name, tag);
+        }
+        self.0.listeners.notify(Dropped::Tag(name, tag, change));
+    }
+
+    /// Call it if changes of tags at other nodes may have been missed.
+    pub fn drop_all_tags(&self) {
+        self.0.memory.drop_all_tags();
+        self.0.listeners.notify(Dropped::AnyTag);
+    }
+
+    /// Sets the time until which other nodes wait for this one when they change a tag. After a gap, tags that were read
+    /// before are void: a node that announces nothing may have moved them.
+    pub fn trust_tags_until(&self, until: Duration) {
+        if let Some(leases) = &self.0.leases {
+            let mut tags = leases.tags.lock();
+            if leases.now() >= tags.informed_until {
+                self.0.memory.drop_all_tags();
+            }
+            tags.informed_until = until;
+        }
+    }
+
+    /// The size of content whose link a pull has read recently. Good for another pull, but no proof for a client that
+    /// would skip an upload.
+    pub fn leased_link(&self, key: &CacheKey) -> Option<u64> {
+        let leases = self.trusted_leases()?;
+        let (ticket, size) = *leases.links.lock().get(key)?;
+        let is_recent = leases.now() < ticket.taken + LINK_LEASE;
+        (is_recent && self.0.memory.is_current(ticket, key)).then_some(size)
+    }
+
+    /// Adds content that the store had after the ticket was taken.
+    pub fn lease_link(&self, ticket: Ticket, key: &CacheKey, size: u64) {
+        if let Some(leases) = self.trusted_leases()
+            && self.0.memory.is_current(ticket, key)
+        {
+            let mut links = leases.links.lock();
+            links.insert(key.clone(), (ticket, size), key.weight());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
