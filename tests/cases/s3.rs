@@ -2,6 +2,7 @@
 
 mod costs;
 mod credentials;
+mod degraded;
 mod faults;
 mod reference;
 mod retries;

@@ -31,6 +31,8 @@ pub enum ProxyFault {
     SlowToComplete(Duration),
     /// Connections break after this many bytes of a response.
     CutAfter(u64),
+    /// A response stalls after this many bytes, and from then on the store is [hanging](Self::Hanging).
+    HangAfter(u64),
 }
 
 /// A port that forwards to another one.
@@ -133,6 +135,7 @@ fn carry(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> {
             ProxyFault::None
             | ProxyFault::SlowToComplete(_)
             | ProxyFault::Unanswered(..)
+            | ProxyFault::HangAfter(_)
             | ProxyFault::CutAfter(_) => None,
             ProxyFault::Down => return client.shutdown(Shutdown::Both),
             ProxyFault::Hanging => {
@@ -196,6 +199,13 @@ fn forward(
         std::io::copy(&mut server, &mut std::io::sink())
     } else if let ProxyFault::CutAfter(limit) = fault {
         forward_part(&server, &client, limit, shared)
+    } else if let ProxyFault::HangAfter(limit) = fault {
+        let forwarded = std::io::copy(&mut (&server).take(limit), &mut client);
+        if server.read(&mut [0])? > 0 {
+            *lock(&shared.fault) = ProxyFault::Hanging;
+            return std::io::copy(&mut client, &mut std::io::sink()).map(drop);
+        }
+        forwarded
     } else {
         std::io::copy(&mut server, &mut client)
     };

@@ -38,6 +38,14 @@ groups:
           summary: "The storage needs {{ $value | humanizeDuration }} to look up a file"
           description: Each pull and push waits for several look-ups. Check the disk, the network or the bucket.
 
+      - alert: RoadsteadStorageOutage
+        expr: roadstead_storage_degraded == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} is degraded: its bucket fails"
+          description: "It serves what it last knew, and refuses pushes. The log has the cause, under `storage outage`."
+
       - alert: RoadsteadDoubtfulSettings
         expr: roadstead_doubtful_settings > 0
         for: 5m

@@ -22,13 +22,18 @@ use roadstead_metadata_client::{
 };
 use roadstead_mirror::{MirrorSpaceStatus, read_mirror_space};
 use roadstead_storage_driver::Driver;
+use tokio::time::Instant;
 
 use crate::wiring::storage;
 use crate::{configuration, metadata, process};
-use view::ClusterReport;
+use view::{ClusterReport, MemberAnswers};
 
 /// Time limit of a call of `status`. Members that are down cost time, and an operator waits for the answer.
 const STATUS_WITHIN: Duration = Duration::from_secs(4);
+
+/// Silence may come from an overloaded machine. So before `status` reports a missing quorum for it, it asks again with
+/// this time limit.
+const SECOND_STATUS_WITHIN: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterSubcommand {
@@ -159,8 +164,9 @@ fn with_advice(refused: &AdminError) -> anyhow::Error {
     )
 }
 
-async fn status(remote: &RemoteMetadata, config: &Config, json: bool) -> Result<ExitCode> {
-    let (answers, mirrors) = tokio::join!(remote.status(), mirror_space(config));
+/// The answers of the members, and the nodes if a quorum confirms them.
+async fn ask_members(remote: &RemoteMetadata, within: Duration) -> (MemberAnswers, Option<Nodes>) {
+    let answers = remote.status_within(within).await;
     let is_led = answers
         .iter()
         .any(|(_, answer)| answer.as_ref().is_ok_and(|status| status.leader.is_some()));
@@ -170,6 +176,27 @@ async fn status(remote: &RemoteMetadata, config: &Config, json: bool) -> Result<
     } else {
         None
     };
+    (answers, nodes)
+}
+
+async fn status(remote: &RemoteMetadata, config: &Config, json: bool) -> Result<ExitCode> {
+    let asking = Box::pin(async {
+        let (began, within) = (Instant::now(), STATUS_WITHIN / 2);
+        let (answers, nodes) = ask_members(remote, within).await;
+        let has_waited = began.elapsed() >= within;
+        // A member that refuses the connection has failed for certain.
+        let is_silent = |(_, answer): &(_, Result<_, AdminError>)| {
+            answer.as_ref().is_err_and(|it| it.0.contains("no answer"))
+        };
+        let is_doubtful = answers.iter().any(is_silent) || answers.iter().all(|(_, it)| it.is_ok());
+        if nodes.is_some() || !(has_waited && is_doubtful) {
+            return anyhow::Ok((answers, nodes));
+        }
+        let patient = metadata::client(config, SECOND_STATUS_WITHIN)?;
+        Ok(ask_members(&patient, SECOND_STATUS_WITHIN).await)
+    });
+    let (asked, mirrors) = tokio::join!(asking, mirror_space(config));
+    let (answers, nodes) = asked?;
     let retention = retention_problems(config, nodes.as_ref()).await;
     let mut view = ClusterReport::new(answers, nodes).with_mirrors(mirrors);
     view.retention = retention;

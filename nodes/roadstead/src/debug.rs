@@ -55,7 +55,14 @@ pub(crate) async fn serve(
         let mirrors = Arc::clone(&registry);
         (
             path,
-            exposition(metrics, events, cache, lease_reader, mirrors),
+            exposition(
+                metrics,
+                events,
+                cache,
+                lease_reader,
+                mirrors,
+                health.clone(),
+            ),
         )
     });
     let service = roadstead_api::debug_router(Debug {
@@ -105,6 +112,7 @@ fn exposition(
     cache: Cache,
     lease_reader: Option<LeaseReader>,
     registry: Arc<Registry>,
+    health: Health,
 ) -> roadstead_api::MetricsText {
     let reported: Mutex<HashMap<String, EndpointStats>> = Mutex::default();
     Arc::new(move || {
@@ -114,6 +122,7 @@ fn exposition(
             count(&metrics, before, &now);
             reported.insert(now.name.clone(), now);
         }
+        metrics.set_degraded(health.is_degraded());
         metrics.set_orphaned_events(events.orphaned());
         if let Some(lease_reader) = &lease_reader {
             metrics.set_lease_status(lease_reader());

@@ -14,7 +14,6 @@ use roadstead_listen::{ServerTls, SystemdSockets};
 use roadstead_metadata_client::LocalMetadata;
 use roadstead_mirror::Upstreams;
 use roadstead_redirects::Redirects;
-use roadstead_storage_driver::claim::Claim;
 use roadstead_telemetry::log::LogHandle;
 use roadstead_telemetry::metrics::Metrics;
 use roadstead_telemetry::startup;
@@ -160,7 +159,7 @@ async fn serve_from(
     let registry = Arc::new(Registry::new(content, &upstreams, metrics.retention(), log).await);
     let notifier = notifications::notifier(config, &process.instance, &listeners, events.clone());
     let options = server_options(config, &signals, metrics);
-    let (health, requests) = (Health::default(), telemetry.requests());
+    let (health, requests) = (Health::new(&*driver), telemetry.requests());
     let ready = (health.clone(), options.readiness.clone());
     let (content, mirrors) = (&registry.content, &registry.mirrors);
     let jobs = Jobs::new(content, mirrors, metrics, notifier.clone(), &drain);
@@ -168,13 +167,14 @@ async fn serve_from(
     let api = wiring::http_options(config, ready, &registry, requests, notifier, commands).await?;
     let rules = api.authenticator.access_rules();
     access_reload::start(process.file.as_deref(), config, rules, &drain)?;
-    logins::start(role, &registry, &api, membership.cold.as_ref(), &drain).await;
+    let cold = membership.cold.as_ref();
+    logins::start(role, &registry, &api, cold, &drain).await;
     // Scripts send commands as soon as the log says that the registry listens.
     let socket = open_socket(config, role);
     startup_report::log(config, role, &listeners, process.file.is_some());
     start_maintenance(config, content, metrics, &drain).await;
     let cluster = config.cluster.as_ref().zip(shared);
-    let cluster = outages::start(config, cluster, &registry, &listeners, &drain)?;
+    let cluster = outages::start(config, cluster, &registry, &listeners, cold, &drain)?;
     let renewal = certificates::keep(config, tls.as_ref(), cluster, metrics, signals).await?;
     wiring::health_checks::start(&config.health, driver, &health, &drain);
     let sources = DebugSources {
@@ -209,10 +209,7 @@ async fn open_backend(
     telemetry: &Telemetry,
     redirects: Redirects,
 ) -> Result<Backend> {
-    let lease = match &store.node {
-        Some(node) => Some(node.claim_lease.clone()),
-        None => store.claim.as_ref().map(Claim::lease),
-    };
+    let lease = store.claim_lease.clone();
     let cache = wiring::cache::build(config, telemetry.metrics.clone(), lease, role).await?;
     let driver = telemetry.metered_storage(Arc::clone(&store.driver));
     let metadata = telemetry.metered_metadata(Arc::clone(&store.metadata));
@@ -284,7 +281,8 @@ async fn start_maintenance(
     if config.storage.read_only {
         return;
     }
-    if content.backend.lease.is_unlimited() {
+    // A postponed start leaves that to the purge: when it ends, pushes begin.
+    if content.backend.lease.is_unlimited() && !content.backend.store.health().is_degraded() {
         clean_up(content).await;
     }
     let (content, metrics, drain) = (Arc::clone(content), metrics.clone(), drain.clone());

@@ -53,6 +53,9 @@ pub struct StatusResponse {
     /// Absent with `cluster.tls`, and from earlier releases.
     #[prost(message, optional, tag = "30")]
     pub secret: ::core::option::Option<SecretStatus>,
+    /// Addresses of the nodes that have lately told this member that their storage fails.
+    #[prost(string, repeated, tag = "31")]
+    pub degraded_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Changes of `http.secret` and `auth` that are under way, as applied by this member. Nodes are named by their addresses.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -931,6 +934,9 @@ pub struct AnnounceRequest {
     /// The id of the cluster that the node's storage belongs to.
     #[prost(string, tag = "2")]
     pub cluster: ::prost::alloc::string::String,
+    /// The node's storage fails. Such a node announces itself also while it holds a lease.
+    #[prost(bool, tag = "3")]
+    pub is_degraded: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AnnounceResponse {}

@@ -42,8 +42,9 @@ fn store_failures_cost_only_time() {
     assert_eq!(manifest.codes(), ["UNAVAILABLE"]);
     let push = repository.push_blob(b"pushed", &other.blobs()[0].digest);
     assert_eq!(push.expect_status(503).codes(), ["UNAVAILABLE"]);
-    wait_until("the health check fails", SOON, || {
-        registry.client().get("/readyz").status == 503
+    wait_until("the registry is degraded", SOON, || {
+        let ready = registry.client().get("/readyz").expect_status(200);
+        ready.text().starts_with("degraded")
     });
     registry.client().get("/livez").expect_status(200);
 
@@ -56,6 +57,6 @@ fn store_failures_cost_only_time() {
     repository.assert_serves("back", &other);
     repository.assert_serves("v1", &image);
     wait_until("the health check passes", SOON, || {
-        registry.client().get("/readyz").status == 200
+        registry.client().get("/readyz").text().contains("ready")
     });
 }

@@ -388,7 +388,15 @@ pub struct AdminError(pub String);
 impl RemoteMetadata {
     /// The status of each configured member, and of further members that those report.
     pub async fn status(&self) -> Vec<(String, Result<wire::StatusResponse, AdminError>)> {
-        let mut all = self.ask_each(self.group.members()).await;
+        self.status_within(group_client::STATUS_WITHIN).await
+    }
+
+    /// The same, with this time for each answer.
+    pub async fn status_within(
+        &self,
+        within: Duration,
+    ) -> Vec<(String, Result<wire::StatusResponse, AdminError>)> {
+        let mut all = self.ask_each(self.group.members(), within).await;
         let answers = all.iter().filter_map(|(_, answer)| answer.as_ref().ok());
         let known = answers.flat_map(|status| status.members.iter().map(|member| &member.addr));
         let queried: BTreeSet<&String> = all.iter().map(|(addr, _)| addr).collect();
@@ -396,7 +404,7 @@ impl RemoteMetadata {
             .filter(|addr| !queried.contains(addr))
             .cloned()
             .collect();
-        all.extend(self.ask_each(more).await);
+        all.extend(self.ask_each(more, within).await);
         all
     }
 
@@ -404,9 +412,10 @@ impl RemoteMetadata {
     async fn ask_each(
         &self,
         members: impl IntoIterator<Item = String>,
+        within: Duration,
     ) -> Vec<(String, Result<wire::StatusResponse, AdminError>)> {
         let queries = members.into_iter().map(async |addr| {
-            let answer = self.group.ask_status(&addr).await;
+            let answer = self.group.ask_status(&addr, within).await;
             (addr, answer.map_err(|status| admin_error(&status)))
         });
         join_all(queries).await

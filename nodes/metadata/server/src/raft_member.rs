@@ -53,6 +53,7 @@ pub(crate) struct RaftMember {
     pub(crate) raft: Raft,
     network: PeerNetwork,
     callers: Callers,
+    last_known: LastKnownState,
     metrics: MemberMetrics,
     started: Instant,
 }
@@ -72,6 +73,7 @@ impl RaftMember {
         let raft = Raft::new(settings.id, config, network.clone(), logs, states).await?;
         Ok(Self {
             settings,
+            last_known: LastKnownState::new(store.clone()),
             store,
             raft,
             network,
@@ -181,7 +183,7 @@ impl RaftMember {
             callers: self.callers.clone(),
             tags: TagRelay::new(self.raft.clone(), reads.clone(), self.store.clone()),
             reads,
-            last_known: LastKnownState::new(self.store.clone()),
+            last_known: self.last_known.clone(),
             clock: Arc::clone(&self.settings.clock),
         })
         .max_decoding_message_size(MESSAGE_BYTES)
@@ -195,6 +197,7 @@ impl RaftMember {
             store: self.store.clone(),
             contacts: self.network.contacts.clone(),
             group: MembershipAdmin::new(self.raft.clone(), self.network.clone(), reads, configured),
+            last_known: self.last_known.clone(),
             started: self.started,
             clock: Arc::clone(&self.settings.clock),
         })

@@ -73,6 +73,7 @@ pub(crate) fn status(
         certificates: certificates(machine),
         clock: Some(clock.0),
         secret: None,
+        degraded_nodes: Vec::new(),
         changes: Some(changes(machine, machine.present(clock))),
     })
 }

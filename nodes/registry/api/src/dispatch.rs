@@ -29,6 +29,8 @@ use crate::{
 const API_VERSION: http::HeaderName =
     http::HeaderName::from_static("docker-distribution-api-version");
 
+const DEGRADED: http::HeaderName = http::HeaderName::from_static("roadstead-degraded");
+
 /// Parses a request, responds to it and logs it.
 pub(crate) async fn answer(api: Arc<Api>, request: Request) -> Response<Body> {
     let has_host = roadstead_http_server::names_its_host(&request);
@@ -168,6 +170,17 @@ fn refuse(api: &Api, request: &ApiRequest, endpoint: &ApiEndpoint) -> Option<Res
     if !request.is_read() && api.registry.content.backend.is_read_only() {
         return Some(error::read_only());
     }
+    if !request.is_read()
+        && api
+            .registry
+            .content
+            .backend
+            .store
+            .health()
+            .is_start_postponed()
+    {
+        return Some(error::start_postponed());
+    }
     // Only the metadata service knows the offset of an upload.
     let needs_lease = !request.is_read() || matches!(endpoint, ApiEndpoint::Upload { .. });
     (needs_lease && !api.registry.content.backend.lease.is_held()).then(error::no_lease)
@@ -245,6 +258,9 @@ fn add_common_headers(api: &Api, response: &mut Response<Body>) {
         API_VERSION,
         const { HeaderValue::from_static("registry/2.0") },
     );
+    if api.options.health.is_degraded() {
+        headers.insert(DEGRADED, const { HeaderValue::from_static("storage") });
+    }
     for (name, value) in &api.options.headers {
         headers.append(name, value.clone());
     }

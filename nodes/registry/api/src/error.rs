@@ -152,6 +152,12 @@ pub(crate) fn no_lease() -> Response<Body> {
     unavailable(detail).response(StatusCode::SERVICE_UNAVAILABLE)
 }
 
+/// The server has started during an outage of its storage, and has not claimed it yet.
+pub(crate) fn start_postponed() -> Response<Body> {
+    let detail = "the registry's storage has been unavailable since its start: try again";
+    unavailable(detail).response(StatusCode::SERVICE_UNAVAILABLE)
+}
+
 pub(crate) fn internal() -> Response<Body> {
     ErrorResponse::new(ErrorCode::Unknown, Value::Null).response(StatusCode::INTERNAL_SERVER_ERROR)
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt as _, join_all};
 use parking_lot::Mutex;
-use roadstead_storage_driver::{Driver, StorePath};
+use roadstead_storage_driver::{Driver, StoreHealth, StorePath};
 use tokio_util::sync::CancellationToken;
 
 /// Returns the reason of a failure.
@@ -35,16 +35,47 @@ pub struct HealthCheck {
 
 /// The failing checks of this process. Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub struct Health(Arc<Mutex<BTreeMap<String, String>>>);
+pub struct Health {
+    failures: Arc<Mutex<BTreeMap<String, String>>>,
+    /// The name of the check of a bucket. Its failure degrades the node, which has answers from before.
+    bucket_check: Option<Arc<str>>,
+    store: StoreHealth,
+}
 
 impl Health {
+    pub fn new(store: &dyn Driver) -> Self {
+        let health = store.health();
+        Self {
+            failures: Arc::default(),
+            bucket_check: health.has_breaker().then(|| check_name(store).into()),
+            store: health,
+        }
+    }
+
+    /// Whether the node's bucket fails.
+    pub fn is_degraded(&self) -> bool {
+        let check = self.bucket_check.as_deref();
+        check.is_some_and(|check| {
+            self.store.is_degraded() || self.failures.lock().contains_key(check)
+        })
+    }
+
+    /// The names of the failing checks that take the node out of service.
+    pub fn obstacles(&self) -> Vec<String> {
+        let failures = self.failures.lock();
+        let names = failures
+            .keys()
+            .filter(|name| Some(name.as_str()) != self.bucket_check.as_deref());
+        names.cloned().collect()
+    }
+
     /// The failing checks with their reasons.
     pub fn failures(&self) -> BTreeMap<String, String> {
-        self.0.lock().clone()
+        self.failures.lock().clone()
     }
 
     pub fn is_healthy(&self) -> bool {
-        self.0.lock().is_empty()
+        self.obstacles().is_empty()
     }
 
     /// Fails the manual check until [`up`](Self::up).
@@ -57,7 +88,7 @@ impl Health {
     }
 
     fn set(&self, name: &str, failure: Option<String>) {
-        let mut failures = self.0.lock();
+        let mut failures = self.failures.lock();
         match failure {
             Some(failure) => failures.insert(name.to_owned(), failure),
             None => failures.remove(name),
@@ -79,7 +110,15 @@ impl Health {
         } = check;
         let (mut failed, mut is_failing) = (0, false);
         loop {
-            tokio::time::sleep(interval).await;
+            let returned = async {
+                self.store.until_failing().await;
+                self.store.until_working().await;
+            };
+            tokio::select! {
+                () = tokio::time::sleep(interval) => {}
+                // Otherwise the node would stay degraded for an interval after the outage.
+                () = returned, if self.bucket_check.as_deref() == Some(name.as_str()) => {}
+            }
             let Err(failure) = probe().await else {
                 if is_failing {
                     tracing::info!(check = name, "a health check passes again");
@@ -102,9 +141,13 @@ impl Health {
     }
 }
 
+fn check_name(store: &dyn Driver) -> String {
+    format!("storagedriver_{}", store.name())
+}
+
 /// Probes the storage (`health.storagedriver`).
 pub fn storage(store: Arc<dyn Driver>) -> (String, HealthProbe) {
-    let name = format!("storagedriver_{}", store.name());
+    let name = check_name(&*store);
     let probe: HealthProbe = Box::new(move || {
         let store = Arc::clone(&store);
         within(PROBE_WITHIN, async move {
@@ -122,7 +165,7 @@ pub(crate) async fn storage_is_present(store: &dyn Driver) -> (String, bool) {
     let root = [StorePath::root()];
     let probe = tokio::time::timeout(READY_WITHIN, store.are_still_there(&root)).await;
     let is_there = matches!(probe, Ok(Ok(true)));
-    (format!("storagedriver_{}", store.name()), is_there)
+    (check_name(store), is_there)
 }
 
 /// Fails while the file exists (`health.file`): operators create it to take a node out of service.

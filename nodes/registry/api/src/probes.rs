@@ -17,6 +17,9 @@ use crate::state::Api;
 /// How long a node with superseded `auth` still serves, so that load balancers notice its failing probes first.
 const SUPERSEDED_SERVES_FOR: Duration = Duration::from_secs(10);
 
+/// Balancers may match the first word.
+const DEGRADED: &str = "degraded: the storage fails; serving last-known content\n";
+
 fn superseded_for(api: &Api) -> Option<Duration> {
     api.registry.content.backend.auth_status.superseded_for()
 }
@@ -48,7 +51,7 @@ pub(crate) fn live() -> Response<Body> {
 
 /// Whether the node should receive requests. Lists only the names of failing checks: the debug address has the details.
 pub(crate) async fn ready(api: &Api, request: &ApiRequest) -> Response<Body> {
-    let mut failures: Vec<String> = api.options.health.failures().into_keys().collect();
+    let mut failures = api.options.health.obstacles();
     let (name, is_there) = storage_is_present(&*api.registry.content.backend.store).await;
     if !is_there && !failures.contains(&name) {
         failures.push(name);
@@ -63,6 +66,16 @@ pub(crate) async fn ready(api: &Api, request: &ApiRequest) -> Response<Body> {
     }
     if superseded_for(api).is_some() {
         failures.push("auth".to_owned());
+    }
+    if failures.is_empty() && api.options.health.is_degraded() {
+        let mut response = Response::new(Body::from(DEGRADED));
+        set_shared(
+            &mut response,
+            header::CONTENT_TYPE,
+            "text/plain; charset=utf-8",
+        );
+        set(&mut response, header::CACHE_CONTROL, "no-cache");
+        return response;
     }
     if failures.is_empty() {
         return status_document(&json!({ "status": "ready" }), StatusCode::OK);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_content::Content;
+use roadstead_content::{Backend, Content};
 use roadstead_events::Notifier;
 use roadstead_metadata_client::Unavailable;
 use roadstead_mirror::Mirrors;
@@ -88,7 +88,7 @@ impl Jobs {
         }
         let content = Arc::clone(&dispatcher.repairer.content);
         tasks.spawn(account(content, metrics, served.clone()));
-        if backend.lease.is_held() {
+        if may_write(backend) {
             dispatcher.retention.record_copy().await;
         } else {
             tasks.spawn(record_copy_after_joining(dispatcher.clone()));
@@ -119,10 +119,14 @@ impl Jobs {
     }
 }
 
-/// A node that starts without a quorum may write to the storage only when it has joined.
+/// A server that starts without a quorum, or without its storage, may write only when it has joined and claimed it.
+fn may_write(backend: &Backend) -> bool {
+    backend.lease.is_held() && !backend.store.health().is_start_postponed()
+}
+
 async fn record_copy_after_joining(dispatcher: Dispatcher) {
     let recording = async {
-        while !dispatcher.backend().lease.is_held() {
+        while !may_write(dispatcher.backend()) {
             tokio::time::sleep(LEASE_POLL_INTERVAL).await;
         }
         dispatcher.retention.record_copy().await;

@@ -23,7 +23,7 @@ mod upstream_health;
 
 use std::collections::HashSet;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::SystemTime;
 
 use roadstead_config::{Config, MirrorSettings};
@@ -88,7 +88,7 @@ impl Mirrors {
     pub async fn open(content: &Arc<Content>, upstreams: &Upstreams, clock: Clock) -> Self {
         let backend = &content.backend;
         let shared = Arc::new(SharedByMirrors {
-            short_names: routing::find_short_names(&*backend.store, &backend.config).await,
+            short_names: routing::short_names(&backend.store, &backend.config).await,
             evictor: Evictor::new(content, clock),
             tasks: MirrorTasks::new(backend.background.clone()),
             transfers: Arc::default(),
@@ -129,7 +129,7 @@ impl Mirrors {
 struct SharedByMirrors {
     evictor: Evictor,
     /// Repositories that keep a name which Docker Hub knows only with `library/`.
-    short_names: HashSet<String>,
+    short_names: Arc<OnceLock<HashSet<String>>>,
     tasks: MirrorTasks,
     transfers: Arc<Transfers>,
     gate: StoreGate,

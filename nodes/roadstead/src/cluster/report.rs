@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::changes;
 use super::secret_change;
-use super::view::{ClusterReport, GroupState, state};
+use super::view::{ClusterReport, GroupState};
 use crate::mirror::output::mirror_tables;
 use crate::table::{columns, period};
 
@@ -98,7 +98,7 @@ fn nodes(view: &ClusterReport) -> String {
     rows.extend(view.nodes.values().map(|node| {
         [
             node.address.clone(),
-            state(node).to_owned(),
+            view.state(node).to_owned(),
             node.epoch.to_string(),
             period(view.joined_for(node)),
             node.version.clone(),
@@ -129,6 +129,18 @@ fn certificates(view: &ClusterReport) -> String {
 /// Problems that an operator should look into.
 fn problems(view: &ClusterReport) -> Vec<String> {
     let mut problems = Vec::new();
+    let degraded = view
+        .nodes
+        .values()
+        .filter(|node| view.is_degraded(node))
+        .count();
+    if degraded > 0 {
+        problems.push(format!(
+            "DEGRADED: the storage fails at {degraded} of {} nodes. They serve what they last knew, and refuse pushes.\n  \
+             Their logs have the cause, under \"storage outage\".",
+            view.nodes.len()
+        ));
+    }
     let versions = view.versions();
     if versions.len() > 1 {
         problems.push("versions differ:".to_owned());
@@ -218,7 +230,8 @@ pub(super) fn json(view: &ClusterReport) -> String {
             "id": id.to_string(),
             "addr": node.address,
             "lease": node.epoch,
-            "state": state(node),
+            "state": view.state(node),
+            "degraded": view.is_degraded(node),
             "joined_seconds": view.joined_for(node),
             "version": node.version,
         })

@@ -184,8 +184,18 @@ impl ClusterReport {
         let named = self.best().map(|best| best.cluster.as_str());
         named.filter(|name| !name.is_empty())
     }
-}
 
-pub(super) fn state(node: &Node) -> &'static str {
-    if node.draining { "draining" } else { "serving" }
+    /// Whether the node has told a member that its storage fails.
+    pub(super) fn is_degraded(&self, node: &Node) -> bool {
+        let mut statuses = self.statuses();
+        statuses.any(|status| status.degraded_nodes.contains(&node.address))
+    }
+
+    pub(super) fn state(&self, node: &Node) -> &'static str {
+        match (node.draining, self.is_degraded(node)) {
+            (true, _) => "draining",
+            (false, true) => "degraded",
+            (false, false) => "serving",
+        }
+    }
 }

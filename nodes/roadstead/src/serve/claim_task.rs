@@ -1,6 +1,7 @@
 //! Renews the claim on the storage while the process serves.
 
 use std::process::ExitCode;
+use std::sync::{Arc, OnceLock};
 
 use roadstead_storage_driver::claim::Claim;
 use tokio::task::JoinHandle;
@@ -12,10 +13,10 @@ use crate::wiring::storage::{self, OpenStorage};
 #[derive(Debug)]
 pub(super) struct ClaimTask {
     /// The claim of a single registry. That of a node stays, since the other nodes hold it, too.
-    own: Option<Claim>,
+    own: Arc<OnceLock<Claim>>,
     /// Ends the task.
     stop: CancellationToken,
-    /// Returns whether the claim was lost.
+    /// Returns whether the claim was lost or refused.
     renewing: JoinHandle<bool>,
 }
 
@@ -23,21 +24,34 @@ impl ClaimTask {
     /// Renews the storage's claim, if and as soon as there is one, also during the drain. Begins the drain if another
     /// registry takes over the storage.
     pub(super) fn start(store: &mut OpenStorage, drain: CancellationToken) -> Self {
-        let (own, stop) = (store.claim.clone(), CancellationToken::new());
+        let (own, stop) = (Arc::new(OnceLock::new()), CancellationToken::new());
         let of_node = store.node.as_mut().and_then(|node| node.claim.take());
-        let (claim, until) = (own.clone(), stop.clone());
+        let (taken, until) = (Arc::clone(&own), stop.clone());
+        let postponed = store.postponed.take();
+        if let Some(claim) = &store.claim {
+            own.get_or_init(|| claim.clone());
+        }
         let keeping = async move {
-            let claim = match of_node {
-                Some(claimed) => claimed.await.ok()?,
-                None => claim?,
+            let claim = match (of_node, postponed) {
+                (Some(claimed), _) => claimed.await.ok()?,
+                (None, Some(claiming)) => {
+                    match claiming.await.unwrap_or_else(|lost| Err(lost.into())) {
+                        Ok(claim) => {
+                            let claim = claim?;
+                            taken.get_or_init(|| claim).clone()
+                        }
+                        Err(refusal) => return Some(format!("{refusal:#}")),
+                    }
+                }
+                (None, None) => taken.get()?.clone(),
             };
-            Some(claim.keep().await)
+            Some(format!("the storage {}", claim.keep().await))
         };
         let renewing = tokio::spawn(async move {
             let Some(Some(lost)) = until.run_until_cancelled(keeping).await else {
                 return false;
             };
-            tracing::error!("the storage {lost}: stopping without further writes");
+            tracing::error!("{lost}: stopping without further writes");
             drain.cancel();
             true
         });
@@ -54,8 +68,8 @@ impl ClaimTask {
         if self.renewing.await.unwrap_or(true) {
             return ExitCode::FAILURE;
         }
-        if let Some(claim) = self.own {
-            storage::release(claim).await;
+        if let Some(claim) = self.own.get() {
+            storage::release(claim.clone()).await;
         }
         ExitCode::SUCCESS
     }

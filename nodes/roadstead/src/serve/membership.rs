@@ -105,6 +105,11 @@ impl MembershipTask {
             return Ok(());
         };
         let (node, keeper) = joined?;
+        if node.is_claim_postponed() {
+            // The missing claim keeps it from writing. With its lease, it acknowledges the deletions of other nodes.
+            self.backend.lease.confirm();
+            self.joined.cancel();
+        }
         let confirming = Box::pin(async {
             let confirming = node.confirm_storage(&self.backend);
             let confirmed = self.drain.run_until_cancelled(confirming).await;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
+use bytes::Bytes;
 use roadstead_api::Registry;
 use roadstead_config::{ClusterSettings, Config};
 use roadstead_listen::Listener;
@@ -15,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::metadata;
 use crate::wiring::acme_copies::{KeptCopy, MemberCopies};
+use crate::wiring::cluster::ColdNode;
 use crate::wiring::{acme, listeners};
 
 /// Gateways ask the members as often.
@@ -23,13 +25,14 @@ const ANNOUNCE_EVERY: Duration = Duration::from_secs(1);
 /// More than the id of a cluster has.
 const ID_BYTES: usize = 64;
 
-/// Until the drain, a node keeps the copy of the ACME state in the storage, and announces itself while it has no lease.
-/// Returns its cluster, for its own certificate.
+/// Until the drain, a node keeps the copy of the ACME state in the storage, and announces itself while it has no lease
+/// or no storage. Returns its cluster, for its own certificate.
 pub(super) fn start<'a>(
     config: &Config,
     cluster: Option<(&'a ClusterSettings, Arc<dyn Metadata>)>,
     registry: &Registry,
     listeners: &[Listener],
+    cold: Option<&ColdNode>,
     drain: &CancellationToken,
 ) -> Result<Option<acme::Cluster<'a>>> {
     let Some((settings, shared)) = cluster else {
@@ -46,7 +49,15 @@ pub(super) fn start<'a>(
     let address = advertised.unwrap_or_else(|| listeners::address(listeners));
     let (store, lease) = (Arc::clone(&backend.store), backend.lease.clone());
     let tokens = registry.logins.access_tokens.clone();
-    let announcing = Box::pin(announce(Arc::clone(&remote), store, lease, tokens, address));
+    let id = cold.map(|cold| cold.cluster.clone().into());
+    let announcing = Box::pin(announce(
+        Arc::clone(&remote),
+        store,
+        lease,
+        tokens,
+        address,
+        id,
+    ));
     let drain = drain.clone();
     tokio::spawn(async move { drain.run_until_cancelled(announcing).await });
     Ok(Some(acme::Cluster {
@@ -57,25 +68,26 @@ pub(super) fn start<'a>(
 }
 
 /// A node that has started without a quorum is in no replicated list, so gateways could not find it. In turn it learns
-/// the revocations that the members have.
+/// the revocations that the members have. A degraded node announces itself for `cluster status`.
 async fn announce(
     remote: Arc<RemoteMetadata>,
     store: Arc<dyn Driver>,
     lease: Lease,
     tokens: AccessTokenCache,
     address: String,
+    mut cluster: Option<Bytes>,
 ) {
-    let mut cluster = None;
+    let mut is_degraded = false;
     loop {
+        let was_degraded = std::mem::replace(&mut is_degraded, store.health().is_degraded());
+        if !lease.is_held() && cluster.is_none() {
+            cluster = store.get(&own::CLUSTER_ID, ID_BYTES).await.ok();
+        }
+        if is_degraded || was_degraded || (!lease.is_held() && cluster.is_some()) {
+            let id = String::from_utf8_lossy(cluster.as_deref().unwrap_or_default());
+            remote.announce(&address, &id, is_degraded).await;
+        }
         if !lease.is_held() {
-            if cluster.is_none() {
-                cluster = store.get(&own::CLUSTER_ID, ID_BYTES).await.ok();
-            }
-            if let Some(id) = &cluster {
-                remote
-                    .announce(&address, &String::from_utf8_lossy(id))
-                    .await;
-            }
             tokens.refuse(remote.revoked_tokens().await);
         }
         tokio::time::sleep(ANNOUNCE_EVERY).await;

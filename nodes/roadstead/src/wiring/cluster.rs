@@ -5,7 +5,8 @@
 //!   └──▶ no quorum at any of these steps: cold start ──▶ pulls, while the steps go on
 //! ```
 //! Until the storage is claimed, the registry can neither write to it nor call the metadata service: either may turn out to
-//! be another cluster's.
+//! be another cluster's. While its bucket fails, a node that has served this cluster before joins first, under the ids of
+//! its last start, and claims later: without a lease, gateways would not find it, and it would miss deletions.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -24,7 +25,7 @@ use roadstead_telemetry::metrics::LeaseStatus;
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
-use super::storage::{self, OpenStorage, SharedStorage};
+use super::storage::{self, BucketStart, OpenStorage, SharedStorage};
 use crate::debug::LeaseReader;
 use crate::metadata;
 use claiming::StorageClaiming;
@@ -56,8 +57,6 @@ pub(crate) struct StartingNode {
     pub(crate) id: Uuid,
     /// Ends when the storage is claimed.
     pub(crate) claiming: Pin<Box<dyn Future<Output = Result<JoiningNode>> + Send>>,
-    /// Held from then on.
-    pub(crate) claim_lease: ClaimLease,
     /// Receives the claim, for its renewal.
     pub(crate) claim: Option<oneshot::Receiver<Claim>>,
     pub(crate) cold_start: ColdStart,
@@ -65,7 +64,6 @@ pub(crate) struct StartingNode {
 }
 
 /// A node before it joins.
-#[derive(Debug)]
 pub(crate) struct JoiningNode {
     metadata: Arc<dyn Metadata>,
     cluster: ClusterId,
@@ -74,6 +72,9 @@ pub(crate) struct JoiningNode {
     driver: Arc<dyn Driver>,
     proof: StorageProof,
     secrets: SecretsCopy,
+    start: Option<BucketStart>,
+    /// The claim, if it has to wait for the end of an outage.
+    postponed: Option<Box<(StorageClaiming, oneshot::Sender<Claim>)>>,
 }
 
 /// Opens the storage that the nodes share. Waits without a time limit until it is claimed, or a cold start is possible.
@@ -87,11 +88,14 @@ pub(crate) async fn open(config: &Config) -> Result<OpenStorage> {
     let SharedStorage {
         driver,
         lock,
+        start,
         events,
     } = storage::shared(config).await?;
     let (claim_lease, (claimed, claim)) = (ClaimLease::pending(), oneshot::channel());
     let gate = Arc::new(MetadataGate::closed(Arc::clone(&remote)));
-    let mut cold_start = ColdStart::watch(config, &remote, &driver, first_check);
+    let last = start.as_ref().and_then(BucketStart::postponed);
+    let last_cluster = last.map(|last| last.cluster.clone());
+    let mut cold_start = ColdStart::watch(config, &remote, &driver, last_cluster, first_check);
     let id = node_id::new()?;
     let claiming = StorageClaiming {
         node: id,
@@ -101,6 +105,7 @@ pub(crate) async fn open(config: &Config) -> Result<OpenStorage> {
         gate: Arc::clone(&gate),
         lease: claim_lease.clone(),
         secrets: cold_start.secrets.clone(),
+        start,
     };
     let mut node_when_claimed: Pin<Box<dyn Future<Output = _> + Send>> =
         Box::pin(claiming.run(claimed));
@@ -118,12 +123,13 @@ pub(crate) async fn open(config: &Config) -> Result<OpenStorage> {
         metadata: gate,
         local_log: None,
         claim: None,
+        claim_lease: Some(claim_lease),
+        postponed: None,
         lock,
         events,
         node: Some(StartingNode {
             id: Uuid::from_bytes(id.0),
             claiming: node_when_claimed,
-            claim_lease,
             claim: Some(claim),
             cold_start,
             remote,
@@ -212,12 +218,24 @@ impl JoiningNode {
         }
     }
 
+    /// Whether the node joins before it has claimed the storage.
+    pub(crate) fn is_claim_postponed(&self) -> bool {
+        self.postponed.is_some()
+    }
+
     /// To be called while the lease is renewed. From then on, the node writes under it, answers joining nodes, and keeps the
     /// records for cold starts.
-    pub(crate) async fn confirm_storage(self, backend: &Backend) -> Result<()> {
+    pub(crate) async fn confirm_storage(mut self, backend: &Backend) -> Result<()> {
+        if let Some((claiming, claimed)) = self.postponed.take().map(|boxed| *boxed) {
+            let joined_as = Some(self.store.as_str());
+            (_, self.proof) = Box::pin(claiming.claim(self.cluster, joined_as, claimed)).await?;
+        }
         self.proof.after_joining().await?;
         tokio::spawn(self.proof.answer());
         backend.lease.confirm();
+        if let Some(start) = &self.start {
+            start.complete(&self.cluster.to_string(), &self.store);
+        }
         let writer = RecordWriter::new(backend.clone(), self.cluster.to_string(), &self.secrets);
         writer.start().await;
         Ok(())
@@ -276,7 +294,7 @@ impl JoiningNode {
     }
 }
 
-fn kind(auth: &AuthSettings) -> &'static str {
+pub(crate) fn kind(auth: &AuthSettings) -> &'static str {
     match auth {
         AuthSettings::None => "none",
         AuthSettings::Silly { .. } => "silly",

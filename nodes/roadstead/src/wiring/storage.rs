@@ -7,18 +7,23 @@ use anyhow::{Context as _, Result, bail};
 use roadstead_config::{Config, DriverKind, ProgramName};
 use roadstead_content::Content;
 use roadstead_metadata_client::{LocalMetadata, LogLocation, Metadata};
-use roadstead_storage_driver::claim::{Claim, ClaimError, Claimant, ClaimedDriver, Liveness};
+use roadstead_storage_driver::claim::{
+    Claim, ClaimError, ClaimLease, Claimant, ClaimedDriver, Liveness,
+};
 use roadstead_storage_driver::{Driver, FilesystemDriver, MemoryDriver};
 use roadstead_util::system_clock;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::cluster::StartingNode;
 use super::notifications;
 use crate::configuration::{DEFAULT_ROOT, program_name};
 pub(crate) use bucket::BucketLocation;
 use bucket::Writers;
+pub(crate) use bucket_start::{BucketStart, store_error};
 use root_lock::RootLock;
 
 mod bucket;
+mod bucket_start;
 mod root_lock;
 
 /// In the storage root, outside the CNCF registry's layout, or in `metadata.dir`.
@@ -31,6 +36,9 @@ const OWNER: &str = "owner";
 pub(crate) const NO_DRIVER: &str =
     "storage is missing from the configuration; name a driver, for example storage: filesystem";
 
+/// Ends with the claim, unless the registry is read-only.
+pub(crate) type PostponedClaim = AbortOnDropHandle<Result<Option<Claim>>>;
+
 /// Open storage.
 #[derive(Debug)]
 pub(crate) struct OpenStorage {
@@ -42,6 +50,10 @@ pub(crate) struct OpenStorage {
     pub(crate) node: Option<StartingNode>,
     /// A claim on storage without locks: to be renewed while the registry serves, and released after that.
     pub(crate) claim: Option<Claim>,
+    /// Its lease, also while the claim is postponed.
+    pub(crate) claim_lease: Option<ClaimLease>,
+    /// The rest of a single registry's start during an outage of its bucket.
+    pub(crate) postponed: Option<PostponedClaim>,
     /// The lock on a storage root: to be held while the registry serves.
     pub(crate) lock: Option<RootLock>,
     /// The file for notifications; `None` keeps them in memory.
@@ -87,6 +99,8 @@ impl OpenStorage {
             local_log: Some(log),
             node: None,
             claim: None,
+            claim_lease: None,
+            postponed: None,
             lock: None,
             events,
         }
@@ -140,9 +154,7 @@ pub(crate) fn log_directory(config: &Config) -> Option<PathBuf> {
 pub(crate) async fn open_unclaimed(config: &Config) -> Result<Arc<dyn Driver>> {
     match &config.storage.driver {
         DriverKind::Filesystem { root, .. } => Ok(Arc::new(FilesystemDriver::open(root)?)),
-        other => bucket::connect(other, Writers::Command)
-            .await?
-            .context(NO_DRIVER),
+        other => bucket::connect(other).await?.context(NO_DRIVER),
     }
 }
 
@@ -152,7 +164,7 @@ pub(crate) async fn open_to_read(config: &Config) -> Result<Option<Arc<dyn Drive
         DriverKind::Filesystem { root, .. } => {
             Some(Arc::new(FilesystemDriver::open_read_only(root)?))
         }
-        other => bucket::connect(other, Writers::Command).await?,
+        other => bucket::connect(other).await?,
     })
 }
 
@@ -160,12 +172,13 @@ pub(crate) async fn open_to_read(config: &Config) -> Result<Option<Arc<dyn Drive
 pub(crate) struct SharedStorage {
     pub(crate) driver: Arc<dyn Driver>,
     pub(crate) lock: Option<RootLock>,
+    pub(crate) start: Option<BucketStart>,
     /// The file for this node's notifications.
     pub(crate) events: Option<PathBuf>,
 }
 
 pub(crate) async fn shared(config: &Config) -> Result<SharedStorage> {
-    let mut lock = None;
+    let (mut lock, mut start) = (None, None);
     let driver: Arc<dyn Driver> = match &config.storage.driver {
         DriverKind::InMemory => {
             bail!(
@@ -177,14 +190,16 @@ pub(crate) async fn shared(config: &Config) -> Result<SharedStorage> {
             lock = Some(RootLock::shared(root)?);
             Arc::new(driver)
         }
-        other => {
-            let driver = bucket::connect(other, Writers::Several).await?;
-            driver.context(NO_DRIVER)?
+        DriverKind::S3(_) | DriverKind::Azure(_) | DriverKind::Gcs(_) | DriverKind::Unnamed => {
+            let (driver, begun) = BucketStart::connect(config, Writers::Several).await?;
+            start = Some(begun);
+            driver
         }
     };
     Ok(SharedStorage {
         driver,
         lock,
+        start,
         events: notifications::event_file_of_node(config)?,
     })
 }
@@ -217,6 +232,7 @@ async fn in_directory(root: &Path, instance: &str) -> Result<OpenStorage> {
     };
     let events = home.join(EVENTS);
     Ok(OpenStorage {
+        claim_lease: claim.as_ref().map(Claim::lease),
         claim,
         lock: Some(lock),
         ..OpenStorage::with_local_log(driver, metadata, Some(events))
@@ -242,32 +258,64 @@ async fn claim_after_cluster(
 }
 
 async fn in_bucket(writers: Writers, config: &Config, instance: &str) -> Result<OpenStorage> {
-    let driver = bucket::connect(&config.storage.driver, writers).await?;
-    let driver = driver.context(NO_DRIVER)?;
-    if config.storage.read_only {
-        return with_sessions_in_memory(driver);
-    }
-    let directory = SessionDirectory::open(config.metadata_dir.as_deref())?;
-    let claimant = Claimant {
+    let (driver, start) = BucketStart::connect(config, writers).await?;
+    let (is_postponed, may_write) = (start.postponed().is_some(), !config.storage.read_only);
+    let directory = may_write.then(|| SessionDirectory::open(config.metadata_dir.as_deref()));
+    let directory = directory.transpose()?.flatten();
+    let claimant = may_write.then(|| Claimant {
         owner: directory.as_ref().map(|it| it.owner.clone()),
         instance: instance.to_owned(),
         host: super::host_name(),
         liveness: Liveness::Answers,
+    });
+    let (lease, kind) = (ClaimLease::pending(), config.storage.driver.clone());
+    let claiming = claim_bucket(start, kind, Arc::clone(&driver), claimant, lease.clone());
+    let (claim, postponed) = if is_postponed {
+        (None, Some(AbortOnDropHandle::new(tokio::spawn(claiming))))
+    } else {
+        (Box::pin(claiming).await?, None)
     };
-    let claim = Claim::take(Arc::clone(&driver), claimant).await;
-    let claim = claim.map_err(|error| match BucketLocation::of(&config.storage.driver) {
-        Some(bucket) => bucket.refused(error),
-        None => error.into(),
-    })?;
-    let driver: Arc<dyn Driver> = Arc::new(ClaimedDriver::new(driver, claim.lease()));
+    let claim_lease = may_write.then_some(lease);
+    let driver: Arc<dyn Driver> = match &claim_lease {
+        Some(lease) => Arc::new(ClaimedDriver::new(driver, lease.clone())),
+        None => driver,
+    };
     let store = match directory {
         None => with_sessions_in_memory(driver)?,
         Some(it) => OpenStorage::with_local_log(driver, it.metadata, Some(it.path.join(EVENTS))),
     };
     Ok(OpenStorage {
-        claim: Some(claim),
+        claim,
+        claim_lease,
+        postponed,
         ..store
     })
+}
+
+/// Completes the start of a single registry. A read-only one has no claimant.
+async fn claim_bucket(
+    start: BucketStart,
+    kind: DriverKind,
+    driver: Arc<dyn Driver>,
+    claimant: Option<Claimant>,
+    lease: ClaimLease,
+) -> Result<Option<Claim>> {
+    let take = || async {
+        anyhow::Ok(match claimant.clone() {
+            Some(claimant) => Some(Claim::take(Arc::clone(&driver), claimant).await?),
+            None => None,
+        })
+    };
+    let claim = start.claim(take).await.map_err(|error| {
+        let Some(bucket) = BucketLocation::of(&kind) else {
+            return error;
+        };
+        let of_claim = error.downcast::<ClaimError>();
+        of_claim.map_or_else(|other| other, |error| bucket.refused(error))
+    })?;
+    let claim = claim.map(|claim| claim.with_lease(lease));
+    start.complete("", "");
+    Ok(claim)
 }
 
 /// The directory for upload sessions and notifications of a server that stores content in a bucket. The log in it

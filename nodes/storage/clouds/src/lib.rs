@@ -10,7 +10,7 @@ mod fence;
 mod google;
 mod signing;
 
-pub use azure::connect_azure;
+pub use azure::{connect_azure, connect_azure_unchecked};
 pub use connect::CloudConnectError;
 pub use fence::require_fences;
-pub use google::{LoginFault, connect_gcs};
+pub use google::{LoginFault, connect_gcs, connect_gcs_unchecked};

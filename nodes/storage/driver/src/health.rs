@@ -33,6 +33,7 @@ pub struct StoreHealth(Option<Arc<SharedHealth>>);
 struct SharedHealth {
     answered_at: Mutex<Option<Instant>>,
     outage: watch::Sender<Option<StoreOutage>>,
+    is_start_postponed: watch::Sender<bool>,
 }
 
 impl StoreHealth {
@@ -41,6 +42,7 @@ impl StoreHealth {
         Self(Some(Arc::new(SharedHealth {
             answered_at: Mutex::new(None),
             outage: watch::Sender::new(None),
+            is_start_postponed: watch::Sender::new(false),
         })))
     }
 
@@ -81,6 +83,34 @@ impl StoreHealth {
         if let Some(shared) = &self.0 {
             let mut changes = shared.outage.subscribe();
             drop(changes.wait_for(Option::is_none).await);
+        }
+    }
+
+    /// Whether the server has started during an outage, and has not checked and claimed the store yet.
+    pub fn is_start_postponed(&self) -> bool {
+        let shared = self.0.as_ref();
+        shared.is_some_and(|shared| *shared.is_start_postponed.borrow())
+    }
+
+    /// Whether the server takes no writes because of an outage.
+    pub fn is_degraded(&self) -> bool {
+        self.is_failing() || self.is_start_postponed()
+    }
+
+    /// Begins an outage at the start of a server, which refuses writes until [`Self::complete_start`].
+    pub fn postpone_start(&self, cause: &str) {
+        if let Some(shared) = &self.0 {
+            shared.is_start_postponed.send_replace(true);
+        }
+        self.begin_outage(cause);
+    }
+
+    pub fn complete_start(&self) {
+        let shared = self.0.as_ref();
+        if shared.is_some_and(|shared| shared.is_start_postponed.send_replace(false)) {
+            tracing::info!(
+                "the start during the storage outage is complete: the storage has passed its checks"
+            );
         }
     }
 

@@ -32,6 +32,7 @@ pub(crate) struct StorageMetrics {
     errors: Counter,
     redis: Histograms<OperationLabels>,
     memory: Histograms<OperationLabels>,
+    degraded: Gauge,
     redis_up: Gauge,
     cached_bytes: Gauge,
     evicted: Gauge,
@@ -43,6 +44,10 @@ pub(crate) struct StorageMetrics {
 impl StorageMetrics {
     pub(crate) fn new(registry: &mut Registry) -> Self {
         Self {
+            degraded: registry.add(
+                "roadstead_storage_degraded",
+                "1 while the bucket fails and last-known content is served",
+            ),
             redis_up: registry.add(
                 "roadstead_cache_redis_up",
                 "1 while the cache uses Redis, 0 without Redis or after failures",
@@ -156,6 +161,11 @@ impl Metrics {
     /// The memory for the blocks that downloads share.
     pub fn set_shared_memory(&self, bytes: usize) {
         self.0.storage.shared_memory.set(gauge_value(bytes));
+    }
+
+    /// Whether the bucket fails.
+    pub fn set_degraded(&self, is_degraded: bool) {
+        self.0.storage.degraded.set(is_degraded.into());
     }
 
     /// Whether the cache uses its Redis now.

@@ -236,6 +236,7 @@ const FAMILIES: &[(&str, &str, &str)] = &[
     ("roadstead_shared_read_bytes_total", "counter", ""),
     ("roadstead_shared_reads_total", "counter", ""),
     ("roadstead_stale_responses_total", "counter", ""),
+    ("roadstead_storage_degraded", "gauge", ""),
     ("roadstead_upload_sessions", "gauge", ""),
     (
         "roadstead_upload_sessions_decided_total",

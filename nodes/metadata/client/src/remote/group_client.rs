@@ -41,7 +41,7 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_
 const ADMINISTRATION_TRY: Duration = Duration::from_mins(1);
 
 /// Timeout of a status call.
-const STATUS_WITHIN: Duration = Duration::from_secs(2);
+pub(super) const STATUS_WITHIN: Duration = Duration::from_secs(2);
 
 pub(super) type MemberClient = MetadataClient<InterceptedService<MemberConnection, ClusterHeader>>;
 
@@ -170,12 +170,16 @@ impl GroupClient {
         attempts.await.map_err(|status| admin_error(&status))
     }
 
-    pub(super) async fn ask_status(&self, addr: &str) -> Result<wire::StatusResponse, Status> {
+    pub(super) async fn ask_status(
+        &self,
+        addr: &str,
+        within: Duration,
+    ) -> Result<wire::StatusResponse, Status> {
         let connection = self
             .connection(addr)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         let mut cluster = ClusterClient::new(connection);
-        match timeout(STATUS_WITHIN, cluster.status(wire::StatusRequest {})).await {
+        match timeout(within, cluster.status(wire::StatusRequest {})).await {
             Ok(answer) => answer.map(tonic::Response::into_inner),
             Err(_elapsed) => Err(Status::deadline_exceeded("no answer")),
         }

@@ -84,11 +84,12 @@ impl RemoteMetadata {
     }
 
     /// Tells each member that answers that a node of this cluster serves pulls at `address`.
-    pub async fn announce(&self, address: &str, cluster: &str) {
+    pub async fn announce(&self, address: &str, cluster: &str, is_degraded: bool) {
         let tell = |mut member: MemberClient| {
             let request = wire::AnnounceRequest {
                 address: address.to_owned(),
                 cluster: cluster.to_owned(),
+                is_degraded,
             };
             timeout(ANSWER_WITHIN, async move { member.announce(request).await })
         };

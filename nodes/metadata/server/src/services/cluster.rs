@@ -9,6 +9,7 @@ use tonic::{Request, Response, Status};
 
 use crate::contacts::Contacts;
 use crate::membership::{MembershipAdmin, incarnation};
+use crate::services::LastKnownState;
 use crate::status::status;
 use crate::store::MemberStore;
 use crate::types::{Member, Raft};
@@ -19,6 +20,7 @@ pub(crate) struct ClusterService {
     pub(crate) store: MemberStore,
     pub(crate) contacts: Contacts,
     pub(crate) group: MembershipAdmin,
+    pub(crate) last_known: LastKnownState,
     pub(crate) started: Instant,
     pub(crate) clock: Clock,
 }
@@ -32,6 +34,7 @@ impl Cluster for ClusterService {
         let clock = (self.clock)().into();
         Ok(Response::new(wire::StatusResponse {
             secret: SecretUse::status(&request),
+            degraded_nodes: self.last_known.degraded_nodes(),
             ..status(&self.raft, &self.store, &self.contacts, self.started, clock)
         }))
     }

@@ -34,8 +34,8 @@ struct Replayed {
 pub(crate) struct LastKnownState {
     store: MemberStore,
     replayed: Arc<tokio::sync::Mutex<Option<Arc<Replayed>>>>,
-    /// By address: the node's cluster, and the time of its last call.
-    announced: Arc<Mutex<BTreeMap<String, (String, Instant)>>>,
+    /// By address: the node's last call, and its time.
+    announced: Arc<Mutex<BTreeMap<String, (wire::AnnounceRequest, Instant)>>>,
 }
 
 impl LastKnownState {
@@ -56,8 +56,18 @@ impl LastKnownState {
         if announced.len() >= MAX_NODES && !announced.contains_key(&node.address) {
             return Err(Status::out_of_range("too many nodes"));
         }
-        announced.insert(node.address, (node.cluster, Instant::now()));
+        announced.insert(node.address.clone(), (node, Instant::now()));
         Ok(())
+    }
+
+    /// The addresses of the nodes whose storage fails.
+    pub(super) fn degraded_nodes(&self) -> Vec<String> {
+        let announced = self.announced.lock();
+        let recent = announced
+            .values()
+            .filter(|(_, at)| at.elapsed() < ANNOUNCED_FOR);
+        let degraded = recent.filter(|(node, _)| node.is_degraded);
+        degraded.map(|(node, _)| node.address.clone()).collect()
     }
 
     pub(super) async fn answer(
@@ -67,8 +77,8 @@ impl LastKnownState {
         let replayed = self.replayed().await?;
         let announced = self.announced.lock();
         // A node on the storage of another cluster would be refused when it joins.
-        let serving = announced.iter().filter(|(_, (cluster, at))| {
-            Some(cluster) == replayed.cluster.as_ref() && at.elapsed() < ANNOUNCED_FOR
+        let serving = announced.iter().filter(|(_, (node, at))| {
+            Some(&node.cluster) == replayed.cluster.as_ref() && at.elapsed() < ANNOUNCED_FOR
         });
         let state = &replayed.state;
         let part = |is_requested, bytes: &[u8]| {

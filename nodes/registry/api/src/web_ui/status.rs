@@ -32,11 +32,12 @@ pub(super) async fn status(api: &Api, frame: &Frame) -> String {
     render(&StatusView {
         frame,
         is_read_only: api.registry.content.backend.is_read_only(),
+        is_degraded: api.options.health.is_degraded(),
         uploads,
         collection: collection.map(|state| collection_status(state.as_ref(), interval, now)),
         mirrors: api.registry.mirrors.states().map(mirror).collect(),
         gateways: api.gateways.states(),
-        nodes: nodes(&view.unwrap_or_default(), now),
+        nodes: nodes(&view.unwrap_or_default(), &members, now),
         members: members.iter().map(member).collect(),
     })
 }
@@ -65,7 +66,12 @@ fn since(earlier: Timestamp, later: Timestamp) -> Duration {
     Duration::from_millis(later.0.saturating_sub(earlier.0))
 }
 
-fn nodes(view: &ClusterView, now: Timestamp) -> Vec<NodeStatus> {
+fn nodes(view: &ClusterView, members: &[MemberAnswer], now: Timestamp) -> Vec<NodeStatus> {
+    let statuses = || {
+        members
+            .iter()
+            .filter_map(|(_, answer)| answer.as_ref().ok())
+    };
     let mut nodes: Vec<NodeStatus> = view
         .nodes
         .values()
@@ -73,6 +79,7 @@ fn nodes(view: &ClusterView, now: Timestamp) -> Vec<NodeStatus> {
             address: node.address.clone(),
             version: node.version.clone(),
             is_draining: node.draining,
+            is_degraded: statuses().any(|status| status.degraded_nodes.contains(&node.address)),
             joined: since(node.joined, now),
         })
         .collect();

@@ -1,7 +1,7 @@
 //! Finds the mirror of a request by the repository's name, or by the registry that the client names in `ns`.
 
 use std::collections::HashSet;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use roadstead_config::{Config, MirrorSettings};
 use roadstead_oci::Name;
@@ -97,7 +97,9 @@ impl Mirror {
         let (mut name, mut upstream) = (here(upstream), upstream.to_owned());
         if !upstream.contains('/') && is_docker_hub(&self.settings) {
             upstream = format!("{OFFICIAL}/{upstream}");
-            if !self.shared.short_names.contains(&name) {
+            // While they are unknown, an official image must not stand in for a pushed one.
+            let short_names = self.shared.short_names.get();
+            if short_names.is_some_and(|names| !names.contains(&name)) {
                 name = here(&upstream);
             }
         }
@@ -113,9 +115,29 @@ impl Mirror {
     }
 }
 
+/// After a start during an outage of the store, they are found when it is back.
+pub(crate) async fn short_names(
+    store: &Arc<dyn Driver>,
+    config: &Arc<Config>,
+) -> Arc<OnceLock<HashSet<String>>> {
+    let (names, health) = (Arc::new(OnceLock::new()), store.health());
+    let (store, config, found) = (Arc::clone(store), Arc::clone(config), Arc::clone(&names));
+    let finding = async move {
+        store.health().until_working().await;
+        let names = find_short_names(&*store, &config).await;
+        found.get_or_init(|| names);
+    };
+    if health.is_failing() {
+        tokio::spawn(finding);
+    } else {
+        finding.await;
+    }
+    names
+}
+
 /// The stored repositories whose names a mirror of Docker Hub would take for those of official images. They were pushed
 /// before it became one, and keep their names.
-pub(crate) async fn find_short_names(store: &dyn Driver, config: &Config) -> HashSet<String> {
+async fn find_short_names(store: &dyn Driver, config: &Config) -> HashSet<String> {
     let mut found = HashSet::new();
     for settings in config.proxy.iter().chain(&config.mirrors) {
         if is_docker_hub(settings) {

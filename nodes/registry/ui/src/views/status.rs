@@ -35,6 +35,8 @@ pub struct NodeStatus {
     pub address: String,
     pub version: String,
     pub is_draining: bool,
+    /// Its storage fails.
+    pub is_degraded: bool,
     /// Since it joined.
     pub joined: Duration,
 }
@@ -68,6 +70,8 @@ pub struct MemberStatus {
 pub struct StatusView<'a> {
     pub frame: &'a Frame,
     pub is_read_only: bool,
+    /// The storage of this process fails.
+    pub is_degraded: bool,
     /// `None` while the metadata service does not answer.
     pub uploads: Option<usize>,
     pub collection: Option<CollectionStatus>,

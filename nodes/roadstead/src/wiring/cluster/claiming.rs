@@ -3,15 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, anyhow, bail};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use bytes::Bytes;
 use roadstead_config::{Config, DriverKind};
 use roadstead_metadata_client::{
     ClusterCommand, ClusterId, ClusterOutcome, Command, Metadata, NodeId, Outcome, RemoteMetadata,
 };
-use roadstead_storage_driver::claim::{
-    Claim, ClaimError, ClaimLease, Claimant, ClaimedDriver, Liveness,
-};
+use roadstead_storage_driver::claim::{Claim, ClaimLease, Claimant, ClaimedDriver, Liveness};
 use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{Driver, Put, StoreError, StorePath};
 use tokio::sync::oneshot;
@@ -21,7 +19,7 @@ use super::metadata_gate::MetadataGate;
 use super::start_records::SecretsCopy;
 use super::storage_proof::StorageProof;
 use super::{JoiningNode, MARK_BYTES, RETRY_INTERVAL, storage_marks};
-use crate::wiring::storage::BucketLocation;
+use crate::wiring::storage::{BucketLocation, BucketStart, store_error};
 
 /// Of several nodes that write an object at the same time, one succeeds. In a bucket that ignores conditions all do,
 /// and the last write stays: after this time, all have written.
@@ -36,25 +34,84 @@ pub(super) struct StorageClaiming {
     pub(super) gate: Arc<MetadataGate>,
     pub(super) lease: ClaimLease,
     pub(super) secrets: SecretsCopy,
+    pub(super) start: Option<BucketStart>,
 }
 
 impl StorageClaiming {
     pub(super) async fn run(self, claimed: oneshot::Sender<Claim>) -> Result<JoiningNode> {
-        let is_read_only = self.config.storage.read_only;
-        match Box::pin(self.claim(claimed)).await {
-            Err(error) if is_read_only && is_write_refused(&error) => Err(error.context(
+        let cluster = identify(&*self.remote).await?;
+        self.remote.set_cluster(cluster);
+        let last = self.start.as_ref().and_then(BucketStart::postponed);
+        let last = last.filter(|last| last.cluster == cluster.to_string());
+        let (store, proof, unclaimed) = if let Some(last) = last {
+            (last.store.clone(), self.proof(), Some(claimed))
+        } else {
+            let (store, proof) = Box::pin(self.claim(cluster, None, claimed)).await?;
+            (store, proof, None)
+        };
+        self.gate.open();
+        Ok(JoiningNode {
+            metadata: Arc::<RemoteMetadata>::clone(&self.remote),
+            cluster,
+            store,
+            driver: self.claimed_driver(),
+            proof,
+            secrets: self.secrets.clone(),
+            start: self.start.clone(),
+            postponed: unclaimed.map(|claimed| Box::new((self, claimed))),
+        })
+    }
+
+    fn claimed_driver(&self) -> Arc<dyn Driver> {
+        Arc::new(ClaimedDriver::new(
+            Arc::clone(&self.driver),
+            self.lease.clone(),
+        ))
+    }
+
+    fn proof(&self) -> StorageProof {
+        let metadata: Arc<dyn Metadata> = Arc::<RemoteMetadata>::clone(&self.remote);
+        let setting = root_setting(&self.config.storage.driver);
+        StorageProof::new(self.node, &self.driver, &metadata, setting)
+    }
+
+    /// Returns the driver with the id of the storage, which has to be `joined_as` if the node has joined already.
+    pub(super) async fn claim(
+        &self,
+        cluster: ClusterId,
+        joined_as: Option<&str>,
+        claimed: oneshot::Sender<Claim>,
+    ) -> Result<(String, StorageProof)> {
+        let attempt = || Box::pin(self.try_claim(cluster, joined_as));
+        let outcome = match &self.start {
+            Some(start) => start.claim(attempt).await,
+            None => attempt().await,
+        };
+        let (claim, mark, proof) = match outcome {
+            Err(error) if self.config.storage.read_only && is_write_refused(&error) => return Err(error.context(
                 "storage.maintenance.readonly: a node of a cluster writes below roadstead/ also in read-only mode; allow that, \
                  or serve pulls with `roadstead serve`, which writes nothing",
             )),
-            node => node,
+            outcome => outcome?,
+        };
+        let store = self.store_id(&mark);
+        let _node_stops = claimed.send(claim.with_lease(self.lease.clone()));
+        if matches!(self.config.storage.driver, DriverKind::Filesystem { .. }) {
+            storage_marks::keep(self.claimed_driver(), mark, cluster.to_string());
         }
+        Ok((store, proof))
     }
 
-    async fn claim(self, claimed: oneshot::Sender<Claim>) -> Result<JoiningNode> {
-        let (driver, kind) = (self.driver, &self.config.storage.driver);
-        let metadata: Arc<dyn Metadata> = Arc::<RemoteMetadata>::clone(&self.remote);
-        let cluster = identify(&*metadata).await?;
-        self.remote.set_cluster(cluster);
+    fn store_id(&self, mark: &str) -> String {
+        format!("{} {mark}", self.driver.name())
+    }
+
+    async fn try_claim(
+        &self,
+        cluster: ClusterId,
+        joined_as: Option<&str>,
+    ) -> Result<(Claim, String, StorageProof)> {
+        let (driver, kind) = (Arc::clone(&self.driver), &self.config.storage.driver);
         let (name, setting) = (cluster.to_string(), root_setting(kind));
         // All nodes claim the storage under the id of the cluster, and each renews the claim.
         let claimant = Claimant {
@@ -63,7 +120,7 @@ impl StorageClaiming {
             host: format!("cluster {cluster}"),
             liveness: liveness(kind),
         };
-        let mut proof = StorageProof::new(self.node, &driver, &metadata, setting.clone());
+        let mut proof = self.proof();
         match driver.get(&own::CLUSTER_ID, MARK_BYTES).await {
             Ok(found) if found == name => proof.before_joining().await?,
             // The claim stays with that cluster: its nodes need it for a cold start.
@@ -72,40 +129,28 @@ impl StorageClaiming {
                 free.context(setting)?;
                 return Err(other_cluster(&name, &found));
             }
+            // A failed read does not show that the proof is needless.
+            Err(error @ StoreError::Io { .. }) => return Err(error).context(setting),
             // Any other storage is refused later, for its ids.
             Err(_absent) => {}
         }
         let claim = Claim::take(Arc::clone(&driver), claimant).await;
-        let claim = claim.context(setting)?;
+        let claim = claim.context(setting.clone())?;
         let marked = async {
             let marked = mark(&*driver).await;
             marked.context("could not write the id of the storage")
         };
         let (mark, ()) = tokio::try_join!(marked, check_cluster(&*driver, &name))?;
-        let store = format!("{} {mark}", driver.name());
-        let _node_stops = claimed.send(claim.with_lease(self.lease.clone()));
-        self.gate.open();
-        let driver: Arc<dyn Driver> = Arc::new(ClaimedDriver::new(driver, self.lease));
-        if matches!(kind, DriverKind::Filesystem { .. }) {
-            storage_marks::keep(Arc::clone(&driver), mark, name);
-        }
-        Ok(JoiningNode {
-            metadata,
-            cluster,
-            store,
-            driver,
-            proof,
-            secrets: self.secrets,
-        })
+        ensure!(
+            joined_as.is_none_or(|store| store == self.store_id(&mark)),
+            "{setting}: the storage has returned from its outage with another id than at this node's last start; start the node again"
+        );
+        Ok((claim, mark, proof))
     }
 }
 
 fn is_write_refused(error: &anyhow::Error) -> bool {
-    let of_store = match error.downcast_ref() {
-        Some(ClaimError::Store(error)) => Some(error),
-        _ => error.downcast_ref(),
-    };
-    of_store.is_some_and(StoreError::is_write_refused)
+    store_error(error).is_some_and(StoreError::is_write_refused)
 }
 
 /// The setting that names the storage.

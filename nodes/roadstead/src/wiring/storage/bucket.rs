@@ -4,14 +4,21 @@ use std::borrow::Cow;
 use std::fmt;
 use std::sync::Arc;
 
-use anyhow::Result;
-use roadstead_clouds::{connect_azure, connect_gcs, require_fences};
-use roadstead_config::{
-    DriverKind, aws_ca_bundle, azure_variables, google_variables, without_password,
+use anyhow::{Result, bail};
+use roadstead_clouds::{
+    connect_azure, connect_azure_unchecked, connect_gcs, connect_gcs_unchecked, require_fences,
 };
+use roadstead_config::{
+    AzureCredentials, Config, DriverKind, Secret, aws_ca_bundle, azure_variables, google_variables,
+    without_password,
+};
+use roadstead_content::SigningKeys;
 use roadstead_objects::ObjectDriver;
 use roadstead_storage_driver::Driver;
 use roadstead_storage_driver::claim::ClaimError;
+
+use super::NO_DRIVER;
+use crate::wiring::cluster;
 
 /// The processes that write to a store at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,33 +30,95 @@ pub(super) enum Writers {
     Several,
 }
 
-/// Connects to the object store that the configuration names; `None` for other storage.
-pub(super) async fn connect(
-    driver: &DriverKind,
-    writers: Writers,
-) -> Result<Option<Arc<dyn Driver>>> {
-    let driver = match driver {
+/// Connects to the object store that the configuration names, and checks it; `None` for other storage.
+pub(super) async fn checked(driver: &DriverKind, writers: Writers) -> Result<Option<ObjectDriver>> {
+    Ok(Some(match driver {
         DriverKind::S3(settings) => {
             let driver = roadstead_s3::connect(settings, aws_ca_bundle().as_deref()).await?;
             roadstead_s3::probe(&driver, &settings.bucket).await?;
             driver
         }
         DriverKind::Azure(settings) => {
-            let driver = connect_azure(settings, &azure_variables()).await?;
-            fenced(driver, writers).await?
+            fenced(connect_azure(settings, &azure_variables()).await?, writers).await?
         }
         DriverKind::Gcs(settings) => {
-            let driver = connect_gcs(settings, &google_variables()).await?;
-            fenced(driver, writers).await?
+            fenced(connect_gcs(settings, &google_variables()).await?, writers).await?
         }
         DriverKind::Filesystem { .. } | DriverKind::InMemory | DriverKind::Unnamed => {
             return Ok(None);
         }
+    }))
+}
+
+/// The same for a command.
+pub(super) async fn connect(driver: &DriverKind) -> Result<Option<Arc<dyn Driver>>> {
+    let driver = checked(driver, Writers::Command).await?;
+    Ok(driver.map(|driver| -> Arc<dyn Driver> { Arc::new(driver) }))
+}
+
+/// Connects without a request to the store.
+pub(super) async fn unchecked(
+    kind: &DriverKind,
+    writers: Writers,
+    key_prefix: &str,
+) -> Result<ObjectDriver> {
+    let driver = match kind {
+        DriverKind::S3(it) => {
+            return Ok(roadstead_s3::connect(it, aws_ca_bundle().as_deref()).await?);
+        }
+        DriverKind::Azure(it) => connect_azure_unchecked(it, &azure_variables(), key_prefix)?,
+        DriverKind::Gcs(it) => connect_gcs_unchecked(it, &google_variables())?,
+        DriverKind::Filesystem { .. } | DriverKind::InMemory | DriverKind::Unnamed => {
+            bail!(NO_DRIVER)
+        }
     };
-    if writers != Writers::Command {
-        driver.watch_health();
+    if writers == Writers::Several {
+        roadstead_objects::fence::require(driver.service());
     }
-    Ok(Some(Arc::new(driver)))
+    Ok(driver)
+}
+
+/// A digest of the settings whose mistakes look like an outage, and of those that a node must not change unchecked.
+pub(super) fn fingerprint(config: &Config, writers: Writers) -> String {
+    let parts: Vec<&str> = match &config.storage.driver {
+        DriverKind::S3(s3) => {
+            let place = [&s3.endpoint, &s3.region].map(|it| it.as_deref().unwrap_or_default());
+            // Temporary keys change with each start.
+            let keys = s3
+                .credentials
+                .iter()
+                .filter(|it| it.session_token.is_none());
+            let keys = keys.flat_map(|it| [it.access_key.expose(), it.secret_key.expose()]);
+            ["s3", &s3.bucket, &s3.root]
+                .into_iter()
+                .chain(place)
+                .chain(keys)
+                .collect()
+        }
+        DriverKind::Azure(azure) => {
+            let key = match &azure.credentials {
+                AzureCredentials::SharedKey(key) => key.expose(),
+                AzureCredentials::ClientSecret { secret, .. } => secret.expose(),
+                AzureCredentials::Default => "",
+            };
+            vec![
+                "azure",
+                &azure.container,
+                &azure.root,
+                &azure.service_url,
+                key,
+            ]
+        }
+        DriverKind::Gcs(gcs) => vec!["gcs", &gcs.bucket, &gcs.root],
+        DriverKind::Filesystem { .. } | DriverKind::InMemory | DriverKind::Unnamed => Vec::new(),
+    };
+    let of_node = (writers == Writers::Several).then(|| cluster::kind(&config.auth));
+    let all = format!("{}\n{}", parts.join("\n"), of_node.unwrap_or_default());
+    let digest = SigningKeys::key_of(&Secret::from(all), "last start, 1");
+    format!(
+        "{:032x}",
+        u128::from_be_bytes(digest.first_chunk().copied().unwrap_or_default())
+    )
 }
 
 async fn fenced(driver: ObjectDriver, writers: Writers) -> Result<ObjectDriver> {

@@ -41,6 +41,20 @@ pub async fn connect_azure(
     Ok(ObjectDriver::new(Arc::new(service)))
 }
 
+/// The same without a request. `key_prefix` is the root directory of an earlier driver's keys.
+pub fn connect_azure_unchecked(
+    settings: &AzureSettings,
+    variables: &AzureVariables,
+    key_prefix: &str,
+) -> Result<ObjectDriver, CloudConnectError> {
+    let mut service = connect(settings, variables)?;
+    service.bucket.keys = match key_prefix {
+        "/" => ObjectKeys::with_leading_slash(),
+        _ => ObjectKeys::new(&settings.root),
+    };
+    Ok(ObjectDriver::new(Arc::new(service)))
+}
+
 fn connect(
     settings: &AzureSettings,
     variables: &AzureVariables,

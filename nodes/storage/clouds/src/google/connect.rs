@@ -35,6 +35,14 @@ pub async fn connect_gcs(
     Ok(ObjectDriver::new(Arc::new(service)))
 }
 
+/// The same without a request.
+pub fn connect_gcs_unchecked(
+    settings: &GcsSettings,
+    variables: &GoogleVariables,
+) -> Result<ObjectDriver, CloudConnectError> {
+    Ok(ObjectDriver::new(Arc::new(connect(settings, variables)?)))
+}
+
 fn bucket(settings: &GcsSettings) -> Bucket {
     let profile = ServiceProfile {
         name: "gcs",

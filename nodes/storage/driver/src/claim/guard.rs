@@ -20,19 +20,23 @@ pub type ClaimedDriver = Intercepted<ClaimGuard>;
 
 impl ClaimedDriver {
     pub fn new(driver: Arc<dyn Driver>, lease: ClaimLease) -> Self {
-        Self::with(driver, ClaimGuard(lease))
+        let is_bucket = driver.health().has_breaker();
+        Self::with(driver, ClaimGuard { lease, is_bucket })
     }
 }
 
 #[derive(Debug)]
-pub struct ClaimGuard(ClaimLease);
+pub struct ClaimGuard {
+    lease: ClaimLease,
+    is_bucket: bool,
+}
 
 impl ClaimGuard {
     /// Whether a lapsed claim is confirmed soon enough for a client. Jobs do not wait: they come again.
     async fn is_confirmed(&self) -> bool {
-        let has_lapsed = self.0.renewed().is_some();
+        let has_lapsed = self.lease.renewed().is_some();
         let confirmed = async {
-            while !self.0.is_held() {
+            while !self.lease.is_held() {
                 sleep(SOON / 4).await;
             }
         };
@@ -44,21 +48,23 @@ impl ClaimGuard {
 
 impl Interceptor for ClaimGuard {
     async fn before(&self, call: &DriverCall<'_>) -> Result<(), StoreError> {
-        if !writes(call.operation) || self.0.is_held() {
+        // A bucket keeps no epochs, so a node can begin a lease during its outage.
+        let is_void = self.is_bucket && call.operation == Operation::BeginEpoch;
+        if is_void || !writes(call.operation) || self.lease.is_held() {
             return Ok(());
         }
-        self.0.want();
+        self.lease.want();
         if self.is_confirmed().await {
             return Ok(());
         }
-        let (what, why) = match self.0.renewed() {
+        let (what, why) = match self.lease.renewed() {
             Some(_) => (
                 "the claim on the storage has lapsed",
                 "another server may have taken over; writes resume when the claim is confirmed",
             ),
             None => (
                 "this server has no claim on the storage",
-                "it is stopping, or has not joined its cluster yet",
+                "it is stopping, or its start is not complete yet",
             ),
         };
         Err(StoreError::Io {
