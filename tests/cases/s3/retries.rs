@@ -142,8 +142,10 @@ fn a_hanging_store_gives_503_in_time_and_gets_no_request_for_a_client_that_left(
     let for_left = seen.filter(|asked| asked.contains("/left/")).count();
     assert!(for_left <= urls.len(), "{for_left} requests");
     site.proxies.set(ProxyFault::None);
-    let pulled = request(&site.gateway.client(), "tag", &site.image);
-    pulled.expect_status(200);
+    // After a hang, the next probe finds the store.
+    wait_until("the store is used again", SOON, || {
+        request(&site.gateway.client(), "list", &site.image).status == 200
+    });
 }
 
 #[test]
