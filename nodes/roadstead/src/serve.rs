@@ -14,6 +14,7 @@ use roadstead_listen::{ServerTls, SystemdSockets};
 use roadstead_metadata_client::LocalMetadata;
 use roadstead_mirror::Upstreams;
 use roadstead_redirects::Redirects;
+use roadstead_storage_driver::claim::Doorbell;
 use roadstead_telemetry::log::LogHandle;
 use roadstead_telemetry::metrics::Metrics;
 use roadstead_telemetry::startup;
@@ -142,7 +143,6 @@ async fn serve_from(
 ) -> Result<DrainOutcome> {
     let (drain, role, metrics) = (signals.drain.clone(), process.role, &telemetry.metrics);
     let backend = open_backend(&store, config, role, telemetry, redirects).await?;
-    let driver = Arc::clone(&backend.store);
     let shared = store.node.as_ref().map(StartingNode::metadata);
     let (deliveries, events) =
         notifications::build(config, process.file.as_deref(), &store).await?;
@@ -159,7 +159,10 @@ async fn serve_from(
     let registry = Arc::new(Registry::new(content, &upstreams, metrics.retention(), log).await);
     let notifier = notifications::notifier(config, &process.instance, &listeners, events.clone());
     let options = server_options(config, &signals, metrics);
-    let (health, requests) = (Health::new(&*driver), telemetry.requests());
+    let (health, requests) = (
+        Health::new(&*registry.content.backend.store),
+        telemetry.requests(),
+    );
     let ready = (health.clone(), options.readiness.clone());
     let (content, mirrors) = (&registry.content, &registry.mirrors);
     let jobs = Jobs::new(content, mirrors, metrics, notifier.clone(), &drain);
@@ -176,7 +179,7 @@ async fn serve_from(
     let cluster = config.cluster.as_ref().zip(shared);
     let cluster = outages::start(config, cluster, &registry, &listeners, cold, &drain)?;
     let renewal = certificates::keep(config, tls.as_ref(), cluster, metrics, signals).await?;
-    wiring::health_checks::start(&config.health, driver, &health, &drain);
+    wiring::health_checks::start(&config.health, &content.backend, &health, &drain);
     let sources = DebugSources {
         registry: Arc::clone(&registry),
         health,
@@ -210,6 +213,7 @@ async fn open_backend(
     redirects: Redirects,
 ) -> Result<Backend> {
     let lease = store.claim_lease.clone();
+    let doorbell = lease.clone().map(Doorbell::of).unwrap_or_default();
     let cache = wiring::cache::build(config, telemetry.metrics.clone(), lease, role).await?;
     let driver = telemetry.metered_storage(Arc::clone(&store.driver));
     let metadata = telemetry.metered_metadata(Arc::clone(&store.metadata));
@@ -218,6 +222,7 @@ async fn open_backend(
         ServerRole::Node => Backend::of_node(driver, metadata, config.clone(), cache).await?,
     };
     backend.redirects = redirects;
+    backend.doorbell = doorbell;
     telemetry.count_shared_reads(&backend.reads);
     Ok(backend)
 }

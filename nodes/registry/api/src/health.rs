@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt as _, join_all};
 use parking_lot::Mutex;
+use roadstead_storage_driver::claim::Doorbell;
 use roadstead_storage_driver::{Driver, StoreHealth, StorePath};
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 /// Returns the reason of a failure.
@@ -31,6 +33,8 @@ pub struct HealthCheck {
     /// Failures in a row until the check fails; 0 counts as 1.
     pub threshold: u32,
     pub probe: HealthProbe,
+    /// For the check of a bucket: each listing that succeeds there counts as a probe that passes.
+    pub listings: Option<Doorbell>,
 }
 
 /// The failing checks of this process. Cheap to clone.
@@ -107,6 +111,7 @@ impl Health {
             interval,
             threshold,
             probe,
+            listings,
         } = check;
         let (mut failed, mut is_failing) = (0, false);
         loop {
@@ -115,7 +120,8 @@ impl Health {
                 self.store.until_working().await;
             };
             tokio::select! {
-                () = tokio::time::sleep(interval) => {}
+                // After a failure, only probes count.
+                () = wait_for_probe(interval, listings.as_ref().filter(|_| failed == 0)) => {}
                 // Otherwise the node would stay degraded for an interval after the outage.
                 () = returned, if self.bucket_check.as_deref() == Some(name.as_str()) => {}
             }
@@ -143,6 +149,17 @@ impl Health {
 
 fn check_name(store: &dyn Driver) -> String {
     format!("storagedriver_{}", store.name())
+}
+
+/// Waits until an interval has passed without a listing. Listings that have the same interval may end a little late.
+async fn wait_for_probe(interval: Duration, listings: Option<&Doorbell>) {
+    let mut due = Instant::now() + interval;
+    while due > Instant::now() {
+        sleep_until(due).await;
+        if let Some(listed) = listings.and_then(Doorbell::last_listing) {
+            due = due.max(listed + interval + interval / 10);
+        }
+    }
 }
 
 /// Probes the storage (`health.storagedriver`).
@@ -250,6 +267,7 @@ mod tests {
             interval: INTERVAL,
             threshold,
             probe,
+            listings: None,
         };
         let drain = CancellationToken::new();
         tokio::spawn(health.clone().watch(vec![check], drain.clone()));

@@ -142,7 +142,10 @@ fn chunk(
     {
         return Err(RegistryError::SizeInvalid.into());
     }
-    Ok(Chunk { range, body })
+    Ok(Chunk {
+        range,
+        ..Chunk::of(body)
+    })
 }
 
 /// Adds the offset of the upload to a range error, so that the client can continue.

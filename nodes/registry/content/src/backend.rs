@@ -16,6 +16,7 @@ use roadstead_metadata_client::{AuthStatus, Lease, Metadata, SINGLE_NODE_EPOCH, 
 use roadstead_oci::{Digest, Name};
 use roadstead_redirects::Redirects;
 use roadstead_sharing::SharedReads;
+use roadstead_storage_driver::claim::Doorbell;
 use roadstead_storage_driver::{Driver, StorePath, layout};
 use roadstead_tag_rules::ImmutableTags;
 use roadstead_util::BUFFERS;
@@ -48,6 +49,8 @@ pub struct Backend {
     pub collection: CollectionTracker,
     /// The content that is known to be damaged.
     pub damage: Arc<DamageRecords>,
+    /// Reports that another process has left a file for this one in the bucket.
+    pub doorbell: Doorbell,
     /// Work that continues after its request was answered or its client left.
     pub background: TaskTracker,
     pub immutable: Arc<ImmutableTags>,
@@ -115,6 +118,7 @@ impl Backend {
                 cache.clone(),
             ),
             damage: damage::records(&store, &config, &cache, &reads),
+            doorbell: Doorbell::default(),
             immutable: Arc::new(ImmutableTags::new(&config.immutable)),
             mirrored: Arc::new(mirror_scope(&config)),
             keys: keys.with_previous(&config.http),
@@ -140,6 +144,11 @@ impl Backend {
             move || held.is_unlimited() || (held.is_held() && invalidation.is_cache_trusted());
         self.cache.trust_while(TrustedWhile::new(holds));
         Self { lease, ..self }
+    }
+
+    /// Whether requests to the store cost time and money.
+    pub fn is_on_bucket(&self) -> bool {
+        !matches!(self.store.name(), "filesystem" | "inmemory")
     }
 
     /// Whether all writes are refused.

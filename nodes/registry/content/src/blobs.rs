@@ -119,6 +119,7 @@ impl Blobs {
         let link = layout::layer_link(name, digest);
         // The cache knows nothing of damage, and may have the size of bytes that have been replaced.
         let damage = &self.backend.damage;
+        damage.catch_up().await;
         let known = self.backend.known_to_exist(ticket, &key, link);
         let leased = || {
             self.backend

@@ -52,7 +52,7 @@ pub use memory_budget::{MemoryBudget, MemoryPermit, SMALL, Slots};
 pub use mirror_scope::mirror_scope;
 pub use missing::Missing;
 pub use pull_recorder::PullRecorder;
-pub use receive::{hash, stage_up_to};
+pub use receive::{ChunkObserver, hash, stage_up_to};
 pub use referrers::{Referrers, ReferrersQuery};
 pub use tags::moves::TagMoves;
 pub use tags::{Page, Tags};

@@ -1,11 +1,13 @@
 //! Receiving a body: the next batch is read while the last one is hashed and written.
 
+use std::time::Duration;
+
 use bytes::{BufMut as _, Bytes, BytesMut};
 use roadstead_http_server::body::{Body, BodyError};
 use roadstead_oci::{Algorithm, Hasher};
 use roadstead_storage_driver::{Driver, StagedUpload, StoreError, UploadWriter};
 use roadstead_util::{BUFFERS, Reservation, SMALL_BUFFER, UNRESERVED};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use crate::error::RegistryError;
 
@@ -15,6 +17,15 @@ const BATCH: usize = 512 * 1024;
 
 /// The least memory of a piece in the first batch: however short it is, it keeps a buffer of the HTTP library.
 const PIECE: usize = SMALL_BUFFER / 2;
+
+/// An observed batch ends after this time, also if it is not full.
+const OBSERVED_WITHIN: Duration = Duration::from_millis(50);
+
+/// Sees the bytes of a chunk as they arrive, before they are durable.
+pub trait ChunkObserver: std::fmt::Debug + Send + Sync {
+    /// `stage` has taken these further pieces, and `hasher` includes them.
+    fn written(&self, pieces: Vec<Bytes>, stage: &dyn UploadWriter, hasher: &Hasher);
+}
 
 /// A body that was stored.
 #[derive(Debug)]
@@ -33,8 +44,12 @@ pub(crate) async fn receive(
     hasher: Hasher,
     body: &mut Body,
     expected: Option<u64>,
+    observer: Option<&dyn ChunkObserver>,
 ) -> Result<(StagedUpload, ReceivedBody), RegistryError> {
-    let batch = gather(body).await;
+    let batch = match observer {
+        Some(_) => BodyBatch::default(),
+        None => gather(body).await,
+    };
     if let Some(end) = batch.end {
         let length = batch.bytes as u64;
         check(expected, length, &end)?;
@@ -50,7 +65,7 @@ pub(crate) async fn receive(
     }
     let mut stage = store.stage(hint).await?;
     let limit = expected.unwrap_or(u64::MAX);
-    let received = write(&mut *stage, hasher, batch, body, limit).await?;
+    let received = write(&mut *stage, hasher, batch, body, limit, observer).await?;
     check(expected, received.length, &received.end)?;
     Ok((stage.finish().await?, received))
 }
@@ -63,7 +78,7 @@ pub async fn stage_up_to(
     limit: u64,
 ) -> Result<Option<StagedUpload>, RegistryError> {
     let (mut stage, hasher) = (store.stage(hint).await?, Hasher::new(Algorithm::CANONICAL));
-    let received = write(&mut *stage, hasher, BodyBatch::default(), body, limit).await?;
+    let received = write(&mut *stage, hasher, BodyBatch::default(), body, limit, None).await?;
     if received.length > limit {
         return Ok(None);
     }
@@ -92,6 +107,7 @@ async fn write(
     mut batch: BodyBatch,
     body: &mut Body,
     limit: u64,
+    observer: Option<&dyn ChunkObserver>,
 ) -> Result<ReceivedBody, RegistryError> {
     let mut received = ReceivedBody {
         hasher,
@@ -102,7 +118,7 @@ async fn write(
     loop {
         received.length += batch.bytes as u64;
         if let Some(end) = batch.end {
-            received.hasher = absorb(stage, received.hasher, batch.pieces).await?;
+            received.hasher = absorb(stage, received.hasher, batch.pieces, observer).await?;
             received.end = end;
             return Ok(received);
         }
@@ -110,13 +126,14 @@ async fn write(
             return Ok(received);
         }
         if batch.is_paused {
-            received.hasher = absorb(stage, received.hasher, batch.pieces).await?;
+            received.hasher = absorb(stage, received.hasher, batch.pieces, observer).await?;
             (batch, copier) = (BodyBatch::default(), BatchCopier::new(Bytes::new()));
             stage.release_memory().await?;
             batch.end = body.is_empty().await.err().map(Err);
             continue;
         }
-        let absorbed = absorb(stage, received.hasher, batch.pieces.clone());
+        let absorbed = absorb(stage, received.hasher, batch.pieces.clone(), observer);
+        copier.is_observed = observer.is_some();
         // A failing store ends this without waiting for a slow client.
         let next;
         (received.hasher, next) =
@@ -182,6 +199,7 @@ struct BatchCopier {
     /// The memory of the batch before the last.
     spare: Option<BytesMut>,
     memory: Reservation,
+    is_observed: bool,
 }
 
 impl BatchCopier {
@@ -190,6 +208,7 @@ impl BatchCopier {
             rest,
             spare: None,
             memory: BUFFERS.for_content(),
+            is_observed: false,
         }
     }
 
@@ -204,7 +223,14 @@ impl BatchCopier {
             if self.rest.is_empty() {
                 // Even an empty piece keeps its buffer.
                 self.rest = Bytes::new();
-                let Some(piece) = batch.receive(body, since).await else {
+                let receiving = batch.receive(body, since);
+                let piece = if self.is_observed && !buffer.is_empty() {
+                    let due = since + OBSERVED_WITHIN;
+                    timeout_at(due, receiving).await.unwrap_or_default()
+                } else {
+                    receiving.await
+                };
+                let Some(piece) = piece else {
                     break;
                 };
                 self.rest = piece;
@@ -236,13 +262,17 @@ async fn absorb(
     stage: &mut dyn UploadWriter,
     hasher: Hasher,
     pieces: Vec<Bytes>,
+    observer: Option<&dyn ChunkObserver>,
 ) -> Result<Hasher, RegistryError> {
     if pieces.is_empty() {
         return Ok(hasher);
     }
     let hashed = hash(hasher, pieces.clone());
-    let (hasher, written) = tokio::join!(hashed, stage.write(pieces));
+    let (hasher, written) = tokio::join!(hashed, stage.write(pieces.clone()));
     written?;
+    if let (Some(observer), Ok(hasher)) = (observer, &hasher) {
+        observer.written(pieces, stage, hasher);
+    }
     hasher
 }
 
@@ -272,8 +302,6 @@ pub async fn hash(mut hasher: Hasher, pieces: Vec<Bytes>) -> Result<Hasher, Regi
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use futures::StreamExt as _;
     use roadstead_oci::Digest;
     use roadstead_storage_driver::{MemoryDriver, UploadStore as _};
@@ -297,7 +325,7 @@ mod tests {
                 let content: Vec<u8> = (0..=250).cycle().take(length).collect();
                 let hasher = Hasher::new(Algorithm::Sha256);
                 let mut body = body(&content, piece);
-                let taken = receive(&store, "a", hasher, &mut body, None).await;
+                let taken = receive(&store, "a", hasher, &mut body, None, None).await;
                 let (staged, received) = taken.unwrap();
                 let whole = Digest::of(Algorithm::Sha256, &content);
                 assert_eq!(

@@ -18,13 +18,13 @@ use roadstead_metadata_client::{
     Command, EMPTY_SESSION_LIFETIME, Outcome, Segment, SessionId, SessionOrigin, Unavailable,
 };
 use roadstead_oci::{Algorithm, ContentRange, Digest, Hasher, Name};
-use roadstead_storage_driver::{PublishAttempt, StagedUpload};
+use roadstead_storage_driver::PublishAttempt;
 
 use crate::backend::Backend;
 use crate::backend::admission::{ADMISSION_ATTEMPTS, attempts_exhausted, blob_objects};
 use crate::error::RegistryError;
 use crate::missing::Missing;
-use crate::receive::{ReceivedBody, receive};
+use crate::receive::{ChunkObserver, ReceivedBody, receive};
 use crate::upload_token::UploadState;
 use seal::{OpenUpload, SealedUpload, check_digest};
 use session::{UploadPhase, UploadSession};
@@ -58,15 +58,21 @@ pub struct AppendedChunk {
 pub struct Chunk {
     pub range: Option<ContentRange>,
     pub body: Body,
+    pub observer: Option<Arc<dyn ChunkObserver>>,
 }
 
 impl Chunk {
-    /// No bytes, for a session that has all of them.
-    pub fn empty() -> Self {
+    pub fn of(body: Body) -> Self {
         Self {
             range: None,
-            body: Body::new(futures::stream::empty(), Duration::ZERO, false),
+            body,
+            observer: None,
         }
+    }
+
+    /// No bytes, for a session that has all of them.
+    pub fn empty() -> Self {
+        Self::of(Body::new(futures::stream::empty(), Duration::ZERO, false))
     }
 }
 
@@ -278,7 +284,7 @@ impl Uploads {
         }
         let hasher = Hasher::new(digest.algorithm());
         let taken = self
-            .store_chunk(origin.session, hasher.clone(), Chunk { range: None, body })
+            .store_chunk(origin.session, hasher.clone(), Chunk::of(body))
             .await?;
         let (segments, hasher) = match taken {
             None => (Vec::new(), hasher),
@@ -338,33 +344,25 @@ impl Uploads {
         &self,
         session: SessionId,
         hasher: Hasher,
-        chunk: Chunk,
+        mut chunk: Chunk,
     ) -> Result<Option<(Segment, ReceivedBody)>, RegistryError> {
-        let Chunk { range, mut body } = chunk;
-        let expected = range.map(ContentRange::length);
-        if body.is_empty().await? {
+        let expected = chunk.range.map(ContentRange::length);
+        if chunk.body.is_empty().await? {
             return if expected.is_none() {
                 Ok(None)
             } else {
                 Err(RegistryError::SizeInvalid)
             };
         }
-        let hint = session.to_string();
-        let stored = receive(&*self.backend.store, &hint, hasher, &mut body, expected);
-        let (
-            StagedUpload {
-                staging_key,
-                length,
-            },
-            received,
-        ) = stored.await?;
-        Ok(Some((
-            Segment {
-                staging_key,
-                length,
-            },
-            received,
-        )))
+        let (store, hint) = (&*self.backend.store, session.to_string());
+        let observer = chunk.observer.as_deref();
+        let stored = receive(store, &hint, hasher, &mut chunk.body, expected, observer);
+        let (staged, received) = stored.await?;
+        let segment = Segment {
+            staging_key: staged.staging_key,
+            length: staged.length,
+        };
+        Ok(Some((segment, received)))
     }
 }
 

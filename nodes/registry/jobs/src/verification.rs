@@ -6,18 +6,21 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use roadstead_content::{Backend, mirror_scope};
+use roadstead_storage_driver::claim::IDLE_CHECK_INTERVAL;
 use roadstead_telemetry::metrics::VerifyMetrics;
 use roadstead_verify::{
     ContentCheck, HashProgress, REFRESH_INTERVAL, ScheduledRun, StoreVerifier, VerifyError,
     VerifyReport,
 };
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use crate::scheduler::{Job, NextRun, Schedule, Turn};
 
 /// Interval of the check in the store whether a verification is due.
-const CHECK_INTERVAL: Duration = Duration::from_mins(1);
+const CHECK_INTERVAL: Duration = Duration::from_mins(15);
+/// The records in a bucket are read for this long after the last request, so that the next one need not wait for them.
+const FOLLOWED_FOR: Duration = Duration::from_secs(10);
 /// A failed verification may cost as much as a finished one.
 const RETRY_DELAY: Duration = Duration::from_hours(1);
 /// Findings in the log of one run, and images in the line of each.
@@ -42,15 +45,29 @@ impl Verification {
 
     /// Follows the damage that other processes record, until cancelled.
     pub(crate) async fn follow_damage(self, cancelled: CancellationToken) {
+        cancelled.run_until_cancelled(self.keep_refreshing()).await;
+    }
+
+    /// A bucket charges for each read, so without requests the records are read only for the metrics.
+    async fn keep_refreshing(&self) {
         let (records, metrics) = (&self.backend.damage, &self.metrics);
-        let turn = || async {
+        let is_bucket = self.backend.is_on_bucket();
+        let (mut used, mut read) = (Instant::now(), Instant::now());
+        loop {
             metrics.set_damage(records.count(), records.broken_references());
             sleep(REFRESH_INTERVAL).await;
+            if records.take_use() || !is_bucket {
+                used = Instant::now();
+            }
+            if used.elapsed() > FOLLOWED_FOR && read.elapsed() < IDLE_CHECK_INTERVAL {
+                records.pause();
+                continue;
+            }
+            read = Instant::now();
             if let Err(error) = records.refresh().await {
                 tracing::debug!(%error, "could not read which content is damaged");
             }
-        };
-        while cancelled.run_until_cancelled(turn()).await.is_some() {}
+        }
     }
 
     async fn verify_if_due(&self, stop: &CancellationToken) -> Result<(), VerifyError> {

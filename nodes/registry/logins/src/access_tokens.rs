@@ -31,6 +31,7 @@ use roadstead_config::AccessAction;
 use roadstead_metadata_client::{
     AccessTokenId, AccessTokenRecord, AccessTokens, Metadata, Unavailable,
 };
+use roadstead_storage_driver::claim::Doorbell;
 use roadstead_storage_driver::{Driver, StoreError};
 use roadstead_util::Clock;
 use tokio::sync::{Mutex, Notify, oneshot};
@@ -76,6 +77,7 @@ struct TokenCacheState {
     /// Locked during a refresh, which all waiting requests share. Contains the beginning and outcome of the last one.
     refreshing: Mutex<Option<(Instant, Result<(), TokensUnavailable>)>>,
     uses: TokenUses,
+    doorbell: std::sync::OnceLock<Doorbell>,
 }
 
 #[derive(Default)]
@@ -110,6 +112,7 @@ impl AccessTokenCache {
             changed: Notify::new(),
             refreshing: Mutex::default(),
             uses: TokenUses::new(clock),
+            doorbell: std::sync::OnceLock::new(),
         }))
     }
 

@@ -27,7 +27,7 @@ pub use views::message::{LoginView, MessageView};
 pub use views::repositories::{
     Amount, Folder, NamespaceSum, RepositoriesView, RepositoryGroup, RepositoryRow,
 };
-pub use views::repository::{RepositoryView, TagOrder, TagRow};
+pub use views::repository::{OrderNote, RepositoryView, TagOrder, TagRow};
 pub use views::retention::{DecisionRow, RestorableRow, RetentionQuestion, RetentionView};
 pub use views::status::{
     CollectionStatus, GatewayStatus, MemberStatus, MirrorStatus, NodeStatus, StatusView,

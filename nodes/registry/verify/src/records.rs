@@ -6,11 +6,12 @@
 use std::collections::{HashMap, HashSet};
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use roadstead_oci::{Digest, Manifest};
+use roadstead_storage_driver::budget::RequestBudget;
 use roadstead_storage_driver::layout::{self, own};
 use roadstead_storage_driver::{Driver, Optional as _, RateBudget, StoreError};
 use roadstead_util::unix_seconds;
@@ -23,6 +24,8 @@ use crate::stated_sizes::StatedSizes;
 pub const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 /// After this time, all registries that can read the store know a new record.
 pub const KNOWN_WITHIN: Duration = Duration::from_secs(4);
+/// A request waits this long for the records after a pause in their reading. It must not hang with the store.
+const CATCH_UP_WITHIN: Duration = Duration::from_secs(1);
 /// Files of the records' directory that are listed, which bounds the memory.
 const MOST_FILES: usize = 200_000;
 /// Recorded content up to this size is hashed for each request: a replacement may have its size and its time.
@@ -51,6 +54,11 @@ pub struct DamageRecords {
     broken: AtomicUsize,
     /// Held while the records are read, so that an older listing does not replace a newer record.
     loaded: tokio::sync::Mutex<Option<LoadedChange>>,
+    /// Whether a request has asked since [`Self::take_use`].
+    is_used: AtomicBool,
+    /// Whether the next request has to read the records first.
+    is_paused: AtomicBool,
+    catching_up: tokio::sync::Mutex<()>,
     stated: StatedSizes,
     proven: Mutex<HashMap<Digest, u64>>,
 }
@@ -72,6 +80,9 @@ impl DamageRecords {
             count: AtomicUsize::new(0),
             broken: AtomicUsize::new(0),
             loaded: tokio::sync::Mutex::default(),
+            is_used: AtomicBool::new(false),
+            is_paused: AtomicBool::new(false),
+            catching_up: tokio::sync::Mutex::default(),
             stated: StatedSizes::default(),
             proven: Mutex::default(),
         }
@@ -101,6 +112,36 @@ impl DamageRecords {
         Ok(())
     }
 
+    /// Whether a request has needed the records since the last call.
+    pub fn take_use(&self) -> bool {
+        self.is_used.swap(false, Ordering::SeqCst)
+    }
+
+    /// To be called in place of each [`refresh`](Self::refresh) that an idle registry leaves out.
+    pub fn pause(&self) {
+        self.is_paused.store(true, Ordering::SeqCst);
+    }
+
+    /// Reads the records, if a refresh was left out. Call it before [`is_recorded`](Self::is_recorded).
+    pub async fn catch_up(&self) {
+        if !self.is_used.load(Ordering::SeqCst) {
+            self.is_used.store(true, Ordering::SeqCst);
+        }
+        if self.is_paused.load(Ordering::SeqCst) {
+            Box::pin(self.end_pause()).await;
+        }
+    }
+
+    /// A failure is that of a periodic refresh: the request goes on with what is known.
+    async fn end_pause(&self) {
+        let _one_for_all = self.catching_up.lock().await;
+        if self.is_paused.load(Ordering::SeqCst) {
+            let refreshing = RequestBudget::scope(None, self.refresh());
+            let _repeated_soon = tokio::time::timeout(CATCH_UP_WITHIN, refreshing).await;
+            self.is_paused.store(false, Ordering::SeqCst);
+        }
+    }
+
     fn update(&self, change: impl FnOnce(&mut HashSet<Digest>)) {
         let mut recorded = self.recorded.lock();
         change(&mut recorded);
@@ -128,6 +169,7 @@ impl DamageRecords {
 
     /// Whether the content is known to be damaged. Call it before a cache is asked for the content.
     pub async fn is_damaged(&self, digest: &Digest) -> Result<bool, StoreError> {
+        self.catch_up().await;
         if !self.is_recorded(digest) {
             return Ok(false);
         }
@@ -268,6 +310,7 @@ impl DamageRecords {
 
     /// Call it when the right bytes have been stored.
     pub async fn remove_record(&self, digest: &Digest) {
+        self.catch_up().await;
         if !self.is_recorded(digest) {
             return;
         }

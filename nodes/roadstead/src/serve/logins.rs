@@ -46,8 +46,9 @@ pub(super) async fn start(
         return;
     };
     let (backend, config) = (&registry.content.backend, registry.config());
+    let tokens = &registry.logins.access_tokens;
+    tokens.share_checks(&backend.doorbell);
     if let Some(cold) = cold {
-        let tokens = &registry.logins.access_tokens;
         tokens.refuse(cold.revoked_tokens.iter().copied());
         tokens.begin_without_log(&cold.token_hashes);
     }

@@ -211,7 +211,7 @@ impl JoiningNode {
                 }
                 joined => {
                     let member = joined?;
-                    self.compare_users(&config.auth, address.to_owned());
+                    self.compare_users(backend, address.to_owned());
                     return Ok(member);
                 }
             }
@@ -231,7 +231,7 @@ impl JoiningNode {
             (_, self.proof) = Box::pin(claiming.claim(self.cluster, joined_as, claimed)).await?;
         }
         self.proof.after_joining().await?;
-        tokio::spawn(self.proof.answer());
+        tokio::spawn(self.proof.answer(backend.doorbell.clone()));
         backend.lease.confirm();
         if let Some(start) = &self.start {
             start.complete(&self.cluster.to_string(), &self.store);
@@ -241,8 +241,8 @@ impl JoiningNode {
         Ok(())
     }
 
-    fn compare_users(&self, auth: &AuthSettings, address: String) {
-        if let AuthSettings::Htpasswd { path, .. } = auth {
+    fn compare_users(&self, backend: &Backend, address: String) {
+        if let AuthSettings::Htpasswd { path, .. } = &backend.config.auth {
             let users = UserComparison {
                 file: path.clone(),
                 address,
@@ -250,7 +250,7 @@ impl JoiningNode {
                 store: Arc::clone(&self.driver),
                 metadata: Arc::clone(&self.metadata),
             };
-            tokio::spawn(users.compare());
+            tokio::spawn(users.compare(backend.is_on_bucket()));
         }
     }
 

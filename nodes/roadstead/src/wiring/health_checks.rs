@@ -6,14 +6,14 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use roadstead_api::health::{file, storage, tcp};
 use roadstead_api::{Health, HealthCheck, HealthProbe};
 use roadstead_config::{CheckSchedule, HealthSettings, HttpCheck};
+use roadstead_content::Backend;
 use roadstead_http_client::{Client, ClientOptions, ServerUrl, TlsTrust};
-use roadstead_storage_driver::Driver;
 use tokio_util::sync::CancellationToken;
 
 /// Runs the configured health checks until the drain.
 pub(crate) fn start(
     health: &HealthSettings,
-    store: Arc<dyn Driver>,
+    backend: &Backend,
     state: &Health,
     drain: &CancellationToken,
 ) {
@@ -22,11 +22,15 @@ pub(crate) fn start(
         interval: schedule.interval,
         threshold: schedule.threshold,
         probe,
+        listings: None,
     };
     let mut checks = Vec::new();
     if let Some(schedule) = health.storage_driver {
-        let (name, probe) = storage(store);
-        checks.push(check(name, schedule, probe));
+        let (name, probe) = storage(Arc::clone(&backend.store));
+        checks.push(HealthCheck {
+            listings: Some(backend.doorbell.clone()),
+            ..check(name, schedule, probe)
+        });
     }
     checks.extend(health.files.iter().map(|settings| {
         let name = settings.file.display().to_string();

@@ -12,20 +12,28 @@
 //! servers that raced, the one that finds the other's name ends. [`ClaimGuard`] fences writes: it admits one only if a beat
 //! that began within [`HELD_FOR`] succeeded. So a server that was paused for longer writes nothing before it has checked its
 //! claim; one write that began before may end late.
+//!
+//! An idle server on a bucket leaves the name out of most beats: while it has answered all questions in time, no server that
+//! asks can have taken over. For the others, it reads the name when it relies on the claim again: before a write, and with
+//! the next beat after a cache was used.
 
+mod doorbell;
 mod guard;
+mod lease;
 mod probe;
 mod question;
 mod record;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use parking_lot::Mutex;
-use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
+pub use doorbell::{Addressee, Doorbell, IDLE_CHECK_INTERVAL};
 pub use guard::{ClaimGuard, ClaimedDriver};
+pub use lease::ClaimLease;
+use lease::UnreadName;
 pub use probe::OwnerProbe;
 use question::LivenessQuestion;
 use record::ClaimRecord;
@@ -35,6 +43,8 @@ use crate::{Driver, StoreError, StorePath};
 
 /// From one beat to the next.
 const BEAT: Duration = Duration::from_secs(10);
+/// The same for the server that takes commands in a bucket: an operator waits.
+const LEADER_BEAT: Duration = Duration::from_secs(5);
 /// Retry interval after a failed beat.
 const AGAIN: Duration = Duration::from_secs(2);
 /// Retry interval while a request waits to write: the store may be back.
@@ -93,60 +103,6 @@ pub struct Claim {
     store: Arc<dyn Driver>,
     record: ClaimRecord,
     lease: ClaimLease,
-}
-
-/// Whether the claim is still valid.
-#[derive(Debug, Clone)]
-pub struct ClaimLease(Arc<LeaseState>);
-
-#[derive(Debug)]
-struct LeaseState {
-    /// When the last successful beat began.
-    renewed: Mutex<Option<Instant>>,
-    /// Notified when a write is refused.
-    wanted: Notify,
-}
-
-impl ClaimLease {
-    /// Not held until a claim renews it: see [`Claim::with_lease`].
-    pub fn pending() -> Self {
-        Self(Arc::new(LeaseState {
-            renewed: Mutex::new(None),
-            wanted: Notify::new(),
-        }))
-    }
-
-    fn begun(renewed: Instant) -> Self {
-        let lease = Self::pending();
-        lease.set(Some(renewed));
-        lease
-    }
-
-    /// Whether a recent beat succeeded.
-    pub fn is_held(&self) -> bool {
-        self.renewed()
-            .is_some_and(|renewed| renewed.elapsed() < HELD_FOR)
-    }
-
-    fn renewed(&self) -> Option<Instant> {
-        *self.0.renewed.lock()
-    }
-
-    fn set(&self, renewed: Option<Instant>) {
-        *self.0.renewed.lock() = renewed;
-    }
-
-    /// Brings the next beat forward, since a write was refused.
-    fn want(&self) {
-        self.0.wanted.notify_one();
-    }
-
-    /// Waits for the next beat.
-    async fn rest(&self, wait: Duration) {
-        let soon = SOON.min(wait);
-        sleep(soon).await;
-        let _time_or_want = timeout(wait.saturating_sub(soon), self.0.wanted.notified()).await;
-    }
 }
 
 impl Claim {
@@ -234,10 +190,12 @@ impl Claim {
     /// Keeps the claim while it is polled. Ends only when another server has taken the store.
     pub async fn keep(&self) -> ClaimError {
         let (mut beat, mut wait, mut failing) = (self.record.beat, BEAT, false);
+        let (state, mut named) = (&*self.lease.0, None);
+        state.answers.store(self.record.answers, Ordering::Relaxed);
         loop {
             self.lease.rest(wait).await;
             let begun = Instant::now();
-            let beaten = timeout(ANSWERED_WITHIN, self.beat(beat + 1)).await;
+            let beaten = timeout(ANSWERED_WITHIN, self.beat(beat + 1, &mut named)).await;
             match beaten.unwrap_or_else(|_elapsed| Err(no_answer())) {
                 Ok(()) => {
                     if failing {
@@ -245,7 +203,8 @@ impl Claim {
                     }
                     self.lease.set(Some(begun));
                     // The lease counts from the begin of the beat, and so does the time until the next.
-                    let left = BEAT.saturating_sub(begun.elapsed());
+                    let period = if self.leads() { LEADER_BEAT } else { BEAT };
+                    let left = period.saturating_sub(begun.elapsed());
                     (beat, wait, failing) = (beat + 1, left, false);
                 }
                 Err(ClaimError::Store(error)) => {
@@ -262,20 +221,48 @@ impl Claim {
         }
     }
 
-    async fn beat(&self, beat: u64) -> Result<(), ClaimError> {
+    fn leads(&self) -> bool {
+        self.record.answers && *self.lease.0.leads.lock() == Some(true)
+    }
+
+    /// `named` is the begin of the last beat that found the name; `None` if the next one has to read it.
+    async fn beat(&self, beat: u64, named: &mut Option<Instant>) -> Result<(), ClaimError> {
+        let (state, begun) = (&*self.lease.0, Instant::now());
+        // Before the name is read: either the other server finds its answer, or this one finds the other's name.
+        if self.record.answers {
+            let last = named.take();
+            if question::answer(&*self.store, self.leads()).await? {
+                state.rings.send_replace(());
+            } else if let Some(since) = last.filter(|since| self.may_skip_name(*since)) {
+                let instance = self.record.instance.clone();
+                *state.unread_name.lock() = Some(UnreadName { since, instance });
+                *named = last;
+                return Ok(());
+            }
+        }
+        state.is_used.store(false, Ordering::Relaxed);
+        self.keep_name(beat).await?;
+        *state.unread_name.lock() = None;
+        *named = Some(begun);
+        Ok(())
+    }
+
+    /// To be asked after a listing without questions: a lease that has lapsed may have missed one.
+    fn may_skip_name(&self, read: Instant) -> bool {
+        let is_used = self.lease.0.is_used.load(Ordering::Relaxed);
+        !is_used && self.lease.is_valid() && read.elapsed() < IDLE_CHECK_INTERVAL
+    }
+
+    async fn keep_name(&self, beat: u64) -> Result<(), ClaimError> {
         let record = ClaimRecord {
             beat,
             ..self.record.clone()
         };
-        if record.answers {
-            // Before the name is read: either the other server finds its answer, or this one finds the other's name.
-            question::answer(&*self.store).await?;
-        }
         match record::read(&*self.store).await? {
             Some(other) if other.instance != record.instance => {
                 // Servers of earlier releases ask no questions: they take a name that is not renewed for a dead server's.
                 // They read it with each beat, and end when it has changed.
-                let took_blindly = record.answers && !other.answers && self.lease.is_held();
+                let took_blindly = record.answers && !other.answers && self.lease.is_valid();
                 if !took_blindly {
                     return Err(ClaimError::InUse { host: other.host });
                 }

@@ -102,6 +102,7 @@ pub(crate) async fn list(
     let prefix = service.bucket().keys.directory(directory);
     let entries = entries(service, &prefix, after, limit).await;
     let entries = entries.map_err(Failure::into_error)?;
+    let entries = entries.ok_or_else(|| StoreError::NotFound(directory.clone()))?;
     if entries.is_empty() {
         let exists = is_directory(service, prefix).await;
         if !exists.map_err(Failure::into_error)? {
@@ -111,19 +112,22 @@ pub(crate) async fn list(
     Ok(entries)
 }
 
+/// `None` if the listing shows that no key has the prefix.
 async fn entries(
     service: &dyn ObjectService,
     prefix: &str,
     after: Option<&str>,
     limit: usize,
-) -> Result<Vec<DirectoryEntry>, Failure> {
+) -> Result<Option<Vec<DirectoryEntry>>, Failure> {
     let mut names = ListedNames::new(prefix, after);
     let mut pages = ListPages::below(service, prefix.to_owned()).after(after);
     pages.listing.delimited = true;
     pages.listing.page_size = Some(limit.saturating_add(MARGIN));
+    let mut is_absent = after.is_none();
     while names.len() < limit
         && let Some(page) = pages.next_page().await?
     {
+        is_absent &= page.objects.is_empty() && page.directories.is_empty();
         let files = page.objects.iter().map(|object| object.key.as_str());
         names.add(files, page.directories.iter().map(String::as_str));
     }
@@ -135,7 +139,7 @@ async fn entries(
         let missed = all_unordered(checks.collect()).await?;
         names.add_directories(missed.into_iter().flatten());
     }
-    Ok(names.entries(limit))
+    Ok((!(is_absent && pages.is_complete)).then(|| names.entries(limit)))
 }
 
 /// The staging keys of objects older than `before`, incomplete ones included.

@@ -118,6 +118,7 @@ pub(super) async fn repository(
         filter: filter.to_owned(),
         tags: page.tags,
         order: page.order,
+        note: page.note,
         page: ROWS,
         has_children,
         may_delete: may_delete(api, request, name),

@@ -8,8 +8,7 @@ use roadstead_content::{DeletedContent, RegistryError, refuse_abandoned};
 use roadstead_http_server::body::Body as Incoming;
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_ui::{
-    Amount, DeletionAnswer, DeletionQuestion, Frame, SelectedTag, TagOrder, TagQuery, UndeletedTag,
-    render,
+    Amount, DeletionAnswer, DeletionQuestion, Frame, SelectedTag, TagOrder, UndeletedTag, render,
 };
 use tokio::time::timeout;
 use tracing::Instrument as _;
@@ -118,7 +117,7 @@ async fn repository_question<'a>(
     let immutable = api.registry.content.tags.immutable_tags(&name).await?;
     check_deletable(api, &name, &immutable)?;
     let browser = &api.registry.browser;
-    let page = browser.tag_page(&name, &TagQuery::default()).await?;
+    let page = browser.current_tag_page(&name).await?;
     let count = match page.order {
         TagOrder::ByTime { all, .. } => Amount {
             counted: all,

@@ -67,6 +67,7 @@ impl Backend {
         staged: &[StagedUpload],
         attempt: PublishAttempt,
     ) -> Result<(), RegistryError> {
+        self.damage.catch_up().await;
         match self
             .store
             .publish(staged, &layout::blob_data(digest), attempt)

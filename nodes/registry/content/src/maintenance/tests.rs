@@ -47,10 +47,7 @@ impl Fixture {
     async fn append(&self, upload: UploadSession) -> Result<UploadSession, RegistryError> {
         let pieces = futures::stream::iter([Ok("bytes".into())]);
         let body = Body::new(pieces, Duration::from_secs(1), false);
-        self.registry
-            .uploads
-            .append(upload, Chunk { range: None, body })
-            .await
+        self.registry.uploads.append(upload, Chunk::of(body)).await
     }
 
     async fn staged(&self) -> usize {
@@ -255,7 +252,7 @@ async fn a_first_chunk_that_takes_hours_is_taken() {
     let upload = fixture
         .registry
         .uploads
-        .append(upload, Chunk { range: None, body })
+        .append(upload, Chunk::of(body))
         .await
         .unwrap();
     assert_eq!(upload.state.offset, 1000);

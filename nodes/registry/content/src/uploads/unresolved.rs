@@ -196,10 +196,7 @@ mod tests {
     ) -> Result<UploadSession, RegistryError> {
         let pieces = futures::stream::iter([Ok("bytes".into())]);
         let body = Body::new(pieces, Duration::from_secs(1), false);
-        registry
-            .uploads
-            .append(upload, Chunk { range: None, body })
-            .await
+        registry.uploads.append(upload, Chunk::of(body)).await
     }
 
     async fn after_a_failure(logs: bool) -> (usize, u64) {

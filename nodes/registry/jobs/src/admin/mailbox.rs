@@ -11,11 +11,13 @@
 //! these files: a late, torn or repeated one costs a line of output.
 
 pub(crate) mod responder;
+mod schedule;
 
 use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
+use roadstead_storage_driver::claim::{Addressee, Doorbell};
 use roadstead_storage_driver::layout::own::{
     COLLECT_CANCEL, COLLECT_REQUEST, COLLECT_RESPONSES, MIRROR_REPLIES, MIRROR_REQUESTS,
 };
@@ -35,6 +37,9 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Interval of the check for the next page after that, during a long collection.
 const LATER_POLL_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Interval at which a client without a response rings again: a node of an earlier release may have removed the ring.
+const RING_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The differences between the two directories.
 struct Mailbox {
@@ -88,6 +93,16 @@ async fn read_request(store: &dyn Driver) -> Result<Option<(RequestFile, Bytes)>
 
 /// Leaves a command for the leading node. Returns its file, and the id of its response.
 pub async fn post_command(
+    store: &dyn Driver,
+    command: &AdminCommand,
+    requester: Option<&Requester>,
+) -> Result<(StorePath, String), AdminError> {
+    let posted = write_command(store, command, requester).await?;
+    Doorbell::ring(store, Addressee::Leader).await;
+    Ok(posted)
+}
+
+async fn write_command(
     store: &dyn Driver,
     command: &AdminCommand,
     requester: Option<&Requester>,
@@ -171,7 +186,7 @@ pub(super) async fn exchange(
 ) -> Result<(), AdminError> {
     let (command, mailbox) = (response.command, Mailbox::of(response.command));
     let (file, id) = post_in_turn(store, command, requester).await?;
-    let (mut number, mut last_page) = (0, Instant::now());
+    let (mut number, mut last_page, mut rung) = (0, Instant::now(), Instant::now());
     loop {
         if matches!(command, AdminCommand::CancelCollection) {
             // It has no replies: the node that accepts it removes it.
@@ -186,6 +201,10 @@ pub(super) async fn exchange(
             }
             (number, last_page) = (number + 1, Instant::now());
             continue;
+        }
+        if number == 0 && rung.elapsed() >= RING_INTERVAL {
+            Doorbell::ring(store, Addressee::Leader).await;
+            rung = Instant::now();
         }
         if last_page.elapsed() < RESPONSE_TIMEOUT {
             sleep(mailbox.poll_interval).await;

@@ -9,8 +9,9 @@ use roadstead_metadata_client::{
     AccessTokenCommand, AccessTokenId, AccessTokens, Revocation, Timestamp, Unavailable,
 };
 use roadstead_storage_driver::StoreError;
+use roadstead_storage_driver::claim::Doorbell;
 use tokio::sync::oneshot;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::admin::{AccessTokenError, AccessTokenLog, creation};
 use super::list::TokenList;
@@ -53,8 +54,18 @@ impl AccessTokenCache {
                 tracing::warn!(%error, "could not bring the access tokens of the storage and the metadata service in step; trying again");
             }
             is_failing = kept.is_err();
-            let _changed_or_due = timeout(pause, self.0.changed.notified()).await;
+            let checked = Instant::now();
+            let is_left = |doorbell: &Doorbell| doorbell.may_leave_to_leader(checked);
+            while timeout(pause, self.0.changed.notified()).await.is_err()
+                && pause == CHECK_INTERVAL
+                && self.0.doorbell.get().is_some_and(is_left)
+            {}
         }
+    }
+
+    /// Leaves most checks of a bucket to the leading node, which passes its findings on through the log.
+    pub fn share_checks(&self, doorbell: &Doorbell) {
+        self.0.doorbell.get_or_init(|| doorbell.clone());
     }
 
     /// Notices removed users also while no client uses their tokens, and while the storage does not answer.

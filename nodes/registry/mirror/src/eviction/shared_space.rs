@@ -12,7 +12,7 @@ use roadstead_storage_driver::layout::own::MIRROR_SIZES;
 use roadstead_storage_driver::{Driver, JsonRecord, StoreError, StorePath};
 use roadstead_util::system_clock;
 use serde::{Deserialize, Serialize};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::space::SpaceReport;
@@ -46,6 +46,8 @@ struct MirrorReport {
 struct OwnReports {
     file: Option<StorePath>,
     reports: Reports,
+    /// The files of the others that were read last. A changed report has a new name.
+    others: Option<Vec<StorePath>>,
 }
 
 impl Evictor {
@@ -60,12 +62,19 @@ impl Evictor {
         } else {
             INTERVAL
         };
-        let mut own = OwnReports::default();
-        while let Some(()) = cancelled.run_until_cancelled(sleep(interval)).await {
+        let (mut own, mut exchanged) = (OwnReports::default(), Instant::now());
+        while let Some(()) = cancelled.run_until_cancelled(sleep(SHORT_INTERVAL)).await {
             // A node that has not joined yet may not write to the storage.
-            if backend.lease.last_renewal().is_none() {
+            if backend.lease.last_renewal().is_none() || exchanged.elapsed() < interval {
                 continue;
             }
+            // A node that stores nothing needs no sizes, unless it evicts.
+            if backend.doorbell.may_leave_to_leader(exchanged)
+                && !self.caches.has_new_traffic(&own.reports)
+            {
+                continue;
+            }
+            exchanged = Instant::now();
             if let Err(error) = self
                 .caches
                 .exchange_reports(&*backend.store, &mut own)
@@ -78,6 +87,13 @@ impl Evictor {
 }
 
 impl MirrorCaches {
+    fn has_new_traffic(&self, reported: &Reports) -> bool {
+        self.mirrors.iter().any(|mirror| {
+            let report = reported.get(&mirror.prefix);
+            report.is_none_or(|report| report.traffic != *mirror.traffic.own())
+        })
+    }
+
     async fn exchange_reports(
         &self,
         store: &dyn Driver,
@@ -85,7 +101,10 @@ impl MirrorCaches {
     ) -> Result<(), StoreError> {
         let mut others = store.list_paths(&MIRROR_SIZES).await?;
         others.retain(|file| own.file.as_ref() != Some(file));
-        self.merge_reports(store, &others).await?;
+        if own.others.as_ref() != Some(&others) {
+            self.merge_reports(store, &others).await?;
+            own.others = Some(others.clone());
+        }
         let reports = self.mirrors.iter().map(|mirror| {
             let space = mirror.space.report();
             let traffic = *mirror.traffic.own();

@@ -1,9 +1,10 @@
 //! Downloads of blobs into the store, which clients read while they arrive.
 //!
-//! A task writes the blob as an upload session, in segments ([`download`]). Each segment is in the store before a client
-//! reads it, so that a slow client needs no memory, and any number of clients share one download. The last segment is
-//! readable once the digest of the whole blob is verified.
+//! A task writes the blob as an upload session, in segments ([`download`]). Clients read the stored segments, and
+//! the one that is [`arriving`]: a slow client needs no memory, and any number of clients share one download. The last bytes
+//! are readable once the digest of the whole blob is verified.
 
+mod arriving;
 mod cluster;
 mod download;
 mod interrupted;
@@ -24,6 +25,7 @@ use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::time::Instant;
 
 use super::MirroredRepository;
+use arriving::ArrivingSegment;
 use download::Download;
 pub(super) use reader::ArrivingBlob;
 
@@ -106,6 +108,8 @@ impl Drop for RegisteredTransfer {
             }
             is_unfinished
         });
+        let is_complete = matches!(*state.borrow(), TransferState::Complete);
+        self.transfer.end_arriving(is_complete);
     }
 }
 
@@ -118,6 +122,8 @@ pub(super) struct Transfer {
     /// Set before the first byte, if the upstream registry reports the size.
     size: OnceLock<u64>,
     segments: Mutex<Vec<StoredSegment>>,
+    /// Behind the stored segments, while this node downloads.
+    arriving: Mutex<Option<Arc<ArrivingSegment>>>,
     state: watch::Sender<TransferState>,
     readers: Mutex<Readers>,
 }
@@ -131,9 +137,9 @@ struct StoredSegment {
 
 #[derive(Debug, Clone)]
 enum TransferState {
-    /// This many bytes are stored.
+    /// This many bytes have arrived.
     Arriving {
-        stored: u64,
+        readable: u64,
     },
     /// The store has the blob.
     Complete,
@@ -169,7 +175,8 @@ impl Transfer {
             repository: repository.clone(),
             size: OnceLock::new(),
             segments: Mutex::default(),
-            state: watch::Sender::new(TransferState::Arriving { stored: 0 }),
+            arriving: Mutex::default(),
+            state: watch::Sender::new(TransferState::Arriving { readable: 0 }),
             readers: Mutex::new(Readers {
                 count: 0,
                 left: Instant::now(),
@@ -196,10 +203,19 @@ impl Transfer {
         let mut segments = self.segments.lock();
         let last = segments.last();
         let from = last.map_or(0, |last| last.from + last.segment.length);
-        let stored = from + segment.length;
+        let readable = from + segment.length;
         segments.push(StoredSegment { from, segment });
         drop(segments);
-        self.state.send_replace(TransferState::Arriving { stored });
+        self.state
+            .send_replace(TransferState::Arriving { readable });
+    }
+
+    /// Ends the segment that is arriving, if there is one.
+    fn end_arriving(&self, is_recorded: bool) {
+        let arriving = self.arriving.lock().take();
+        if let Some(arriving) = arriving {
+            arriving.end(is_recorded);
+        }
     }
 
     /// The segment that contains this byte.

@@ -41,26 +41,28 @@ impl Default for ImageSummaries {
     }
 }
 
+impl ImageSummaries {
+    pub(super) fn known(&self, name: &Name, digest: &Digest) -> Option<Arc<ImageSummary>> {
+        self.0.lock().get(&(name.clone(), digest.clone())).cloned()
+    }
+}
+
 impl Browser {
     pub(super) async fn summary(
         &self,
         name: &Name,
         digest: &Digest,
     ) -> Result<Arc<ImageSummary>, RegistryError> {
-        let key = (name.clone(), digest.clone());
-        let lock = || {
-            let known = &self.summaries.0;
-            known.lock()
-        };
-        if let Some(known) = lock().get(&key) {
-            return Ok(Arc::clone(known));
+        if let Some(known) = self.summaries.known(name, digest) {
+            return Ok(known);
         }
         let Some(manifest) = self.page_manifest(name, digest).await? else {
             // It may come later: a mirror and a repaired store add manifests to existing tags.
             return Ok(Arc::default());
         };
         let summary = Arc::new(self.summarize(name, digest, manifest).await?);
-        lock().put(key, Arc::clone(&summary));
+        let key = (name.clone(), digest.clone());
+        self.summaries.0.lock().put(key, Arc::clone(&summary));
         Ok(summary)
     }
 

@@ -1,6 +1,6 @@
 //! A repository with its tags.
 
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use askama::Template;
 use roadstead_oci::{Digest, Name, Reference, Tag};
@@ -19,6 +19,8 @@ pub struct TagRow {
     pub tag: Tag,
     pub digest: Digest,
     pub pushed: Option<SystemTime>,
+    /// The page did not wait for the manifest, so the fields below are empty.
+    pub is_unread: bool,
     /// `None` if no pull is recorded.
     pub pulled: Option<SystemTime>,
     /// `None` if the manifest cannot be read.
@@ -45,6 +47,19 @@ pub enum TagOrder {
     },
 }
 
+/// Why a page does not show the newest tags of this moment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OrderNote {
+    /// The times of the tags are being read for the first time.
+    Pending,
+    /// They are from an earlier visit, and are being read again unless they are fresh.
+    Kept {
+        age: Duration,
+        is_fresh: bool,
+    },
+    TooMany,
+}
+
 #[derive(Debug, Template)]
 #[template(path = "repository.html")]
 pub struct RepositoryView<'a> {
@@ -54,6 +69,7 @@ pub struct RepositoryView<'a> {
     pub filter: String,
     pub tags: Vec<TagRow>,
     pub order: TagOrder,
+    pub note: Option<OrderNote>,
     /// The length of a full page.
     pub page: usize,
     /// Whether there are repositories whose names begin with this one's.
@@ -127,6 +143,40 @@ impl RepositoryView<'_> {
         query(&[("tag", &self.filter), (key, value)])
     }
 
+    /// The note as a text, and the label of a link that loads the page again.
+    fn order_note(&self) -> Option<(String, Option<&'static str>)> {
+        Some(match self.note? {
+            OrderNote::Pending => (
+                "The order by time is not known yet: the times of all tags are being read."
+                    .to_owned(),
+                Some("Show the newest first"),
+            ),
+            OrderNote::Kept { age, is_fresh } => {
+                let now = self.frame.now;
+                let read = format::age(now, now.checked_sub(age).unwrap_or(now));
+                let text =
+                    format!("The list of tags was read {read}; later pushes are missing from it.");
+                if is_fresh {
+                    (text, None)
+                } else {
+                    (format!("{text} It is being read again."), Some("Reload"))
+                }
+            }
+            OrderNote::TooMany => (
+                "There are too many tags to order them by time.".to_owned(),
+                None,
+            ),
+        })
+    }
+
+    /// The query of this page, if it is ordered by time; else that of the newest tags.
+    fn again(&self) -> String {
+        match self.order {
+            TagOrder::ByTime { before, .. } => self.query("from", &before.to_string()),
+            TagOrder::ByName { .. } => self.query("from", "0"),
+        }
+    }
+
     fn is_by_name(&self) -> bool {
         matches!(self.order, TagOrder::ByName { .. })
     }
@@ -147,6 +197,7 @@ impl TagRow {
             Some(ArtifactKind::HelmChart) => Some("Helm chart"),
             Some(ArtifactKind::Other(kind)) => Some(kind),
             Some(ArtifactKind::Image | ArtifactKind::Index) => None,
+            None if self.is_unread => Some("not read yet"),
             None => Some("unreadable manifest"),
         }
     }
@@ -178,6 +229,7 @@ mod tests {
                 before: 100,
                 all: 100_000,
             },
+            note: None,
             page: 100,
             has_children: false,
             may_delete: false,

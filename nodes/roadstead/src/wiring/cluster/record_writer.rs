@@ -8,6 +8,7 @@ use roadstead_config::AuthSettings;
 use roadstead_content::Backend;
 use roadstead_metadata_client::{AccessTokens, ClusterView, Node};
 use roadstead_storage_driver::Put;
+use roadstead_storage_driver::claim::IDLE_CHECK_INTERVAL;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -121,9 +122,11 @@ impl RecordWriter {
     async fn save(&mut self) {
         let secrets = self.secrets.borrow_and_update().clone();
         let saved = Box::pin(self.try_save(secrets)).await;
-        let pause = saved
-            .as_ref()
-            .map_or(SHORT_CHECK_INTERVAL, |()| CHECK_INTERVAL);
+        let pause = match saved {
+            Ok(()) if self.backend.is_on_bucket() => IDLE_CHECK_INTERVAL,
+            Ok(()) => CHECK_INTERVAL,
+            Err(_) => SHORT_CHECK_INTERVAL,
+        };
         self.next_check = Instant::now() + pause;
         if let Err(error) = &saved
             && !self.is_failing

@@ -5,8 +5,10 @@
 //! /roadstead/joins/<node>.asks       written by the joining node
 //! /roadstead/joins/<node>.seen       written by a serving node
 //! /roadstead/joins/<node>.answers    this serving node answers; those of earlier releases do not
+//! /roadstead/joins/<node>.listens    the same in a bucket, where it looks only after a ring of the doorbell
 //! ```
-//! While only nodes of earlier releases serve, a renewal or an answer of their claim is the proof.
+//! While only nodes of earlier releases serve, a renewal or an answer of their claim is the proof. A joining node of a
+//! release that does not ring takes that way, too, since it does not know `.listens`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,16 +16,17 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use roadstead_metadata_client::{Metadata, NodeId, Nodes};
-use roadstead_storage_driver::claim::OwnerProbe;
+use roadstead_storage_driver::claim::{Addressee, Doorbell, OwnerProbe};
 use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{Driver, Put, StoreError};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{RETRY_INTERVAL, node_id};
 
 const ASKS: &str = "asks";
 const SEEN: &str = "seen";
 const ANSWERS: &str = "answers";
+const LISTENS: &str = "listens";
 
 /// Twice the time in which a node answers, or else loses its lease.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -31,10 +34,13 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 /// Interval at which a joining node looks for the answer, and a serving node in a directory for questions.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// In a bucket, each poll costs money. Nodes mostly start one after the other, so a new one polls more often.
-const BUCKET_POLL_INTERVAL: Duration = Duration::from_secs(10);
+/// In a bucket, each poll costs money. Nodes mostly start one after the other, so a new one polls, and others wait for a ring.
+const BUCKET_POLL_INTERVAL: Duration = Duration::from_hours(1);
 const NEW_BUCKET_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const NEW_FOR: Duration = Duration::from_secs(30);
+
+/// Interval at which a joining node rings: the node that took the last ring may have failed.
+const RING_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub(super) struct StorageProof {
@@ -83,6 +89,7 @@ impl StorageProof {
     /// Returns the earlier nodes that share the storage. `probe` allows the proof by the claim.
     async fn prove(&self, mut probe: Option<&mut Option<OwnerProbe>>) -> Result<BTreeSet<NodeId>> {
         let (mut silent, mut since) = (BTreeSet::new(), Instant::now());
+        let mut rung: Option<Instant> = None;
         let proved = loop {
             let Ok(view) = self.metadata.cluster_view().await else {
                 // Leases do not expire meanwhile.
@@ -97,6 +104,10 @@ impl StorageProof {
             let is_answered = self.is_answered(&others, probe.as_deref_mut()).await;
             if is_answered.with_context(|| self.setting.clone())? {
                 break Some(others);
+            }
+            if rung.is_none_or(|rung| rung.elapsed() >= RING_INTERVAL) {
+                Doorbell::ring(&*self.store, Addressee::AnyServer).await;
+                rung = Some(Instant::now());
             }
             silent.retain(|node| others.contains(node));
             if silent.is_empty() {
@@ -143,7 +154,8 @@ impl StorageProof {
             self.write(&format!("{}.{ASKS}", self.node)).await?;
         }
         // A replica shows the renewals of a claim, too: they count only if no node can answer.
-        match probe.filter(|_| !others.iter().any(|node| has(node, ANSWERS))) {
+        let answers = |node| has(node, ANSWERS) || has(node, LISTENS);
+        match probe.filter(|_| !others.iter().any(answers)) {
             None => Ok(false),
             Some(Some(probe)) => Ok(probe.is_alive(&*self.store).await?),
             Some(none) => {
@@ -155,28 +167,30 @@ impl StorageProof {
     }
 
     /// Answers joining nodes until the process ends.
-    pub(super) async fn answer(self) {
-        let (began, mut is_clean) = (Instant::now(), false);
+    pub(super) async fn answer(self, doorbell: Doorbell) {
+        let (began, mut is_clean, mut rings) = (Instant::now(), false, doorbell.rings());
+        let is_directory = self.store.name() == "filesystem";
+        let kind = if is_directory { ANSWERS } else { LISTENS };
         loop {
             if !is_clean {
                 is_clean = self.remove_leftovers().await.is_ok();
             }
-            if let Err(error) = self.answer_once().await {
+            if let Err(error) = self.answer_once(kind).await {
                 tracing::debug!(%error, "could not answer joining nodes through the storage");
             }
-            sleep(if self.store.name() == "filesystem" {
+            let pause = if is_directory {
                 POLL_INTERVAL
             } else if began.elapsed() < NEW_FOR {
                 NEW_BUCKET_POLL_INTERVAL
             } else {
                 BUCKET_POLL_INTERVAL
-            })
-            .await;
+            };
+            let _rung_or_due = timeout(pause, rings.changed()).await;
         }
     }
 
-    async fn answer_once(&self) -> Result<(), StoreError> {
-        let (files, marker) = (self.files().await?, format!("{}.{ANSWERS}", self.node));
+    async fn answer_once(&self, kind: &str) -> Result<(), StoreError> {
+        let (files, marker) = (self.files().await?, format!("{}.{kind}", self.node));
         if !files.contains(&marker) {
             self.write(&marker).await?;
         }
@@ -195,7 +209,7 @@ impl StorageProof {
         let nodes = self.metadata.cluster_view().await?.nodes;
         for file in &files {
             let is_former = |node: &str| nodes.keys().all(|id| id.to_string() != node);
-            if let Some((node, SEEN | ANSWERS)) = file.split_once('.')
+            if let Some((node, SEEN | ANSWERS | LISTENS)) = file.split_once('.')
                 && is_former(node)
             {
                 self.remove(file).await?;

@@ -12,7 +12,9 @@ use anyhow::Result;
 use roadstead_auth::HtpasswdFile;
 use roadstead_metadata_client::Metadata;
 use roadstead_storage_driver::Driver;
+use roadstead_storage_driver::claim::IDLE_CHECK_INTERVAL;
 use roadstead_storage_driver::layout::own;
+use tokio::time::Instant;
 
 const LONGEST: usize = 1024;
 
@@ -46,10 +48,13 @@ enum Compared {
 
 impl UserComparison {
     /// Compares until the node ends. Errors do not affect logins, so the next comparison follows as usual.
-    pub(super) async fn compare(self) {
-        let mut differences = 0;
+    pub(super) async fn compare(self, is_bucket: bool) {
+        let (mut differences, mut agreed) = (0, None);
         loop {
-            match self.find_difference().await {
+            agreed = agreed.filter(|(_, at): &(String, Instant)| {
+                is_bucket && at.elapsed() < IDLE_CHECK_INTERVAL
+            });
+            match self.find_difference(&mut agreed).await {
                 Ok(Some(other)) => {
                     differences += 1;
                     if differences == WARN_AFTER {
@@ -71,19 +76,29 @@ impl UserComparison {
         }
     }
 
-    /// The address of a node with other users.
-    async fn find_difference(&self) -> Result<Option<String>> {
+    /// The address of a node with other users. `agreed` has the users of a recent comparison without a difference.
+    async fn find_difference(
+        &self,
+        agreed: &mut Option<(String, Instant)>,
+    ) -> Result<Option<String>> {
         let (file, salt) = (self.file.clone(), self.cluster.clone());
         let local = tokio::task::spawn_blocking(move || {
             HtpasswdFile::open(&file).map(|users| users.fingerprint(salt.as_bytes()))
         });
         let local = local.await??;
+        if agreed.as_ref().is_some_and(|(users, _)| *users == local) {
+            return Ok(None);
+        }
+        *agreed = None;
         let found = self.store.get_optional(&own::USERS, LONGEST).await?;
         let found = String::from_utf8_lossy(found.as_deref().unwrap_or_default());
         let view = self.metadata.cluster_view().await?;
         let is_member = |address: &str| view.nodes.values().any(|node| node.address == address);
         match compared(&found, &local, &self.address, is_member) {
-            Compared::Same => Ok(None),
+            Compared::Same => {
+                *agreed = Some((local, Instant::now()));
+                Ok(None)
+            }
             Compared::Differs(other) => Ok(Some(other)),
             Compared::Outdated => {
                 let content = format!("{local} {}", self.address).into();

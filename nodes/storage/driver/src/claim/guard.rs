@@ -4,9 +4,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
-use super::{ClaimLease, SOON};
+use super::{ClaimError, ClaimLease, SOON, record};
 use crate::budget::RequestBudget;
 use crate::intercepted::Intercepted;
 use crate::interceptor::{DriverCall, Interceptor, Operation};
@@ -20,23 +20,41 @@ pub type ClaimedDriver = Intercepted<ClaimGuard>;
 
 impl ClaimedDriver {
     pub fn new(driver: Arc<dyn Driver>, lease: ClaimLease) -> Self {
-        let is_bucket = driver.health().has_breaker();
-        Self::with(driver, ClaimGuard { lease, is_bucket })
+        let store = Arc::clone(&driver);
+        Self::with(driver, ClaimGuard { store, lease })
     }
 }
 
 #[derive(Debug)]
 pub struct ClaimGuard {
+    store: Arc<dyn Driver>,
     lease: ClaimLease,
-    is_bucket: bool,
 }
 
 impl ClaimGuard {
+    /// Reads the name, if the beats of an idle server have left it out.
+    async fn has_own_name(&self) -> Result<bool, StoreError> {
+        let Some(instance) = self.lease.overdue_name() else {
+            return Ok(true);
+        };
+        let begun = Instant::now();
+        match Box::pin(record::read(&*self.store)).await {
+            Ok(Some(found)) if found.instance == instance => {
+                if let Some(unread) = self.lease.0.unread_name.lock().as_mut() {
+                    unread.since = begun;
+                }
+                Ok(self.lease.is_held())
+            }
+            Err(ClaimError::Store(error)) => Err(error),
+            _for_the_next_beat => Ok(false),
+        }
+    }
+
     /// Whether a lapsed claim is confirmed soon enough for a client. Jobs do not wait: they come again.
     async fn is_confirmed(&self) -> bool {
         let has_lapsed = self.lease.renewed().is_some();
         let confirmed = async {
-            while !self.lease.is_held() {
+            while !self.lease.is_held() || self.lease.overdue_name().is_some() {
                 sleep(SOON / 4).await;
             }
         };
@@ -49,8 +67,11 @@ impl ClaimGuard {
 impl Interceptor for ClaimGuard {
     async fn before(&self, call: &DriverCall<'_>) -> Result<(), StoreError> {
         // A bucket keeps no epochs, so a node can begin a lease during its outage.
-        let is_void = self.is_bucket && call.operation == Operation::BeginEpoch;
-        if is_void || !writes(call.operation) || self.lease.is_held() {
+        let is_void = call.operation == Operation::BeginEpoch && self.store.health().has_breaker();
+        if is_void
+            || !writes(call.operation)
+            || (self.lease.is_held() && self.has_own_name().await?)
+        {
             return Ok(());
         }
         self.lease.want();

@@ -5,7 +5,7 @@
 
 use uuid::Uuid;
 
-use super::{ClaimError, LIMIT};
+use super::{Addressee, ClaimError, LIMIT};
 use crate::driver::ScanContent;
 use crate::layout::own;
 use crate::{Driver, StoreError, StorePath};
@@ -32,14 +32,16 @@ impl LivenessQuestion {
     }
 }
 
-/// Answers all open questions.
-pub(super) async fn answer(store: &dyn Driver) -> Result<(), ClaimError> {
+/// Answers all open questions, except for that to the leader if this process is not it. Returns whether there were any.
+pub(super) async fn answer(store: &dyn Driver, leads: bool) -> Result<bool, ClaimError> {
     let directory = own::QUESTIONS;
-    for entry in store.scan(&directory, "none", ScanContent::Nothing).await? {
+    let mut entries = store.scan(&directory, "none", ScanContent::Nothing).await?;
+    entries.retain(|entry| leads || entry.name != Addressee::Leader.name());
+    for entry in &entries {
         // Questions are named by UUIDs, which any path can hold.
         if let Ok(path) = directory.join(&entry.name) {
             store.remove_if_exists(&path).await?;
         }
     }
-    Ok(())
+    Ok(!entries.is_empty())
 }

@@ -1,6 +1,8 @@
 //! Two servers and one store. Tokio's time is paused, while the store dates files by the machine's clock, so no claim looks
 //! old.
 
+mod idle;
+
 use super::*;
 use crate::{FileStore as _, MemoryDriver, Put, UploadStore as _};
 
@@ -233,7 +235,7 @@ async fn an_answer_in_the_last_moment_keeps_the_claim() {
         while record::read(&*store).await.unwrap().unwrap().instance == "1" {
             sleep(SETTLE / 10).await;
         }
-        question::answer(&*store).await.unwrap();
+        question::answer(&*store, false).await.unwrap();
     };
     let (refused, ()) = tokio::join!(next, wakes_up);
     assert!(matches!(refused, Err(ClaimError::InUse { host }) if host == "host-of-1"));
@@ -246,8 +248,10 @@ async fn a_server_of_the_previous_release_ends_when_its_claim_is_taken_back() {
     let store = store();
     let first = Claim::take(Arc::clone(&store), answering(Some("a"), "1"));
     let first = first.await.unwrap();
+    let lease = first.lease();
     let kept = tokio::spawn(async move { first.keep().await });
-    sleep(DEAD_AFTER).await;
+    sleep(DEAD_AFTER + POLL_INTERVAL).await;
+    assert!(lease.is_held(), "a cache relies on the claim");
     let older = ClaimRecord {
         owner: "b".to_owned(),
         instance: "2".to_owned(),

@@ -1,6 +1,8 @@
 //! Uploads: staged outside of the layout, then published as a blob.
 
 use std::fmt;
+use std::fs::File;
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use async_trait::async_trait;
@@ -64,6 +66,11 @@ pub trait UploadWriter: Send + fmt::Debug {
     /// Frees the memory of bytes that were written and are not stored yet: the client has paused, and memory is short.
     async fn release_memory(&mut self) -> Result<(), StoreError> {
         Ok(())
+    }
+
+    /// The local file with the bytes that are written so far, if there is one. They are not durable yet.
+    fn file(&self) -> Option<Arc<File>> {
+        None
     }
 
     /// Makes the bytes durable and closes the segment: it is never written again.

@@ -80,6 +80,10 @@ impl UploadWriter for FileStage {
         waiting::long(&self.tree, self.writeback.written(file, bytes)).await
     }
 
+    fn file(&self) -> Option<Arc<File>> {
+        self.file.clone()
+    }
+
     async fn finish(mut self: Box<Self>) -> Result<StagedUpload, StoreError> {
         let Some(file) = self.file.clone() else {
             return Err(StoreError::Damaged);

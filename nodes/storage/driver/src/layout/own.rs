@@ -8,7 +8,7 @@ use crate::StorePath;
 
 /// The claim of the single server.
 pub const SERVER: StorePath = StorePath::literal("/roadstead/server");
-/// Liveness questions to the owner of the claim.
+/// Liveness questions to the owner of the claim, and rings of its doorbell.
 pub const QUESTIONS: StorePath = StorePath::literal("/roadstead/questions");
 /// Written to read the store's clock.
 pub const CLOCK: StorePath = StorePath::literal("/roadstead/clock");
@@ -47,6 +47,8 @@ pub const EVENTS: StorePath = StorePath::literal("/roadstead/events");
 
 // Garbage collection
 
+/// The directory of the files below.
+pub const COLLECT: StorePath = StorePath::literal("/roadstead/collect");
 /// A command's request, until its response is complete.
 pub const COLLECT_REQUEST: StorePath = StorePath::literal("/roadstead/collect/asked");
 /// A request to cancel the collection.

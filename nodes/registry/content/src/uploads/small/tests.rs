@@ -35,7 +35,7 @@ async fn opened_on(store: Arc<dyn Driver>) -> (Arc<Content>, UploadSession, Dige
 
 fn chunk() -> Chunk {
     let body = Body::new(futures::stream::iter([Ok(BYTES)]), ARRIVES_WITHIN, true);
-    Chunk { range: None, body }
+    Chunk::of(body)
 }
 
 async fn served(registry: &Arc<Content>, digest: &Digest) -> Option<Bytes> {
@@ -151,6 +151,7 @@ async fn a_repeated_request_brings_the_bytes_of_an_upload_that_was_sealed_before
         metadata.propose(blob.seal()).await.unwrap();
         let chunk = |bytes| Chunk {
             range: None,
+            observer: None,
             body: Body::new(
                 futures::stream::iter([Ok(bytes)]),
                 ARRIVES_WITHIN,
@@ -186,7 +187,7 @@ async fn a_staged_request_publishes_its_bytes_if_a_seal_without_bytes_overtakes_
         Ok(BYTES)
     });
     let body = Body::new(overtaken, Duration::from_mins(1), false);
-    let chunk = Chunk { range: None, body };
+    let chunk = Chunk::of(body);
     let uploads = &registry.uploads;
     uploads.complete(upload, &digest, chunk).await.unwrap();
     assert_eq!(served(&registry, &digest).await, Some(BYTES));

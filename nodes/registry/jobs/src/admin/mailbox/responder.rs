@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use roadstead_config::DriverKind;
 use roadstead_storage_driver::layout::own::{
-    COLLECT_CANCEL, COLLECT_REQUEST, COLLECT_RESPONSES, MIRROR_REPLIES, MIRROR_REQUESTS,
+    COLLECT, COLLECT_CANCEL, COLLECT_REQUEST, COLLECT_RESPONSES, MIRROR_REPLIES, MIRROR_REQUESTS,
 };
 use roadstead_storage_driver::{Driver, Expected, StoreError};
 use roadstead_util::system_clock;
@@ -16,13 +16,14 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::Span;
 use uuid::Uuid;
 
+use super::schedule::CheckSchedule;
 use super::{MIRROR, Mailbox, PAGE_LIMIT, read_request};
 use crate::admin::codec::{self, ACCEPTED, COMMAND_LIMIT};
 use crate::admin::dispatcher::Dispatcher;
 use crate::admin::{AdminCommand, AdminReply, Requester};
 use crate::scheduler::StopReason;
 
-/// Interval of the check for commands: each costs money in a bucket, and an operator waits.
+/// Interval of the check for commands. In a bucket, that of the check whether this node leads.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The same for commands for mirrors in a directory.
@@ -41,14 +42,16 @@ const REPLY_LIFETIME: Duration = Duration::from_hours(24);
 /// The pause before another attempt to write a page.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// Answers the commands in `collect/` until the drain. Each check costs the leader two requests to the store.
+/// Answers the commands in `collect/` until the drain.
 pub(crate) async fn serve_collect(dispatcher: Dispatcher, interval: Duration) {
-    let mut active = None;
+    let (mut active, mut schedule) = (None, CheckSchedule::new(dispatcher.backend(), interval));
     loop {
         let check = async {
-            sleep(interval).await;
-            if let Err(error) = check_collect(&dispatcher, &mut active).await {
-                tracing::debug!(%error, "could not check the storage for commands");
+            schedule.due().await;
+            match check_collect(&dispatcher, &mut active).await {
+                Ok(true) => schedule.found_empty(),
+                Ok(false) => {}
+                Err(error) => tracing::debug!(%error, "could not check the storage for commands"),
             }
         };
         if dispatcher.drain.run_until_cancelled(check).await.is_none() {
@@ -57,15 +60,31 @@ pub(crate) async fn serve_collect(dispatcher: Dispatcher, interval: Duration) {
     }
 }
 
-/// `active` is the response that this node is writing.
+/// Returns whether the directory is known to have no command.
 async fn check_collect(
+    dispatcher: &Dispatcher,
+    active: &mut Option<(Uuid, JoinHandle<()>)>,
+) -> Result<bool, StopReason> {
+    let backend = dispatcher.backend();
+    if !backend.collection.is_leader(&backend.lease).await {
+        return Ok(false);
+    }
+    // One request in place of two. Machines that share a directory list new files late.
+    if backend.doorbell.is_connected() {
+        let files = backend.store.list_paths(&COLLECT).await?;
+        if !files.contains(&COLLECT_REQUEST) && !files.contains(&COLLECT_CANCEL) {
+            return Ok(true);
+        }
+    }
+    take_collect(dispatcher, active).await.map(|()| false)
+}
+
+/// `active` is the response that this node is writing.
+async fn take_collect(
     dispatcher: &Dispatcher,
     active: &mut Option<(Uuid, JoinHandle<()>)>,
 ) -> Result<(), StopReason> {
     let (backend, store) = (dispatcher.backend(), &*dispatcher.backend().store);
-    if !backend.collection.is_leader(&backend.lease).await {
-        return Ok(());
-    }
     if store.get(&COLLECT_CANCEL, COMMAND_LIMIT).await.is_ok() {
         // If this node stops, the file stays for the next leader.
         let mut replies = dispatcher.start(AdminCommand::CancelCollection);
@@ -131,12 +150,17 @@ pub(crate) async fn serve_mirror(dispatcher: Dispatcher) {
         _ => CHECK_INTERVAL,
     };
     let mut active = JoinSet::new();
+    let mut schedule = CheckSchedule::new(dispatcher.backend(), interval);
     loop {
         let check = async {
-            sleep(interval).await;
+            schedule.due().await;
             while active.try_join_next().is_some() {}
-            if let Err(error) = check_mirror(&dispatcher, &mut active).await {
-                tracing::debug!(%error, "could not check the storage for commands about mirrors");
+            match check_mirror(&dispatcher, &mut active).await {
+                Ok(true) => schedule.found_empty(),
+                Ok(false) => {}
+                Err(error) => {
+                    tracing::debug!(%error, "could not check the storage for commands about mirrors");
+                }
             }
         };
         if dispatcher.drain.run_until_cancelled(check).await.is_none() {
@@ -145,11 +169,15 @@ pub(crate) async fn serve_mirror(dispatcher: Dispatcher) {
     }
 }
 
-async fn check_mirror(dispatcher: &Dispatcher, active: &mut JoinSet<()>) -> Result<(), StoreError> {
+/// Returns whether the directory is empty.
+async fn check_mirror(
+    dispatcher: &Dispatcher,
+    active: &mut JoinSet<()>,
+) -> Result<bool, StoreError> {
     let (backend, store) = (dispatcher.backend(), &*dispatcher.backend().store);
     let waiting = store.list_paths(&MIRROR_REQUESTS).await?;
     if waiting.is_empty() || !backend.collection.is_leader(&backend.lease).await {
-        return Ok(());
+        return Ok(waiting.is_empty());
     }
     let free = MIRROR_COMMANDS.saturating_sub(active.len());
     for request in waiting.into_iter().take(free) {
@@ -175,7 +203,7 @@ async fn check_mirror(dispatcher: &Dispatcher, active: &mut JoinSet<()>) -> Resu
             }
         });
     }
-    Ok(())
+    Ok(false)
 }
 
 async fn remove_old_replies(store: &dyn Driver) -> Result<(), StoreError> {

@@ -1,22 +1,29 @@
 //! The task that downloads a blob into an upload session.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use roadstead_content::{AppendedChunk, Chunk, RegistryError, ResumePoint, UploadSession, Uploads};
+use roadstead_http_server::body::Body;
 use roadstead_metadata_client::Segment;
 use roadstead_oci::{Digest, Hasher};
 use roadstead_telemetry::metrics::ProxiedContent;
 use roadstead_upstream::PullError;
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::super::upstream_blob::UpstreamBlob;
 use super::super::{MirroredRepository, SharedByMirrors};
+use super::arriving::ArrivingSegment;
 use super::left_upload::LeftUpload;
-use super::segments::SegmentSource;
+use super::segments::{LAST, SegmentSource};
 use super::{RegisteredTransfer, Transfer, TransferState};
 
 pub(super) const ABANDONED: &str = "no client waits for the blob any more";
+
+/// Interval of the check for clients during a download in one segment.
+const CLIENTS_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Download {
     pub(super) repository: MirroredRepository,
@@ -25,7 +32,7 @@ pub(super) struct Download {
 }
 
 struct DownloadProgress {
-    /// Bytes that clients can read, and the hash over them.
+    /// Bytes of the recorded segments, and the hash over them.
     stored: u64,
     hasher: Hasher,
     /// The session to which this node appends. Without an end, its bytes have to be removed.
@@ -176,13 +183,19 @@ impl Download {
         }
         self.progress.lock().upload = Some(upload.clone());
         let source = SegmentSource::new(blob, offset);
+        // No other node follows, and clients can read the file while it grows. One segment becomes the blob without a copy.
+        if !self.shared().claims.are_needed() && self.repository.store().name() == "filesystem" {
+            return tokio::select! {
+                step = Box::pin(self.complete(source, upload)) => step,
+                () = self.until_abandoned() => DownloadStep::unavailable(ABANDONED),
+            };
+        }
         let read_ahead = self.registered.read_ahead();
         while let Some(body) = source.next().await {
             if self.is_abandoned() {
                 return DownloadStep::unavailable(ABANDONED);
             }
-            let chunk = Chunk { range: None, body };
-            let appending = self.uploads().append_chunk(upload, chunk);
+            let appending = self.uploads().append_chunk(upload, self.chunk(body));
             let appended = match &read_ahead {
                 Some(_permit) => source.read_ahead(appending).await,
                 None => appending.await,
@@ -201,7 +214,37 @@ impl Download {
         self.complete(source, upload).await
     }
 
+    /// The next segment, which clients can read while it arrives. Those of a small blob wait, and get a status for an error.
+    fn chunk(&self, body: Body) -> Chunk {
+        let (transfer, mut chunk) = (self.transfer(), Chunk::of(body));
+        if let Some(&size) = transfer.size.get().filter(|size| **size > LAST) {
+            let progress = self.progress.lock();
+            let hasher = progress.hasher.clone();
+            let arriving = Arc::new(ArrivingSegment::new(
+                transfer,
+                size,
+                progress.stored,
+                hasher,
+            ));
+            *transfer.arriving.lock() = Some(Arc::clone(&arriving));
+            chunk.observer = Some(arriving);
+        }
+        chunk
+    }
+
+    /// A blob that has arrived is stored in any case.
+    async fn until_abandoned(&self) {
+        loop {
+            sleep(CLIENTS_INTERVAL).await;
+            let arriving = self.transfer().arriving.lock().clone();
+            if arriving.is_some_and(|it| !it.is_verified()) && self.is_abandoned() {
+                return;
+            }
+        }
+    }
+
     fn appended(&self, upload: &UploadSession, stored: Option<(Segment, Hasher)>) {
+        self.transfer().end_arriving(true);
         let mut progress = self.progress.lock();
         progress.upload = Some(upload.clone());
         if let Some((segment, hasher)) = stored {
@@ -214,10 +257,7 @@ impl Download {
 
     /// Stores the last segment, which verifies the digest.
     async fn complete(&self, source: SegmentSource, upload: UploadSession) -> DownloadStep {
-        let chunk = Chunk {
-            range: None,
-            body: source.rest(),
-        };
+        let chunk = self.chunk(source.rest());
         let digest = &self.transfer().digest;
         // Clients need not wait for the publication, which may copy the blob.
         let verified = |segments: &[Segment]| {
@@ -225,6 +265,7 @@ impl Download {
             progress.stored = segments.iter().map(|segment| segment.length).sum();
             progress.is_verified = true;
             drop(progress);
+            self.transfer().end_arriving(true);
             self.transfer().set_segments(segments.to_vec());
         };
         let uploads = self.uploads();
@@ -250,6 +291,7 @@ impl Download {
     }
 
     fn not_stored(&self, error: &RegistryError) -> DownloadStep {
+        self.transfer().end_arriving(false);
         if matches!(
             error,
             RegistryError::RangeInvalid { .. } | RegistryError::UploadUnknown(_)

@@ -7,12 +7,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use parking_lot::Mutex;
+use roadstead_oci::Hasher;
 use roadstead_storage_driver::{ByteStream, FileContent, OpenFile, StoreError, layout};
 use roadstead_upstream::PullError;
+use roadstead_util::LargeBuffers;
 use tokio::time::timeout;
 
 use super::super::MirroredRepository;
 use super::super::unstored::{UnstoredBlob, read_failed};
+use super::arriving::{ArrivingSegment, SegmentRead};
 use super::{ReaderGuard, Transfer, TransferState};
 
 /// Time in which the first bytes or an error should come: then the client gets a status for an error. Clients wait for
@@ -22,6 +25,9 @@ const FIRST_BYTES: Duration = Duration::from_secs(10);
 /// Attempts to open a segment. After the end of a download, its segments become a part of the blob.
 const ATTEMPTS: u32 = 20;
 const PAUSE: Duration = Duration::from_millis(100);
+
+/// The memory that a stalled client can keep of an arriving segment: two batches.
+const LARGE_PIECES: usize = 1 << 20;
 
 /// A blob that arrives, or has arrived.
 #[derive(Debug)]
@@ -40,7 +46,7 @@ impl ArrivingBlob {
         let reader = ReaderGuard::new(transfer);
         let transfer = &reader.0;
         let has_bytes =
-            |state: &TransferState| !matches!(state, TransferState::Arriving { stored: 0 });
+            |state: &TransferState| !matches!(state, TransferState::Arriving { readable: 0 });
         let first = timeout(FIRST_BYTES, transfer.wait_for(has_bytes)).await;
         if let Ok(TransferState::Failed(error)) = first {
             return Err(error);
@@ -58,50 +64,47 @@ impl ArrivingBlob {
         }))
     }
 
-    /// Opens the part that begins at this byte, once it is stored.
-    async fn open_at(&self, offset: u64, end: u64) -> Result<ByteStream, StoreError> {
-        let transfer = &self.reader.0;
-        let store = self.repository.store();
-        let mut state = transfer.state.subscribe();
-        let mut attempts = 0;
-        loop {
-            let now = state.borrow_and_update().clone();
-            if let Some(part) = transfer.segment_at(offset) {
-                let within = offset - part.from..(end - part.from).min(part.segment.length);
-                match store.open_staged(&part.segment.staging_key).await {
-                    Ok(opened) => return Ok(opened.object.read(within)),
-                    Err(error) if attempts >= ATTEMPTS => return Err(error),
-                    Err(_published) => attempts += 1,
-                }
-            }
-            match now {
-                TransferState::Complete => {
-                    let blob = layout::blob_data(&transfer.digest);
-                    let OpenFile { object, .. } = store.open(&blob).await?;
-                    return Ok(object.read(offset..end));
-                }
-                TransferState::Interrupted { stored, hasher } if stored <= offset => {
-                    let rest = UnstoredBlob {
-                        repository: self.repository.clone(),
-                        digest: transfer.digest.clone(),
-                        size: self.size,
-                        from: stored,
-                        hasher: *hasher,
-                        download: Mutex::default(),
-                    };
-                    return Ok(Box::new(rest).read(offset..end));
-                }
-                TransferState::Failed(error) => return Err(read_failed(error)),
-                TransferState::Arriving { .. } | TransferState::Interrupted { .. } => {}
-            }
-            // The sender belongs to the transfer, so this waits for a change.
-            let changed = state.changed();
-            if attempts == 0 {
-                let _always_changed = changed.await;
-            } else {
-                let _changed_or_not = timeout(PAUSE, changed).await;
+    /// The beginning of a range, from the store or from the upstream registry. `attempts` counts segments that were gone.
+    async fn open_stored(
+        &self,
+        range: Range<u64>,
+        now: TransferState,
+        attempts: &mut u32,
+    ) -> Result<Option<ByteStream>, StoreError> {
+        let (transfer, store) = (&self.reader.0, self.repository.store());
+        if let Some(part) = transfer.segment_at(range.start) {
+            let within = range.start - part.from..(range.end - part.from).min(part.segment.length);
+            match store.open_staged(&part.segment.staging_key).await {
+                Ok(opened) => return Ok(Some(opened.object.read(within))),
+                Err(error) if *attempts >= ATTEMPTS => return Err(error),
+                Err(_published) => *attempts += 1,
             }
         }
+        match now {
+            TransferState::Complete => {
+                let blob = layout::blob_data(&transfer.digest);
+                let OpenFile { object, .. } = store.open(&blob).await?;
+                Ok(Some(object.read(range)))
+            }
+            TransferState::Interrupted { stored, hasher } if stored <= range.start => {
+                Ok(Some(self.unstored(stored, *hasher, range)))
+            }
+            TransferState::Failed(error) => Err(read_failed(error)),
+            TransferState::Arriving { .. } | TransferState::Interrupted { .. } => Ok(None),
+        }
+    }
+
+    /// The rest, by a download for this client alone. `hasher` is over the bytes before `from`.
+    fn unstored(&self, from: u64, hasher: Hasher, range: Range<u64>) -> ByteStream {
+        let rest = UnstoredBlob {
+            repository: self.repository.clone(),
+            digest: self.reader.0.digest.clone(),
+            size: self.size,
+            from,
+            hasher,
+            download: Mutex::default(),
+        };
+        Box::new(rest).read(range)
     }
 }
 
@@ -112,6 +115,8 @@ impl FileContent for ArrivingBlob {
             at: range.start,
             end: range.end,
             part: None,
+            unrecorded: None,
+            large: LargeBuffers::new(LARGE_PIECES),
         };
         stream::try_unfold(reading, BlobReader::next).boxed()
     }
@@ -122,14 +127,74 @@ struct BlobReader {
     at: u64,
     end: u64,
     part: Option<ByteStream>,
+    /// The segment whose bytes this client has read, until it is recorded. No other bytes may follow them before that.
+    unrecorded: Option<Arc<ArrivingSegment>>,
+    large: LargeBuffers,
 }
 
 impl BlobReader {
+    /// Opens the next part, once it has arrived.
+    async fn open_next(&mut self) -> Result<ByteStream, StoreError> {
+        let mut state = self.blob.reader.0.state.subscribe();
+        let mut attempts = 0;
+        loop {
+            let now = state.borrow_and_update().clone();
+            if let Some(part) = self.open_arriving().await? {
+                return Ok(part);
+            }
+            if self.unrecorded.is_none() {
+                let stored = self.blob.open_stored(self.at..self.end, now, &mut attempts);
+                if let Some(part) = stored.await? {
+                    return Ok(part);
+                }
+            }
+            // The sender belongs to the transfer, so this waits for a change.
+            let changed = state.changed();
+            if attempts == 0 {
+                let _always_changed = changed.await;
+            } else {
+                let _changed_or_not = timeout(PAUSE, changed).await;
+            }
+        }
+    }
+
+    async fn open_arriving(&mut self) -> Result<Option<ByteStream>, StoreError> {
+        let range = self.at..self.end;
+        if let Some(segment) = self.unrecorded.clone() {
+            match segment.read(range.clone(), &mut self.large) {
+                SegmentRead::Part(part) => return Ok(Some(part)),
+                SegmentRead::NotYet => return Ok(None),
+                SegmentRead::Recorded => self.unrecorded = None,
+                SegmentRead::Lost => {
+                    let latest = self.blob.reader.0.state.borrow().clone();
+                    if let TransferState::Failed(error) = latest {
+                        return Err(read_failed(error));
+                    }
+                    let hasher = segment.hash_until(self.at).await?;
+                    return Ok(Some(self.blob.unstored(self.at, hasher, range)));
+                }
+            }
+        }
+        let arriving = self.blob.reader.0.arriving.lock().clone();
+        if let Some(segment) = arriving
+            && let SegmentRead::Part(part) = segment.read(range, &mut self.large)
+        {
+            self.unrecorded = Some(segment);
+            return Ok(Some(part));
+        }
+        Ok(None)
+    }
+
+    /// Only such a part may be opened again: a second download would not be verified with the bytes of the first.
+    fn is_at_stored_segment(&self) -> bool {
+        self.unrecorded.is_none() && self.blob.reader.0.segment_at(self.at).is_some()
+    }
+
     async fn next(mut self) -> Result<Option<(Bytes, Self)>, StoreError> {
         let mut has_failed = false;
         while self.at < self.end {
             let Some(part) = &mut self.part else {
-                self.part = Some(self.blob.open_at(self.at, self.end).await?);
+                self.part = Some(self.open_next().await?);
                 continue;
             };
             match part.next().await {
@@ -139,7 +204,9 @@ impl BlobReader {
                 }
                 None => self.part = None,
                 // A bucket removes a segment under its readers once the blob is complete.
-                Some(Err(error)) if has_failed => return Err(error),
+                Some(Err(error)) if has_failed || !self.is_at_stored_segment() => {
+                    return Err(error);
+                }
                 Some(Err(_removed)) => {
                     has_failed = true;
                     self.part = None;

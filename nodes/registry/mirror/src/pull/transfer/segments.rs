@@ -1,4 +1,4 @@
-//! Cuts a download into segments. Clients read a segment once it is stored, so the first ones are short; each costs a
+//! Cuts a download into segments. Other nodes read a segment once it is stored, so the first ones are short; each costs a
 //! record in the log of uploads, so later ones are long.
 
 use std::sync::Arc;
@@ -14,16 +14,16 @@ use tokio::time::{Instant, timeout_at};
 use super::super::unstored::HELD_BACK;
 use super::super::upstream_blob::UpstreamBlob;
 
-/// Bytes of the first segment, and of the longest ones. Clients can read a segment when it is complete.
+/// Bytes of the first segment, and of the longest ones.
 const SHORTEST: u64 = 512 * 1024;
-const LONGEST: u64 = 16 << 20;
+pub(super) const LONGEST: u64 = 16 << 20;
 
 /// A segment ends this long after its first byte.
 const FIRST_WITHIN: Duration = Duration::from_millis(100);
 const EACH_WITHIN: Duration = Duration::from_secs(1);
 
 /// A blob that has no more than this left arrives as one last segment. Most manifests name small blobs only.
-const LAST: u64 = 1 << 20;
+pub(super) const LAST: u64 = 1 << 20;
 
 /// Bytes that are received while a segment is synced and recorded, which takes about as long as they do in a fast
 /// network.

@@ -1,0 +1,90 @@
+//! Wakes the servers of a bucket, so that they need not poll it for rare files.
+//!
+//! Each beat of a claim lists the [questions](super::question) anyway. A process that has left a file for the servers adds
+//! one, and the server that removes it then looks for such files.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::ClaimLease;
+use crate::layout::own;
+use crate::{Driver, Put, StorePath};
+
+/// Interval of the checks of a bucket that only find lost files or update reports, while a server is idle.
+pub const IDLE_CHECK_INTERVAL: Duration = Duration::from_mins(5);
+
+/// The server that has to look.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Addressee {
+    /// The server that takes commands. A node of an earlier release may remove the question first: ring again while waiting.
+    Leader,
+    AnyServer,
+}
+
+impl Addressee {
+    /// The name of the question.
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Leader => "for-the-leader",
+            Self::AnyServer => "for-any-server",
+        }
+    }
+}
+
+/// The rings that the beats of a claim find. Cheap to clone. The default is never connected.
+#[derive(Debug, Clone)]
+pub struct Doorbell(ClaimLease);
+
+impl Default for Doorbell {
+    fn default() -> Self {
+        Self::of(ClaimLease::pending())
+    }
+}
+
+impl Doorbell {
+    pub fn of(lease: ClaimLease) -> Self {
+        Self(lease)
+    }
+
+    /// Call it after the file is written. A failure only delays the server. Servers of a directory poll it.
+    pub async fn ring(store: &dyn Driver, addressee: Addressee) {
+        if store.name() == "filesystem" {
+            return;
+        }
+        let path = StorePath::of(format_args!("{}/{}", own::QUESTIONS, addressee.name()));
+        if let Err(error) = store.put(vec![Put::flag(path)]).await {
+            tracing::debug!(%error, "could not wake the registry through the storage");
+        }
+    }
+
+    /// Whether rings arrive: this process keeps a claim on a bucket.
+    pub fn is_connected(&self) -> bool {
+        self.0.0.answers.load(Ordering::Relaxed)
+    }
+
+    /// Changes with each later ring.
+    pub fn rings(&self) -> watch::Receiver<()> {
+        self.0.0.rings.subscribe()
+    }
+
+    /// Records whether this process takes commands; `None` if that is not known. The leader beats twice as often.
+    pub fn set_leading(&self, leads: Option<bool>) {
+        let before = std::mem::replace(&mut *self.0.0.leads.lock(), leads);
+        if leads == Some(true) && before != leads {
+            self.0.want();
+        }
+    }
+
+    /// Whether another node is known to lead, and this one has made the check in question not long ago.
+    pub fn may_leave_to_leader(&self, checked: Instant) -> bool {
+        *self.0.0.leads.lock() == Some(false) && checked.elapsed() < IDLE_CHECK_INTERVAL
+    }
+
+    /// When the last successful listing of the bucket by a beat began.
+    pub fn last_listing(&self) -> Option<Instant> {
+        self.0.renewed().filter(|_| self.is_connected())
+    }
+}

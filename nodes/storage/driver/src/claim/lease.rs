@@ -1,0 +1,93 @@
+//! The validity of a claim, as its beats, its writers and the caches share it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{HELD_FOR, SOON};
+
+/// Whether the claim is still valid.
+#[derive(Debug, Clone)]
+pub struct ClaimLease(pub(super) Arc<LeaseState>);
+
+#[derive(Debug, Default)]
+pub(super) struct LeaseState {
+    /// When the last successful beat began.
+    renewed: Mutex<Option<Instant>>,
+    /// Set while beats leave out the name.
+    pub(super) unread_name: Mutex<Option<UnreadName>>,
+    /// Whether a write or a cache has relied on the claim since its name was read.
+    pub(super) is_used: AtomicBool,
+    /// Notified when a write is refused.
+    wanted: Notify,
+    /// Whether beats list the questions.
+    pub(super) answers: AtomicBool,
+    /// Whether this process takes the commands of operators. `None` if that is not known.
+    pub(super) leads: Mutex<Option<bool>>,
+    /// Changes after a beat has removed questions.
+    pub(super) rings: watch::Sender<()>,
+}
+
+#[derive(Debug)]
+pub(super) struct UnreadName {
+    /// When the last beat began that read it.
+    pub(super) since: Instant,
+    pub(super) instance: String,
+}
+
+impl ClaimLease {
+    /// Not held until a claim renews it: see [`Claim::with_lease`](super::Claim::with_lease).
+    pub fn pending() -> Self {
+        Self(Arc::default())
+    }
+
+    pub(super) fn begun(renewed: Instant) -> Self {
+        let lease = Self::pending();
+        lease.set(Some(renewed));
+        lease
+    }
+
+    /// Whether a recent beat succeeded. The caller relies on the claim, so the next beat reads its name.
+    pub fn is_held(&self) -> bool {
+        if !self.0.is_used.load(Ordering::Relaxed) {
+            self.0.is_used.store(true, Ordering::Relaxed);
+        }
+        self.is_valid()
+    }
+
+    pub(super) fn is_valid(&self) -> bool {
+        self.renewed()
+            .is_some_and(|renewed| renewed.elapsed() < HELD_FOR)
+    }
+
+    pub(super) fn renewed(&self) -> Option<Instant> {
+        *self.0.renewed.lock()
+    }
+
+    pub(super) fn set(&self, renewed: Option<Instant>) {
+        *self.0.renewed.lock() = renewed;
+    }
+
+    /// The instance that the store has to name before the next write, if the name has not been read for too long.
+    pub(super) fn overdue_name(&self) -> Option<String> {
+        let unread = self.0.unread_name.lock();
+        let overdue = unread.as_ref().filter(|it| it.since.elapsed() >= HELD_FOR);
+        overdue.map(|it| it.instance.clone())
+    }
+
+    /// Brings the next beat forward.
+    pub(super) fn want(&self) {
+        self.0.wanted.notify_one();
+    }
+
+    /// Waits for the next beat.
+    pub(super) async fn rest(&self, wait: Duration) {
+        let soon = SOON.min(wait);
+        sleep(soon).await;
+        let _time_or_want = timeout(wait.saturating_sub(soon), self.0.wanted.notified()).await;
+    }
+}
