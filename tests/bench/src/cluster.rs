@@ -1,8 +1,9 @@
-//! A cluster: three members of the metadata service, and three nodes that share a directory.
+//! A cluster: three members of the metadata service, and three nodes that share a directory or a bucket.
 
 use std::fs;
 use std::path::Path;
 use std::process::Command;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
@@ -12,9 +13,9 @@ use tokio::time::Instant;
 
 use crate::content::Blob;
 use crate::http::Target;
-use crate::process::{Process, pause};
+use crate::process::{Process, pause, wait_until};
 use crate::registry::Client;
-use crate::server::{Server, ServerOptions, answers, home, local, ports, storage};
+use crate::server::{Server, ServerOptions, answers, home, local, ports, storage, tls_setting};
 use crate::work::{WorkDone, together};
 
 pub(crate) const NODES: usize = 3;
@@ -52,10 +53,7 @@ pub(crate) fn start_behind(
         let text = node(setting, *port, &members) + more;
         processes.push(launch(setting, home.path(), "registry", number, &text)?);
     }
-    let targets = nodes.map(|port| Target {
-        addr: local(port),
-        tls: None,
-    });
+    let targets = nodes.map(|port| Target::plain(local(port)));
     for (process, target) in processes.iter_mut().zip(&targets) {
         answers(process, target, "/readyz")?;
         answers(process, target, setting.ready)?;
@@ -71,18 +69,34 @@ pub(crate) fn start_behind(
     })
 }
 
-/// A gateway with the default settings, which finds the nodes by itself.
+/// A gateway that finds the nodes by itself, and gives each its full share at once.
 pub(crate) fn gateway(cluster: &Server, setting: ServerOptions<'_>) -> Result<(Process, Target)> {
-    let (home, [port]) = (cluster.home.path(), ports()?);
-    let addr = local(port);
+    let (home, [addr, debug]) = (cluster.home.path(), ports()?.map(local));
     let node = fs::read_to_string(home.join("registry-0.yml"))?;
-    let text = format!("{node}gateway: {{addr: '{addr}', timeouts: {{lameduck: 0s}}}}\n");
-    let (mut process, target) = (
-        launch(setting, home, "gateway", 0, &text)?,
-        Target { addr, tls: None },
+    let text = format!(
+        "{node}gateway:\n  addr: '{addr}'\n  debug: {{addr: '{debug}'}}\n  timeouts: {{lameduck: 0s}}\n  \
+         health: {{slowstart: 0}}\n{}",
+        tls_setting(setting, home)?
     );
-    answers(&mut process, &target, "/readyz")?;
+    let mut process = launch(setting, home, "gateway", 0, &text)?;
+    let target = Target {
+        tls: setting.tls.map(|tls| Arc::clone(&tls.client)),
+        ..Target::plain(addr)
+    };
+    uses_all_nodes(&mut process, &target, &Target::plain(debug))?;
     Ok((process, target))
+}
+
+/// Waits until a gateway, with this debug address, knows that all nodes are up.
+pub(crate) fn uses_all_nodes(gateway: &mut Process, target: &Target, debug: &Target) -> Result<()> {
+    answers(gateway, target, "/readyz")?;
+    answers(gateway, debug, "/debug/nodes")?;
+    wait_until("the gateway uses all nodes", || {
+        let answer = Client::new(debug)?.call("GET", "/debug/nodes", b"")?;
+        let nodes: Value = serde_json::from_slice(&answer.body)?;
+        let states = nodes.as_object().context("no list of nodes")?.values();
+        Ok(states.filter(|state| *state == "up").count() == NODES)
+    })
 }
 
 /// Kills the leader of the metadata service, and measures the time until clients of all nodes have an acknowledged

@@ -17,11 +17,36 @@ const TIMEOUT: Duration = Duration::from_mins(2);
 /// The buffer size for a body.
 const PIECE: usize = 1 << 20;
 
+/// The user `bench` with the password `a-password-of-the-benchmark`, at the default cost of `htpasswd -B`.
+pub(crate) const HTPASSWD: &str =
+    "bench:$2y$05$1eRiYupGzWEtUPYk9sXzDOPKxxBeErIpDSPm.TeyFN/OS09adSsxu\n";
+const LOGIN: &str = "Authorization: Basic YmVuY2g6YS1wYXNzd29yZC1vZi10aGUtYmVuY2htYXJr\r\n";
+
 /// The address of a server, and its protocol.
 #[derive(Debug, Clone)]
 pub(crate) struct Target {
     pub(crate) addr: SocketAddr,
     pub(crate) tls: Option<Arc<ClientConfig>>,
+    /// Whether each request has the password of the user in [`HTPASSWD`].
+    pub(crate) logs_in: bool,
+}
+
+impl Target {
+    /// Without TLS and login.
+    pub(crate) fn plain(addr: SocketAddr) -> Self {
+        Self {
+            addr,
+            tls: None,
+            logs_in: false,
+        }
+    }
+
+    pub(crate) fn with_login(self) -> Self {
+        Self {
+            logs_in: true,
+            ..self
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -35,6 +60,8 @@ enum Stream {
 pub(crate) struct Connection {
     stream: Stream,
     host: String,
+    /// The header with the password, or nothing.
+    login: &'static str,
     /// The read buffer; bytes from `taken` on are not parsed yet.
     buffer: Vec<u8>,
     taken: usize,
@@ -104,6 +131,7 @@ impl Connection {
         Ok(Self {
             stream,
             host: target.addr.to_string(),
+            login: if target.logs_in { LOGIN } else { "" },
             // A read from TLS yields one record, and rows that count handshakes would measure the clearing of more.
             buffer: vec![
                 0;
@@ -118,11 +146,20 @@ impl Connection {
         })
     }
 
+    /// A read fails after this time without bytes.
+    pub(crate) fn set_timeout(&self, timeout: Duration) -> Result<()> {
+        let tcp = match &self.stream {
+            Stream::Plain(tcp) => tcp,
+            Stream::Tls(tls) => &tls.sock,
+        };
+        Ok(tcp.set_read_timeout(Some(timeout))?)
+    }
+
     /// The bytes of a request without a body, which can be sent repeatedly.
     pub(crate) fn request(&self, method: &str, path: &str, headers: &str) -> Vec<u8> {
         format!(
-            "{method} {path} HTTP/1.1\r\nHost: {}\r\n{headers}\r\n",
-            self.host
+            "{method} {path} HTTP/1.1\r\nHost: {}\r\n{}{headers}\r\n",
+            self.host, self.login
         )
         .into_bytes()
     }
@@ -320,7 +357,7 @@ mod tests {
     fn answered(output: &'static str) -> Connection {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let addr = listener.local_addr().unwrap();
-        let connection = Connection::open(&Target { addr, tls: None }).unwrap();
+        let connection = Connection::open(&Target::plain(addr)).unwrap();
         let (mut server, _) = listener.accept().unwrap();
         server.write_all(output.as_bytes()).unwrap();
         connection

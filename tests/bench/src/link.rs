@@ -75,24 +75,54 @@ pub(crate) fn with_partition(
     server: SocketAddr,
     partition: Arc<Partition>,
 ) -> io::Result<SocketAddr> {
+    relay(server, move |_direction| {
+        let (partition, mut caller) = (Arc::clone(&partition), None);
+        move |client: &TcpStream, _bytes: &[u8]| {
+            while partition.blocks(client, &mut caller) {
+                pause(RETRANSMISSION);
+            }
+            Ok(())
+        }
+    })
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Direction {
+    ToServer,
+    ToClient,
+}
+
+/// A link on which `gate` makes a function for each direction of each connection. That gets the client's socket and
+/// the bytes of each read before they go on; its error ends the direction.
+pub(crate) fn relay<G>(
+    server: SocketAddr,
+    gate: impl Fn(Direction) -> G + Send + 'static,
+) -> io::Result<SocketAddr>
+where
+    G: FnMut(&TcpStream, &[u8]) -> io::Result<()> + Send + 'static,
+{
     let listener = TcpListener::bind(local(0))?;
+    // The default queue of 128 would delay a burst of connections by a second.
+    rustix::net::listen(&listener, 4096)?;
     let addr = listener.local_addr()?;
     std::thread::spawn(move || {
         for client in listener.incoming().flatten() {
-            let partition = Arc::clone(&partition);
-            std::thread::spawn(move || connect(&client, server, &partition));
+            let gates = [Direction::ToServer, Direction::ToClient].map(&gate);
+            std::thread::spawn(move || connect(&client, server, gates));
         }
     });
     Ok(addr)
 }
 
-fn connect(client: &TcpStream, server: SocketAddr, partition: &Partition) -> io::Result<()> {
+fn connect<G>(client: &TcpStream, server: SocketAddr, gates: [G; 2]) -> io::Result<()>
+where
+    G: FnMut(&TcpStream, &[u8]) -> io::Result<()> + Send,
+{
     let server = &TcpStream::connect(server)?;
     std::thread::scope(|scope| {
-        for (from, to) in [(client, server), (server, client)] {
+        for ((from, to), mut gate) in [(client, server), (server, client)].into_iter().zip(gates) {
             scope.spawn(move || {
-                let mut caller = None;
-                let _ended_or_broken = carry(from, to, || partition.blocks(client, &mut caller));
+                let _ended_or_broken = carry(from, to, |bytes| gate(client, bytes));
                 to.shutdown(Shutdown::Write)
             });
         }
@@ -103,15 +133,13 @@ fn connect(client: &TcpStream, server: SocketAddr, partition: &Partition) -> io:
 fn carry(
     mut from: &TcpStream,
     mut to: &TcpStream,
-    mut is_blocked: impl FnMut() -> bool,
+    mut gate: impl FnMut(&[u8]) -> io::Result<()>,
 ) -> io::Result<()> {
     to.set_nodelay(true)?;
     let (mut buffer, mut free_at) = (vec![0; 256 << 10], Instant::now());
     loop {
         let bytes = from.read(&mut buffer)?;
-        while is_blocked() {
-            pause(RETRANSMISSION);
-        }
+        gate(&buffer[..bytes])?;
         if bytes == 0 {
             return Ok(());
         }

@@ -5,6 +5,7 @@
 
 mod cluster;
 mod content;
+mod door;
 mod figures;
 mod greedy;
 mod http;
@@ -15,6 +16,8 @@ mod mix;
 mod peers;
 mod picture;
 mod process;
+mod production;
+mod reaper;
 mod registry;
 mod report;
 mod rows;
@@ -32,6 +35,7 @@ use anyhow::{Context as _, Result, bail};
 use clap::Parser;
 
 use measure::{Bench, Images, Sample};
+use production::Production;
 use report::Report;
 use rows::{Field, ROWS, Row};
 use seeds::{NeededSeeds, Seeds, Sizes};
@@ -77,6 +81,9 @@ struct Options {
     /// The binary to measure; by default the one beside this program
     #[arg(long)]
     roadstead: Option<PathBuf>,
+    /// Another build of Roadstead, with which the rows `production` compare manifests and moves of tags
+    #[arg(long)]
+    earlier: Option<PathBuf>,
     /// Directory for the images, with space for all measured content; it is kept for the next run if it is given here
     #[arg(long)]
     root: Option<PathBuf>,
@@ -104,6 +111,7 @@ fn main() -> Result<()> {
     let directory = tempfile::Builder::new()
         .prefix("roadstead-bench-")
         .tempdir()?;
+    reaper::start(directory.path())?;
     let bench = bench(&options, directory.path())?;
     machine::raise_open_files()?;
     if let Some(minutes) = options.soak {
@@ -111,14 +119,16 @@ fn main() -> Result<()> {
     }
     let programs = programs(&options, &bench.roadstead)?;
     let mut notes = notes(&options, &programs, &bench);
-    let images = images(&options, &bench, &chosen, &programs)?;
-    let samples = measure(
-        &bench,
-        (&chosen, rounds(&options)),
-        &programs,
-        &images,
-        &mut notes,
-    )?;
+    let (headline, chosen): (Vec<Row>, Vec<Row>) = chosen
+        .into_iter()
+        .partition(|row| production::scenario(row).is_some());
+    let (mut samples, failures) =
+        in_production(&options, &bench, &headline, &programs, &mut notes)?;
+    if !chosen.is_empty() {
+        let images = images(&options, &bench, &chosen, &programs)?;
+        let rows = (chosen.as_slice(), rounds(&options));
+        samples.extend(measure(&bench, rows, &programs, &images, &mut notes)?);
+    }
     notes.push(format!(
         "{} rounds, medians, quartiles in brackets",
         rounds(&options)
@@ -135,7 +145,41 @@ fn main() -> Result<()> {
     let svg = options.output.with_extension("svg");
     picture::draw(&report, &svg)?;
     writeln!(out, "{} and {} have it all", json.display(), svg.display())?;
+    if failures > 0 {
+        bail!("{failures} measurements of the production set-up failed: see the notes");
+    }
     Ok(())
+}
+
+/// The samples of the rows `production`, and the number of failed ones. A failure gets a note, and the run goes on.
+fn in_production(
+    options: &Options,
+    bench: &Bench,
+    rows: &[Row],
+    programs: &[ServerKind],
+    notes: &mut Vec<String>,
+) -> Result<(Vec<Sample>, usize)> {
+    let earlier = options.earlier.as_ref().map(std::path::absolute);
+    let earlier = earlier.transpose()?.map(|path| path.display().to_string());
+    let (mut samples, mut failures) = (Vec::new(), 0);
+    let Some(production) = Production::start(bench, rows, (programs, earlier), notes)? else {
+        return Ok((samples, failures));
+    };
+    for row in rows {
+        for measured in (0..rounds(options)).flat_map(|round| production.round(row, round)) {
+            match measured {
+                Ok(sample) => {
+                    tell(&mut std::io::stdout(), row, &sample)?;
+                    samples.push(sample);
+                }
+                Err(error) => {
+                    failures += 1;
+                    notes.push(format!("{error:#}"));
+                }
+            }
+        }
+    }
+    Ok((samples, failures))
 }
 
 /// A registry of the user's that fails in a row gets a note, and the run goes on.

@@ -87,6 +87,8 @@ pub(crate) struct Sample {
     pub(crate) others: f64,
     /// Requests to the store per unit.
     pub(crate) asked_store: Option<f64>,
+    /// Of a roll-out: how often each node has read the image from the store.
+    pub(crate) copies: Option<f64>,
     /// Of the row with a greedy client.
     pub(crate) neighbour: Option<Neighbour>,
 }
@@ -176,6 +178,8 @@ impl Bench {
             roadstead: &self.roadstead,
             root,
             bucket: None,
+            prefix: "bench",
+            caches: "",
             upstream: None,
             tls: None,
             kernel_tls: false,
@@ -263,7 +267,7 @@ impl Bench {
             Work::Images(flow) => work::images(server, flow, PUSHERS, time),
             Work::Failover => cluster::failover(server, &self.roadstead, round),
             Work::Greedy => neighbour::measure(target, self.sizes, time, self.is_quick),
-            Work::Start | Work::Mix { .. } => Ok(WorkDone::default()),
+            Work::Start | Work::Mix { .. } | Work::Production(_) => Ok(WorkDone::default()),
         }
     }
 
@@ -303,6 +307,7 @@ impl Bench {
             resident: mebibytes(resident),
             others: 0.0,
             asked_store: None,
+            copies: None,
             neighbour: None,
         })
     }
@@ -313,23 +318,21 @@ fn start(row: &Row, program: &ServerKind, setting: ServerOptions<'_>) -> Result<
     let mut server = Server::start(program, setting)?;
     if row.work == Work::Greedy && *program == ServerKind::Cluster {
         let (gateway, target) = cluster::gateway(&server, setting)?;
-        server.processes.insert(0, gateway);
-        server.target = target;
-        server.others.clear();
+        server.put_behind(gateway, target);
     }
     Ok(server)
 }
 
 /// A snapshot of the resources of the server, of this program, and of the machine.
 #[derive(Debug, Clone, Copy)]
-struct Snapshot {
+pub(crate) struct Snapshot {
     server: machine::ResourceUsage,
     own: f64,
     all: f64,
 }
 
 impl Snapshot {
-    fn look(server: &Server) -> Result<Self> {
+    pub(crate) fn look(server: &Server) -> Result<Self> {
         Ok(Self {
             server: server.used()?,
             // Includes all started processes, such as upstreams.
@@ -338,7 +341,13 @@ impl Snapshot {
         })
     }
 
-    fn since(self, before: Self, row: &Row, done: &WorkDone, elapsed: Duration) -> Sample {
+    pub(crate) fn since(
+        self,
+        before: Self,
+        row: &Row,
+        done: &WorkDone,
+        elapsed: Duration,
+    ) -> Sample {
         let seconds = done.wall.as_secs_f64();
         let cpu = self.server.cpu - before.server.cpu;
         let others = (self.all - before.all) - (self.own - before.own);
@@ -359,6 +368,7 @@ impl Snapshot {
             resident: mebibytes(self.server.resident),
             others: (others / machine).max(0.0),
             asked_store: None,
+            copies: None,
             neighbour: done.neighbour,
         }
     }
@@ -407,6 +417,7 @@ fn path(row: &Row, program: &ServerKind, seeds: &Seeds, sizes: Sizes) -> String 
         | Work::ImagesAgain
         | Work::Handshakes { .. }
         | Work::IdleConnections
+        | Work::Production(_)
         | Work::Mix { .. } => "/v2/".to_owned(),
     }
 }

@@ -15,7 +15,7 @@ use crate::http::{Body, Target};
 use crate::process::pause;
 use crate::registry::Client;
 use crate::server::Server;
-use crate::work::{WorkDone, together};
+use crate::work::{WorkDone, counted, repeat, together};
 
 const REPOSITORY: &str = "bench/mix";
 pub(crate) const CLIENTS: usize = 32;
@@ -109,7 +109,12 @@ fn layer_kibibytes(rank: u64, dice: &mut Rng) -> u64 {
 impl Mix {
     /// Pushes the content: 0.5 GB, or with `is_quick` a few small objects.
     pub(crate) fn push(target: &Target, is_quick: bool) -> Result<Self> {
-        let (objects, unit) = if is_quick { (5, 16) } else { (OBJECTS, 1024) };
+        Self::push_some(target, OBJECTS, is_quick)
+    }
+
+    /// The same with this number of layers, a multiple of 20.
+    pub(crate) fn push_some(target: &Target, objects: u64, is_quick: bool) -> Result<Self> {
+        let (objects, unit) = if is_quick { (5, 16) } else { (objects, 1024) };
         let (mut client, mut dice) = (Client::new(target)?, Rng::with_seed(1));
         let (mut manifests, mut layers) = (Vec::new(), Vec::new());
         for rank in 0..objects {
@@ -177,6 +182,38 @@ impl Mix {
         Ok(done)
     }
 
+    /// Each client sends its next request as soon as it has an answer.
+    pub(crate) fn saturate(
+        &self,
+        target: &Target,
+        clients: usize,
+        time: Duration,
+        seed: u64,
+    ) -> Result<WorkDone> {
+        let began = Instant::now();
+        let latencies = together(clients, |number| {
+            let mut dice = Rng::with_seed(seed << 8 | number as u64);
+            let mut client = Client::new(target)?;
+            let mut push = SteppedPush::new(number, &mut dice);
+            repeat(time, || self.send(&mut client, &mut push, &mut dice))
+        })?;
+        // Each client by its own time, since one that ends with a large layer ends late.
+        let rate = |own: &Vec<f64>| real_of(own.len()) * 1e3 / own.iter().sum::<f64>();
+        Ok(WorkDone {
+            rate: Some(latencies.iter().map(rate).sum()),
+            ..counted(&latencies, began.elapsed())
+        })
+    }
+
+    fn send(&self, client: &mut Client, push: &mut SteppedPush, dice: &mut Rng) -> Result<()> {
+        match self.request(dice) {
+            MixRequest::Ping => get(client, "/v2/"),
+            MixRequest::Get(content) => get(client, &content.path),
+            MixRequest::Head(content) => head(client, &content.path),
+            MixRequest::Push => push.step(client, dice),
+        }
+    }
+
     /// The latencies of one client's part of the rate.
     fn client(
         &self,
@@ -195,12 +232,7 @@ impl Mix {
                 return Ok(latencies);
             }
             pause(due.saturating_sub(began.elapsed()));
-            match self.request(&mut dice) {
-                MixRequest::Ping => get(&mut client, "/v2/")?,
-                MixRequest::Get(content) => get(&mut client, &content.path)?,
-                MixRequest::Head(content) => head(&mut client, &content.path)?,
-                MixRequest::Push => push.step(&mut client, &mut dice)?,
-            }
+            self.send(&mut client, &mut push, &mut dice)?;
             latencies.push(began.elapsed().saturating_sub(due).as_secs_f64() * 1e3);
         }
     }

@@ -12,12 +12,47 @@
 //! """
 //! # It reads the reference's layout, so that one set of images serves all.
 //! shares_root = true
+//! # For each of the three instances in the rows `production`; without it, the peer is not in these rows. They need the
+//! # user `bench` with the password `a-password-of-the-benchmark`, which the file `{htpasswd}` has, and no redirects.
+//! bucket_config = """
+//! version: 0.1
+//! storage:
+//!   s3: {regionendpoint: 'http://{store}', forcepathstyle: true, region: us-east-1, bucket: {bucket},
+//!        rootdirectory: /{prefix}, accesskey: {accesskey}, secretkey: {secretkey}}
+//!   cache: {blobdescriptor: inmemory}
+//!   redirect: {disable: true}
+//! auth: {htpasswd: {realm: bench, path: {htpasswd}}}
+//! http: {addr: '127.0.0.1:{port}', secret: one-for-all-instances}
+//! """
 //! ```
 
+use std::net::SocketAddr;
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
 use serde::Deserialize;
+
+use crate::store;
+
+/// With the cache of its image. Its purge of uploads can panic on `SeaweedFS`.
+const REFERENCE: &str = "version: 0.1
+storage:
+  s3: {regionendpoint: 'http://{store}', region: us-east-1, bucket: {bucket}, rootdirectory: /{prefix},
+       accesskey: {accesskey}, secretkey: {secretkey}}
+  cache: {blobdescriptor: inmemory}
+  redirect: {disable: true}
+  maintenance: {uploadpurging: {enabled: false}}
+auth: {htpasswd: {realm: bench, path: {htpasswd}}}
+http: {addr: '127.0.0.1:{port}', secret: one-for-all-instances}
+";
+
+/// The storage and the users that the instances of a peer share.
+#[derive(Debug)]
+pub(crate) struct BucketPlace<'a> {
+    pub(crate) store: SocketAddr,
+    pub(crate) prefix: &'a str,
+    pub(crate) users: &'a Path,
+}
 
 /// A registry that the user provides.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -29,6 +64,8 @@ pub(crate) struct Peer {
     config: String,
     #[serde(default)]
     pub(crate) shares_root: bool,
+    #[serde(default)]
+    bucket_config: String,
 }
 
 #[derive(Debug, Deserialize)]
@@ -46,6 +83,38 @@ pub(crate) fn read(file: &Path) -> Result<Vec<Peer>> {
 }
 
 impl Peer {
+    /// Debian's `docker-registry`, for the rows `production`.
+    pub(crate) fn reference() -> Self {
+        Self {
+            name: "docker-registry".to_owned(),
+            command: ["docker-registry", "serve", "{config}"]
+                .map(str::to_owned)
+                .into(),
+            config: String::new(),
+            shares_root: true,
+            bucket_config: REFERENCE.to_owned(),
+        }
+    }
+
+    pub(crate) fn has_bucket(&self) -> bool {
+        !self.bucket_config.is_empty()
+    }
+
+    pub(crate) fn bucket_configuration(
+        &self,
+        place: &BucketPlace<'_>,
+        root: &Path,
+        port: u16,
+    ) -> String {
+        filled(&self.bucket_config, root, port)
+            .replace("{store}", &place.store.to_string())
+            .replace("{bucket}", store::BUCKET)
+            .replace("{prefix}", place.prefix)
+            .replace("{accesskey}", store::KEY)
+            .replace("{secretkey}", store::SECRET)
+            .replace("{htpasswd}", &place.users.display().to_string())
+    }
+
     pub(crate) fn configuration(&self, root: &Path, port: u16) -> String {
         filled(&self.config, root, port)
     }

@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader};
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -10,7 +11,7 @@ use anyhow::{Context as _, Result, bail};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::Instant;
 
-use crate::machine;
+use crate::{machine, reaper};
 
 /// The time from SIGTERM to SIGKILL.
 const ENDS_WITHIN: Duration = Duration::from_secs(20);
@@ -40,6 +41,7 @@ impl Process {
         let child = command
             .args(arguments)
             .current_dir(home)
+            .process_group(reaper::group()?)
             .env_clear()
             .env("PATH", machine::search_path())
             // SeaweedFS writes its log files there.

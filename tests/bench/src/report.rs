@@ -6,6 +6,7 @@ use serde::Serialize;
 
 use crate::figures::{Quartiles, short};
 use crate::measure::Sample;
+use crate::production::aims::{self, Aim};
 use crate::rows::{ROWS, Row};
 
 /// Above this share of the machine, other processes distort the result.
@@ -20,6 +21,7 @@ pub(crate) struct Report {
     pub(crate) version: String,
     pub(crate) notes: Vec<String>,
     pub(crate) lines: Vec<Line>,
+    pub(crate) aims: Vec<Aim>,
     pub(crate) samples: Vec<Sample>,
 }
 
@@ -41,6 +43,8 @@ pub(crate) struct Line {
     pub(crate) cost_ratio: Option<Quartiles>,
     /// Requests to the store per unit.
     pub(crate) asked_store: Option<f64>,
+    /// Of a roll-out: how often each node has read the image from the store.
+    pub(crate) copies: Option<f64>,
     pub(crate) noisy: bool,
 }
 
@@ -68,6 +72,7 @@ impl Report {
             machine: crate::machine::description(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             notes,
+            aims: aims::of(&lines),
             lines,
             samples,
         }
@@ -100,21 +105,13 @@ impl Report {
                 ratio(line.cost_ratio),
             );
         }
-        for line in &self.lines {
-            if let (Some(asked), Some(row)) = (line.asked_store, line.of()) {
-                let (server, what, unit) = (&line.server, row.what, row.unit.name());
-                let asked = short(asked);
-                let _infallible = writeln!(
-                    text,
-                    "\n{server}, {what}: {asked} requests to the store for each {unit}."
-                );
-            }
-        }
+        text.extend(self.lines.iter().filter_map(Line::store_traffic));
         text.extend(
             self.lines
                 .iter()
                 .filter_map(|line| self.beside_greedy(line)),
         );
+        text.push_str(&aims::table(&self.aims));
         if self.lines.iter().any(|line| line.noisy) {
             text.push_str(
                 "\nnoisy: others took more than a tenth of the machine, or the rounds disagree by more than a quarter. \
@@ -144,6 +141,17 @@ impl Report {
 }
 
 impl Line {
+    fn store_traffic(&self) -> Option<String> {
+        let (row, asked) = (self.of()?, short(self.asked_store?));
+        let (server, what, unit) = (&self.server, row.what, row.unit.name());
+        let copies = self.copies.map_or_else(String::new, |copies| {
+            format!(", and {} copies of the image", short(copies))
+        });
+        Some(format!(
+            "\n{server}, {what}: {asked} requests to the store for each {unit}{copies}.\n"
+        ))
+    }
+
     fn of(&self) -> Option<&'static Row> {
         ROWS.iter().find(|row| row.name == self.row)
     }
@@ -205,6 +213,8 @@ fn line(row: &Row, server: &str, of_row: &[&Sample], ours: &[&str]) -> Option<Li
         cost_ratio: pairs(|sample| sample.cost),
         asked_store: Quartiles::of(theirs.iter().filter_map(|sample| sample.asked_store))
             .map(|spread| spread.median),
+        copies: Quartiles::of(theirs.iter().filter_map(|sample| sample.copies))
+            .map(|spread| spread.median),
         noisy: others.median > OTHERS_DISTURB || rate.width() > WIDE,
     })
 }
@@ -228,6 +238,7 @@ mod tests {
             resident: 5.0,
             others: 0.0,
             asked_store: None,
+            copies: None,
             neighbour: None,
         }
     }

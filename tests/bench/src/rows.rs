@@ -2,6 +2,7 @@
 
 mod table;
 
+use crate::production::Scenario;
 use crate::seeds::NeededSeeds;
 use crate::work::PushMethod;
 pub(crate) use table::ROWS;
@@ -39,6 +40,12 @@ pub(crate) enum Unit {
     Start,
     /// The rate is the memory of the server with all of them.
     Connection,
+    /// The time until all clients have an image.
+    RollOut,
+    /// The rate is the percentage of pulls that succeed.
+    Pull,
+    /// The rate is the number of store requests in an hour.
+    IdleSecond,
 }
 
 /// The requests of the clients.
@@ -88,6 +95,7 @@ pub(crate) enum Work {
     ProxiedManifest {
         tls: bool,
     },
+    Production(Scenario),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -224,8 +232,10 @@ impl Unit {
     pub(crate) fn rate(self, units: f64, seconds: f64) -> f64 {
         match self {
             Self::Gibibyte => units * 1024.0 * 1.048_576 / seconds,
-            Self::Request | Self::Image | Self::Connection => units / seconds,
-            Self::Answer | Self::Start => seconds * 1e3 / units,
+            Self::Request | Self::Image | Self::Connection | Self::Pull | Self::IdleSecond => {
+                units / seconds
+            }
+            Self::Answer | Self::Start | Self::RollOut => seconds * 1e3 / units,
         }
     }
 
@@ -237,11 +247,17 @@ impl Unit {
             Self::Answer => "answer",
             Self::Start => "start",
             Self::Connection => "connection",
+            Self::RollOut => "node",
+            Self::Pull => "pull",
+            Self::IdleSecond => "second",
         }
     }
 
     pub(crate) fn more_is_better(self) -> bool {
-        !matches!(self, Self::Answer | Self::Start | Self::Connection)
+        matches!(
+            self,
+            Self::Gibibyte | Self::Request | Self::Image | Self::Pull
+        )
     }
 
     pub(crate) fn rate_name(self) -> &'static str {
@@ -250,7 +266,9 @@ impl Unit {
             Self::Request => "requests/s",
             Self::Image => "images/s",
             Self::Connection => "MiB",
-            Self::Answer | Self::Start => "ms",
+            Self::Answer | Self::Start | Self::RollOut => "ms",
+            Self::Pull => "%",
+            Self::IdleSecond => "requests/h",
         }
     }
 
@@ -259,7 +277,9 @@ impl Unit {
         match self {
             Self::Gibibyte => cpu / units,
             Self::Request | Self::Answer | Self::Connection => cpu * 1e6 / units,
-            Self::Image | Self::Start => cpu * 1e3 / units,
+            Self::Image | Self::Start | Self::RollOut | Self::Pull | Self::IdleSecond => {
+                cpu * 1e3 / units
+            }
         }
     }
 
@@ -267,7 +287,7 @@ impl Unit {
         match self {
             Self::Gibibyte => "s/GiB",
             Self::Request | Self::Answer | Self::Connection => "us",
-            Self::Image | Self::Start => "ms",
+            Self::Image | Self::Start | Self::RollOut | Self::Pull | Self::IdleSecond => "ms",
         }
     }
 }

@@ -17,6 +17,7 @@ use crate::http::{Connection, Target};
 use crate::machine;
 use crate::peers::Peer;
 use crate::process::{LOOK_EVERY, Process, pause};
+use crate::reaper;
 use crate::store;
 
 /// The deadline from the start of a process to its first response.
@@ -105,6 +106,10 @@ pub(crate) struct ServerOptions<'a> {
     pub(crate) root: &'a Path,
     /// The address of the object store, if the images are in a bucket.
     pub(crate) bucket: Option<SocketAddr>,
+    /// The beginning of its keys in the bucket.
+    pub(crate) prefix: &'a str,
+    /// The line `cache` below `storage`, or nothing.
+    pub(crate) caches: &'a str,
     /// The upstream of a proxy or a mirror.
     pub(crate) upstream: Option<SocketAddr>,
     pub(crate) tls: Option<&'a Certificate>,
@@ -147,8 +152,8 @@ impl Server {
             home.path(),
         )?;
         let target = Target {
-            addr: local(port),
             tls: setting.tls.map(|tls| Arc::clone(&tls.client)),
+            ..Target::plain(local(port))
         };
         answers(&mut process, &target, setting.ready)?;
         Ok(Self {
@@ -158,6 +163,13 @@ impl Server {
             started_in: begun.elapsed(),
             home,
         })
+    }
+
+    /// All clients use this proxy from now on. It becomes the first process.
+    pub(crate) fn put_behind(&mut self, proxy: Process, target: Target) {
+        self.processes.insert(0, proxy);
+        self.target = target;
+        self.others.clear();
     }
 
     /// The server of this client: clients are spread over all nodes.
@@ -188,8 +200,8 @@ impl Server {
 
 pub(crate) fn home() -> Result<TempDir> {
     Ok(tempfile::Builder::new()
-        .prefix("roadstead-bench-")
-        .tempdir()?)
+        .prefix("home-")
+        .tempdir_in(reaper::directory()?)?)
 }
 
 /// Unused ports; all are held open together, so that they differ.
@@ -210,7 +222,9 @@ pub(crate) fn local(port: u16) -> SocketAddr {
 /// Waits until this path returns 200.
 pub(crate) fn answers(process: &mut Process, target: &Target, path: &str) -> Result<()> {
     let begun = Instant::now();
-    let once = || Connection::open(target)?.call("HEAD", path, ACCEPT, b"");
+    // Not every registry answers HEAD at its base.
+    let method = if path == "/v2/" { "GET" } else { "HEAD" };
+    let once = || Connection::open(target)?.call(method, path, ACCEPT, b"");
     while once().map_or(0, |answer| answer.status) != 200 {
         if process.has_ended()? || begun.elapsed() > STARTS_WITHIN {
             bail!(
@@ -256,7 +270,7 @@ fn configure(
                 &pool,
             )
         }
-        ServerKind::HaproxyProxy => haproxy(setting, port, home)?,
+        ServerKind::HaproxyProxy => haproxy(setting, &[upstream(setting)?], port, home)?,
     };
     let file = home.join("config.yml");
     fs::write(&file, text)?;
@@ -291,17 +305,18 @@ fn registry(setting: ServerOptions<'_>, port: u16, home: &Path) -> Result<String
 
 /// The lines below `storage`.
 pub(crate) fn storage(setting: ServerOptions<'_>) -> String {
-    match setting.bucket {
-        Some(addr) => store::driver(addr),
+    let driver = match setting.bucket {
+        Some(addr) => store::driver(addr, setting.prefix),
         None => format!(
             "  filesystem:\n    rootdirectory: {}\n",
             setting.root.display()
         ),
-    }
+    };
+    driver + setting.caches
 }
 
 /// The key `tls` of a registry or a gateway.
-fn tls_setting(setting: ServerOptions<'_>, home: &Path) -> Result<String> {
+pub(crate) fn tls_setting(setting: ServerOptions<'_>, home: &Path) -> Result<String> {
     Ok(match certificate(setting, home)? {
         None => String::new(),
         Some((certificate, key)) => {
@@ -328,7 +343,16 @@ fn gateway(setting: ServerOptions<'_>, port: u16, home: &Path) -> Result<String>
     ))
 }
 
-fn haproxy(setting: ServerOptions<'_>, port: u16, home: &Path) -> Result<String> {
+pub(crate) fn haproxy(
+    setting: ServerOptions<'_>,
+    upstreams: &[SocketAddr],
+    port: u16,
+    home: &Path,
+) -> Result<String> {
+    let servers: Vec<String> = upstreams
+        .iter()
+        .map(|addr| format!("  server s{} {addr}\n", addr.port()))
+        .collect();
     let tls = match setting.tls {
         None => String::new(),
         Some(tls) => {
@@ -342,9 +366,9 @@ fn haproxy(setting: ServerOptions<'_>, port: u16, home: &Path) -> Result<String>
         "global\n  maxconn {}\n\
          defaults\n  mode http\n  option splice-response\n  timeout connect 5s\n  timeout client 60s\n  timeout server 60s\n\
          frontend f\n  bind 127.0.0.1:{port}{tls}\n  default_backend b\n\
-         backend b\n  server s {}\n",
+         backend b\n  balance roundrobin\n{}",
         setting.connections,
-        upstream(setting)?
+        servers.concat()
     ))
 }
 

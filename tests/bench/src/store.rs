@@ -12,9 +12,9 @@ use crate::machine;
 use crate::process::{LOOK_EVERY, Process, pause};
 use crate::server::{STARTS_WITHIN, home, local, ports};
 
-const BUCKET: &str = "images";
-const KEY: &str = "bench";
-const SECRET: &str = "a-secret-of-the-benchmark";
+pub(crate) const BUCKET: &str = "images";
+pub(crate) const KEY: &str = "bench";
+pub(crate) const SECRET: &str = "a-secret-of-the-benchmark";
 /// The components in the order of their ports; each also uses a second port for gRPC.
 const SERVERS: [&str; 4] = ["master", "volume", "filer", "s3"];
 
@@ -51,10 +51,7 @@ impl Store {
             }
         }
         arguments.push(format!("-metricsPort={metrics}"));
-        let target = |port| Target {
-            addr: local(port),
-            tls: None,
-        };
+        let target = |port| Target::plain(local(port));
         let mut store = Self {
             process: Process::start(program, &arguments, home.path())?,
             addr: local(s3),
@@ -137,10 +134,10 @@ fn identities() -> String {
 }
 
 /// The storage settings of a registry for the bucket. Clients pull through the registry, without redirects.
-pub(crate) fn driver(addr: SocketAddr) -> String {
+pub(crate) fn driver(addr: SocketAddr, prefix: &str) -> String {
     format!(
         "  s3:\n    accesskey: {KEY}\n    secretkey: {SECRET}\n    region: us-east-1\n    \
-         regionendpoint: http://{addr}\n    bucket: {BUCKET}\n    rootdirectory: /bench\n  \
+         regionendpoint: http://{addr}\n    bucket: {BUCKET}\n    rootdirectory: /{prefix}\n  \
          redirect:\n    disable: true\n"
     )
 }

@@ -106,12 +106,27 @@ pub(crate) fn push(target: &Target, size: u64, streams: usize, seed: u64) -> Res
 /// Repeats a request on this many connections for a time.
 pub(crate) fn ask(
     server: &Server,
+    request: (&str, &str),
+    connections: usize,
+    time: Duration,
+) -> Result<WorkDone> {
+    ask_at(
+        |number| server.target_of(number),
+        request,
+        connections,
+        time,
+    )
+}
+
+/// The same, where `target_of` returns the server of each connection.
+pub(crate) fn ask_at<'a>(
+    target_of: impl Fn(usize) -> &'a Target + Sync,
     (method, path): (&str, &str),
     connections: usize,
     time: Duration,
 ) -> Result<WorkDone> {
     let (latencies, wall) = timed(connections, |number| {
-        let mut connection = Connection::open(server.target_of(number))?;
+        let mut connection = Connection::open(target_of(number))?;
         let request = connection.request(method, path, ACCEPT);
         let body = if method == "HEAD" {
             Body::Absent
@@ -127,7 +142,7 @@ pub(crate) fn ask(
 }
 
 /// Repeats some work for a time, and returns the milliseconds of each.
-fn repeat(time: Duration, mut work: impl FnMut() -> Result<()>) -> Result<Vec<f64>> {
+pub(crate) fn repeat(time: Duration, mut work: impl FnMut() -> Result<()>) -> Result<Vec<f64>> {
     let (begun, mut latencies) = (Instant::now(), Vec::new());
     while begun.elapsed() < time {
         let asked = Instant::now();
@@ -263,7 +278,7 @@ pub(crate) fn images(
     Ok(counted(&latencies, wall))
 }
 
-fn counted(latencies: &[Vec<f64>], wall: Duration) -> WorkDone {
+pub(crate) fn counted(latencies: &[Vec<f64>], wall: Duration) -> WorkDone {
     let mut latencies = latencies.concat();
     latencies.sort_by(f64::total_cmp);
     WorkDone {

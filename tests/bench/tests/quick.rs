@@ -1,7 +1,8 @@
 //! Runs the whole program with tiny sizes, and checks that it reports each row. The measured values are not checked.
 
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use serde_json::Value;
 
@@ -10,6 +11,7 @@ fn every_row_of_one_node_and_of_proxies_is_measured() {
     let rows = rows();
     let (elsewhere, here): (Vec<&String>, Vec<&String>) = rows
         .iter()
+        .filter(|row| !row.starts_with("production-"))
         .partition(|row| row.starts_with("s3-") || row.starts_with("cluster-"));
     assert!(here.len() > 15 && elsewhere.len() > 5, "{rows:?}");
     let here: Vec<&str> = here.into_iter().map(String::as_str).collect();
@@ -26,6 +28,60 @@ fn every_row_of_clusters_is_measured() {
     let printed = measured(&["cluster-"]);
     let unharmed = printed.matches("beside a greedy client: 0 failures; p99 ");
     assert_eq!(unharmed.count(), 2, "{printed}");
+}
+
+#[test]
+fn the_production_set_up_is_measured_against_its_aims() {
+    let home = tempfile::tempdir().expect("a directory");
+    let (printed, report) = run(&["production-"], home.path());
+    let lines = report["lines"].as_array().expect("lines");
+    let line = |row: &str, server: &str| {
+        let is_it = |line: &&Value| line["row"] == row && line["server"] == server;
+        let found = lines.iter().find(is_it);
+        found.unwrap_or_else(|| panic!("{row} lacks {server}: {printed}"))
+    };
+    for row in rows().iter().filter(|row| row.starts_with("production-")) {
+        line(row, "roadstead cluster");
+    }
+    // The reference shares no reads and remembers no tags, so it shows that the door counts and fails.
+    let copies = line("production-rollout", "docker-registry")["copies"].as_f64();
+    assert!(copies >= Some(2.0), "{printed}");
+    let succeeded = &line("production-outage", "docker-registry")["rate"]["median"];
+    assert_eq!(*succeeded, 0.0, "{printed}");
+    // All but the comparison with an earlier build.
+    let aims = report["aims"].as_array().expect("aims");
+    assert_eq!(aims.len(), 10, "{printed}");
+}
+
+#[test]
+#[expect(clippy::disallowed_methods, reason = "there is no runtime to stall")]
+fn no_server_and_no_file_is_left_when_the_benchmark_is_killed() {
+    let home = tempfile::tempdir().expect("a directory");
+    let mut bench = Command::new(env!("CARGO_BIN_EXE_roadstead-bench"))
+        .args(["proxy-manifest", "--seconds", "600", "--peers", "roadstead"])
+        .env("TMPDIR", home.path())
+        .stdout(Stdio::null())
+        .spawn()
+        .expect("the benchmark starts");
+    // Only servers and the process that ends them have this directory among their arguments.
+    let running = |command: &str| {
+        let processes = std::fs::read_dir("/proc").expect("processes").flatten();
+        let lines = processes.filter_map(|it| std::fs::read(it.path().join("cmdline")).ok());
+        let mut lines = lines.map(|line| String::from_utf8_lossy(&line).into_owned());
+        lines.any(|line| line.contains(command) && line.contains(&*home.path().to_string_lossy()))
+    };
+    let eventually = |holds: &dyn Fn() -> bool| {
+        (0..2400).any(|_| {
+            std::thread::sleep(Duration::from_millis(50));
+            holds()
+        })
+    };
+    let has_started = eventually(&|| running("\0gateway\0"));
+    bench.kill().expect("a signal");
+    bench.wait().expect("its end");
+    assert!(has_started, "no gateway has started");
+    assert!(eventually(&|| !running("")), "a server is left");
+    assert_eq!(home.path().read_dir().expect("a directory").count(), 0);
 }
 
 #[test]
@@ -63,8 +119,8 @@ fn rows() -> Vec<String> {
     names.map(str::to_owned).collect()
 }
 
-/// Runs the rows with this prefix, and returns the output.
-fn measured(chosen: &[&str]) -> String {
+/// Runs the rows with these prefixes, and returns the output and the report.
+fn run(chosen: &[&str], home: &Path) -> (String, Value) {
     let program = Path::new(env!("CARGO_BIN_EXE_roadstead-bench"));
     let roadstead = program.with_file_name("roadstead");
     assert!(
@@ -72,11 +128,10 @@ fn measured(chosen: &[&str]) -> String {
         "{} is missing: build the workspace",
         roadstead.display()
     );
-    let home = tempfile::tempdir().expect("a directory");
     let ran = Command::new(program)
         .args(chosen)
         .args(["--quick", "--output", "report"])
-        .current_dir(home.path())
+        .current_dir(home)
         .output()
         .expect("the benchmark starts");
     let printed = String::from_utf8_lossy(&ran.stdout);
@@ -86,8 +141,15 @@ fn measured(chosen: &[&str]) -> String {
         String::from_utf8_lossy(&ran.stderr)
     );
 
-    let report = std::fs::read(home.path().join("report.json")).expect("a report");
-    let report: Value = serde_json::from_slice(&report).expect("JSON");
+    let report = std::fs::read(home.join("report.json")).expect("a report");
+    let report = serde_json::from_slice(&report).expect("JSON");
+    (printed.into_owned(), report)
+}
+
+/// Runs the rows with these prefixes, checks that each is reported, and returns the output.
+fn measured(chosen: &[&str]) -> String {
+    let home = tempfile::tempdir().expect("a directory");
+    let (printed, report) = run(chosen, home.path());
     let lines = report["lines"].as_array().expect("lines");
     let picture = std::fs::read_to_string(home.path().join("report.svg")).expect("a picture");
     let is_chosen = |row: &&String| chosen.iter().any(|name| row.starts_with(*name));
@@ -120,5 +182,5 @@ fn measured(chosen: &[&str]) -> String {
         );
         assert_eq!(picture.contains(&format!("{row}: ")), servers.len() > 1);
     }
-    printed.into_owned()
+    printed
 }

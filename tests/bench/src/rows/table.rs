@@ -1,6 +1,7 @@
 //! All rows, in the order of the report.
 
 use super::{ImageStore, RequestKind, Row, Unit, Work};
+use crate::production::Scenario;
 use crate::work::PushMethod;
 
 /// Connections for small requests.
@@ -22,6 +23,16 @@ const fn ask(
             connections: MANY,
         },
         place: ImageStore::Directory,
+    }
+}
+
+const fn production(name: &'static str, what: &'static str, unit: Unit, scenario: Scenario) -> Row {
+    Row {
+        name,
+        what,
+        unit,
+        work: Work::Production(scenario),
+        place: ImageStore::Bucket,
     }
 }
 
@@ -71,6 +82,54 @@ const fn proxied(name: &'static str, what: &'static str, tls: bool) -> Row {
 }
 
 pub(crate) const ROWS: &[Row] = &[
+    production(
+        "production-mix",
+        "production: the real mix, 64 clients",
+        Unit::Request,
+        Scenario::Mix,
+    ),
+    production(
+        "production-rollout",
+        "production: 200 clients pull a new image of 15 MB",
+        Unit::RollOut,
+        Scenario::RollOut,
+    ),
+    production(
+        "production-manifest",
+        "production: manifest by tag at one node",
+        Unit::Request,
+        Scenario::Manifest,
+    ),
+    production(
+        "production-layer",
+        "production: large layer at one node",
+        Unit::Gibibyte,
+        Scenario::Layer,
+    ),
+    production(
+        "production-tag-move",
+        "production: a push that moves a hot tag",
+        Unit::Answer,
+        Scenario::TagMove { hangs: false },
+    ),
+    production(
+        "production-tag-hang",
+        "production: a push that moves a hot tag while a node hangs",
+        Unit::Answer,
+        Scenario::TagMove { hangs: true },
+    ),
+    production(
+        "production-outage",
+        "production: pulls that succeed while the bucket fails",
+        Unit::Pull,
+        Scenario::Outage,
+    ),
+    production(
+        "production-idle",
+        "production: store requests of an idle cluster with all features",
+        Unit::IdleSecond,
+        Scenario::Idle,
+    ),
     large(
         "pull-1",
         "a large blob pulled, 1 stream",

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -185,23 +185,13 @@ fn launch_gateway(bench: &Bench, cluster: &Server, node: &str, number: usize) ->
     let setting = bench.setting(&bench.directory, "/v2/");
     Ok(Gateway {
         process: cluster::launch(setting, cluster.home.path(), "gateway", number, &text)?,
-        target: Target { addr, tls: None },
-        debug: Target {
-            addr: debug,
-            tls: None,
-        },
+        target: Target::plain(addr),
+        debug: Target::plain(debug),
     })
 }
 
 impl Gateway {
     fn uses_all_nodes(&mut self) -> Result<()> {
-        answers(&mut self.process, &self.target, "/readyz")?;
-        answers(&mut self.process, &self.debug, "/debug/nodes")?;
-        wait_until("the gateway uses all nodes", || {
-            let answer = Client::new(&self.debug)?.call("GET", "/debug/nodes", b"")?;
-            let nodes: Value = serde_json::from_slice(&answer.body)?;
-            let states = nodes.as_object().context("no list of nodes")?.values();
-            Ok(states.filter(|state| *state == "up").count() == NODES)
-        })
+        cluster::uses_all_nodes(&mut self.process, &self.target, &self.debug)
     }
 }

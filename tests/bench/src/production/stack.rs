@@ -1,0 +1,187 @@
+//! One registry of the production set-up: its three instances, its proxy, and its door to the bucket.
+
+use std::fs;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use anyhow::{Context as _, Result};
+use tokio::time::Instant;
+
+use crate::cluster::{self, NODES};
+use crate::door::Door;
+use crate::http::{HTPASSWD, Target};
+use crate::measure::Bench;
+use crate::mix::Mix;
+use crate::peers::{BucketPlace, Peer};
+use crate::process::Process;
+use crate::server::{self, Server, ServerOptions, answers, home, local, ports};
+
+/// The CNCF registry's image has this cache, too.
+const DESCRIPTORS: &str = "  cache: {blobdescriptor: inmemory}\n";
+/// Each node runs in a directory of its own. All content of the rows fits.
+const ALL_CACHES: &str = "  cache: {blobdescriptor: inmemory, disk: {dir: cache, maxsize: 4GB}}\n";
+
+/// Everything that works in the background. Port 1 is closed, and nothing is pushed or mirrored.
+const FEATURES: &str = "health: {storagedriver: {enabled: true}}
+gc: {interval: 24h}
+verify: {interval: 168h}
+retention: {rules: [{repositories: ['**'], tags: ['*'], keep: {newest: 10, pulledwithin: 720h}}]}
+quotas: [{prefix: /, limit: 100GB}]
+mirrors: {upstream.example: {remoteurl: 'http://127.0.0.1:1', maxsize: 10GB}}
+notifications: {endpoints: [{name: hook, url: 'http://127.0.0.1:1/'}]}
+";
+
+/// The program and the settings of a registry.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum SetUp {
+    /// A cluster with the disk cache and the cache of descriptors.
+    Production,
+    /// A cluster without `storage.cache`.
+    WithoutCaches,
+    /// A cluster on a shared directory.
+    Directory,
+    /// A cluster of another build, with the cache of descriptors.
+    Earlier(String),
+    /// A cluster that gets no requests.
+    AllFeatures,
+    Peer(Peer),
+}
+
+pub(super) const PRODUCTION: &str = "roadstead cluster";
+pub(super) const WITHOUT_CACHES: &str = "roadstead, no caches";
+pub(super) const DIRECTORY: &str = "roadstead, directory";
+pub(super) const EARLIER: &str = "earlier roadstead";
+
+impl SetUp {
+    pub(super) fn name(&self) -> &str {
+        match self {
+            Self::Production | Self::AllFeatures => PRODUCTION,
+            Self::WithoutCaches => WITHOUT_CACHES,
+            Self::Directory => DIRECTORY,
+            Self::Earlier(_) => EARLIER,
+            Self::Peer(peer) => &peer.name,
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Stack {
+    pub(super) set_up: SetUp,
+    /// The proxy, then the instances, then any others. Its target is the proxy.
+    pub(super) server: Server,
+    /// The instances, without TLS.
+    pub(super) nodes: Vec<Target>,
+    pub(super) door: Door,
+    pub(super) started: Instant,
+    /// Set when its content has been pushed.
+    pub(super) mix: Option<Mix>,
+    /// The path of the large layer, when it has been pushed.
+    pub(super) layer: String,
+}
+
+impl Stack {
+    /// Its keys in the bucket begin with `prefix`.
+    pub(super) fn start(
+        bench: &Bench,
+        set_up: SetUp,
+        store: SocketAddr,
+        prefix: &str,
+    ) -> Result<Self> {
+        let door = Door::before(store)?;
+        let root = bench.directory.join(prefix);
+        fs::create_dir(&root)?;
+        let users = root.with_extension("htpasswd");
+        fs::write(&users, HTPASSWD)?;
+        let mut setting = bench.setting(&root, "/readyz");
+        setting.bucket = (set_up != SetUp::Directory).then_some(door.addr);
+        setting.prefix = prefix;
+        setting.tls = Some(&bench.certificate);
+        let mut more = format!(
+            "auth: {{htpasswd: {{realm: bench, path: {}}}}}\n",
+            users.display()
+        );
+        match &set_up {
+            SetUp::Production => setting.caches = ALL_CACHES,
+            SetUp::Directory => setting.caches = DESCRIPTORS,
+            SetUp::Earlier(program) => (setting.roadstead, setting.caches) = (program, DESCRIPTORS),
+            SetUp::AllFeatures => {
+                setting.caches = ALL_CACHES;
+                more += FEATURES;
+            }
+            SetUp::WithoutCaches | SetUp::Peer(_) => {}
+        }
+        let (mut server, (proxy, entry)) = if let SetUp::Peer(peer) = &set_up {
+            let place = BucketPlace {
+                store: door.addr,
+                prefix,
+                users: &users,
+            };
+            let server = instances(peer, &place)?;
+            let proxy = haproxy(&server, setting)?;
+            (server, proxy)
+        } else {
+            let server = cluster::start(setting, &more)?;
+            let proxy = cluster::gateway(&server, setting)?;
+            (server, proxy)
+        };
+        let nodes = (0..NODES).map(|node| server.target_of(node).clone().with_login());
+        let nodes = nodes.collect();
+        server.put_behind(proxy, entry.with_login());
+        Ok(Self {
+            set_up,
+            server,
+            nodes,
+            door,
+            started: Instant::now(),
+            mix: None,
+            layer: String::new(),
+        })
+    }
+
+    /// The process of an instance.
+    pub(super) fn node(&self, number: usize) -> Result<&Process> {
+        let process = self.server.processes.get(1 + number);
+        process.context("no such node")
+    }
+}
+
+fn instances(peer: &Peer, place: &BucketPlace<'_>) -> Result<Server> {
+    let (home, begun) = (home()?, Instant::now());
+    let program = peer.command.first().context("a peer without a command")?;
+    let targets = ports::<NODES>()?.map(|port| Target::plain(local(port)).with_login());
+    let mut processes = Vec::new();
+    for target in &targets {
+        let port = target.addr.port();
+        let own = home.path().join(port.to_string());
+        let file = own.join("config.yml");
+        fs::create_dir(&own)?;
+        fs::write(&file, peer.bucket_configuration(place, &own, port))?;
+        let arguments = peer.arguments(&file.display().to_string(), &own, port);
+        let mut process = Process::start(program, &arguments, &own)?;
+        answers(&mut process, target, "/v2/")?;
+        processes.push(process);
+    }
+    let [target, others @ ..] = targets;
+    Ok(Server {
+        processes,
+        target,
+        others: others.into(),
+        started_in: begun.elapsed(),
+        home,
+    })
+}
+
+fn haproxy(instances: &Server, setting: ServerOptions<'_>) -> Result<(Process, Target)> {
+    let (home, [port]) = (instances.home.path(), ports()?);
+    let upstreams = [0, 1, 2].map(|node| instances.target_of(node).addr);
+    let file = home.join("haproxy.cfg");
+    fs::write(&file, server::haproxy(setting, &upstreams, port, home)?)?;
+    let arguments = ["-db", "-f", &file.display().to_string()].map(str::to_owned);
+    let mut process = Process::start("haproxy", &arguments, home)?;
+    let target = Target {
+        tls: setting.tls.map(|tls| Arc::clone(&tls.client)),
+        ..Target::plain(local(port)).with_login()
+    };
+    answers(&mut process, &target, "/v2/")?;
+    Ok((process, target))
+}
