@@ -25,6 +25,7 @@ const ALLOWED: &str = "
     acme: http-client listen metadata-client pem
     storage-driver: oci
     sharing: oci storage-driver
+    disk-cache: config oci storage-driver telemetry
     objects: http-client storage-driver
     s3: config http-client objects pem storage-driver
     clouds: config http-client objects pem storage-driver
@@ -36,13 +37,13 @@ const ALLOWED: &str = "
     tag-rules: config oci
     upstream: config http-client oci
     verify: config garbage oci storage-driver
-    content: auth cache config garbage http-server metadata-client oci redirects sharing storage-driver tag-rules telemetry verify
+    content: auth cache config disk-cache garbage http-server metadata-client oci redirects sharing storage-driver tag-rules telemetry verify
     logins: auth config metadata-client oci storage-driver telemetry
     mirror: config content garbage http-server metadata-client oci storage-driver telemetry upstream
     jobs: config content events garbage metadata-client mirror oci storage-driver tag-rules telemetry verify
     ui: content garbage oci storage-driver tag-rules
     api: admission auth config content events http-server jobs logins metadata-client mirror oci storage-driver telemetry ui
-    roadstead: acme api auth cache clouds config content events garbage gateway http-client http-server jobs listen logins metadata-client metadata-server mirror objects pem redirects s3 sharing storage-driver tag-rules telemetry verify
+    roadstead: acme api auth cache clouds config content disk-cache events garbage gateway http-client http-server jobs listen logins metadata-client metadata-server mirror objects oci pem redirects s3 sharing storage-driver tag-rules telemetry verify
     gateway: admission config http-server metadata-client oci pem telemetry
     powercut:
     bench:
@@ -76,7 +77,7 @@ const ONLY_IN: &str = "
     jsonwebtoken: auth
     ureq:
     rustls-native-certs: http-client
-    rustix: http-server listen metadata-client pem roadstead storage-driver telemetry
+    rustix: disk-cache http-server listen metadata-client pem roadstead storage-driver telemetry
     rustls: acme auth gateway http-client listen metadata-client pem roadstead
     tokio-rustls: gateway listen metadata-client
     hickory-resolver: gateway

@@ -223,6 +223,7 @@ async fn open_backend(
     };
     backend.redirects = redirects;
     backend.doorbell = doorbell;
+    backend.disk = wiring::disk_cache::start(&backend, &telemetry.metrics).await;
     telemetry.count_shared_reads(&backend.reads);
     Ok(backend)
 }

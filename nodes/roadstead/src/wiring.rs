@@ -5,6 +5,7 @@ pub(crate) mod acme_copies;
 mod auth;
 pub(crate) mod cache;
 pub(crate) mod cluster;
+pub(crate) mod disk_cache;
 pub(crate) mod health_checks;
 pub(crate) mod listeners;
 pub(crate) mod notifications;

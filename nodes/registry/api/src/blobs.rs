@@ -70,7 +70,7 @@ async fn get(
                 .registry
                 .content
                 .blobs
-                .redirect_url(&found.digest, fetch, request.via.client)
+                .redirect_url(&found, fetch, request.via.client)
                 .await?
         {
             api.notify_blob_pulled(request, name, digest, size);

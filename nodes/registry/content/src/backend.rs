@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use roadstead_cache::{Cache, CacheKey, CachedDescriptor, Ticket, TrustedWhile};
 use roadstead_config::{Config, DriverKind};
+use roadstead_disk_cache::DiskCache;
 use roadstead_garbage::MirrorScope;
 use roadstead_metadata_client::{AuthStatus, Lease, Metadata, SINGLE_NODE_EPOCH, Unavailable};
 use roadstead_oci::{Digest, Name};
@@ -38,6 +39,8 @@ pub struct Backend {
     pub reads: SharedReads,
     pub metadata: Arc<dyn Metadata>,
     pub cache: Cache,
+    /// Bytes of blobs on this node. It proves no existence.
+    pub disk: DiskCache,
     pub config: Arc<Config>,
     /// Derived from the secret that all nodes share.
     pub keys: SigningKeys,
@@ -126,6 +129,7 @@ impl Backend {
             reads,
             metadata,
             cache,
+            disk: DiskCache::default(),
             config: Arc::new(config),
             lease: Lease::unlimited(),
             auth_status: AuthStatus::default(),

@@ -162,10 +162,13 @@ impl Blobs {
         size: u64,
         opened: Option<OpenFile>,
     ) -> Result<OpenFile, StoreError> {
-        match opened {
-            Some(opened) => Ok(opened),
-            None => self.backend.reads.open_known(digest, size).await,
-        }
+        let in_store = async {
+            match opened {
+                Some(opened) => Ok(opened),
+                None => self.backend.reads.open_known(digest, size).await,
+            }
+        };
+        self.backend.disk.serve(digest, size, in_store).await
     }
 
     async fn open_found(&self, name: &Name, found: FoundBlob) -> Result<OpenFile, RegistryError> {
@@ -229,11 +232,12 @@ impl Blobs {
     /// The URL at which the store or a CDN serves the blob to this client, if there is one and redirects are on.
     pub async fn redirect_url(
         &self,
-        digest: &Digest,
+        FoundBlob { digest, size, .. }: &FoundBlob,
         fetch: UrlMethod,
         client: Option<IpAddr>,
     ) -> Result<Option<String>, RegistryError> {
-        if self.backend.config.storage.redirect_disabled {
+        if self.backend.config.storage.redirect_disabled || self.backend.disk.serves(digest, *size)
+        {
             return Ok(None);
         }
         let data = layout::blob_data(digest);

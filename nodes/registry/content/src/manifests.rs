@@ -119,6 +119,7 @@ impl Manifests {
             let is_wider =
                 stored.digest != requested && admission.add_objects([data(&stored.digest)]);
             if !is_wider && self.backend.is_valid(&admission)? {
+                self.backend.disk.keep(&stored.digest, &stored.content);
                 return Ok(stored);
             }
         }

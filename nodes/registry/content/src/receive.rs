@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
+use roadstead_disk_cache::UploadCopy;
 use roadstead_http_server::body::{Body, BodyError};
 use roadstead_oci::{Algorithm, Hasher};
 use roadstead_storage_driver::{Driver, StagedUpload, StoreError, UploadWriter};
@@ -44,7 +45,7 @@ pub(crate) async fn receive(
     hasher: Hasher,
     body: &mut Body,
     expected: Option<u64>,
-    observer: Option<&dyn ChunkObserver>,
+    (observer, copy): (Option<&dyn ChunkObserver>, UploadCopy),
 ) -> Result<(StagedUpload, ReceivedBody), RegistryError> {
     let batch = match observer {
         Some(_) => BodyBatch::default(),
@@ -53,6 +54,7 @@ pub(crate) async fn receive(
     if let Some(end) = batch.end {
         let length = batch.bytes as u64;
         check(expected, length, &end)?;
+        copy.whole(&batch.pieces);
         let hashed = hash(hasher, batch.pieces.clone());
         let (hasher, staged) = tokio::join!(hashed, store.stage_whole(hint, batch.pieces));
         let (staged, hasher) = (staged?, hasher?);
@@ -63,7 +65,7 @@ pub(crate) async fn receive(
         };
         return Ok((staged, received));
     }
-    let mut stage = store.stage(hint).await?;
+    let mut stage = copy.beside(store.stage(hint).await?);
     let limit = expected.unwrap_or(u64::MAX);
     let received = write(&mut *stage, hasher, batch, body, limit, observer).await?;
     check(expected, received.length, &received.end)?;
@@ -325,7 +327,8 @@ mod tests {
                 let content: Vec<u8> = (0..=250).cycle().take(length).collect();
                 let hasher = Hasher::new(Algorithm::Sha256);
                 let mut body = body(&content, piece);
-                let taken = receive(&store, "a", hasher, &mut body, None, None).await;
+                let beside = (None, UploadCopy::default());
+ let taken = receive(&store, "a", hasher, &mut body, None, beside).await;
                 let (staged, received) = taken.unwrap();
                 let whole = Digest::of(Algorithm::Sha256, &content);
                 assert_eq!(

@@ -241,7 +241,7 @@ impl Uploads {
             return self.confirm_completed(&origin, digest).await;
         };
         verified(&sealed.segments);
-        self.publish(&origin.repository, digest, &sealed).await?;
+        self.publish(&origin, digest, &sealed).await?;
         self.finish(origin.session);
         Ok(())
     }
@@ -284,7 +284,7 @@ impl Uploads {
         }
         let hasher = Hasher::new(digest.algorithm());
         let taken = self
-            .store_chunk(origin.session, hasher.clone(), Chunk::of(body))
+            .store_chunk(origin.session, 0, hasher.clone(), Chunk::of(body))
             .await?;
         let (segments, hasher) = match taken {
             None => (Vec::new(), hasher),
@@ -301,7 +301,7 @@ impl Uploads {
             attempt: PublishAttempt::First,
         };
         let published = match check_digest(&hasher.finish(), digest) {
-            Ok(()) => self.publish(name, digest, &whole).await,
+            Ok(()) => self.publish(&origin, digest, &whole).await,
             Err(error) => Err(error),
         };
         self.discard(whole.segments);
@@ -318,7 +318,7 @@ impl Uploads {
         chunk: Chunk,
     ) -> Result<Option<(Segment, ReceivedBody)>, RegistryError> {
         let fresh = hasher.save();
-        let mut storing = std::pin::pin!(self.store_chunk(origin.session, hasher, chunk));
+        let mut storing = std::pin::pin!(self.store_chunk(origin.session, offset, hasher, chunk));
         if offset == 0 {
             let on_record_by = origin.opened.plus(EMPTY_SESSION_LIFETIME / 2);
             let now = self.backend.metadata.now().await?;
@@ -343,6 +343,7 @@ impl Uploads {
     async fn store_chunk(
         &self,
         session: SessionId,
+        offset: u64,
         hasher: Hasher,
         mut chunk: Chunk,
     ) -> Result<Option<(Segment, ReceivedBody)>, RegistryError> {
@@ -355,8 +356,10 @@ impl Uploads {
             };
         }
         let (store, hint) = (&*self.backend.store, session.to_string());
-        let observer = chunk.observer.as_deref();
-        let stored = receive(store, &hint, hasher, &mut chunk.body, expected, observer);
+        let (disk, algorithm) = (&self.backend.disk, hasher.algorithm());
+ let copy = disk.copy_chunk(&hint, offset, algorithm);
+ let beside = (chunk.observer.as_deref(), copy);
+        let stored = receive(store, &hint, hasher, &mut chunk.body, expected, beside);
         let (staged, received) = stored.await?;
         let segment = Segment {
             staging_key: staged.staging_key,

@@ -336,6 +336,7 @@ impl Manifests {
         tokio::try_join!(data, link)?;
         self.backend.damage.remove_record(digest).await;
         self.backend.damage.remember_sizes(pushed.manifest);
+        self.backend.disk.keep(digest, bytes);
         Ok(())
     }
 

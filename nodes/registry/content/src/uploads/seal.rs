@@ -141,7 +141,7 @@ impl Uploads {
         let is_needed = !unused.segments.is_empty()
             && matches!(&outcome, Outcome::Sealed { segments, .. } if is_unstaged(segments));
         let published = if is_needed {
-            self.publish(&origin.repository, digest, &unused).await
+            self.publish(origin, digest, &unused).await
         } else {
             Ok(())
         };
@@ -199,15 +199,18 @@ impl Uploads {
     /// Publishes verified segments as a blob, and links it to the repository.
     pub(super) async fn publish(
         &self,
-        name: &Name,
+        origin: &SessionOrigin,
         digest: &Digest,
         sealed: &SealedUpload,
     ) -> Result<(), RegistryError> {
+        let (name, session) = (&origin.repository, origin.session.to_string());
         let mut admission = self.backend.register_write(blob_objects(name, digest));
         for _ in 0..ADMISSION_ATTEMPTS {
             self.backend.admit_upload(&mut admission).await?;
             self.publish_once(name, digest, sealed, &admission).await?;
             if self.backend.is_valid(&admission)? {
+                let size = sealed.segments.iter().map(|segment| segment.length).sum();
+                self.backend.disk.uploaded(&session, digest, size);
                 return Ok(());
             }
         }

@@ -135,6 +135,7 @@ impl Uploads {
             self.link(name, digest, blob.bytes.len() as u64, &admission)
                 .await?;
             if self.backend.is_valid(&admission)? {
+                self.backend.disk.keep(digest, &blob.bytes);
                 return Ok(());
             }
         }
