@@ -328,7 +328,7 @@ mod tests {
                 let hasher = Hasher::new(Algorithm::Sha256);
                 let mut body = body(&content, piece);
                 let beside = (None, UploadCopy::default());
- let taken = receive(&store, "a", hasher, &mut body, None, beside).await;
+                let taken = receive(&store, "a", hasher, &mut body, None, beside).await;
                 let (staged, received) = taken.unwrap();
                 let whole = Digest::of(Algorithm::Sha256, &content);
                 assert_eq!(

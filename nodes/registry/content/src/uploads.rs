@@ -357,8 +357,8 @@ impl Uploads {
         }
         let (store, hint) = (&*self.backend.store, session.to_string());
         let (disk, algorithm) = (&self.backend.disk, hasher.algorithm());
- let copy = disk.copy_chunk(&hint, offset, algorithm);
- let beside = (chunk.observer.as_deref(), copy);
+        let copy = disk.copy_chunk(&hint, offset, algorithm);
+        let beside = (chunk.observer.as_deref(), copy);
         let stored = receive(store, &hint, hasher, &mut chunk.body, expected, beside);
         let (staged, received) = stored.await?;
         let segment = Segment {
