@@ -121,6 +121,19 @@ persistence:
     # `helm uninstall` keeps the images.
     helm.sh/resource-policy: keep
 
+# A cache of the bucket's blobs on each registry pod's disk (docs/disk-cache.md).
+diskCache:
+  enabled: false
+  # The most that the cache takes; for a single registry also the size of its volume, which cannot shrink.
+  size: 50Gi
+  # Patterns of repositories whose images are kept whole, such as prod/**.
+  pinned: []
+  # For a single registry, as in `persistence`.
+  storageClass: ""
+  # For a cluster: a directory of each machine, which outlasts the pods. It serves one pod at a time. The namespace must admit
+  # hostPath volumes, and an init container that runs as root. With "" the cache is an emptyDir: each rollout empties it.
+  hostPath: /var/cache/roadstead
+
 # The chart creates no random secrets. A name that ends with Ref is that of an existing Secret. Other values are stored in a Secret
 # of the chart.
 secrets:

@@ -3,6 +3,7 @@
 mod costs;
 mod credentials;
 mod degraded;
+mod disk_cache;
 mod faults;
 mod reference;
 mod retries;

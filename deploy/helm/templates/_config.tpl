@@ -32,6 +32,10 @@
   {{- $_ := set $http "tls" (include "roadstead.certificate" . | fromJson) -}}
 {{- end -}}
 {{- $added := dict "storage" (dict .Values.storage $driver) "http" $http -}}
+{{- if .Values.diskCache.enabled -}}
+  {{- $disk := dict "dir" "/var/cache/roadstead" "maxsize" .Values.diskCache.size "pinned" .Values.diskCache.pinned -}}
+  {{- $_ := set $added.storage "cache" (dict "disk" $disk) -}}
+{{- end -}}
 {{- if include "roadstead.users" . -}}
   {{- $_ := set $added "auth" (dict "htpasswd" (dict "realm" "registry" "path" "/etc/roadstead/users/htpasswd")) -}}
 {{- end -}}

@@ -59,6 +59,9 @@
 {{- if or .Values.cluster.enabled (ne .Values.storage "filesystem") }}
 - {name: state, mountPath: /var/lib/roadstead}
 {{- end }}
+{{- if .Values.diskCache.enabled }}
+- {name: cache, mountPath: /var/cache/roadstead}
+{{- end }}
 - {name: temporary, mountPath: /tmp}
 {{- with .Values.extraVolumeMounts }}
 {{ toYaml . }}
@@ -95,6 +98,18 @@
 - name: state
   {{- include "roadstead.volume" . | nindent 2 }}
 {{- end }}
+{{- if .Values.diskCache.enabled }}
+- name: cache
+  {{- if not .Values.cluster.enabled }}
+  persistentVolumeClaim: {claimName: {{ include "roadstead.fullname" . }}-cache}
+  {{- else if .Values.diskCache.hostPath }}
+  hostPath:
+    path: {{ printf "%s/%s/%s" .Values.diskCache.hostPath .Release.Namespace (include "roadstead.fullname" .) | clean | quote }}
+    type: DirectoryOrCreate
+  {{- else }}
+  emptyDir: {}
+  {{- end }}
+{{- end }}
 - name: temporary
   emptyDir: {}
 {{- with .Values.extraVolumes }}
@@ -109,4 +124,22 @@ persistentVolumeClaim: {claimName: {{ default (include "roadstead.fullname" .) .
 {{- else -}}
 emptyDir: {}
 {{- end -}}
+{{- end -}}
+
+{{/* An init container: the kubelet creates a hostPath for root, and fsGroup does not apply to it. */}}
+{{- define "roadstead.ownCache" -}}
+{{- $user := .Values.securityContext.runAsUser | default 10001 | int -}}
+- name: own-cache
+  {{- pick (include "roadstead.container" . | fromYaml) "image" "imagePullPolicy" | toYaml | nindent 2 }}
+  command: [chown, "{{ $user }}", /var/cache/roadstead]
+  securityContext:
+    runAsUser: 0
+    runAsNonRoot: false
+    allowPrivilegeEscalation: false
+    readOnlyRootFilesystem: true
+    capabilities: {drop: [ALL], add: [CHOWN]}
+  volumeMounts:
+    - {name: cache, mountPath: /var/cache/roadstead}
+  resources:
+    {{- toYaml .Values.resources | nindent 4 }}
 {{- end -}}

@@ -45,6 +45,9 @@
 {{- if and $values.secrets.htpasswd (not (regexMatch "(?m)^[^:\\s]+:\\$2[aby]\\$" $values.secrets.htpasswd)) -}}
   {{- $mistakes = append $mistakes "secrets.htpasswd is the content of the file, lines from `htpasswd -nbB USER PASSWORD`. For a file: --set-file secrets.htpasswd=FILE" -}}
 {{- end -}}
+{{- if and $values.diskCache.enabled (eq $values.storage "filesystem") -}}
+  {{- $mistakes = append $mistakes "diskCache.enabled: the cache is for a bucket. Set storage to s3, azure or gcs, or switch it off" -}}
+{{- end -}}
 {{- if and $values.ingress.enabled (not $values.ingress.hosts) -}}
   {{- $mistakes = append $mistakes "ingress.hosts is empty: name the registry, for example [registry.example.com]" -}}
 {{- end -}}

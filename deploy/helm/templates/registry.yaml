@@ -55,6 +55,9 @@ spec:
         {{- if $cluster }}
         # An older member would stop at a command of a newer node.
         {{- include "roadstead.membersFirst" (list . $env $mounts .Values.resources) | nindent 8 }}
+        {{- if and .Values.diskCache.enabled .Values.diskCache.hostPath }}
+        {{- include "roadstead.ownCache" . | nindent 8 }}
+        {{- end }}
         {{- end }}
         {{- with .Values.initContainers }}
         {{- toYaml . | nindent 8 }}

@@ -70,6 +70,24 @@ fn values_of_the_common_chart_keep_their_meaning() {
 }
 
 #[test]
+fn the_disk_cache_has_a_volume_that_outlasts_a_rollout() {
+    let cached = "--set=storage=s3,s3.bucket=images,s3.region=eu-west-1,diskCache.enabled=true";
+    let cluster = "--set=cluster.enabled=true,secrets.clusterSecretRef=cluster";
+    for (arguments, workload, source) in [
+        (&[cached][..], "registry-roadstead", "persistentVolumeClaim"),
+        (&[cached, cluster], "registry-roadstead-nodes", "hostPath"),
+    ] {
+        let objects = Objects::of_chart(arguments);
+        assert_consistent(&objects, &["cluster"]);
+        let registry = objects.named("Deployment", workload);
+        assert!(objects.configuration(registry).contains("maxsize: 50Gi"));
+        let volume = each(&pod(registry)["volumes"]).find(|it| it["name"] == "cache");
+        assert!(volume.unwrap()[source].is_object(), "{volume:?}");
+    }
+    assert!(refused(&["diskCache.enabled=true"]).contains("the cache is for a bucket"));
+}
+
+#[test]
 fn only_metrics_open_the_debug_address_to_other_pods() {
     let known = values("known-names");
     let closed = "--set=metrics.enabled=false,metrics.serviceMonitor.enabled=false";

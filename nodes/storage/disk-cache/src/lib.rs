@@ -19,3 +19,6 @@ mod volume;
 pub use cache::{DiskCache, Origin};
 pub use fill::FillError;
 pub use upload::UploadCopy;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,15 @@
+{{- if and .Values.diskCache.enabled (not .Values.cluster.enabled) -}}
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: {{ include "roadstead.fullname" . }}-cache
+  labels:
+    {{- include "roadstead.releaseLabels" . | nindent 4 }}
+spec:
+  accessModes: [ReadWriteOnce]
+  {{- with include "roadstead.storageClass" .Values.diskCache }}
+  {{- . | nindent 2 }}
+  {{- end }}
+  resources:
+    requests: {storage: {{ .Values.diskCache.size }}}
+{{- end }}
