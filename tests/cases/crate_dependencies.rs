@@ -38,12 +38,13 @@ const ALLOWED: &str = "
     upstream: config http-client oci
     verify: config garbage oci storage-driver
     content: auth cache config disk-cache garbage http-server metadata-client oci redirects sharing storage-driver tag-rules telemetry verify
+    last-known: cache config content disk-cache metadata-client oci storage-driver telemetry
     logins: auth config metadata-client oci storage-driver telemetry
     mirror: config content garbage http-server metadata-client oci storage-driver telemetry upstream
     jobs: config content events garbage metadata-client mirror oci storage-driver tag-rules telemetry verify
     ui: content garbage oci storage-driver tag-rules
-    api: admission auth config content events http-server jobs logins metadata-client mirror oci storage-driver telemetry ui
-    roadstead: acme api auth cache clouds config content disk-cache events garbage gateway http-client http-server jobs listen logins metadata-client metadata-server mirror objects oci pem redirects s3 sharing storage-driver tag-rules telemetry verify
+    api: admission auth config content events http-server jobs last-known logins metadata-client mirror oci storage-driver telemetry ui
+    roadstead: acme api auth cache clouds config content disk-cache events garbage gateway http-client http-server jobs last-known listen logins metadata-client metadata-server mirror objects oci pem redirects s3 sharing storage-driver tag-rules telemetry verify
     gateway: admission config http-server metadata-client oci pem telemetry
     powercut:
     bench:

@@ -24,7 +24,10 @@ pub(crate) async fn executor(config: &Config, instance: &str) -> Result<Executor
         return Ok(Executor::Server(client));
     }
     match Box::pin(storage::open(config, instance)).await {
-        Ok(opened) => Ok(Executor::ThisProcess(Box::new(opened))),
+        Ok(opened) => {
+            roadstead_last_known::discard_notes(config);
+            Ok(Executor::ThisProcess(Box::new(opened)))
+        }
         Err(refused) => mailbox(config).await.map(Executor::Server).ok_or(refused),
     }
 }

@@ -155,8 +155,8 @@ async fn serve_from(
     if membership.has_failed_to_start {
         return membership.leave().await.map(|()| DrainOutcome::Complete);
     }
-    let content = Content::new(backend);
-    let registry = Arc::new(Registry::new(content, &upstreams, metrics.retention(), log).await);
+    let registry = Registry::new(Content::new(backend), &upstreams, metrics.retention(), log).await;
+    let registry = registry.with_last_known(metrics.last_known()).await;
     let notifier = notifications::notifier(config, &process.instance, &listeners, events.clone());
     let options = server_options(config, &signals, metrics);
     let (health, requests) = (
@@ -342,6 +342,7 @@ async fn end_deliveries(delivered: &CancellationToken, deliveries: JoinHandle<()
 /// Background work of answered requests ends before the log of upload sessions is closed.
 async fn finish(registry: Arc<Registry>, local_log: Option<Arc<LocalMetadata>>) {
     registry.mirrors.stop();
+    registry.last_known.stop().await;
     registry.content.backend.quiesce().await;
     drop(registry);
     if let Some(metadata) = local_log.and_then(Arc::into_inner) {

@@ -1,17 +1,21 @@
 //! `/v2/<name>/blobs/<digest>`.
 
+use std::pin::pin;
+
 use axum::body::Body;
 use http::{Method, Response, StatusCode, header};
-use roadstead_content::FoundBlob;
+use roadstead_content::{FoundBlob, RegistryError};
 use roadstead_http_server::FileBody;
+use roadstead_last_known::Stale;
 use roadstead_oci::{ByteRange, ErrorCode, Name};
 use roadstead_storage_driver::{OpenFile, UrlMethod};
 
-use crate::error::{ErrorResponse, HandlerResult, valid_digest, valid_name};
+use crate::error::{self, ErrorResponse, HandlerResult, valid_digest, valid_name};
 use crate::multipart_ranges::MultipartRanges;
 use crate::request::{ApiRequest, etag_matches};
 use crate::responses::{CONTENT_DIGEST, empty, set, set_digest, set_shared, with_content};
 use crate::route::RawName;
+use crate::stale;
 use crate::state::Api;
 
 /// The content of a digest never changes: a year, as in the CNCF registry.
@@ -47,8 +51,33 @@ async fn get(
     name: &Name,
     digest: &roadstead_oci::Digest,
 ) -> HandlerResult {
+    let known = &api.registry.last_known;
+    // The client would not upload the blob. No client pushes to a mirror.
+    let is_promise = request.is_head() && request.mirrored.is_none();
+    if is_promise && known.is_outage() {
+        return Err(error::store_outage());
+    }
+    let fresh = pin!(async {
+        let found = find(api, request, name, digest).await?;
+        send(api, request, name, digest, found).await
+    });
+    let noted = || async move {
+        (!is_promise).then_some(())?;
+        let Stale { found, age } = known.blob(name, digest).await?;
+        let found = send(api, request, name, digest, found).await;
+        Some(Stale { found, age })
+    };
+    stale::answer(api, request, false, fresh, noted).await
+}
+
+async fn send(
+    api: &Api,
+    request: &ApiRequest,
+    name: &Name,
+    digest: &roadstead_oci::Digest,
+    found: FoundBlob,
+) -> HandlerResult {
     let text = digest.as_str();
-    let found = find(api, request, name, digest).await?;
     let mut response = if etag_matches(request, text) {
         empty(StatusCode::NOT_MODIFIED)
     } else {
@@ -102,14 +131,22 @@ async fn find(
     name: &Name,
     digest: &roadstead_oci::Digest,
 ) -> Result<FoundBlob, ErrorResponse> {
-    Ok(match &request.mirrored {
+    let (known, blobs) = (&api.registry.last_known, &api.registry.content.blobs);
+    let ticket = known.ticket();
+    let found = match &request.mirrored {
         Some(mirrored) if request.is_head() => {
-            Box::pin(mirrored.repository.describe_blob(digest)).await?
+            Ok(Box::pin(mirrored.repository.describe_blob(digest)).await?)
         }
-        Some(mirrored) => Box::pin(mirrored.repository.blob(digest)).await?,
-        None if request.is_head() => api.registry.content.blobs.confirm(name, digest).await?,
-        None => api.registry.content.blobs.find(name, digest).await?,
-    })
+        Some(mirrored) => Ok(Box::pin(mirrored.repository.blob(digest)).await?),
+        None if request.is_head() => blobs.confirm(name, digest).await,
+        None => blobs.find(name, digest).await,
+    };
+    match &found {
+        Ok(found) => known.found_blob(ticket, name, digest, found),
+        Err(RegistryError::BlobUnknown { .. }) => known.missed_blob(ticket, name, digest),
+        Err(_) => {}
+    }
+    Ok(found?)
 }
 
 /// Redirects to the store, also for ranges. The URL expires, so the response must not be cached.

@@ -211,7 +211,15 @@ fn spawn_write(
     left: CancellationToken,
 ) -> JoinHandle<Response<Body>> {
     let tracker = api.registry.content.backend.background.clone();
-    let work = async move { handle(&api, request, endpoint, body).await };
+    let may_delete =
+        request.method == Method::DELETE || matches!(endpoint, ApiEndpoint::Page { .. });
+    let work = async move {
+        let response = handle(&api, request, endpoint, body).await;
+        if may_delete {
+            Box::pin(api.registry.last_known.save()).await;
+        }
+        response
+    };
     let work = budget::inherit(client::with_client(left, work));
     tracker.spawn(tracing::Instrument::instrument(
         work,

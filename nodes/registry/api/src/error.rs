@@ -75,8 +75,12 @@ impl ErrorResponse {
         self
     }
 
+    pub(crate) fn status(&self) -> StatusCode {
+        StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
+    }
+
     pub(crate) fn into_response(self) -> Response<Body> {
-        let status = StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        let status = self.status();
         self.response(status)
     }
 
@@ -156,6 +160,14 @@ pub(crate) fn no_lease() -> Response<Body> {
 pub(crate) fn start_postponed() -> Response<Body> {
     let detail = "the registry's storage has been unavailable since its start: try again";
     unavailable(detail).response(StatusCode::SERVICE_UNAVAILABLE)
+}
+
+/// The store cannot tell whether it has the content. A gateway may try another node.
+pub(crate) fn store_outage() -> ErrorResponse {
+    if let Some(budget) = RequestBudget::current() {
+        budget.failed(StoreSetback::default());
+    }
+    unavailable("the registry's storage failed")
 }
 
 pub(crate) fn internal() -> Response<Body> {

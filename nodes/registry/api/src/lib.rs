@@ -34,6 +34,7 @@ mod request_log;
 mod responses;
 mod route;
 mod service;
+mod stale;
 mod state;
 mod telemetry;
 mod uploads;

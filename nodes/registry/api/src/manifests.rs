@@ -1,12 +1,16 @@
 //! `/v2/<name>/manifests/<reference>`.
 
+use std::pin::pin;
+
 use axum::body::Body;
 use http::{HeaderName, Method, StatusCode, header};
 use roadstead_config::DriverKind;
 use roadstead_content::{
-    ManifestBody, ManifestPush, Missing, RegistryError, StoredManifest, refuse_abandoned,
+    ManifestBody, ManifestPush, Missing, PushedManifest, RegistryError, StoredManifest,
+    refuse_abandoned,
 };
 use roadstead_http_server::body::Body as Incoming;
+use roadstead_last_known::Stale;
 use roadstead_oci::{ErrorCode, Name, Reference, ReferenceError, Tag};
 use roadstead_storage_driver::OpenFile;
 
@@ -17,7 +21,7 @@ use crate::request::{ApiRequest, etag_matches};
 use crate::responses::{CONTENT_DIGEST, empty, set, set_digest, with_content};
 use crate::route::RawName;
 use crate::state::Api;
-use crate::{location, quota};
+use crate::{location, quota, stale};
 
 const OCI_SUBJECT: HeaderName = HeaderName::from_static("oci-subject");
 const OCI_TAG: HeaderName = HeaderName::from_static("oci-tag");
@@ -93,7 +97,43 @@ async fn delete(
 /// Serves the stored type, also to a client that accepts no type or only `*/*`. `Accept` matters only for docker's
 /// lists.
 async fn get(api: &Api, request: &ApiRequest, name: &Name, requested: &Reference) -> HandlerResult {
-    let (reference, stored) = resolve(api, request, name, requested).await?;
+    let fresh = pin!(async {
+        let found = resolve(api, request, name, requested).await?;
+        send(api, request, name, requested, found).await
+    });
+    let noted = || last_known(api, request, name, requested);
+    let is_tag = matches!(requested, Reference::Tag(_));
+    stale::answer(api, request, is_tag, fresh, noted).await
+}
+
+async fn last_known(
+    api: &Api,
+    request: &ApiRequest,
+    name: &Name,
+    requested: &Reference,
+) -> Option<Stale<HandlerResult>> {
+    let known = &api.registry.last_known;
+    let Stale { found, age } = known.manifest(name, requested).await?;
+    let found = match substitute_for(request, requested, &found) {
+        Substitute::Nothing => (requested.clone(), found),
+        Substitute::NoImage => return None,
+        Substitute::Image(digest) => {
+            let image = Reference::Digest(digest);
+            let found = known.manifest(name, &image).await?.found;
+            (image, found)
+        }
+    };
+    let found = send(api, request, name, requested, found).await;
+    Some(Stale { found, age })
+}
+
+async fn send(
+    api: &Api,
+    request: &ApiRequest,
+    name: &Name,
+    requested: &Reference,
+    (reference, stored): (Reference, StoredManifest),
+) -> HandlerResult {
     let pulls = &api.registry.content.pulls;
     pulls.record(request.granted.as_ref(), name, requested, &stored.digest);
     let mut response = if etag_matches(request, stored.digest.as_str()) {
@@ -155,10 +195,20 @@ async fn find(
     name: &Name,
     reference: &Reference,
 ) -> Result<StoredManifest, ErrorResponse> {
-    Ok(match &request.mirrored {
+    let known = &api.registry.last_known;
+    let ticket = known.ticket();
+    let found = match &request.mirrored {
         Some(mirrored) => Box::pin(mirrored.repository.manifest(reference)).await?,
-        None => api.registry.content.manifests.find(name, reference).await?,
-    })
+        None => {
+            let found = api.registry.content.manifests.find(name, reference).await;
+            if let Err(RegistryError::ManifestUnknown { .. }) = found {
+                known.missed_manifest(ticket, name, reference);
+            }
+            found?
+        }
+    };
+    known.found_manifest(ticket, name, reference, &found);
+    Ok(found)
 }
 
 async fn put(
@@ -193,8 +243,7 @@ async fn put(
         content_type,
         bytes: bytes.clone(),
     };
-    let pushed = api.registry.content.manifests.push_from(push, client).await;
-    let pushed = quota::explained(api, request, pushed).await?;
+    let pushed = store_manifest(api, request, push).await?;
     let event = ManifestEvent {
         name,
         reference,
@@ -226,6 +275,22 @@ async fn put(
         }
     }
     Ok(response)
+}
+
+async fn store_manifest(
+    api: &Api,
+    request: &ApiRequest,
+    push: ManifestPush<'_>,
+) -> Result<PushedManifest, ErrorResponse> {
+    let (known, name, mut tags) = (&api.registry.last_known, push.name, push.tags.clone());
+    if let Reference::Tag(tag) = push.reference {
+        tags.push(tag.clone());
+    }
+    let (ticket, client) = (known.ticket(), request.other_end.address);
+    let pushed = api.registry.content.manifests.push_from(push, client).await;
+    let pushed = quota::explained(api, request, pushed).await?;
+    known.pushed_manifest(ticket, name, &pushed.digest, &tags);
+    Ok(pushed)
 }
 
 /// Azure would store the tag `stable.` as `stable`.

@@ -15,6 +15,7 @@ use crate::error::ErrorResponse;
 use crate::request::{ApiRequest, MirrorRequest};
 use crate::responses::set;
 use crate::route::{ApiEndpoint, PathMatch};
+use crate::stale::{has_store_failed, never_missing};
 use crate::state::Api;
 
 /// Echoes `ns`, so that the client knows that its registry was meant.
@@ -108,14 +109,22 @@ pub(crate) async fn refuse(
     if request.user().is_some() {
         return None;
     }
-    match repository.is_public(&content).await {
+    let (known, name) = (&api.registry.last_known, &repository.name);
+    let was_public = || has_store_failed(api) && known.was_public(name);
+    let ticket = known.ticket();
+    let is_public = repository.is_public(&content, was_public).await;
+    if let Ok(is_public) = is_public
+        && api.registry.mirrors.has_secrets_in(Some(name))
+    {
+        known.found_public(ticket, name, is_public);
+    }
+    match is_public {
         Ok(true) => None,
         Ok(false) => {
-            let name = &repository.name;
             let unknown = || content.unknown(name, Missing::DeniedUpstream).into();
             Some(login_needed(api, request, name).unwrap_or_else(unknown))
         }
-        Err(error) => Some(error.into()),
+        Err(error) => Some(never_missing(api, error.into())),
     }
 }
 

@@ -5,12 +5,15 @@ use std::sync::Arc;
 use roadstead_config::Config;
 use roadstead_content::Content;
 use roadstead_jobs::Retention;
+use roadstead_last_known::LastKnown;
 use roadstead_logins::Logins;
 use roadstead_metadata_client::Metadata;
 use roadstead_mirror::{Mirrors, Upstreams};
-use roadstead_telemetry::metrics::RetentionMetrics;
+use roadstead_telemetry::metrics::{LastKnownMetrics, RetentionMetrics};
 use roadstead_ui::Browser;
 use roadstead_util::system_clock;
+
+use crate::stale::StoredTokenNames;
 
 /// One of each feature, over the same content.
 #[derive(Debug)]
@@ -19,6 +22,7 @@ pub struct Registry {
     pub mirrors: Mirrors,
     pub logins: Logins,
     pub retention: Retention,
+    pub last_known: LastKnown,
     pub(crate) browser: Browser,
     pub(crate) metrics: RetentionMetrics,
 }
@@ -38,10 +42,18 @@ impl Registry {
             logins: Logins::new(log, &backend.store, writes),
             mirrors: Mirrors::open(&content, upstreams, system_clock()).await,
             retention: Retention::new(&content, metrics.clone()),
+            last_known: LastKnown::default(),
             browser: Browser::new(&content),
             metrics,
             content,
         }
+    }
+
+    /// Notes what a bucket confirms, and serves that while the bucket fails. Call [`LastKnown::stop`] at the end.
+    pub async fn with_last_known(self, metrics: LastKnownMetrics) -> Arc<Self> {
+        let tokens = Box::new(StoredTokenNames(self.logins.access_tokens.clone()));
+        let last_known = Box::pin(LastKnown::start(&self.content, metrics, tokens)).await;
+        Arc::new(Self { last_known, ..self })
     }
 
     pub fn config(&self) -> &Config {

@@ -6,8 +6,8 @@ pub(crate) mod links;
 pub(crate) mod removal;
 
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use roadstead_cache::{Cache, CacheKey, CachedDescriptor, Ticket, TrustedWhile};
 use roadstead_config::{Config, DriverKind};
@@ -30,6 +30,8 @@ use crate::keys::SigningKeys;
 use crate::memory_budget::Slots;
 use crate::mirror_scope::mirror_scope;
 
+type LinkObserver = Box<dyn Fn(&Name, &Digest) + Send + Sync>;
+
 /// Storage, metadata service, cache and lease of this process. Its methods read and write links, so that they are safe
 /// from garbage collection, deletions at other nodes, and damage. Cheap to clone.
 #[derive(Clone)]
@@ -41,6 +43,8 @@ pub struct Backend {
     pub cache: Cache,
     /// Bytes of blobs on this node. It proves no existence.
     pub disk: DiskCache,
+    /// Called when the link of a blob has been written.
+    pub on_linked: Arc<OnceLock<LinkObserver>>,
     pub config: Arc<Config>,
     /// Derived from the secret that all nodes share.
     pub keys: SigningKeys,
@@ -130,6 +134,7 @@ impl Backend {
             metadata,
             cache,
             disk: DiskCache::default(),
+            on_linked: Arc::default(),
             config: Arc::new(config),
             lease: Lease::unlimited(),
             auth_status: AuthStatus::default(),

@@ -136,6 +136,18 @@ impl AccessTokenCache {
         self.0.known.write().reported_revoked.extend(ids);
     }
 
+    /// The names of the tokens' files, if the storage has been listed.
+    pub fn stored_names(&self) -> Option<Vec<String>> {
+        self.0.files.names()
+    }
+
+    /// Lets the log count until the storage answers, with the [names](Self::stored_names) that an earlier process saw
+    /// there: they tell the storage's revocations and what it knows of owners. A token that the log lacks is unavailable.
+    pub fn begin_without_storage(&self, names: &[String]) {
+        self.0.files.assume(names);
+        self.merge(&mut self.0.known.write());
+    }
+
     /// Follows the changes until `ended`, and records the days on which tokens are used. `begun` is dropped after the
     /// first attempt to read and store all tokens.
     pub async fn follow(

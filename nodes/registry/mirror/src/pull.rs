@@ -49,7 +49,7 @@ use tags::{CheckedTags, TagChecks};
 use tasks::MirrorTasks;
 use transfer::Transfers;
 use upstream::Upstream;
-use upstream_health::UpstreamHealth;
+use upstream_health::{UpstreamHealth, UpstreamState};
 
 /// Manifests of one upstream registry that are fetched at a time. Each may be as large as the limit for manifests.
 const MANIFESTS_AT_ONCE: usize = 16;
@@ -228,6 +228,14 @@ impl MirroredRepository {
     /// Whether the whole registry is a mirror, which clients cannot change.
     pub fn is_proxy(&self) -> bool {
         self.mirror.settings.prefix.is_none()
+    }
+
+    /// Whether a request for a cached image should wait for the upstream registry. After a failure, one per pause does.
+    pub fn may_ask_upstream(&self) -> bool {
+        match self.mirror.health.state() {
+            UpstreamState::Works => true,
+            UpstreamState::Fails { is_attempt_due } => is_attempt_due,
+        }
     }
 
     /// Records a response of the upstream registry: in its health, the metrics and the log.

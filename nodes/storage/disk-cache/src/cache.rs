@@ -16,6 +16,7 @@ use roadstead_telemetry::metrics::DiskCacheMetrics;
 use roadstead_util::SingleFlight;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 
+use crate::directory::Directory;
 use crate::disk::Disk;
 use crate::fill::{FillError, Progress, Source, end_of};
 use crate::tail::ArrivingBlob;
@@ -115,6 +116,11 @@ impl fmt::Debug for SharedCache {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.volume.directory.fmt(f)
     }
+}
+
+/// The path of [`DiskCache::notes_directory`], for a process without the cache.
+pub fn notes_directory(settings: &DiskCacheSettings) -> PathBuf {
+    Directory::below(&settings.dir).notes()
 }
 
 impl DiskCache {

@@ -83,7 +83,11 @@ impl Backend {
             put: link_to(layout::layer_link(name, digest), digest),
             existing: Existing::KeepEqual,
         };
-        self.write_links(admission, vec![link]).await
+        self.write_links(admission, vec![link]).await?;
+        if let Some(observer) = self.on_linked.get() {
+            observer(name, digest);
+        }
+        Ok(())
     }
 
     /// Writes links or tags, unless the epoch of the request has ended. The request stays registered as in flight until

@@ -109,6 +109,20 @@ impl TokenFiles {
         self.0.last.read().clone()
     }
 
+    /// The names of the files at the last load.
+    pub(super) fn names(&self) -> Option<Vec<String>> {
+        let last = self.last()?;
+        Some(last.paths.iter().map(|it| it.name().to_owned()).collect())
+    }
+
+    /// Takes the names of an earlier process for a load that has read no file, unless there has been a load.
+    pub(super) fn assume(&self, names: &[String]) {
+        let paths = names.iter().filter_map(|name| own::TOKENS.join(name).ok());
+        let mut stored = StoredTokens::listed(paths.collect());
+        stored.failure = Some("it has failed since this registry started".to_owned());
+        self.0.last.write().get_or_insert_with(|| Arc::new(stored));
+    }
+
     /// Lists the files, and reads the new ones.
     pub(super) async fn load(&self) -> Result<Arc<StoredTokens>, StoreError> {
         let _loading = self.0.loading.lock().await;

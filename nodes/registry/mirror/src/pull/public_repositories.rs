@@ -53,7 +53,12 @@ impl RequestedContent {
 
 impl MirroredRepository {
     /// Whether a client without a login may pull this content.
-    pub async fn is_public(&self, content: &RequestedContent) -> Result<bool, MirrorError> {
+    /// `was_public` stands in for the file while the store fails.
+    pub async fn is_public(
+        &self,
+        content: &RequestedContent,
+        was_public: impl Fn() -> bool,
+    ) -> Result<bool, MirrorError> {
         if !self.mirror.has_secrets() {
             return Ok(true);
         }
@@ -87,7 +92,7 @@ impl MirroredRepository {
             Err(error @ PullError::NotFound) => Err(self.pull_error(content, error)),
             Err(error) => {
                 self.record_result::<()>(&Err(error.clone()));
-                if recorded.is_none() {
+                if recorded.is_none() && !was_public() {
                     return Err(error.into());
                 }
                 remember(true, REFUSED_FOR);

@@ -79,7 +79,11 @@ async fn only_allowed_repositories_are_mirrored() {
 /// Whether a client without a login may pull a manifest.
 async fn is_public(mirror: &TestMirror, name: &str, digest: &Digest) -> bool {
     let content = RequestedContent::Manifest(Reference::Digest(digest.clone()));
-    mirror.repository(name).is_public(&content).await.unwrap()
+    mirror
+        .repository(name)
+        .is_public(&content, || false)
+        .await
+        .unwrap()
 }
 
 #[tokio::test(start_paused = true)]
@@ -105,6 +109,9 @@ async fn clients_without_a_login_get_what_is_public_upstream() {
     tokio::time::advance(10 * MINUTE).await;
     assert!(is_public(&other, "m/open", &open).await);
     let unknown = RequestedContent::Manifest(Reference::Digest(secret));
-    let unknown = other.repository("m/secret").is_public(&unknown).await;
+    let unknown = other
+        .repository("m/secret")
+        .is_public(&unknown, || false)
+        .await;
     assert!(matches!(unknown, Err(MirrorError::Upstream(_))));
 }

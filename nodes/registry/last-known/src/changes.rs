@@ -1,0 +1,93 @@
+//! Changes of tags and links, here and at other nodes, as the cache reports them before they are acknowledged.
+
+use std::sync::Arc;
+
+use roadstead_cache::{ContentKind, Dropped, TagChange};
+use roadstead_oci::{Digest, Name};
+
+use crate::keeper::Keeper;
+use crate::link::Link;
+use crate::notebook::Finding;
+
+impl Keeper {
+    pub(crate) fn listen(self: &Arc<Self>) {
+        let keeper = Arc::downgrade(self);
+        self.backend().cache.listen(move |dropped| {
+            if let Some(keeper) = keeper.upgrade() {
+                keeper.apply_change(dropped);
+            }
+        });
+        if self.disk.is_enabled() {
+            let keeper = Arc::downgrade(self);
+            self.backend().on_linked.get_or_init(|| {
+                Box::new(move |name: &Name, digest: &Digest| {
+                    if let Some(keeper) = keeper.upgrade() {
+                        keeper.linked_blob(name, digest);
+                    }
+                })
+            });
+        }
+    }
+
+    fn apply_change(&self, dropped: Dropped<'_>) {
+        match dropped {
+            Dropped::Tag(name, tag, change) => {
+                let link = Link::Tag(tag.clone());
+                match change {
+                    TagChange::Written => self.book.doubt(name, true, |noted, _| *noted == link),
+                    TagChange::Removed => self.book.remove(name, &link),
+                }
+                self.pinned.survey(name);
+            }
+            Dropped::Link(key) => match key.kind {
+                ContentKind::Manifest => self.doubt_manifest(&key.name, &key.digest),
+                ContentKind::Blob => self.doubt_blob(&key.name, &key.digest),
+            },
+            // Tags that were removed are announced as links, too. Moved ones have the window.
+            Dropped::AnyTag => self.recheck_all(),
+            // Missed deletions are read from the metadata service, but long lists of condemned objects come only here.
+            Dropped::AnyLink => {
+                let (_, has_condemned) = self.backend().collection.version();
+                if has_condemned {
+                    self.unconfirm_all(false);
+                }
+            }
+        }
+    }
+
+    /// The manifest may be gone, or any of its tags.
+    pub(crate) fn doubt_manifest(&self, name: &Name, digest: &Digest) {
+        self.book.doubt(name, false, |link, note| match link {
+            Link::Manifest(noted) => noted == digest,
+            _ => note.target.as_ref() == Some(digest),
+        });
+        self.pinned.survey(name);
+    }
+
+    pub(crate) fn doubt_blob(&self, name: &Name, digest: &Digest) {
+        let link = Link::Blob(digest.clone());
+        self.book.doubt(name, false, |noted, _| *noted == link);
+        self.pinned.survey(name);
+    }
+
+    /// Nothing is served until the store has confirmed it again. With `needs_lookup`, link by link.
+    pub(crate) fn unconfirm_all(&self, needs_lookup: bool) {
+        self.book.unconfirm_all(needs_lookup);
+        self.recheck_all();
+    }
+
+    /// An upload, a mount or a mirror has just written the link.
+    fn linked_blob(&self, name: &Name, digest: &Digest) {
+        let found = Finding {
+            name,
+            link: &Link::Blob(digest.clone()),
+            target: None,
+            used: self.now(),
+        };
+        self.confirm(self.stamp(), found);
+        // Its layers come after its manifest.
+        if self.backend().mirrored.contains(name) {
+            self.pinned.announce(name);
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! Deletions and collections that a node has missed, since it was down, paused or without a lease.
+//!
+//! The notes carry the versions of the metadata service up to which they are complete. Before each stale answer the node
+//! reads what has happened since; without the service it serves none.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use roadstead_metadata_client::{GcObject, InvalidationUpdate, Unavailable};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::keeper::Keeper;
+
+/// How long one request to the metadata service waits for a deletion.
+const POLL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The pause after a failed request to the metadata service.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// A pull waits this long for the metadata service: longer than an election.
+const CATCH_UP_WITHIN: Duration = Duration::from_secs(4);
+
+/// The state of the metadata service that the notes reflect.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ClusterPosition {
+    /// The version of the announced deletions.
+    pub(crate) deletions: Option<u64>,
+    /// The version of the condemned objects.
+    pub(crate) collection: u64,
+    /// A node of an early release deletes without an announcement.
+    pub(crate) has_silent_node: bool,
+    /// The lease under which the cache has reported all condemned objects up to that version.
+    #[serde(skip)]
+    pub(crate) epoch: Option<u64>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct ClusterFollower {
+    /// Locked before the notes.
+    pub(crate) position: Mutex<ClusterPosition>,
+    /// Locked during a catch-up, which all waiting pulls share. Contains the beginning and outcome of the last one.
+    caught_up: tokio::sync::Mutex<Option<(Instant, bool)>>,
+}
+
+impl Keeper {
+    /// Keeps up with the metadata service, which remembers only its latest deletions. Never ends.
+    pub(crate) async fn follow_cluster(&self) {
+        loop {
+            self.apply_collection(false);
+            if let Err(error) = self.read_deletions(POLL_TIMEOUT).await {
+                tracing::debug!(%error, "could not read the deletions of other nodes for last-known content");
+                sleep(RETRY_PAUSE).await;
+            }
+        }
+    }
+
+    /// Whether the notes reflect each deletion that was acknowledged before this call.
+    pub(crate) async fn catch_up(&self) -> bool {
+        if !self.is_node() {
+            return true;
+        }
+        let requested = Instant::now();
+        let mut last = self.follower.caught_up.lock().await;
+        if let Some((_, outcome)) = last.filter(|(begun, _)| *begun > requested) {
+            return outcome;
+        }
+        let begun = Instant::now();
+        let collection = self.backend().collection.refresh();
+        let reading = async { tokio::try_join!(self.read_deletions(Duration::ZERO), collection) };
+        let outcome = match timeout(CATCH_UP_WITHIN, reading).await {
+            Ok(Ok((is_complete, ()))) => {
+                self.apply_collection(true);
+                is_complete && !self.follower.position.lock().has_silent_node
+            }
+            _failed_or_late => {
+                if last.is_none_or(|(_, had_succeeded)| had_succeeded) {
+                    tracing::warn!(
+                        "last-known content is not served while the metadata service is unreachable too: other nodes may have deleted it"
+                    );
+                }
+                false
+            }
+        };
+        *last = Some((begun, outcome));
+        outcome
+    }
+
+    /// Returns false if notes from further back were restored meanwhile.
+    async fn read_deletions(&self, wait: Duration) -> Result<bool, Unavailable> {
+        let asked = self.follower.position.lock().deletions;
+        let update = self.backend().metadata.invalidations(asked, wait).await?;
+        let mut position = self.follower.position.lock();
+        if position.deletions < asked {
+            return Ok(false);
+        }
+        // Another read may have brought a later version meanwhile.
+        if let Some(update) = update
+            && (position.deletions == asked || position.deletions < Some(update.version))
+        {
+            if asked.is_none() && position.deletions.is_some() {
+                return Ok(false);
+            }
+            self.apply_deletions(asked, &update);
+            position.deletions = Some(update.version);
+            position.has_silent_node = update.has_unannounced_node;
+        }
+        Ok(true)
+    }
+
+    /// A deletion is settled before it is acknowledged.
+    fn apply_deletions(&self, since: Option<u64>, update: &InvalidationUpdate) {
+        // An earlier version is that of a service which has lost its state.
+        let is_continuation = since.is_some_and(|since| since <= update.version);
+        let Some(settled) = update.settled.as_ref().filter(|_| is_continuation) else {
+            self.unconfirm_all(true);
+            return;
+        };
+        for object in settled {
+            match object {
+                GcObject::Revision { repository, digest } => {
+                    self.doubt_manifest(repository, digest)
+                }
+                GcObject::Layer { repository, digest } => self.doubt_blob(repository, digest),
+                GcObject::Data { .. } => {}
+            }
+        }
+    }
+
+    /// A collection waits only for nodes with a lease, and the service keeps no list of what it has removed.
+    /// `is_current`: the node has just read the state; before that, it may be that of the start.
+    fn apply_collection(&self, is_current: bool) {
+        let backend = self.backend();
+        let mut position = self.follower.position.lock();
+        let before = backend.lease.epoch();
+        let (version, _) = backend.collection.version();
+        let epoch = backend.lease.epoch().filter(|epoch| Some(*epoch) == before);
+        if version < position.collection && !is_current {
+            return;
+        }
+        if version != position.collection {
+            if epoch.is_none() || epoch != position.epoch {
+                self.unconfirm_all(false);
+            }
+            position.collection = version;
+            self.book.revise();
+        }
+        position.epoch = epoch;
+    }
+}

@@ -1,0 +1,125 @@
+//! The file of notes. A file that is torn, damaged or of another version counts as absent.
+//!
+//! ```text
+//! roadstead-last-known 1 <digest of all further lines>
+//! <header as JSON>
+//! repository <name>
+//! <confirmed> <used> <target or -> <link>
+//! ```
+
+use std::collections::HashMap;
+use std::fmt::Write as _;
+
+use roadstead_oci::{Algorithm, Digest, Name};
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::ClusterPosition;
+use crate::link::Link;
+use crate::notebook::{Note, RepositoryNotes};
+
+const FORMAT: &str = "roadstead-last-known 1 ";
+
+/// More than the first line has.
+const FIRST_LINE_BYTES: usize = 128;
+
+/// The state of the process that saved the notes. Times are seconds since 1970.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct NotesHeader {
+    /// A digest of the storage's location, and of the server's role.
+    pub(crate) storage: String,
+    pub(crate) saved: u64,
+    /// The store's last answer.
+    pub(crate) worked: u64,
+    pub(crate) was_failing: bool,
+    pub(crate) position: ClusterPosition,
+    /// The names of the files of access tokens, which tell revocations and owners. They contain no secret.
+    pub(crate) token_files: Option<Vec<String>>,
+}
+
+/// Writes a file of limited size. Notes that do not fit are left out, which is safe for any of them.
+#[derive(Debug)]
+pub(crate) struct NotesWriter {
+    text: String,
+    limit: usize,
+    pub(crate) is_complete: bool,
+}
+
+impl NotesWriter {
+    pub(crate) fn new(mut header: NotesHeader, limit: usize) -> Self {
+        let limit = limit.saturating_sub(FIRST_LINE_BYTES);
+        let names = header.token_files.iter().flatten();
+        let is_complete = names.map(|name| name.len() + 3).sum::<usize>() <= limit / 2;
+        if !is_complete {
+            header.token_files = None;
+        }
+        Self {
+            text: serde_json::to_string(&header).unwrap_or_default() + "\n",
+            limit,
+            is_complete,
+        }
+    }
+
+    pub(crate) fn add<'a>(
+        &mut self,
+        name: &Name,
+        notes: impl Iterator<Item = (&'a Link, &'a Note)>,
+    ) {
+        let mut heading = format!("repository {name}\n");
+        for (link, note) in notes {
+            let before = self.text.len();
+            let target = note.target.as_ref().map_or("-", Digest::as_str);
+            let (confirmed, used) = (note.confirmed, note.used);
+            let _never_fails = writeln!(self.text, "{heading}{confirmed} {used} {target} {link}");
+            if self.text.len() > self.limit {
+                self.text.truncate(before);
+                self.is_complete = false;
+                return;
+            }
+            heading.clear();
+        }
+    }
+
+    pub(crate) fn finish(self) -> String {
+        let digest = Digest::of(Algorithm::Sha256, self.text.as_bytes());
+        format!("{FORMAT}{digest}\n{}", self.text)
+    }
+}
+
+pub(crate) fn decode(text: &str) -> Option<(NotesHeader, HashMap<Name, RepositoryNotes>)> {
+    let (digest, rest) = text.strip_prefix(FORMAT)?.split_once('\n')?;
+    if Digest::of(Algorithm::Sha256, rest.as_bytes()).as_str() != digest {
+        return None;
+    }
+    let mut lines = rest.lines();
+    let header = serde_json::from_str(lines.next()?).ok()?;
+    let mut repositories: Vec<(Name, RepositoryNotes)> = Vec::new();
+    for line in lines {
+        if let Some(name) = line.strip_prefix("repository ") {
+            repositories.push((name.parse().ok()?, RepositoryNotes::new()));
+        } else {
+            let (link, note) = decode_note(line)?;
+            repositories.last_mut()?.1.insert(link, note);
+        }
+    }
+    Some((header, repositories.into_iter().collect()))
+}
+
+fn decode_note(line: &str) -> Option<(Link, Note)> {
+    let mut fields = line.splitn(4, ' ');
+    let (confirmed, used) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
+    let target = match fields.next()? {
+        "-" => None,
+        digest => Some(digest.parse().ok()?),
+    };
+    let note = Note {
+        target,
+        confirmed,
+        used,
+        needs_lookup: confirmed == 0,
+        children: None,
+    };
+    Some((Link::parse(fields.next()?)?, note))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,66 @@
+use super::*;
+
+const GOLDEN: &str = include_str!("../../tests/golden/last-known-1.txt");
+
+fn sample() -> (NotesHeader, Name, Vec<(Link, Note)>) {
+    let header = NotesHeader {
+        storage: "sha256:5".to_owned(),
+        saved: 1_800_000_100,
+        worked: 1_800_000_090,
+        was_failing: true,
+        position: ClusterPosition {
+            deletions: Some(7),
+            collection: 3,
+            ..ClusterPosition::default()
+        },
+        token_files: Some(vec!["01.json".to_owned(), "01.revoked".to_owned()]),
+    };
+    let [image, layer] = [b"image", b"layer"].map(|it| Digest::of(Algorithm::Sha256, it));
+    let note = |target| Note {
+        target,
+        confirmed: 1_800_000_080,
+        used: 1_800_000_000,
+        ..Note::default()
+    };
+    let mut doubted = note(None);
+    doubted.doubt();
+    let notes = vec![
+        (Link::Tag("v1".parse().unwrap()), note(Some(image.clone()))),
+        (Link::Manifest(image), note(None)),
+        (Link::Blob(layer), doubted),
+        (Link::Public, note(None)),
+    ];
+    (header, "prod/app".parse().unwrap(), notes)
+}
+
+fn encode(limit: usize) -> (bool, String) {
+    let (header, name, notes) = sample();
+    let mut writer = NotesWriter::new(header, limit);
+    writer.add(&name, notes.iter().map(|(link, note)| (link, note)));
+    (writer.is_complete, writer.finish())
+}
+
+#[test]
+fn the_file_has_its_frozen_bytes() {
+    assert_eq!(encode(usize::MAX), (true, GOLDEN.to_owned()));
+    let (header, name, notes) = sample();
+    let repositories = HashMap::from([(name, notes.into_iter().collect())]);
+    assert_eq!(decode(GOLDEN), Some((header, repositories)));
+}
+
+#[test]
+fn a_torn_or_changed_file_counts_as_absent() {
+    for end in 0..GOLDEN.len() {
+        assert_eq!(decode(GOLDEN.get(..end).unwrap()), None);
+    }
+    assert_eq!(decode(&GOLDEN.replace("tag v1", "tag v2")), None);
+    assert_eq!(decode(&GOLDEN.replacen("known 1", "known 2", 1)), None);
+}
+
+#[test]
+fn notes_beyond_the_limit_are_left_out() {
+    let limit = GOLDEN.len() - 100;
+    let (is_complete, text) = encode(limit);
+    assert!(!is_complete && text.len() <= limit);
+    assert!(decode(&text).is_some());
+}

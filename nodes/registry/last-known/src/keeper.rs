@@ -1,0 +1,195 @@
+//! The state that requests and background tasks share, and the rule for serving a note.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use roadstead_content::{Backend, Content};
+use roadstead_disk_cache::DiskCache;
+use roadstead_metadata_client::GcObject;
+use roadstead_oci::{Digest, Name};
+use roadstead_storage_driver::StoreHealth;
+use roadstead_telemetry::metrics::LastKnownMetrics;
+use roadstead_util::{Clock, system_clock, unix_seconds};
+use tokio::sync::Notify;
+
+use crate::cluster::ClusterFollower;
+use crate::link::Link;
+use crate::notebook::{Finding, Note, Notebook, ReadStamp};
+use crate::pinned::PinnedRepositories;
+use crate::saving::{NotesSaver, TokenListing};
+
+/// A note is served only if the store confirmed it this shortly before its last answer, in seconds: an older tag could
+/// roll a deployment back.
+pub(crate) const WINDOW: u64 = 5 * 60;
+
+/// The default of `storage.cache.disk.stale`, which holds without a disk cache as well.
+const STALE: Duration = Duration::from_hours(12);
+
+/// A larger manifest does not fit into the cache of manifests.
+const MANIFEST_BYTES: usize = 4 << 20;
+
+/// Bounds of memory and of requests to the store.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct NoteLimits {
+    /// Notes, apart from those of pinned repositories. One takes about 300 bytes.
+    pub(crate) notes: usize,
+    /// The most recently used images that are rechecked. One costs 15 requests an hour.
+    pub(crate) images: usize,
+    /// Seconds after its last use for which an image is rechecked.
+    pub(crate) unused: u64,
+}
+
+impl NoteLimits {
+    /// Without any setting, an idle server sends no requests for its notes.
+    const IN_MEMORY: Self = Self {
+        notes: 20_000,
+        images: 100,
+        unused: 3600,
+    };
+
+    const ON_DISK: Self = Self {
+        notes: 100_000,
+        images: 3000,
+        unused: 30 * 24 * 3600,
+    };
+}
+
+#[derive(Debug)]
+pub(crate) struct Keeper {
+    pub(crate) content: Arc<Content>,
+    pub(crate) disk: DiskCache,
+    pub(crate) health: StoreHealth,
+    pub(crate) metrics: LastKnownMetrics,
+    pub(crate) limits: NoteLimits,
+    /// In seconds.
+    pub(crate) stale: u64,
+    pub(crate) book: Notebook,
+    pub(crate) pinned: PinnedRepositories,
+    pub(crate) follower: ClusterFollower,
+    pub(crate) saver: NotesSaver,
+    /// The store's last answer before this process, or else its start.
+    pub(crate) worked_before: AtomicU64,
+    /// Begins a pass of rechecks.
+    pub(crate) recheck: Notify,
+    /// The next pass rechecks images of any age.
+    pub(crate) is_all_due: AtomicBool,
+    clock: Clock,
+}
+
+impl Keeper {
+    pub(crate) fn new(
+        content: &Arc<Content>,
+        metrics: LastKnownMetrics,
+        tokens: Box<dyn TokenListing>,
+    ) -> Self {
+        let (backend, clock) = (&content.backend, system_clock());
+        let settings = backend.config.storage.disk_cache.as_ref();
+        let limits = settings.map_or(NoteLimits::IN_MEMORY, |_| NoteLimits::ON_DISK);
+        let patterns = settings.map(|it| it.pinned.as_slice()).unwrap_or_default();
+        Self {
+            content: Arc::clone(content),
+            disk: backend.disk.clone(),
+            health: backend.store.health(),
+            metrics,
+            limits,
+            stale: settings.map_or(STALE, |it| it.stale).as_secs(),
+            book: Notebook::new(limits.notes),
+            pinned: PinnedRepositories::new(patterns),
+            follower: ClusterFollower::default(),
+            saver: NotesSaver::new(tokens),
+            worked_before: AtomicU64::new(unix_seconds(clock())),
+            recheck: Notify::new(),
+            is_all_due: AtomicBool::new(false),
+            clock,
+        }
+    }
+
+    pub(crate) fn backend(&self) -> &Backend {
+        &self.content.backend
+    }
+
+    pub(crate) fn is_node(&self) -> bool {
+        !self.backend().lease.is_unlimited()
+    }
+
+    pub(crate) fn now(&self) -> u64 {
+        unix_seconds((self.clock)())
+    }
+
+    /// Take it before the store is read.
+    pub(crate) fn stamp(&self) -> ReadStamp {
+        self.book.stamp(self.now())
+    }
+
+    /// The time of the store's last answer, with which an outage begins.
+    pub(crate) fn last_worked(&self) -> u64 {
+        match self.health.since_last_success() {
+            Some(ago) => self.now().saturating_sub(ago.as_secs()),
+            None => self.worked_before.load(Ordering::SeqCst),
+        }
+    }
+
+    /// The note of a link, if it may be served.
+    pub(crate) fn servable(&self, name: &Name, link: &Link) -> Option<Note> {
+        let note = self.book.get(name, link)?;
+        is_servable(note.confirmed, self.last_worked(), self.now(), self.stale).then_some(note)
+    }
+
+    /// Notes a link that was read, unless the garbage collection may remove it. Returns whether it is news.
+    pub(crate) fn confirm(&self, stamp: ReadStamp, found: Finding<'_>) -> bool {
+        !self.is_condemned(found.name, found.link) && self.book.confirm(stamp, found)
+    }
+
+    pub(crate) fn is_condemned(&self, name: &Name, link: &Link) -> bool {
+        let collection = &self.backend().collection;
+        let (_, has_condemned) = collection.version();
+        if !has_condemned {
+            return false;
+        }
+        let repository = name.clone();
+        let object = match link.clone() {
+            Link::Manifest(digest) => GcObject::Revision { repository, digest },
+            Link::Blob(digest) => GcObject::Layer { repository, digest },
+            Link::Tag(_) | Link::Public => return false,
+        };
+        collection.view().is_condemned(&object)
+    }
+
+    /// The bytes of a manifest, without a request to the store.
+    pub(crate) async fn cached_manifest(&self, digest: &Digest) -> Option<Bytes> {
+        match self.backend().cache.manifest(digest) {
+            Some(cached) => Some(cached.bytes),
+            None => self.disk.read(digest, MANIFEST_BYTES).await,
+        }
+    }
+
+    /// Asks the store about all images and pinned repositories soon.
+    pub(crate) fn recheck_all(&self) {
+        self.is_all_due.store(true, Ordering::SeqCst);
+        self.recheck.notify_one();
+        self.pinned.survey_all();
+    }
+}
+
+/// `worked` is the time of the store's last answer.
+fn is_servable(confirmed: u64, worked: u64, now: u64, stale: u64) -> bool {
+    confirmed > 0
+        && worked.saturating_sub(confirmed) <= WINDOW
+        && now.saturating_sub(worked) < stale
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_note_from_shortly_before_an_outage_is_served_for_the_stale_time() {
+        assert!(is_servable(700, 1000, 1059, 60));
+        assert!(!is_servable(699, 1000, 1001, 60), "long before the outage");
+        assert!(!is_servable(1000, 1000, 1060, 60), "the outage is too long");
+        assert!(!is_servable(1000, 1000, 1000, 0), "switched off");
+        assert!(!is_servable(0, 10, 10, 60), "in doubt");
+    }
+}

@@ -1,0 +1,338 @@
+//! The notes in memory: which links the store has confirmed, and when. Times are seconds since 1970.
+//!
+//! A link may change between the answer of the store and its note. So a request takes a [`ReadStamp`] before it reads,
+//! and its finding proves nothing if the repository has changed since: the link is looked up again.
+
+use std::collections::HashMap;
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+
+use parking_lot::RwLock;
+use roadstead_oci::{Digest, Name};
+use tokio::sync::watch;
+
+use crate::link::Link;
+use crate::work_set::WorkSet;
+
+/// Groups of repositories that share a lock, and the count of their changes.
+const SHARDS: usize = 256;
+
+/// The notes of one repository.
+pub(crate) type RepositoryNotes = HashMap<Link, Note>;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Note {
+    /// The manifest of a tag.
+    pub(crate) target: Option<Digest>,
+    /// When the store last had the link. 0 if it may have changed since.
+    pub(crate) confirmed: u64,
+    /// When a client last needed it.
+    pub(crate) used: u64,
+    /// Only the link's own file can confirm it, and not an image that references it.
+    pub(crate) needs_lookup: bool,
+    /// The references of a manifest, once they are read.
+    pub(crate) children: Option<Arc<[Link]>>,
+}
+
+/// The moment before the store is read. The default proves nothing.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct ReadStamp {
+    changes: u64,
+    at: u64,
+}
+
+/// A link that the store has.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Finding<'a> {
+    pub(crate) name: &'a Name,
+    pub(crate) link: &'a Link,
+    pub(crate) target: Option<&'a Digest>,
+    /// When a client needed it, or 0.
+    pub(crate) used: u64,
+}
+
+#[derive(Debug, Default)]
+struct Shard {
+    repositories: HashMap<Name, RepositoryNotes>,
+    /// The counts of the last change of a tag, and of any other link.
+    tag_changed: u64,
+    link_changed: u64,
+}
+
+#[derive(Debug)]
+pub(crate) struct Notebook {
+    shards: Box<[RwLock<Shard>]>,
+    hasher: RandomState,
+    changes: AtomicU64,
+    count: AtomicUsize,
+    /// Further links are not noted.
+    limit: AtomicUsize,
+    /// Counts all changes but those of times.
+    pub(crate) revision: watch::Sender<u64>,
+    /// Repositories with links to look up.
+    pub(crate) unsure: WorkSet<Name>,
+}
+
+impl ReadStamp {
+    pub(crate) fn at(self) -> u64 {
+        self.at
+    }
+}
+
+impl Shard {
+    /// Other nodes announce the deletion of a tag as that of its manifest.
+    fn is_unchanged(&self, stamp: ReadStamp, link: &Link) -> bool {
+        stamp.changes > self.link_changed
+            && (link.digest().is_some() || stamp.changes > self.tag_changed)
+    }
+
+    fn note(&self, name: &Name, link: &Link) -> Option<&Note> {
+        self.repositories.get(name)?.get(link)
+    }
+}
+
+impl Note {
+    pub(crate) fn doubt(&mut self) {
+        (self.confirmed, self.needs_lookup) = (0, true);
+    }
+}
+
+impl Notebook {
+    pub(crate) fn new(limit: usize) -> Self {
+        Self {
+            shards: (0..SHARDS).map(|_| RwLock::default()).collect(),
+            hasher: RandomState::new(),
+            changes: AtomicU64::new(1),
+            count: AtomicUsize::new(0),
+            limit: AtomicUsize::new(limit),
+            revision: watch::Sender::new(0),
+            unsure: WorkSet::default(),
+        }
+    }
+
+    fn shard(&self, name: &Name) -> &RwLock<Shard> {
+        let at = self.hasher.hash_one(name) % SHARDS as u64;
+        &self.shards[usize::try_from(at).unwrap_or(0)]
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.count.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_limit(&self, limit: usize) {
+        self.limit.store(limit, Ordering::Relaxed);
+    }
+
+    pub(crate) fn stamp(&self, now: u64) -> ReadStamp {
+        ReadStamp {
+            changes: self.changes.load(Ordering::SeqCst),
+            at: now,
+        }
+    }
+
+    pub(crate) fn get(&self, name: &Name, link: &Link) -> Option<Note> {
+        self.shard(name).read().note(name, link).cloned()
+    }
+
+    /// Notes a link that was read. Returns whether it is new, or has another target.
+    pub(crate) fn confirm(&self, stamp: ReadStamp, found: Finding<'_>) -> bool {
+        let shard = self.shard(found.name);
+        let is_noted = |note: &Note| {
+            note.confirmed >= stamp.at.max(1)
+                && note.used >= found.used
+                && !note.needs_lookup
+                && note.target.as_ref() == found.target
+        };
+        let is_noted = shard
+            .read()
+            .note(found.name, found.link)
+            .is_some_and(is_noted);
+        if is_noted {
+            return false;
+        }
+        let mut shard = shard.write();
+        let is_proof = shard.is_unchanged(stamp, found.link);
+        self.enter(&mut shard, is_proof.then_some(stamp.at), found)
+    }
+
+    /// Notes a tag that a push has written, which was itself a change. A concurrent push may have won: a later lookup
+    /// tells.
+    pub(crate) fn confirm_push(&self, stamp: ReadStamp, found: Finding<'_>) {
+        let mut shard = self.shard(found.name).write();
+        let is_proof = stamp.changes > shard.link_changed;
+        self.enter(&mut shard, is_proof.then_some(stamp.at), found);
+        shard.tag_changed = self.next_change();
+        let notes = shard.repositories.get_mut(found.name);
+        if let Some(note) = notes.and_then(|notes| notes.get_mut(found.link)) {
+            note.needs_lookup = true;
+        }
+    }
+
+    fn enter(&self, shard: &mut Shard, proven: Option<u64>, found: Finding<'_>) -> bool {
+        let is_new = shard.note(found.name, found.link).is_none();
+        if is_new {
+            if self.count() >= self.limit.load(Ordering::Relaxed) {
+                return false;
+            }
+            self.count.fetch_add(1, Ordering::Relaxed);
+        }
+        let notes = shard.repositories.entry(found.name.clone()).or_default();
+        let note = notes.entry(found.link.clone()).or_default();
+        let (was_confirmed, differs) = (note.confirmed > 0, note.target.as_ref() != found.target);
+        note.used = note.used.max(found.used);
+        if differs {
+            note.target = found.target.cloned();
+        }
+        // Of two reads of a tag that disagree, the later one may end first.
+        if let Some(at) = proven.filter(|at| !differs || *at >= note.confirmed) {
+            (note.confirmed, note.needs_lookup) = (note.confirmed.max(at), false);
+        } else if differs || !was_confirmed {
+            note.doubt();
+            self.unsure.add(found.name.clone());
+        }
+        if differs || was_confirmed != (note.confirmed > 0) {
+            self.revise();
+        }
+        is_new || differs
+    }
+
+    /// Removes the note of a link that has been removed.
+    pub(crate) fn remove(&self, name: &Name, link: &Link) {
+        self.change(name, false, |notes| notes.remove(link).is_some());
+    }
+
+    /// Removes the note of a link that a read has not found. If the link may be newer than the read, it is in doubt.
+    pub(crate) fn deny(&self, stamp: ReadStamp, name: &Name, link: &Link) {
+        let is_unchanged = {
+            let shard = self.shard(name).read();
+            if shard.note(name, link).is_none() {
+                return;
+            }
+            shard.is_unchanged(stamp, link)
+        };
+        if is_unchanged {
+            self.change(name, link.digest().is_none(), |notes| {
+                notes.remove(link).is_some()
+            });
+        } else {
+            self.doubt(name, link.digest().is_none(), |noted, _| noted == link);
+        }
+    }
+
+    /// Doubts the notes that may have changed, which `is_meant` selects. `only_tags`: no other link has changed.
+    pub(crate) fn doubt(
+        &self,
+        name: &Name,
+        only_tags: bool,
+        is_meant: impl Fn(&Link, &Note) -> bool,
+    ) {
+        self.change(name, only_tags, |notes| {
+            let meant = notes.iter_mut().filter(|(link, note)| is_meant(link, note));
+            let is_any = meant.map(|(_, note)| note.doubt()).count() > 0;
+            if is_any {
+                self.unsure.add(name.clone());
+            }
+            is_any
+        });
+    }
+
+    /// `edit` returns whether it has changed a note.
+    fn change(
+        &self,
+        name: &Name,
+        only_tags: bool,
+        edit: impl FnOnce(&mut RepositoryNotes) -> bool,
+    ) {
+        let mut shard = self.shard(name).write();
+        if only_tags {
+            shard.tag_changed = self.next_change();
+        } else {
+            shard.link_changed = self.next_change();
+        }
+        if self.edit_in(&mut shard, name, edit) == Some(true) {
+            self.revise();
+        }
+    }
+
+    /// Any link may have changed. With `needs_lookup`, also one that a tag leads to.
+    pub(crate) fn unconfirm_all(&self, needs_lookup: bool) {
+        for shard in &self.shards {
+            let mut shard = shard.write();
+            shard.link_changed = self.next_change();
+            for note in shard
+                .repositories
+                .values_mut()
+                .flat_map(HashMap::values_mut)
+            {
+                note.confirmed = 0;
+                note.needs_lookup |= needs_lookup;
+            }
+        }
+        self.revise();
+    }
+
+    /// Works on the notes of a repository, if it has any. `edit` must not add notes.
+    pub(crate) fn edit<T>(
+        &self,
+        name: &Name,
+        edit: impl FnOnce(&mut RepositoryNotes) -> T,
+    ) -> Option<T> {
+        self.edit_in(&mut self.shard(name).write(), name, edit)
+    }
+
+    fn edit_in<T>(
+        &self,
+        shard: &mut Shard,
+        name: &Name,
+        edit: impl FnOnce(&mut RepositoryNotes) -> T,
+    ) -> Option<T> {
+        let notes = shard.repositories.get_mut(name)?;
+        let before = notes.len();
+        let result = edit(notes);
+        let removed = before.saturating_sub(notes.len());
+        self.count.fetch_sub(removed, Ordering::Relaxed);
+        if notes.is_empty() {
+            shard.repositories.remove(name);
+        }
+        Some(result)
+    }
+
+    /// The result of `read` for the notes of a repository; the default if it has none.
+    pub(crate) fn read<T: Default>(
+        &self,
+        name: &Name,
+        read: impl FnOnce(&RepositoryNotes) -> T,
+    ) -> T {
+        let shard = self.shard(name).read();
+        shard.repositories.get(name).map(read).unwrap_or_default()
+    }
+
+    pub(crate) fn names(&self) -> Vec<Name> {
+        let mut names = Vec::new();
+        for shard in &self.shards {
+            names.extend(shard.read().repositories.keys().cloned());
+        }
+        names
+    }
+
+    /// Adds the notes of an earlier process, in place of those of the repository.
+    pub(crate) fn restore(&self, name: Name, notes: RepositoryNotes) {
+        self.count.fetch_add(notes.len(), Ordering::Relaxed);
+        let mut shard = self.shard(&name).write();
+        let replaced = shard.repositories.insert(name, notes).unwrap_or_default();
+        self.count.fetch_sub(replaced.len(), Ordering::Relaxed);
+    }
+
+    pub(crate) fn revise(&self) {
+        self.revision.send_modify(|revision| *revision += 1);
+    }
+
+    /// Stamps from before have this count, or a lower one.
+    fn next_change(&self) -> u64 {
+        self.changes.fetch_add(1, Ordering::SeqCst)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,242 @@
+//! Pinned repositories: all their links are noted, and all their manifests and layers are on the disk.
+
+mod survey;
+
+use std::collections::{HashMap, HashSet};
+use std::time::Duration;
+
+use futures::future::{join_all, ready};
+use futures::{StreamExt as _, stream};
+use roadstead_content::{RegistryError, RepositoryFilter, RepositoryNames};
+use roadstead_disk_cache::FillError;
+use roadstead_metadata_client::relay_tags;
+use roadstead_oci::{Digest, GlobKind, Globs, Name, Tag};
+use roadstead_storage_driver::StoreError;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::keeper::Keeper;
+use crate::work_set::WorkSet;
+use survey::Survey;
+
+/// The interval of surveys of all pinned repositories: before their links are due one by one.
+const SURVEY_INTERVAL: Duration = Duration::from_mins(3);
+
+/// The pause after a turn, and after one that has failed.
+const PAUSE: Duration = Duration::from_millis(500);
+const RETRY_PAUSE: Duration = Duration::from_secs(10);
+
+/// A turn begins downloads for this long, so that a new push does not wait for all earlier ones.
+const FILL_TIME: Duration = Duration::from_secs(10);
+
+/// Downloads at a time: a part of those that the disk cache allows, which pulls need as well.
+const AT_ONCE: usize = 4;
+
+/// Nodes relay only tags that move. A change of this one tells them of any push.
+const PUSH_SIGNAL: &str = "_roadstead-pinned";
+
+/// The setting `pinned`, and the work for it.
+#[derive(Debug)]
+pub(crate) struct PinnedRepositories {
+    patterns: Option<Globs>,
+    /// The beginnings of the patterns, up to the first star.
+    prefixes: Vec<String>,
+    changed: WorkSet<Name>,
+    all_changed: Notify,
+    /// Repositories that were pushed to here, of which other nodes have yet to hear.
+    pushed: WorkSet<Name>,
+}
+
+type Surveys = HashMap<Name, Survey>;
+
+impl PinnedRepositories {
+    pub(crate) fn new(patterns: &[String]) -> Self {
+        let literal = |pattern: &String| pattern.split('*').next().unwrap_or_default().to_owned();
+        Self {
+            patterns: (!patterns.is_empty()).then(|| Globs::new(GlobKind::Repository, patterns)),
+            prefixes: patterns.iter().map(literal).collect(),
+            changed: WorkSet::default(),
+            all_changed: Notify::new(),
+            pushed: WorkSet::default(),
+        }
+    }
+
+    pub(crate) fn contains(&self, name: &Name) -> bool {
+        let patterns = self.patterns.as_ref();
+        patterns.is_some_and(|patterns| patterns.matches(name.as_str()))
+    }
+
+    /// Reads the repository again soon, if it is pinned.
+    pub(crate) fn survey(&self, name: &Name) {
+        if self.contains(name) {
+            self.changed.add(name.clone());
+        }
+    }
+
+    pub(crate) fn survey_all(&self) {
+        self.all_changed.notify_one();
+    }
+
+    /// The same at all nodes.
+    pub(crate) fn announce(&self, name: &Name) {
+        if self.contains(name) {
+            self.changed.add(name.clone());
+            self.pushed.add(name.clone());
+        }
+    }
+}
+
+impl RepositoryFilter for PinnedRepositories {
+    fn has(&self, name: &Name) -> bool {
+        self.contains(name)
+    }
+
+    fn may_have(&self, beginning: &str) -> bool {
+        let mut prefixes = self.prefixes.iter();
+        prefixes.any(|it| it.starts_with(beginning) || beginning.starts_with(it.as_str()))
+    }
+}
+
+impl Keeper {
+    /// Tells the other nodes of pushes to pinned repositories. Never ends.
+    pub(crate) async fn announce_pushes(&self) {
+        loop {
+            let names = self.pinned.pushed.next().await;
+            if let Ok(signal) = PUSH_SIGNAL.parse::<Tag>()
+                && self.is_node()
+            {
+                let (metadata, signal) = (&*self.backend().metadata, [signal]);
+                let relays = names
+                    .iter()
+                    .map(|name| relay_tags(metadata, name, &signal, false));
+                join_all(relays).await;
+            }
+        }
+    }
+
+    /// Ends at once if no repository is pinned.
+    pub(crate) async fn keep_pinned(&self) {
+        if self.pinned.patterns.is_none() {
+            self.disk.set_pinned(HashMap::new());
+            return;
+        }
+        let (mut surveys, mut next_survey) = (Surveys::new(), Instant::now());
+        let (mut is_filling, mut is_reported) = (false, false);
+        loop {
+            let changed = tokio::select! {
+                biased;
+                () = self.pinned.all_changed.notified() => None,
+                () = sleep_until(next_survey) => None,
+                names = self.pinned.changed.next() => Some(names),
+                () = ready(()), if is_filling => Some(HashSet::new()),
+            };
+            self.health.until_working().await;
+            if changed.is_none() {
+                next_survey = Instant::now() + SURVEY_INTERVAL;
+            }
+            let turn = Box::pin(self.turn(&mut surveys, changed)).await;
+            is_filling = matches!(turn, Ok(true));
+            if let Err(error) = &turn {
+                if !self.health.is_failing() && !std::mem::replace(&mut is_reported, true) {
+                    tracing::warn!(%error, "could not copy pinned repositories to the disk cache; trying again");
+                }
+                next_survey = next_survey.min(Instant::now() + RETRY_PAUSE);
+            }
+            is_reported &= turn.is_err();
+            sleep(PAUSE).await;
+        }
+    }
+
+    /// Surveys the changed repositories, or all, and downloads for a while. Returns whether downloads are left.
+    async fn turn(
+        &self,
+        surveys: &mut Surveys,
+        changed: Option<HashSet<Name>>,
+    ) -> Result<bool, RegistryError> {
+        let names = match changed {
+            Some(names) => names,
+            None => self.pinned_names(surveys).await?,
+        };
+        let mut surveyed = Ok(());
+        for name in names {
+            let mut survey = surveys.remove(&name).unwrap_or_default();
+            let others: usize = surveys.values().map(|it| it.links).sum();
+            let result = self.survey(&name, &mut survey, others).await;
+            if survey.links > 0 || result.is_err() {
+                surveys.insert(name, survey);
+            }
+            surveyed = surveyed.and(result);
+        }
+        self.metrics.set_notes(self.book.count());
+        let mut wanted = HashMap::<Digest, u64>::new();
+        for survey in surveys.values() {
+            wanted.extend(survey.blobs.clone());
+            wanted.extend(
+                survey
+                    .manifests
+                    .iter()
+                    .map(|(digest, (size, _))| (digest.clone(), *size)),
+            );
+        }
+        // The pins of the previous process must outlast an outage during the first survey.
+        if surveyed.is_ok() || !self.health.is_failing() {
+            self.disk.set_pinned(wanted.clone());
+        }
+        let filled = self.fill(&wanted).await;
+        surveyed.and(filled)
+    }
+
+    /// The pinned repositories of the store, and those that it had before.
+    async fn pinned_names(&self, surveys: &Surveys) -> Result<HashSet<Name>, RegistryError> {
+        let mut names = self.pinned.changed.take();
+        names.extend(surveys.keys().cloned());
+        names.extend(
+            self.book
+                .names()
+                .into_iter()
+                .filter(|it| self.pinned.contains(it)),
+        );
+        let mut listed = RepositoryNames::new(None, "");
+        while let Some(name) = listed.next(&*self.backend().store, &self.pinned).await? {
+            names.insert(name);
+        }
+        Ok(names)
+    }
+
+    /// Returns whether time has run out before all downloads began.
+    async fn fill(&self, wanted: &HashMap<Digest, u64>) -> Result<bool, RegistryError> {
+        let missing = || -> Vec<(Digest, u64)> {
+            let missing = wanted
+                .iter()
+                .filter(|(digest, _)| !self.disk.contains(digest));
+            missing
+                .map(|(digest, size)| (digest.clone(), *size))
+                .collect()
+        };
+        let report = |missing: usize| self.metrics.set_pinned(wanted.len() - missing, missing);
+        let (before, until) = (missing(), Instant::now() + FILL_TIME);
+        let was_missing = before.len();
+        report(was_missing);
+        let download = |(digest, size): (Digest, u64)| async move {
+            (Instant::now() < until).then_some(())?;
+            Some(self.disk.fetch(&digest, size).await)
+        };
+        let downloads = stream::iter(before).map(download).buffer_unordered(AT_ONCE);
+        let results: Vec<_> = downloads.filter_map(ready).collect().await;
+        let left = missing().len();
+        report(left);
+        // The disk cache reports its own failures, and the next survey tries again.
+        let failure = results.iter().find_map(|result| match result {
+            Err(FillError::Store(error)) if !matches!(**error, StoreError::NotFound(_)) => {
+                Some(error)
+            }
+            _ => None,
+        });
+        match failure {
+            Some(error) => {
+                Err(StoreError::other("downloading a layer".to_owned(), error.to_string()).into())
+            }
+            None => Ok(results.len() < was_missing && left < was_missing),
+        }
+    }
+}

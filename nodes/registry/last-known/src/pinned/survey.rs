@@ -1,0 +1,174 @@
+//! Reads all links of a pinned repository, by a few listings.
+
+use std::collections::{HashMap, HashSet};
+
+use bytes::Bytes;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use roadstead_content::{RegistryError, revisions};
+use roadstead_oci::{Algorithm, Digest, Name};
+use roadstead_storage_driver::{ScanContent, StoreError, layout};
+
+use crate::keeper::Keeper;
+use crate::link::Link;
+use crate::notebook::{Finding, ReadStamp};
+
+/// Manifests that are read at a time.
+const AT_ONCE: usize = 8;
+
+/// The content of a pinned repository at its last survey.
+#[derive(Debug, Default)]
+pub(super) struct Survey {
+    /// The size and the references of each manifest.
+    pub(super) manifests: HashMap<Digest, (u64, Vec<(Link, u64)>)>,
+    /// The referenced blobs that the repository has, with their sizes.
+    pub(super) blobs: HashMap<Digest, u64>,
+    pub(super) links: usize,
+}
+
+impl Keeper {
+    /// Lists the links of a repository, and notes them. `others` counts those of the other pinned repositories.
+    pub(super) async fn survey(
+        &self,
+        name: &Name,
+        survey: &mut Survey,
+        others: usize,
+    ) -> Result<(), RegistryError> {
+        let stamp = self.stamp();
+        // The tags come first: a push writes them last.
+        let mut links = self.listed_tags(name).await?;
+        let manifests = revisions(&*self.backend().store, name).await?;
+        let manifests: HashSet<Digest> = manifests.into_iter().map(|(digest, _)| digest).collect();
+        survey
+            .manifests
+            .retain(|digest, _| manifests.contains(digest));
+        let unread = manifests
+            .iter()
+            .filter(|it| !survey.manifests.contains_key(*it));
+        let unread: Vec<Digest> = unread.cloned().collect();
+        let mut reads = stream::iter(unread)
+            .map(|digest| self.read_manifest(digest))
+            .buffer_unordered(AT_ONCE);
+        while let Some((digest, read)) = reads.try_next().await? {
+            if let Some(bytes) = read {
+                let found = (bytes.len() as u64, Link::children_of(&bytes));
+                survey.manifests.insert(digest, found);
+            }
+        }
+        survey.blobs = self.listed_blobs(name, survey).await?;
+        links.extend(manifests.into_iter().map(|it| (Link::Manifest(it), None)));
+        links.extend(survey.blobs.keys().map(|it| (Link::Blob(it.clone()), None)));
+        survey.links = links.len();
+        self.book
+            .set_limit(self.limits.notes + others + survey.links);
+        self.note_listed(stamp, name, &links, survey);
+        Ok(())
+    }
+
+    fn note_listed(
+        &self,
+        stamp: ReadStamp,
+        name: &Name,
+        links: &HashMap<Link, Option<Digest>>,
+        survey: &Survey,
+    ) {
+        for (link, target) in links {
+            let found = Finding {
+                name,
+                link,
+                target: target.as_ref(),
+                used: 0,
+            };
+            self.confirm(stamp, found);
+        }
+        // Other programs delete without a word. A link that came during the survey has a later note.
+        let references = survey.manifests.values().flat_map(|(_, children)| children);
+        let referenced: HashSet<&Link> = references.map(|(link, _)| link).collect();
+        let is_surveyed = |link: &Link| {
+            matches!(link, Link::Tag(_) | Link::Manifest(_)) || referenced.contains(link)
+        };
+        let unlisted: Vec<Link> = self.book.read(name, |notes| {
+            let unlisted = notes
+                .keys()
+                .filter(|it| is_surveyed(it) && !links.contains_key(*it));
+            unlisted.cloned().collect()
+        });
+        for link in unlisted {
+            if self
+                .book
+                .get(name, &link)
+                .is_some_and(|note| note.confirmed < stamp.at())
+            {
+                self.book.deny(stamp, name, &link);
+            }
+        }
+    }
+
+    async fn listed_tags(&self, name: &Name) -> Result<HashMap<Link, Option<Digest>>, StoreError> {
+        // A bucket's listing shows whether a tag still has this content.
+        let noted = |tag: &str| {
+            let note = self.book.get(name, &Link::Tag(tag.parse().ok()?))?;
+            Some(Bytes::from(note.target?.to_string()))
+        };
+        let (directory, read) = (
+            layout::tags(name),
+            ScanContent::Unless(layout::LINK_LIMIT, &noted),
+        );
+        let entries = self
+            .backend()
+            .store
+            .scan(&directory, layout::CURRENT_LINK, read)
+            .await?;
+        let tags = entries.into_iter().filter_map(|entry| {
+            let target = layout::link_target(&entry.file?.content?)?;
+            Some((Link::Tag(entry.name.parse().ok()?), Some(target)))
+        });
+        Ok(tags.collect())
+    }
+
+    /// A reference alone grants nothing: the repository must have the link.
+    async fn listed_blobs(
+        &self,
+        name: &Name,
+        survey: &Survey,
+    ) -> Result<HashMap<Digest, u64>, StoreError> {
+        let references = survey.manifests.values().flat_map(|(_, children)| children);
+        let blobs = references.filter_map(|(link, size)| match link {
+            Link::Blob(digest) => Some((digest, *size)),
+            _ => None,
+        });
+        let referenced: HashMap<&Digest, u64> = blobs.collect();
+        let mut linked = HashMap::<Digest, u64>::new();
+        for algorithm in Algorithm::ALL {
+            if !referenced.keys().any(|it| it.algorithm() == algorithm) {
+                continue;
+            }
+            let directory = layout::layers(name).join(algorithm.as_str())?;
+            let store = &self.backend().store;
+            let entries = store.scan(&directory, "link", ScanContent::Nothing).await?;
+            linked.extend(entries.into_iter().filter_map(|entry| {
+                let digest = Digest::from_parts(algorithm, &entry.name).ok()?;
+                let size = *referenced.get(&digest)?;
+                (entry.file?.size > 0).then_some((digest, size))
+            }));
+        }
+        Ok(linked)
+    }
+
+    /// `None` for a manifest that is missing or damaged.
+    async fn read_manifest(
+        &self,
+        digest: Digest,
+    ) -> Result<(Digest, Option<Bytes>), RegistryError> {
+        let bytes = match self.cached_manifest(&digest).await {
+            Some(bytes) => Some(bytes),
+            None => {
+                let read = self.content.manifests.reader.peek(&digest).await?;
+                read.map(|content| content.bytes)
+            }
+        };
+        if let Some(bytes) = bytes.clone().filter(|_| !self.disk.contains(&digest)) {
+            let _or_fetched_later = self.disk.insert(&digest, bytes).await;
+        }
+        Ok((digest, bytes))
+    }
+}

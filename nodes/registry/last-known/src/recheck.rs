@@ -1,0 +1,200 @@
+//! Keeps the notes of recently used images confirmed while the store works, and removes the others.
+
+use std::cmp::Reverse;
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures::{StreamExt as _, stream};
+use roadstead_content::RegistryError;
+use roadstead_oci::{Digest, Name};
+use roadstead_storage_driver::StoreError;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::graph;
+use crate::keeper::{Keeper, WINDOW};
+use crate::link::Link;
+use crate::notebook::{Finding, Note};
+
+const PASS_INTERVAL: Duration = Duration::from_mins(1);
+
+/// The age in seconds from which a pass rechecks a link. With the interval, half a minute of the window is left for the
+/// pass itself.
+const DUE: u64 = WINDOW - 90;
+
+/// Collects the changes of a busy registry.
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// Requests to the store at a time.
+const AT_ONCE: usize = 16;
+
+impl Keeper {
+    /// Never ends.
+    pub(crate) async fn keep_confirmed(&self) {
+        let mut next_pass = Instant::now();
+        loop {
+            tokio::select! {
+                biased;
+                _outage = self.health.until_failing() => {
+                    self.health.until_working().await;
+                    next_pass = Instant::now();
+                }
+                () = self.recheck.notified() => next_pass = Instant::now(),
+                () = sleep_until(next_pass) => {
+                    next_pass = Instant::now() + PASS_INTERVAL;
+                    self.pass().await;
+                }
+                names = self.book.unsure.next() => {
+                    let names: Vec<Name> = names.into_iter().collect();
+                    let unsure = self.select(&names, |_, note| note.needs_lookup && note.confirmed == 0);
+                    self.look_up_all(unsure).await;
+                    sleep(PAUSE).await;
+                }
+            }
+            self.metrics.set_notes(self.book.count());
+        }
+    }
+
+    async fn pass(&self) {
+        let is_all_due = self.is_all_due.swap(false, Ordering::SeqCst);
+        let (names, now) = (self.book.names(), self.now());
+        self.read_references(&names).await;
+        let kept = self.kept_images(&names, now);
+        let due = self.select(&names, |_, note| note.needs_lookup);
+        let is_due = |name: &Name, link: &Link| {
+            let note = self.book.get(name, link).filter(|note| !note.needs_lookup);
+            // A survey of its repository costs less.
+            let is_hurried = is_all_due && !self.pinned.contains(name);
+            note.is_some_and(|note| is_hurried || now.saturating_sub(note.confirmed) >= DUE)
+        };
+        let images = kept.iter().flat_map(|(name, links)| {
+            let due = links.iter().filter(|link| is_due(name, link));
+            due.map(|link| (name.clone(), link.clone()))
+        });
+        let due: Vec<_> = images.chain(due).collect();
+        self.look_up_all(due).await;
+        for name in &names {
+            self.tidy(name, kept.get(name).cloned().unwrap_or_default(), now);
+        }
+    }
+
+    fn select(&self, names: &[Name], is_meant: impl Fn(&Link, &Note) -> bool) -> Vec<(Name, Link)> {
+        let of_repository = |name: &Name| -> Vec<(Name, Link)> {
+            self.book.read(name, |notes| {
+                let meant = notes.iter().filter(|(link, note)| is_meant(link, note));
+                meant
+                    .map(|(link, _)| (name.clone(), link.clone()))
+                    .collect()
+            })
+        };
+        names.iter().flat_map(of_repository).collect()
+    }
+
+    /// Reads the references of new manifests, where that needs no request.
+    async fn read_references(&self, names: &[Name]) {
+        let is_unread =
+            |link: &Link, note: &Note| matches!(link, Link::Manifest(_)) && note.children.is_none();
+        for (name, link) in self.select(names, is_unread) {
+            let Some(digest) = link.digest() else {
+                continue;
+            };
+            let Some(bytes) = self.cached_manifest(digest).await else {
+                continue;
+            };
+            let children = Link::children_of(&bytes).into_iter();
+            let children: Arc<[Link]> = children.map(|(child, _)| child).collect();
+            self.book.edit(&name, |notes| {
+                if let Some(note) = notes.get_mut(&link) {
+                    note.children = Some(children);
+                }
+            });
+            tokio::task::coop::consume_budget().await;
+        }
+    }
+
+    /// The links from which all notes are reached that stay confirmed.
+    fn kept_images(&self, names: &[Name], now: u64) -> HashMap<Name, Vec<Link>> {
+        let since = now.saturating_sub(self.limits.unused).max(1);
+        let (mut kept, mut used) = (HashMap::<Name, Vec<Link>>::new(), Vec::new());
+        for name in names {
+            if self.pinned.contains(name) {
+                let roots = self.book.read(name, |notes| graph::roots(notes, 0));
+                kept.insert(
+                    name.clone(),
+                    roots.into_iter().map(|(_, link)| link).collect(),
+                );
+            } else {
+                let roots = self.book.read(name, |notes| graph::roots(notes, since));
+                used.extend(roots.into_iter().map(|(at, link)| (at, name, link)));
+            }
+        }
+        used.retain(
+            |(_, _, link)| !matches!(link, Link::Blob(digest) if !self.disk.contains(digest)),
+        );
+        used.sort_unstable_by_key(|(at, _, _)| Reverse(*at));
+        for (_, name, link) in used.into_iter().take(self.limits.images) {
+            kept.entry(name.clone()).or_default().push(link);
+        }
+        kept
+    }
+
+    /// Passes the confirmations on, and removes the notes that will never be served.
+    fn tidy(&self, name: &Name, kept: Vec<Link>, now: u64) {
+        // They are served for as long as the outage lasts.
+        let is_failing = self.health.is_failing();
+        self.book.edit(name, |notes| {
+            graph::inherit(notes);
+            let reached = graph::reachable(notes, kept);
+            notes.retain(|link, note| {
+                is_failing
+                    || note.needs_lookup
+                    || now.saturating_sub(note.confirmed) <= WINDOW
+                    || reached.contains(link)
+            });
+        });
+    }
+
+    async fn look_up_all(&self, links: Vec<(Name, Link)>) {
+        let lookups = stream::iter(links).for_each_concurrent(AT_ONCE, |(name, link)| async move {
+            if !self.health.is_failing()
+                && let Err(error) = self.look_up(&name, &link).await
+            {
+                tracing::debug!(%error, %name, %link, "could not recheck last-known content");
+            }
+        });
+        lookups.await;
+    }
+
+    async fn look_up(&self, name: &Name, link: &Link) -> Result<(), RegistryError> {
+        let (stamp, backend) = (self.stamp(), self.backend());
+        if self.is_condemned(name, link) {
+            self.book.deny(stamp, name, link);
+            return Ok(());
+        }
+        let path = link.path(name).map_err(StoreError::from)?;
+        let (exists, target): (bool, Option<Digest>) = match link {
+            Link::Public => (backend.exists(&path).await?, None),
+            Link::Tag(_) => {
+                let target = backend.read_link(&path).await?;
+                (target.is_some(), target)
+            }
+            Link::Manifest(digest) | Link::Blob(digest) => (
+                backend.read_link(&path).await?.as_ref() == Some(digest),
+                None,
+            ),
+        };
+        if !exists {
+            self.book.deny(stamp, name, link);
+            return Ok(());
+        }
+        let found = Finding {
+            name,
+            link,
+            target: target.as_ref(),
+            used: 0,
+        };
+        self.confirm(stamp, found);
+        Ok(())
+    }
+}

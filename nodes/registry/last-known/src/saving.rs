@@ -1,0 +1,272 @@
+//! Keeps the notes beside the disk cache, for a start during an outage.
+
+use std::cmp::Reverse;
+use std::fmt;
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use roadstead_config::{Config, DriverKind};
+use roadstead_oci::{Algorithm, Digest};
+use tokio::sync::Mutex;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::file::{self, NotesHeader, NotesWriter};
+use crate::keeper::{Keeper, WINDOW};
+
+const FILE: &str = "last-known";
+const UNFINISHED: &str = "last-known.part";
+
+/// The interval of saves when only times have changed.
+const SAVE_INTERVAL: Duration = Duration::from_mins(1);
+
+/// Saves in the background take a twentieth of the time, with pauses within these limits.
+const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
+const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+
+/// The longest wait for a disk that hangs.
+const DISK_WITHIN: Duration = Duration::from_secs(5);
+
+/// The interval of the question whether the disk cache has opened its directory.
+const OPEN_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Seconds for which a node may be down and still take an outage for the one that it saw: enough for a reboot. The store
+/// may have worked in between, and other nodes may have moved tags.
+const SAME_OUTAGE: u64 = 30 * 60;
+
+/// The names of the files of access tokens in the store.
+pub trait TokenListing: fmt::Debug + Send + Sync {
+    /// The last listing, if there was one.
+    fn names(&self) -> Option<Vec<String>>;
+
+    /// Uses the listing of an earlier process until the store answers.
+    fn restore(&self, names: &[String]);
+}
+
+#[derive(Debug)]
+pub(crate) struct NotesSaver {
+    tokens: Box<dyn TokenListing>,
+    /// Locked during a save. Contains the revision of the file; `None` until the earlier file was considered.
+    saved: Arc<Mutex<Option<u64>>>,
+    is_serving: AtomicBool,
+    is_failing: AtomicBool,
+    is_cut: AtomicBool,
+}
+
+impl NotesSaver {
+    pub(crate) fn new(tokens: Box<dyn TokenListing>) -> Self {
+        Self {
+            tokens,
+            saved: Arc::default(),
+            is_serving: AtomicBool::new(false),
+            is_failing: AtomicBool::new(false),
+            is_cut: AtomicBool::new(false),
+        }
+    }
+}
+
+impl Keeper {
+    /// Reads the notes of the previous process, once the disk cache has its directory. Returns whether it has.
+    pub(crate) async fn restore(&self) -> bool {
+        let mut saved = self.saver.saved.lock().await;
+        let Some(directory) = self.disk.notes_directory().filter(|_| saved.is_none()) else {
+            return saved.is_some();
+        };
+        let reading =
+            spawn_blocking(move || file::decode(&fs::read_to_string(directory.join(FILE)).ok()?));
+        let Ok(Ok(read)) = timeout(DISK_WITHIN, reading).await else {
+            return false;
+        };
+        *saved = Some(0);
+        self.book.revise();
+        // This process may have deleted since its start.
+        let is_late = self.saver.is_serving.load(Ordering::SeqCst)
+            && self.health.since_last_success().is_some();
+        let Some((header, repositories)) =
+            read.filter(|(it, _)| !is_late && it.storage == self.storage_id())
+        else {
+            return true;
+        };
+        let is_continued = self.continues(&header);
+        if is_continued {
+            self.worked_before.store(header.worked, Ordering::SeqCst);
+        }
+        let mut position = self.follower.position.lock();
+        *position = header.position;
+        for (name, mut notes) in repositories {
+            // Another registry may have served the storage in between.
+            if !self.is_node() && !self.pinned.contains(&name) {
+                notes.values_mut().for_each(|note| note.needs_lookup = true);
+            }
+            self.book.restore(name, notes);
+        }
+        drop(position);
+        self.recheck_all();
+        if self.health.is_failing() {
+            self.report_start(&header, is_continued);
+        }
+        true
+    }
+
+    /// Whether the store can have worked for only a short time since the notes were saved, as far as it matters: a single
+    /// registry is the only server that changes its storage.
+    fn continues(&self, header: &NotesHeader) -> bool {
+        let longest = match (header.was_failing, self.is_node()) {
+            (false, _) => WINDOW,
+            (true, true) => SAME_OUTAGE,
+            (true, false) => self.stale,
+        };
+        self.now().saturating_sub(header.saved) <= longest
+    }
+
+    fn report_start(&self, header: &NotesHeader, is_continued: bool) {
+        if !is_continued || self.now().saturating_sub(header.worked) >= self.stale {
+            tracing::warn!(
+                "the last-known content in the disk cache is too old to be served during this storage outage: pulls get 503"
+            );
+            return;
+        }
+        if let Some(names) = &header.token_files {
+            self.saver.tokens.restore(names);
+        }
+        tracing::info!(
+            notes = self.book.count(),
+            "serving the last-known content of the disk cache until the storage answers"
+        );
+    }
+
+    /// Never ends.
+    pub(crate) async fn keep_saved(&self) {
+        self.saver.is_serving.store(true, Ordering::SeqCst);
+        while !self.restore().await {
+            sleep(OPEN_INTERVAL).await;
+        }
+        let mut revisions = self.book.revision.subscribe();
+        loop {
+            let (began, was_failing) = (Instant::now(), self.health.is_failing());
+            revisions.mark_unchanged();
+            self.save().await;
+            sleep((began.elapsed() * 20).clamp(SHORTEST_PAUSE, LONGEST_PAUSE)).await;
+            tokio::select! {
+                _revised = revisions.changed() => continue,
+                _outage = self.health.until_failing(), if !was_failing => {}
+                () = self.health.until_working(), if was_failing => {}
+                () = sleep(SAVE_INTERVAL) => {}
+            }
+            self.book.revise();
+        }
+    }
+
+    /// Afterwards the disk has all changes from before the call, or no notes, unless it fails.
+    pub(crate) async fn save(&self) {
+        let wanted = *self.book.revision.borrow();
+        let saving = async {
+            let mut saved = Arc::clone(&self.saver.saved).lock_owned().await;
+            let is_due = saved.is_some_and(|saved| saved < wanted);
+            let Some(directory) = self.disk.notes_directory().filter(|_| is_due) else {
+                return Ok(());
+            };
+            let revision = *self.book.revision.borrow();
+            let notes = self.encode();
+            let writing = spawn_blocking(move || {
+                let written = write(&directory, notes.finish().as_bytes());
+                if written.is_ok() || remove(&directory).is_ok() {
+                    *saved = Some(revision);
+                }
+                written
+            });
+            writing.await.map_err(io::Error::other)?
+        };
+        let saved = timeout(DISK_WITHIN, saving).await;
+        let saved = saved.unwrap_or_else(|_late| Err(io::ErrorKind::TimedOut.into()));
+        let was_failing = self
+            .saver
+            .is_failing
+            .swap(saved.is_err(), Ordering::Relaxed);
+        if let (Err(error), false) = (saved, was_failing) {
+            tracing::warn!(%error, "could not save the last-known content in storage.cache.disk.dir: a restart during a storage outage may lose it");
+        }
+    }
+
+    fn encode(&self) -> NotesWriter {
+        // Before the notes, which then reflect at least this.
+        let position = *self.follower.position.lock();
+        let header = NotesHeader {
+            storage: self.storage_id(),
+            saved: self.now(),
+            worked: self.last_worked(),
+            was_failing: self.health.is_failing(),
+            position,
+            token_files: self.saver.tokens.names(),
+        };
+        // The old file stays until the new one is complete.
+        let limit = usize::try_from(self.disk.notes_limit() / 2).unwrap_or(usize::MAX);
+        let (mut writer, mut names) = (NotesWriter::new(header, limit), self.book.names());
+        names.sort_by_cached_key(|name| {
+            let used = self
+                .book
+                .read(name, |notes| notes.values().map(|it| it.used).max());
+            Reverse((self.pinned.contains(name), used))
+        });
+        for name in &names {
+            self.book.read(name, |notes| writer.add(name, notes.iter()));
+        }
+        if !writer.is_complete && !self.saver.is_cut.swap(true, Ordering::Relaxed) {
+            tracing::warn!(
+                "the last-known content does not fit into its share of the disk cache: after a restart during a storage outage, some images cannot be pulled; raise storage.cache.disk.maxsize"
+            );
+        }
+        writer
+    }
+
+    fn storage_id(&self) -> String {
+        let place = match &self.backend().config.storage.driver {
+            DriverKind::S3(s3) => {
+                let endpoint = s3.endpoint.as_deref().unwrap_or_default();
+                ["s3", endpoint, &s3.bucket, &s3.root].join("\n")
+            }
+            DriverKind::Azure(it) => ["azure", &it.service_url, &it.container, &it.root].join("\n"),
+            DriverKind::Gcs(gcs) => ["gcs", &gcs.bucket, &gcs.root].join("\n"),
+            DriverKind::Filesystem { .. } | DriverKind::InMemory | DriverKind::Unnamed => {
+                String::new()
+            }
+        };
+        let id = format!(
+            "{place}\n{}",
+            if self.is_node() { "node" } else { "single" }
+        );
+        Digest::of(Algorithm::Sha256, id.as_bytes()).to_string()
+    }
+}
+
+fn write(directory: &Path, content: &[u8]) -> io::Result<()> {
+    let mut file = File::create(directory.join(UNFINISHED))?;
+    file.write_all(content)?;
+    file.sync_all()?;
+    fs::rename(directory.join(UNFINISHED), directory.join(FILE))?;
+    File::open(directory)?.sync_all()
+}
+
+fn remove(directory: &Path) -> io::Result<()> {
+    for name in [FILE, UNFINISHED] {
+        match fs::remove_file(directory.join(name)) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
+    }
+    File::open(directory)?.sync_all()
+}
+
+/// Removes the saved notes. For a process that deletes, or lets others delete, without keeping them. Blocks.
+pub fn discard_notes(config: &Config) {
+    if let Some(settings) = &config.storage.disk_cache
+        && let Err(error) = remove(&roadstead_disk_cache::notes_directory(settings))
+        && error.kind() != io::ErrorKind::NotFound
+    {
+        tracing::warn!(%error, "could not remove the last-known content in storage.cache.disk.dir: a start during a storage outage may serve content that is deleted now");
+    }
+}
