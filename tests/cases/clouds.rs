@@ -14,6 +14,7 @@ use roadstead_tests::{
 };
 
 use crate::raw::parts;
+use crate::s3::sharing::a_roll_out_costs_about_one_copy;
 use crate::s3::{SOON, pattern};
 
 #[test]
@@ -25,12 +26,15 @@ fn images_are_stored_in_and_served_from_s3() {
 fn images_are_stored_in_and_served_from_azure() {
     let azurite = Azurite::start();
     stored_and_served(&azurite);
+    a_roll_out_costs_about_one_copy(&azurite, (20, 500_000), "");
     names::a_tag_that_ends_with_a_dot_is_not_another_tag(&azurite);
 }
 
 #[test]
 fn images_are_stored_in_and_served_from_google_cloud_storage() {
-    stored_and_served(&Google::start());
+    let google = Google::start();
+    stored_and_served(&google);
+    a_roll_out_costs_about_one_copy(&google, (20, 500_000), "");
 }
 
 fn stored_and_served(store: &dyn ObjectStore) {

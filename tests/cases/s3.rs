@@ -7,6 +7,7 @@ mod disk_cache;
 mod faults;
 mod reference;
 mod retries;
+pub(crate) mod sharing;
 mod slow;
 mod starts;
 mod trust;

@@ -31,6 +31,10 @@ pub enum ProxyFault {
     SlowToComplete(Duration),
     /// Connections break after this many bytes of a response.
     CutAfter(u64),
+    /// The store responds at once, and its response arrives this much later.
+    Late(Duration),
+    /// The store's responses to requests with this text in their target are held until the fault changes.
+    Held(&'static str),
     /// A response stalls after this many bytes, and from then on the store is [hanging](Self::Hanging).
     HangAfter(u64),
 }
@@ -48,6 +52,8 @@ struct Shared {
     fault: Mutex<ProxyFault>,
     seen: Mutex<Vec<String>>,
     cut_responses: AtomicUsize,
+    held_responses: AtomicUsize,
+    forwarded_bytes: AtomicUsize,
     /// The requests that [`ProxyFault::EverySecond`] lets through the next time.
     refused: Mutex<BTreeSet<String>>,
 }
@@ -63,6 +69,8 @@ impl FaultProxy {
             fault: Mutex::default(),
             seen: Mutex::default(),
             cut_responses: AtomicUsize::new(0),
+            held_responses: AtomicUsize::new(0),
+            forwarded_bytes: AtomicUsize::new(0),
             refused: Mutex::default(),
         });
         let all = Arc::clone(&shared);
@@ -92,6 +100,16 @@ impl FaultProxy {
     /// The number of responses that [`ProxyFault::CutAfter`] has cut short.
     pub fn cut_responses(&self) -> usize {
         self.shared.cut_responses.load(Ordering::SeqCst)
+    }
+
+    /// The number of responses that [`ProxyFault::Held`] has held so far.
+    pub fn held_responses(&self) -> usize {
+        self.shared.held_responses.load(Ordering::SeqCst)
+    }
+
+    /// The bytes of responses so far, apart from those that were cut or lost.
+    pub fn forwarded_bytes(&self) -> usize {
+        self.shared.forwarded_bytes.load(Ordering::SeqCst)
     }
 
     /// The requests since the last call: method and target, with `COPY` for copies within the store.
@@ -136,6 +154,8 @@ fn carry(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> {
             | ProxyFault::SlowToComplete(_)
             | ProxyFault::Unanswered(..)
             | ProxyFault::HangAfter(_)
+            | ProxyFault::Late(_)
+            | ProxyFault::Held(_)
             | ProxyFault::CutAfter(_) => None,
             ProxyFault::Down => return client.shutdown(Shutdown::Both),
             ProxyFault::Hanging => {
@@ -207,10 +227,42 @@ fn forward(
         }
         forwarded
     } else {
-        std::io::copy(&mut server, &mut client)
+        server.peek(&mut [0])?;
+        delay(fault, head.lines().next().unwrap_or_default(), shared);
+        forward_all(&server, &client, shared)
     };
     client.shutdown(Shutdown::Both)?;
     answered.map(drop)
+}
+
+#[expect(
+    clippy::disallowed_methods,
+    reason = "each connection has a thread of its own"
+)]
+fn delay(fault: ProxyFault, request_line: &str, shared: &Shared) {
+    match fault {
+        ProxyFault::Late(time) => std::thread::sleep(time),
+        ProxyFault::Held(text) if request_line.contains(text) => {
+            shared.held_responses.fetch_add(1, Ordering::SeqCst);
+            while *lock(&shared.fault) == fault {
+                std::thread::sleep(Duration::from_millis(10));
+            }
+        }
+        _ => {}
+    }
+}
+
+fn forward_all(mut server: &TcpStream, mut client: &TcpStream, shared: &Shared) -> std::io::Result<u64> {
+    let (mut piece, mut all) = (vec![0; 256 << 10], 0);
+    loop {
+        let read = server.read(&mut piece)?;
+        if read == 0 {
+            return Ok(all);
+        }
+        shared.forwarded_bytes.fetch_add(read, Ordering::SeqCst);
+        client.write_all(&piece[..read])?;
+        all += read as u64;
+    }
 }
 
 /// Forwards up to `limit` bytes of a response, and counts it if it has more.

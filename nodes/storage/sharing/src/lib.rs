@@ -13,3 +13,6 @@ mod reads;
 pub use calls::{SharedCalls, SharedError};
 pub use observer::SharingEvent;
 pub use reads::SharedReads;
+
+#[cfg(test)]
+mod tests;
