@@ -252,7 +252,11 @@ fn delay(fault: ProxyFault, request_line: &str, shared: &Shared) {
     }
 }
 
-fn forward_all(mut server: &TcpStream, mut client: &TcpStream, shared: &Shared) -> std::io::Result<u64> {
+fn forward_all(
+    mut server: &TcpStream,
+    mut client: &TcpStream,
+    shared: &Shared,
+) -> std::io::Result<u64> {
     let (mut piece, mut all) = (vec![0; 256 << 10], 0);
     loop {
         let read = server.read(&mut piece)?;

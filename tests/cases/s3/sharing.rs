@@ -35,7 +35,8 @@ impl Site {
     /// `more` continues the `storage` section.
     fn start(store: &dyn ObjectStore, root: &str, more: &str) -> Self {
         let (proxy, debug) = (FaultProxy::to(store.addr()), unused_address());
-        let behind = |text: &str| text.replace(&store.addr().to_string(), &proxy.addr().to_string());
+        let behind =
+            |text: &str| text.replace(&store.addr().to_string(), &proxy.addr().to_string());
         let mut options = Options::default()
             .storage(behind(&store.storage(root)) + more)
             .env("REGISTRY_HTTP_DEBUG_ADDR", &debug.to_string())
@@ -83,7 +84,8 @@ impl Crowd {
     fn send(addr: SocketAddr, clients: usize, request: &str) -> Self {
         let connect = |_| TcpStream::connect(addr).expect("a connection");
         let mut streams: Vec<_> = (0..clients).map(connect).collect();
-        let head = format!("{request} HTTP/1.1\r\nHost: x\r\nAccept: */*\r\nConnection: close\r\n\r\n");
+        let head =
+            format!("{request} HTTP/1.1\r\nHost: x\r\nAccept: */*\r\nConnection: close\r\n\r\n");
         for stream in &mut streams {
             stream.set_read_timeout(Some(SOON)).expect("set");
             stream.write_all(head.as_bytes()).expect("sent");
@@ -133,7 +135,10 @@ pub(crate) fn a_roll_out_costs_about_one_copy(
 
     let (asked, read) = (site.asked(), site.proxy.forwarded_bytes() - before);
     let size: usize = image.documents().map(|it| it.bytes.len()).sum();
-    println!("{clients} clients, {size} bytes: {} requests, {read} bytes", asked.len());
+    println!(
+        "{clients} clients, {size} bytes: {} requests, {read} bytes",
+        asked.len()
+    );
     assert!(asked.len() <= 20, "{asked:#?}");
     assert!(read <= size + size / 5, "{read} bytes for {size}");
     assert!(site.metric("roadstead_shared_reads_total") >= clients);
@@ -187,17 +192,22 @@ fn each_kind_of_read_is_shared_and_so_is_its_failure() {
         for asked in site.asked() {
             *counts.entry(asked).or_default() += 1;
         }
-        assert!(counts.values().all(|it| *it <= most), "{request}: {counts:#?}");
+        assert!(
+            counts.values().all(|it| *it <= most),
+            "{request}: {counts:#?}"
+        );
     }
 
     site.proxy.set(ProxyFault::Down);
     site.crowd(100, "GET /v2/_catalog").expect_status(503);
-    site.crowd(100, "GET /v2/other/tags/list").expect_status(503);
+    site.crowd(100, "GET /v2/other/tags/list")
+        .expect_status(503);
     site.proxy.set(ProxyFault::None);
     wait_until("the store is used again", SOON, || {
         site.registry.client().get("/v2/_catalog").status == 200
     });
-    site.crowd(100, "GET /v2/other/tags/list").expect_status(404);
+    site.crowd(100, "GET /v2/other/tags/list")
+        .expect_status(404);
 }
 
 #[test]
@@ -234,10 +244,15 @@ fn a_layer_that_was_replaced_in_the_bucket_is_not_served_from_memory() {
         let site = Site::start(&seaweed, root, cache);
         let (client, layer) = (site.registry.client(), noise(1, 100_000));
         let path = site.push_blob(&layer);
-        let key = seaweed.keys(&format!("{root}/docker/registry/v2/blobs/")).remove(0);
+        let key = seaweed
+            .keys(&format!("{root}/docker/registry/v2/blobs/"))
+            .remove(0);
         for stored in [noise(2, layer.len()), layer] {
             seaweed.write(&key, &stored);
-            assert!(client.get(&path).expect_status(200).body == stored, "{root}");
+            assert!(
+                client.get(&path).expect_status(200).body == stored,
+                "{root}"
+            );
         }
     }
 }
@@ -266,12 +281,16 @@ fn a_push_at_one_node_is_seen_at_another_that_is_still_reading_the_old_state() {
         for read in reads {
             scope.spawn(read);
         }
-        wait_until("the old answers are held", SOON, || proxy.held_responses() >= reads.len());
+        wait_until("the old answers are held", SOON, || {
+            proxy.held_responses() >= reads.len()
+        });
         writer.push("v1", &new);
         writer.push("v2", &new);
         let later = reads.map(|read| scope.spawn(read));
         // They have arrived for certain if they ask the store themselves.
-        poll(Duration::from_secs(3), || (proxy.held_responses() >= 2 * reads.len()).then_some(()));
+        poll(Duration::from_secs(3), || {
+            (proxy.held_responses() >= 2 * reads.len()).then_some(())
+        });
         proxy.set(ProxyFault::None);
         let is_new = later.map(|read| read.join().expect("an answer"));
         assert_eq!(is_new, [true; 5]);

@@ -92,7 +92,12 @@ impl Layer {
 }
 
 async fn whole(opened: OpenFile) -> Vec<u8> {
-    let pieces: Vec<_> = opened.object.read(0..opened.size).try_collect().await.unwrap();
+    let pieces: Vec<_> = opened
+        .object
+        .read(0..opened.size)
+        .try_collect()
+        .await
+        .unwrap();
     pieces.concat()
 }
 
