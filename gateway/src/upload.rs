@@ -56,7 +56,7 @@ pub(crate) async fn forward(
         expects_continue,
     };
     match upload.forward().await {
-        Ok(response) => response.map(|body| Body::new(ProxiedBody::unchanged(gateway, body))),
+        Ok(response) => response.map(|body| Body::new(ProxiedBody::unchanged(gateway, call, body))),
         Err(response) => response,
     }
 }
@@ -218,8 +218,8 @@ impl UploadForwarder {
                 Ok(())
             }
             _other => {
-                let gateway = &self.gateway;
-                Err(response.map(|body| Body::new(ProxiedBody::unchanged(gateway, body))))
+                let (gateway, call) = (&self.gateway, &self.call);
+                Err(response.map(|body| Body::new(ProxiedBody::unchanged(gateway, call, body))))
             }
         }
     }
