@@ -31,7 +31,9 @@ async fn registry(store: &Arc<MemoryDriver>) -> Arc<Content> {
     });
     let metadata = Arc::new(LocalMetadata::open(LogLocation::Memory, system_clock()).unwrap());
     let store: Arc<dyn Driver> = Arc::<MemoryDriver>::clone(store);
-    Content::open(store, metadata, config).await.unwrap()
+    Box::pin(Content::open(store, metadata, config))
+        .await
+        .unwrap()
 }
 
 fn name() -> Name {
