@@ -159,10 +159,8 @@ async fn serve_from(
     let registry = registry.with_last_known(metrics.last_known()).await;
     let notifier = notifications::notifier(config, &process.instance, &listeners, events.clone());
     let options = server_options(config, &signals, metrics);
-    let (health, requests) = (
-        Health::new(&*registry.content.backend.store),
-        telemetry.requests(),
-    );
+    let health = Health::new(&*registry.content.backend.store);
+    let requests = telemetry.requests();
     let ready = (health.clone(), options.readiness.clone());
     let (content, mirrors) = (&registry.content, &registry.mirrors);
     let jobs = Jobs::new(content, mirrors, metrics, notifier.clone(), &drain);
@@ -170,14 +168,13 @@ async fn serve_from(
     let api = wiring::http_options(config, ready, &registry, requests, notifier, commands).await?;
     let rules = api.authenticator.access_rules();
     access_reload::start(process.file.as_deref(), config, rules, &drain)?;
-    let cold = membership.cold.as_ref();
-    logins::start(role, &registry, &api, cold, &drain).await;
+    logins::start(role, &registry, &api, membership.cold.as_ref(), &drain).await;
     // Scripts send commands as soon as the log says that the registry listens.
     let socket = open_socket(config, role);
     startup_report::log(config, role, &listeners, process.file.is_some());
     start_maintenance(config, content, metrics, &drain).await;
     let cluster = config.cluster.as_ref().zip(shared);
-    let cluster = outages::start(config, cluster, &registry, &listeners, cold, &drain)?;
+    let cluster = outages::start(config, cluster, &registry, &listeners, &drain)?;
     let renewal = certificates::keep(config, tls.as_ref(), cluster, metrics, signals).await?;
     wiring::health_checks::start(&config.health, &content.backend, &health, &drain);
     let sources = DebugSources {

@@ -208,6 +208,12 @@ fn a_node_starts_and_joins_during_an_outage_and_the_status_says_so() {
     }
     let health = "  health: {interval: 200ms, timeout: 10s, slowstart: 0}\n";
     let gateway = Gateway::start(&[], health, &cluster.found_by());
+    let image = Image::new(9).build();
+    cluster.node(1).repository("app").push("v1", &image);
+    cluster
+        .node(1)
+        .repository("app")
+        .assert_serves("v1", &image);
 
     proxy.set(ProxyFault::Down);
     wait_for_states(&cluster, "degraded");
@@ -224,13 +230,14 @@ fn a_node_starts_and_joins_during_an_outage_and_the_status_says_so() {
     for addr in addrs {
         gateway.wait_until(addr, "degraded");
     }
+    gateway.repository("app").manifest("v1").expect_status(200);
 
-    // Without the metadata service, too: nothing confirms that this open registry is still open.
+    // Without the metadata service, too, nothing tells the node what was deleted, or who may pull.
     cluster.stop(1);
     cluster.stop_metadata();
     let mut waiting = cluster.spawn(&cluster.node_with(&keys(addrs[1]), None), 1);
     waiting.wait_for_log("the node waits", SOON, |log| {
-        log.contains("no member confirms that the cluster still has")
+        log.contains("serves no pulls until it reaches a quorum")
             .then_some(())
     });
     cluster.start_metadata();

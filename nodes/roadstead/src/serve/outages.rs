@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
-use bytes::Bytes;
 use roadstead_api::Registry;
 use roadstead_config::{ClusterSettings, Config};
 use roadstead_listen::Listener;
@@ -16,7 +15,6 @@ use tokio_util::sync::CancellationToken;
 
 use crate::metadata;
 use crate::wiring::acme_copies::{KeptCopy, MemberCopies};
-use crate::wiring::cluster::ColdNode;
 use crate::wiring::{acme, listeners};
 
 /// Gateways ask the members as often.
@@ -32,7 +30,6 @@ pub(super) fn start<'a>(
     cluster: Option<(&'a ClusterSettings, Arc<dyn Metadata>)>,
     registry: &Registry,
     listeners: &[Listener],
-    cold: Option<&ColdNode>,
     drain: &CancellationToken,
 ) -> Result<Option<acme::Cluster<'a>>> {
     let Some((settings, shared)) = cluster else {
@@ -49,15 +46,7 @@ pub(super) fn start<'a>(
     let address = advertised.unwrap_or_else(|| listeners::address(listeners));
     let (store, lease) = (Arc::clone(&backend.store), backend.lease.clone());
     let tokens = registry.logins.access_tokens.clone();
-    let id = cold.map(|cold| cold.cluster.clone().into());
-    let announcing = Box::pin(announce(
-        Arc::clone(&remote),
-        store,
-        lease,
-        tokens,
-        address,
-        id,
-    ));
+    let announcing = Box::pin(announce(Arc::clone(&remote), store, lease, tokens, address));
     let drain = drain.clone();
     tokio::spawn(async move { drain.run_until_cancelled(announcing).await });
     Ok(Some(acme::Cluster {
@@ -75,9 +64,8 @@ async fn announce(
     lease: Lease,
     tokens: AccessTokenCache,
     address: String,
-    mut cluster: Option<Bytes>,
 ) {
-    let mut is_degraded = false;
+    let (mut cluster, mut is_degraded) = (None, false);
     loop {
         let was_degraded = std::mem::replace(&mut is_degraded, store.health().is_degraded());
         if !lease.is_held() && cluster.is_none() {

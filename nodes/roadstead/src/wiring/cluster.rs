@@ -93,9 +93,7 @@ pub(crate) async fn open(config: &Config) -> Result<OpenStorage> {
     } = storage::shared(config).await?;
     let (claim_lease, (claimed, claim)) = (ClaimLease::pending(), oneshot::channel());
     let gate = Arc::new(MetadataGate::closed(Arc::clone(&remote)));
-    let last = start.as_ref().and_then(BucketStart::postponed);
-    let last_cluster = last.map(|last| last.cluster.clone());
-    let mut cold_start = ColdStart::watch(config, &remote, &driver, last_cluster, first_check);
+    let mut cold_start = ColdStart::watch(config, &remote, &driver, first_check);
     let id = node_id::new()?;
     let claiming = StorageClaiming {
         node: id,

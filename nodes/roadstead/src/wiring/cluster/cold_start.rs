@@ -47,8 +47,8 @@ pub(crate) struct ColdNode {
     config: Arc<Config>,
     remote: Arc<RemoteMetadata>,
     store: Arc<dyn Driver>,
-    /// The id of the cluster, by the storage. During its outage, by the node's last start, or empty.
-    pub(crate) cluster: String,
+    /// The id of the cluster, by the storage.
+    cluster: String,
     /// `None` if this node cannot read the newest ones.
     secrets: Option<SigningSecrets>,
     /// The hashes of the access tokens, as the metadata service has them.
@@ -63,14 +63,13 @@ impl ColdStart {
         config: &Config,
         remote: &Arc<RemoteMetadata>,
         store: &Arc<dyn Driver>,
-        last_cluster: Option<String>,
         first_check: JoinHandle<bool>,
     ) -> Self {
         let node = ColdNode {
             config: Arc::new(config.clone()),
             remote: Arc::clone(remote),
             store: Arc::clone(store),
-            cluster: last_cluster.unwrap_or_default(),
+            cluster: String::new(),
             secrets: None,
             token_hashes: Vec::new(),
             revoked_tokens: BTreeSet::new(),
@@ -144,27 +143,8 @@ impl ColdNode {
         }
     }
 
-    /// The node has the `auth` of its last start, but the cluster may have switched it on since.
-    async fn check_auth_by_members(&self) -> Result<()> {
-        let (own, answers) = (kind(&self.config.auth), self.remote.last_known(false).await);
-        let kinds: Vec<_> = answers
-            .into_iter()
-            .filter_map(|it| it.view.authentication)
-            .collect();
-        ensure!(
-            kinds.iter().all(|it| it == own || it == NO_AUTH)
-                && (!kinds.is_empty() || matches!(own, "htpasswd" | "token")),
-            "the storage fails, and no member confirms that the cluster still has this node's kind of auth"
-        );
-        Ok(())
-    }
-
     /// Fails with the reason if this node may not serve.
     async fn load(&mut self) -> Result<()> {
-        let health = self.store.health();
-        if health.is_start_postponed() && health.is_failing() {
-            return self.check_auth_by_members().await;
-        }
         let (store, id_path) = (&*self.store, own::CLUSTER_ID);
         let (cluster, names) = tokio::try_join!(
             store.get_optional(&id_path, MARK_BYTES),

@@ -60,7 +60,7 @@ impl Store {
     /// `of_key` replaces the fault of the store.
     async fn request(&self, of_key: Option<Fault>) -> bool {
         let attempts = StoreAttempts::new(&self.connection, RETRIES);
-        let send = || self.respond(of_key.unwrap_or(self.fault.get()));
+        let send = || self.respond(of_key.unwrap_or_else(|| self.fault.get()));
         attempts.repeat("get", send).await.is_ok()
     }
 
