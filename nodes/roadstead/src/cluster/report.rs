@@ -126,21 +126,20 @@ fn certificates(view: &ClusterReport) -> String {
     columns(&rows, [false, false])
 }
 
+fn degraded_nodes(view: &ClusterReport) -> Option<String> {
+    let (nodes, all) = (view.nodes.values(), view.nodes.len());
+    let degraded = nodes.filter(|node| view.is_degraded(node)).count();
+    (degraded > 0).then(|| {
+        format!(
+            "DEGRADED: the storage fails at {degraded} of {all} nodes. They serve what they last knew, and refuse pushes.\n  \
+             Their logs have the cause, under \"storage outage\"."
+        )
+    })
+}
+
 /// Problems that an operator should look into.
 fn problems(view: &ClusterReport) -> Vec<String> {
-    let mut problems = Vec::new();
-    let degraded = view
-        .nodes
-        .values()
-        .filter(|node| view.is_degraded(node))
-        .count();
-    if degraded > 0 {
-        problems.push(format!(
-            "DEGRADED: the storage fails at {degraded} of {} nodes. They serve what they last knew, and refuse pushes.\n  \
-             Their logs have the cause, under \"storage outage\".",
-            view.nodes.len()
-        ));
-    }
+    let mut problems = Vec::from_iter(degraded_nodes(view));
     let versions = view.versions();
     if versions.len() > 1 {
         problems.push("versions differ:".to_owned());
@@ -236,7 +235,6 @@ pub(super) fn json(view: &ClusterReport) -> String {
             "version": node.version,
         })
     });
-    let nodes: Vec<Value> = nodes.collect();
     let certificates = view.certificates().iter().map(|certificate| {
         json!({
             "names": certificate.names,
@@ -253,7 +251,7 @@ pub(super) fn json(view: &ClusterReport) -> String {
         "cluster": view.cluster(),
         "quorum": view.has_quorum,
         "group": group,
-        "nodes": nodes,
+        "nodes": nodes.collect::<Vec<_>>(),
         "certificates": certificates,
         "changes": view.changes().map(changes::json),
         "mirrors": view.mirrors(),
