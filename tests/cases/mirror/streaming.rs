@@ -137,6 +137,50 @@ fn an_image_is_served_although_the_disk_is_full() {
     assert!(hub.count(UpstreamRequest::BlobGet) > image.blobs().len());
 }
 
+/// The client's own download ends with the error, and is not repeated without a check.
+#[test]
+fn wrong_bytes_end_the_response_also_when_the_disk_is_full() {
+    let (image, layer) = large(126);
+    let hub = hub(&image);
+    let disk = Disk::mount();
+    let options = Options::default().root(disk.root());
+    let registry = Registry::roadstead(options.yaml(&proxy(&hub.url(), "")));
+    disk.power().fill_after(2_000_000);
+    hub.fail_for(UpstreamRequest::BlobGet, Fault::WrongBytes);
+    let client = open(&registry, &layer, "");
+    assert_eq!(client.status, 200);
+    assert!(client.rest().is_err(), "the response is complete");
+}
+
+/// The second client is further behind than the memory holds.
+#[test]
+fn clients_read_the_one_file_that_becomes_the_blob() {
+    use std::os::unix::fs::MetadataExt as _;
+    let (hub, registry, layer) = held(127);
+    let arrived = LAYER - 100_000;
+    hub.hold_blobs_at(arrived);
+    let clients = [(); 2].map(|()| {
+        let mut client = open(&registry, &layer, "");
+        assert!(client.read(arrived - SEEN) == layer.bytes[..arrived - SEEN]);
+        client
+    });
+    let uploads = std::fs::read_dir(registry.root().join("roadstead/uploads"));
+    let inode = |file: std::io::Result<std::fs::DirEntry>| Some(file.ok()?.metadata().ok()?.ino());
+    let staged: Vec<u64> = uploads.expect("a directory").filter_map(inode).collect();
+    assert_eq!(staged.len(), 1);
+    hub.release();
+    for client in clients {
+        assert!(client.rest().expect("the rest") == layer.bytes[arrived - SEEN..]);
+    }
+    let hex = layer.digest.hex();
+    let (start, _) = hex.split_at(2);
+    let blob = format!("docker/registry/v2/blobs/sha256/{start}/{hex}/data");
+    wait_until("the file is the blob", RECOVERS_WITHIN, || {
+        let found = std::fs::metadata(registry.root().join(&blob));
+        found.is_ok_and(|blob| blob.ino() == staged[0])
+    });
+}
+
 /// Otherwise it would take space until the purge of uploads, a week later.
 #[test]
 fn a_partial_download_is_removed_after_a_crash() {

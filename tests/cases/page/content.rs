@@ -217,6 +217,51 @@ fn many_tags_are_shown_in_pages() {
 }
 
 #[test]
+fn very_many_tags_are_shown_by_name_until_their_times_are_known() {
+    let registry = registry();
+    let (client, repository) = (registry.client(), registry.repository("many"));
+    let image = Image::new(1).layers(1).layer_size(100).build();
+    repository.push("a", &image);
+    let tags = "docker/registry/v2/repositories/many/_manifests/tags";
+    for number in 0..10_000 {
+        let current = registry.root().join(format!("{tags}/v{number:05}/current"));
+        std::fs::create_dir_all(&current).expect("a directory");
+        std::fs::write(current.join("link"), image.root().digest.to_string()).expect("a link");
+    }
+    let first = client.get("/ui/many").expect_status(200);
+    let by_name = [
+        "Tags by name",
+        "not known yet",
+        "newest first",
+        ":a\"",
+        ":v00098\"",
+        "Next page",
+    ];
+    assert_in_order(&first, &by_name);
+    assert_in_order(
+        &client.get("/ui/many?after=v00098"),
+        &["Tags by name", ":v00099\""],
+    );
+
+    let shows = |text: &str| {
+        let within = std::time::Duration::from_mins(3);
+        roadstead_tests::wait_for(text, within, || {
+            Some(client.get("/ui/many")).filter(|page| page.text().contains(text))
+        })
+    };
+    assert_in_order(
+        &shows("of 10,001 tags"),
+        &["later pushes are missing", ":v09999\""],
+    );
+    repository.push("new", &image);
+    assert_in_order(
+        &client.get("/ui/many"),
+        &["1–100 of 10,00", "later pushes are missing"],
+    );
+    assert_in_order(&shows("of 10,002 tags"), &[":new\"", ":v09999\""]);
+}
+
+#[test]
 fn an_image_shows_its_layers_labels_annotations_and_referrers() {
     let registry = registry();
     let repository = registry.repository("shop/api");

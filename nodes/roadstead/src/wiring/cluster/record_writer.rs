@@ -8,7 +8,6 @@ use roadstead_config::AuthSettings;
 use roadstead_content::Backend;
 use roadstead_metadata_client::{AccessTokens, ClusterView, Node};
 use roadstead_storage_driver::Put;
-use roadstead_storage_driver::claim::IDLE_CHECK_INTERVAL;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -86,6 +85,8 @@ impl RecordWriter {
     }
 
     async fn wait_for_change(&mut self) {
+        let checked = Instant::now();
+        let is_routine = self.next_check > checked + SHORT_CHECK_INTERVAL;
         loop {
             let has_tokens = self.has_tokens();
             let tokens = self
@@ -93,7 +94,13 @@ impl RecordWriter {
                 .metadata
                 .access_tokens(self.tokens_read, POLL_TIMEOUT);
             let read = tokio::select! {
-                () = sleep_until(self.next_check) => return,
+                () = sleep_until(self.next_check) => {
+                    if !(is_routine && self.backend.doorbell.may_leave_to_leader(checked)) {
+                        return;
+                    }
+                    self.next_check += CHECK_INTERVAL;
+                    continue;
+                }
                 Ok(()) = self.secrets.changed() => return,
                 read = tokens, if has_tokens => read,
             };
@@ -122,11 +129,9 @@ impl RecordWriter {
     async fn save(&mut self) {
         let secrets = self.secrets.borrow_and_update().clone();
         let saved = Box::pin(self.try_save(secrets)).await;
-        let pause = match saved {
-            Ok(()) if self.backend.is_on_bucket() => IDLE_CHECK_INTERVAL,
-            Ok(()) => CHECK_INTERVAL,
-            Err(_) => SHORT_CHECK_INTERVAL,
-        };
+        let pause = saved
+            .as_ref()
+            .map_or(SHORT_CHECK_INTERVAL, |()| CHECK_INTERVAL);
         self.next_check = Instant::now() + pause;
         if let Err(error) = &saved
             && !self.is_failing

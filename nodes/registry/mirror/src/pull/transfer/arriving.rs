@@ -215,3 +215,6 @@ impl ArrivedBytes {
         Some(piece.slice(usize::try_from(offset - from).ok()?..))
     }
 }
+
+#[cfg(test)]
+mod tests;
