@@ -14,6 +14,7 @@ use roadstead_tests::{
 };
 
 use crate::raw::parts;
+use crate::s3::last_known::pulls_outlast_an_outage_and_a_restart;
 use crate::s3::sharing::a_roll_out_costs_about_one_copy;
 use crate::s3::{SOON, pattern};
 
@@ -35,6 +36,16 @@ fn images_are_stored_in_and_served_from_google_cloud_storage() {
     let google = Google::start();
     stored_and_served(&google);
     a_roll_out_costs_about_one_copy(&google, (20, 500_000), "");
+}
+
+#[test]
+fn pulls_outlast_an_outage_of_azure() {
+    pulls_outlast_an_outage_and_a_restart(&Azurite::start());
+}
+
+#[test]
+fn pulls_outlast_an_outage_of_google_cloud_storage() {
+    pulls_outlast_an_outage_and_a_restart(&Google::start());
 }
 
 fn stored_and_served(store: &dyn ObjectStore) {

@@ -5,6 +5,7 @@ mod credentials;
 mod degraded;
 mod disk_cache;
 mod faults;
+pub(crate) mod last_known;
 mod reference;
 mod retries;
 pub(crate) mod sharing;

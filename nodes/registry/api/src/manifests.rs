@@ -197,15 +197,14 @@ async fn find(
 ) -> Result<StoredManifest, ErrorResponse> {
     let known = &api.registry.last_known;
     let ticket = known.ticket();
-    let found = match &request.mirrored {
-        Some(mirrored) => Box::pin(mirrored.repository.manifest(reference)).await?,
-        None => {
-            let found = api.registry.content.manifests.find(name, reference).await;
-            if let Err(RegistryError::ManifestUnknown { .. }) = found {
-                known.missed_manifest(ticket, name, reference);
-            }
-            found?
+    let found = if let Some(mirrored) = &request.mirrored {
+        Box::pin(mirrored.repository.manifest(reference)).await?
+    } else {
+        let found = api.registry.content.manifests.find(name, reference).await;
+        if let Err(RegistryError::ManifestUnknown { .. }) = found {
+            known.missed_manifest(ticket, name, reference);
         }
+        found?
     };
     known.found_manifest(ticket, name, reference, &found);
     Ok(found)

@@ -119,7 +119,7 @@ impl Keeper {
         for object in settled {
             match object {
                 GcObject::Revision { repository, digest } => {
-                    self.doubt_manifest(repository, digest)
+                    self.doubt_manifest(repository, digest);
                 }
                 GcObject::Layer { repository, digest } => self.doubt_blob(repository, digest),
                 GcObject::Data { .. } => {}

@@ -100,7 +100,9 @@ impl Keeper {
         for (name, mut notes) in repositories {
             // Another registry may have served the storage in between.
             if !self.is_node() && !self.pinned.contains(&name) {
-                notes.values_mut().for_each(|note| note.needs_lookup = true);
+                for note in notes.values_mut() {
+                    note.needs_lookup = true;
+                }
             }
             self.book.restore(name, notes);
         }

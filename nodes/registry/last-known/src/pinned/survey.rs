@@ -159,13 +159,11 @@ impl Keeper {
         &self,
         digest: Digest,
     ) -> Result<(Digest, Option<Bytes>), RegistryError> {
-        let bytes = match self.cached_manifest(&digest).await {
-            Some(bytes) => Some(bytes),
-            None => {
-                let read = self.content.manifests.reader.peek(&digest).await?;
-                read.map(|content| content.bytes)
-            }
-        };
+        let mut bytes = self.cached_manifest(&digest).await;
+        if bytes.is_none() {
+            let read = self.content.manifests.reader.peek(&digest).await?;
+            bytes = read.map(|content| content.bytes);
+        }
         if let Some(bytes) = bytes.clone().filter(|_| !self.disk.contains(&digest)) {
             let _or_fetched_later = self.disk.insert(&digest, bytes).await;
         }
