@@ -25,6 +25,8 @@ pub(crate) fn request(client: &Client, kind: &str, image: &Content) -> Answer {
     match kind {
         "tag" => repository.manifest("v1"),
         "digest" => repository.manifest(&image.root().digest.to_string()),
+        "unknown tag" => repository.manifest("unknown"),
+        "unknown digest" => repository.manifest(&Digest::of(Algorithm::Sha256, b"").to_string()),
         "blob" => repository.blob(&image.blobs()[0].digest),
         "list" => client.get(&repository.path("tags/list")),
         "chunk" => repository.patch(&repository.open_upload(), b"a chunk"),
@@ -59,8 +61,14 @@ impl StoreProxies {
     /// Each kind of request gets 503 for at most twice its usual requests, and succeeds as soon as the store is back.
     pub(crate) fn assert_bounded(&self, client: &Client, image: &Content, outage: ProxyFault) {
         for kind in KINDS {
+            // Known ones are served during an outage.
+            let (kind, status) = match kind {
+                "tag" => ("unknown tag", 404),
+                "digest" => ("unknown digest", 404),
+                kind => (kind, 299),
+            };
             self.count();
-            assert!(request(client, kind, image).status < 300, "{kind}");
+            assert!(request(client, kind, image).status <= status, "{kind}");
             let working = self.count();
             self.set(outage);
             let refused = request(client, kind, image).expect_status(503);

@@ -38,7 +38,7 @@ fn store_failures_cost_only_time() {
     let pull = repository.blob(&layer.digest).expect_status(503);
     assert_eq!(pull.codes(), ["UNAVAILABLE"]);
     assert!(pull.header("retry-after").is_some());
-    let manifest = repository.manifest("v1").expect_status(503);
+    let manifest = repository.manifest("unknown").expect_status(503);
     assert_eq!(manifest.codes(), ["UNAVAILABLE"]);
     let push = repository.push_blob(b"pushed", &other.blobs()[0].digest);
     assert_eq!(push.expect_status(503).codes(), ["UNAVAILABLE"]);

@@ -195,6 +195,7 @@ fn tags_and_manifests_are_served_from_memory_while_the_bucket_fails_or_hangs() {
         );
         client.head(&app.path("manifests/v1")).expect_status(200);
         client.head(&layer).expect_status(503);
+        client.get(&layer).expect_status(503);
         for list in ["tags/list", &format!("referrers/{}", digest_of(&image))] {
             client.get(&app.path(list)).expect_status(503);
         }
@@ -288,7 +289,7 @@ fn notes_of_another_time_or_storage_are_not_served(site: &mut Site, image: &Cont
         &|notes| {
             rewrite(notes, |line| {
                 line.replace("\"storage\":\"", "\"storage\":\"other")
-            })
+            });
         },
         // Confirmed long before the outage.
         &|notes| {

@@ -92,8 +92,10 @@ async fn send(
             ByteRange::Parts(_) if !found.is_stored() => ByteRange::Whole,
             range => range,
         };
-        // Buckets do not serve several ranges.
-        let is_redirected = found.is_stored() && !matches!(range, ByteRange::Parts(_));
+        // Buckets do not serve several ranges, and one that fails would leave the client no other node to try.
+        let is_redirected = found.is_stored()
+            && !matches!(range, ByteRange::Parts(_))
+            && !api.registry.last_known.is_outage();
         if is_redirected
             && let Some(url) = api
                 .registry

@@ -27,6 +27,13 @@ fn status(site: &Site, login: &str, path: &str) -> u16 {
     tools::curl(&["-u", login, &url]).answer.status
 }
 
+fn login_by_token(config: &Path, name: &str) -> String {
+    let create =
+        format!("create {name} --owner ann --repositories app --actions pull --expires 1d");
+    let secret = token(config, &create.split(' ').collect::<Vec<_>>()).ok();
+    format!("ann:{}", secret.text())
+}
+
 #[test]
 fn passwords_tokens_and_access_rules_hold_during_an_outage_and_after_a_restart() {
     let (seaweed, home) = (Seaweed::start(), scratch());
@@ -49,20 +56,8 @@ fn passwords_tokens_and_access_rules_hold_during_an_outage_and_after_a_restart()
     );
     std::fs::write(&config, closed).expect("a file");
     site.registry.restart();
-    let [kept, revoked, late] = ["kept", "revoked", "late"].map(|name| {
-        let scope = [
-            "--owner",
-            "ann",
-            "--repositories",
-            "app",
-            "--actions",
-            "pull",
-            "--expires",
-            "1d",
-        ];
-        let secret = token(&config, &[&["create", name], &scope[..]].concat()).ok();
-        format!("ann:{}", secret.text())
-    });
+    let [kept, revoked, late] =
+        ["kept", "revoked", "late"].map(|name| login_by_token(&config, name));
     token(&config, &["revoke", "revoked"]).ok();
     site.fail(ProxyFault::Down);
     // It may report that the storage lacks the revocation.

@@ -29,17 +29,17 @@ struct TwoNodes {
 }
 
 impl TwoNodes {
-    fn start() -> Self {
+    fn start(yaml: &str) -> Self {
         let (seaweed, mut cluster) = (Seaweed::start(), Cluster::start(0));
         let (proxy, debug) = (FaultProxy::to(seaweed.addr()), unused_address());
         let (home, pinned) = (scratch(), "pinned: ['prod/**']");
         cluster
             .store_in(seaweed.storage("known") + &disk_cache(&home.path().join("first"), pinned));
-        cluster.add();
+        cluster.add_with(&format!("http: {{addr: '127.0.0.1:0'}}\n{yaml}"), None);
         let behind = seaweed::storage(&proxy.addr().to_string(), "known");
         cluster.store_in(behind + &disk_cache(home.path(), pinned));
         let keys = format!(
-            "http: {{addr: '127.0.0.1:0', debug: {{addr: '{debug}', prometheus: {{enabled: true}}}}}}\n"
+            "http: {{addr: '127.0.0.1:0', debug: {{addr: '{debug}', prometheus: {{enabled: true}}}}}}\n{yaml}"
         );
         cluster.add_with(&keys, None);
         Self {
@@ -74,7 +74,7 @@ impl TwoNodes {
 
 #[test]
 fn skopeo_pulls_a_pinned_image_from_a_node_that_restarted_during_an_outage() {
-    let mut site = TwoNodes::start();
+    let mut site = TwoNodes::start("");
     let platform = |architecture| Image::new(1).architecture(architecture).build();
     let index = Content::index(Family::Oci, &[platform("amd64"), platform("arm64")]);
     let signature = Image::new(2).subject(index.root()).build();
@@ -115,7 +115,7 @@ fn skopeo_pulls_a_pinned_image_from_a_node_that_restarted_during_an_outage() {
 
 #[test]
 fn a_node_without_its_bucket_serves_nothing_that_others_have_deleted_or_moved() {
-    let mut site = TwoNodes::start();
+    let mut site = TwoNodes::start("");
     let [kept, first, second, third] = [1, 2, 3, 4].map(|seed| Image::new(seed).build());
     let (other, app) = (site.at(0, "app"), site.at(1, "app"));
     let tags = [
@@ -164,4 +164,47 @@ fn a_node_without_its_bucket_serves_nothing_that_others_have_deleted_or_moved() 
     wait_until("the notes are served again", SOON, || {
         app.manifest("kept").status == 200
     });
+}
+
+#[test]
+fn a_node_without_its_bucket_serves_nothing_that_was_collected() {
+    let mut site = TwoNodes::start("gc: {interval: 1s, grace: 1s, window: 2s, untagged: true}\n");
+    let [kept, first, second] = [1, 2, 3].map(|seed| Image::new(seed).layers(1).build());
+    let (other, app) = (site.at(0, "app"), site.at(1, "app"));
+    for (tag, content) in [("kept", &kept), ("first", &first), ("second", &second)] {
+        wait_until("the image is pushed between two collections", SOON, || {
+            for blob in content.blobs() {
+                other.push_blob(&blob.bytes, &blob.digest);
+            }
+            other.push_manifest(tag, content.root()).status == 201
+        });
+        app.manifest(tag).expect_status(200);
+    }
+    let collect = |cluster: &Cluster, tag: &str, content: &Content| {
+        let runs = || {
+            cluster
+                .node(0)
+                .log()
+                .matches("garbage collection: removing")
+                .count()
+        };
+        let before = runs();
+        other.push_manifest(tag, kept.root()).expect_status(201);
+        // A pull would rescue it.
+        wait_until("the image is removed", SOON, || runs() > before);
+        wait_until("the image is gone", SOON, || {
+            other.manifest(&digest_of(content)).status == 404
+        });
+    };
+    site.fail(ProxyFault::Down);
+    app.manifest(&digest_of(&first)).expect_status(200);
+    collect(&site.cluster, "first", &first);
+    assert_unavailable(&app, &["first", &digest_of(&first)]);
+    app.manifest("kept").expect_status(200);
+
+    // A node that is down hears neither of the move nor of the collection.
+    site.cluster.stop(1);
+    collect(&site.cluster, "second", &second);
+    site.cluster.restart_with(1, &site.keys);
+    assert_unavailable(&site.at(1, "app"), &["second", &digest_of(&second)]);
 }
