@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use axum::body::Body;
 use http::{HeaderName, HeaderValue, Response, header};
@@ -10,7 +11,6 @@ use roadstead_admission::Ticket;
 use roadstead_http_server::body::count_bytes;
 use roadstead_telemetry::access::{AccessEntry, AccessLog};
 use roadstead_telemetry::metrics::GatewayMetrics;
-use tokio::time::Instant;
 
 use crate::admission::is_probe;
 use crate::call::GatewayCall;
@@ -28,20 +28,18 @@ pub struct GatewayTelemetry {
 /// Records a request, from its head to the last byte of the response. Written on drop.
 #[derive(Debug)]
 pub(crate) struct AccessRecord {
-    telemetry: GatewayTelemetry,
+    telemetry: Arc<GatewayTelemetry>,
     call: Arc<GatewayCall>,
-    started_at: Instant,
     status: Option<u16>,
     written: u64,
     ticket: Option<Ticket>,
 }
 
 impl AccessRecord {
-    pub(crate) fn open(telemetry: &GatewayTelemetry, call: &Arc<GatewayCall>) -> Self {
+    pub(crate) fn open(telemetry: &Arc<GatewayTelemetry>, call: &Arc<GatewayCall>) -> Self {
         Self {
-            telemetry: telemetry.clone(),
+            telemetry: Arc::clone(telemetry),
             call: Arc::clone(call),
-            started_at: Instant::now(),
             status: None,
             written: 0,
             ticket: None,
@@ -66,7 +64,7 @@ impl AccessRecord {
         })
     }
 
-    fn log(&self, status: u16) {
+    fn log(&self, status: u16, took: Duration) {
         let Some(log) = &self.telemetry.access_log else {
             return;
         };
@@ -75,27 +73,37 @@ impl AccessRecord {
             let value = self.call.headers.get(name);
             value.map_or(&[][..], HeaderValue::as_bytes)
         };
-        let more = format!(
-            "id={} upstream={} tries={} resumed={} received={} took={:.3}",
-            self.call.id(),
-            stats.upstream(),
-            stats.tries.load(Ordering::Relaxed),
-            stats.resumed.load(Ordering::Relaxed),
-            stats.received.load(Ordering::Relaxed),
-            self.started_at.elapsed().as_secs_f64(),
-        );
+        // The machinery of `format!` would cost more than the rest of the line.
+        let mut text = String::with_capacity(192);
+        self.call.write_remote(&mut text);
+        let remote = text.len();
+        text.extend(["id=", self.call.id(), " upstream="]);
+        text.extend(stats.upstream.lock().as_ref().map(|node| node.name()));
+        let millis = roadstead_util::millis(took + Duration::from_micros(500));
+        for (before, number) in [
+            (" tries=", stats.tries.load(Ordering::Relaxed).into()),
+            (" resumed=", stats.resumed.load(Ordering::Relaxed)),
+            (" received=", stats.received.load(Ordering::Relaxed)),
+            (" took=", millis / 1000),
+            (".", millis / 100 % 10),
+            ("", millis / 10 % 10),
+            ("", millis % 10),
+        ] {
+            text.extend([before, itoa::Buffer::new().format::<u64>(number)]);
+        }
+        let (remote, more) = text.split_at(remote);
         log.log(&AccessEntry {
-            remote: &self.call.remote(),
+            remote,
             user: None,
             time: self.call.received_at,
             method: self.call.method.as_str(),
-            uri: &self.call.target,
+            uri: self.call.target.as_str(),
             version: self.call.version,
             status,
             written: self.written,
             referer: header(header::REFERER),
             user_agent: header(header::USER_AGENT),
-            more: &more,
+            more,
         });
     }
 }
@@ -104,15 +112,13 @@ impl Drop for AccessRecord {
     fn drop(&mut self) {
         // Without a response, the client closed the connection early.
         let status = self.status.unwrap_or(CLIENT_CLOSED);
-        self.log(status);
+        let took = self.call.started_at.elapsed();
+        self.log(status, took);
         if !is_probe(&self.call) {
             let resumed = self.call.stats.resumed.load(Ordering::Relaxed);
-            self.telemetry.metrics.finished(
-                self.call.method.as_str(),
-                status,
-                self.started_at.elapsed(),
-                resumed,
-            );
+            self.telemetry
+                .metrics
+                .finished(self.call.method.as_str(), status, took, resumed);
         }
     }
 }

@@ -17,6 +17,7 @@ use crate::deadline::CallDeadline;
 use crate::exchange::{
     ErrorCause, UpstreamBody, UpstreamError, exchange, is_refusal, is_unavailable,
 };
+use crate::headers::DEGRADED;
 use crate::pool::NodeCriteria;
 use crate::responses;
 use crate::upstream_node::{SelectedNode, UpstreamNode};
@@ -58,8 +59,7 @@ impl<'c> Attempts<'c> {
     pub(crate) fn of(gateway: &Arc<Gateway>, call: &'c GatewayCall) -> Self {
         let mut record = AttemptRecord::default();
         if call.stats.tries.load(Ordering::Relaxed) == 0 {
-            let queued = roadstead_util::system_clock()().duration_since(call.received_at);
-            record.deadline.queued_for(queued.unwrap_or_default());
+            record.deadline.queued_for(call.started_at.elapsed());
         }
         Self {
             gateway: Arc::clone(gateway),
@@ -134,7 +134,7 @@ impl<'c> Attempts<'c> {
         if is_retry && self.failed >= self.gateway.options.settings.retries.tries {
             return Err(responses::retries_exhausted());
         }
-        let selected = if !is_retry || self.pause_for_retry().await {
+        let selected = if !is_retry || Box::pin(self.pause_for_retry()).await {
             let selected = self.gateway.pool.pick(&self.criteria, &self.tried).await;
             selected.map_err(|why| {
                 self.gateway.telemetry.metrics.shed();
@@ -149,7 +149,7 @@ impl<'c> Attempts<'c> {
         }
         self.failed += 1;
         self.tried.push(Arc::clone(selected.node()));
-        self.call.stats.record_try(selected.node().name());
+        self.call.stats.record_try(selected.node());
         Ok(selected)
     }
 
@@ -164,28 +164,28 @@ impl<'c> Attempts<'c> {
     }
 
     /// Sends the request to the node, with a timeout.
-    pub(crate) async fn exchange(
+    pub(crate) fn exchange(
         &self,
         selected: SelectedNode,
         request: Request<Body>,
-    ) -> Result<Response<UpstreamBody>, UpstreamError> {
+    ) -> impl Future<Output = Result<Response<UpstreamBody>, UpstreamError>> {
         let timeouts = &self.gateway.options.settings.timeouts;
         let timeout = if self.criteria.writes {
             timeouts.commit
         } else {
             timeouts.answer
         };
-        self.send(selected, request, timeout).await
+        self.send(selected, request, timeout)
     }
 
     /// Sends a request whose body is streamed. Its duration depends on the client, so the body's feeder checks for
     /// timeouts.
-    pub(crate) async fn exchange_fed(
+    pub(crate) fn exchange_fed(
         &self,
         selected: SelectedNode,
         request: Request<Body>,
-    ) -> Result<Response<UpstreamBody>, UpstreamError> {
-        self.send(selected, request, NO_TIMEOUT).await
+    ) -> impl Future<Output = Result<Response<UpstreamBody>, UpstreamError>> {
+        self.send(selected, request, NO_TIMEOUT)
     }
 
     /// Gives the node its share of the budget, and records the use that it made of it.
@@ -199,13 +199,16 @@ impl<'c> Attempts<'c> {
         let may_hand_over = self.is_repeatable
             && self.failed < self.gateway.options.settings.retries.tries
             && pool.has_alternative(&self.criteria, &self.tried);
-        let share = self.record.lock().deadline.share(may_hand_over);
+        let share = {
+            let mut record = self.record.lock();
+            record.is_refused = false;
+            record.deadline.share(may_hand_over)
+        };
         share.write(request.headers_mut());
-        self.record.lock().is_refused = false;
         let (node, began) = (Arc::clone(selected.node()), Instant::now());
         let mut sent = exchange(&pool.connector, selected, request, self.call, timeout).await;
         match &mut sent {
-            Ok(response) => self.record_response(node, response, began.elapsed()),
+            Ok(response) => self.record_response(node, response, began),
             Err(error) if matches!(error.cause, ErrorCause::TimedOut) => {
                 self.record.lock().deadline.spend(timeout);
             }
@@ -221,7 +224,7 @@ impl<'c> Attempts<'c> {
         &self,
         node: Arc<UpstreamNode>,
         response: &mut Response<UpstreamBody>,
-        took: Duration,
+        began: Instant,
     ) {
         let mut record = self.record.lock();
         if !is_unavailable(response) {
@@ -238,12 +241,19 @@ impl<'c> Attempts<'c> {
             self.gateway.telemetry.metrics.storage_failed(node.name());
             record.deadline.storage_failed(failure);
         } else {
-            record.deadline.refused_after(took);
+            record.deadline.refused_after(began.elapsed());
         }
         if is_refusal(response) {
             return;
         }
-        let is_degraded = node.standing.is_degraded();
+        let is_news = node.standing.is_ready() && response.headers().contains_key(DEGRADED);
+        if is_news {
+            // The storage probably fails for the others, too.
+            for node in self.gateway.pool.all().iter() {
+                node.check_soon();
+            }
+        }
+        let is_degraded = is_news || node.standing.is_degraded();
         record.has_missed |= !self.criteria.writes && (is_degraded || failure.is_some());
         if is_degraded {
             if record.has_missed && !self.gateway.pool.has_ready(&self.tried) {

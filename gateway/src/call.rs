@@ -1,5 +1,6 @@
 //! A request to the gateway, parsed once.
 
+use std::fmt::Write as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::SystemTime;
@@ -7,16 +8,20 @@ use std::time::SystemTime;
 use axum::body::Body;
 use futures::TryStreamExt as _;
 use http::header::{CONTENT_LENGTH, EXPECT, HOST, TRANSFER_ENCODING};
+use http::request::Parts;
+use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderValue, Method, Request, Version};
 use parking_lot::Mutex;
 use roadstead_admission::Client;
 use roadstead_http_server::body::{Body as Incoming, BodyError};
 use roadstead_http_server::{ClientClosed, ClientOrigin, ConnectionInfo, RequestHandle};
+use tokio::time::Instant;
 use uuid::{Builder, Uuid};
 
 use crate::headers;
 use crate::options::GatewayOptions;
 use crate::route::ProxyRoute;
+use crate::upstream_node::UpstreamNode;
 
 /// The maximum length of a request id from a proxy.
 const LONGEST_ID: usize = 128;
@@ -26,7 +31,7 @@ const LONGEST_ID: usize = 128;
 pub(crate) struct GatewayCall {
     pub(crate) method: Method,
     /// Path and query as received.
-    pub(crate) target: String,
+    pub(crate) target: PathAndQuery,
     pub(crate) version: Version,
     pub(crate) route: ProxyRoute,
     pub(crate) id: HeaderValue,
@@ -40,6 +45,8 @@ pub(crate) struct GatewayCall {
     closed: Option<ClientClosed>,
     /// When the request's head arrived.
     pub(crate) received_at: SystemTime,
+    /// The same, for durations.
+    pub(crate) started_at: Instant,
     pub(crate) stats: Arc<UpstreamCallStats>,
     /// The announced length of the body; `None` if it is unknown.
     pub(crate) length: Option<u64>,
@@ -50,7 +57,8 @@ pub(crate) struct GatewayCall {
 /// The values that the access log reports at the end.
 #[derive(Debug, Default)]
 pub(crate) struct UpstreamCallStats {
-    upstream: Mutex<String>,
+    /// The last node.
+    pub(crate) upstream: Mutex<Option<Arc<UpstreamNode>>>,
     pub(crate) tries: AtomicU32,
     /// Bytes received from, or sent to, a second node.
     pub(crate) resumed: AtomicU64,
@@ -59,16 +67,9 @@ pub(crate) struct UpstreamCallStats {
 }
 
 impl UpstreamCallStats {
-    pub(crate) fn record_try(&self, node: &str) {
+    pub(crate) fn record_try(&self, node: &Arc<UpstreamNode>) {
         self.tries.fetch_add(1, Ordering::Relaxed);
-        let mut upstream = self.upstream.lock();
-        node.clone_into(&mut upstream);
-    }
-
-    /// The last node.
-    pub(crate) fn upstream(&self) -> String {
-        let upstream = self.upstream.lock();
-        upstream.clone()
+        *self.upstream.lock() = Some(Arc::clone(node));
     }
 
     /// Whether an earlier attempt was made.
@@ -87,10 +88,13 @@ impl UpstreamCallStats {
 }
 
 impl GatewayCall {
-    pub(crate) fn parse(options: &GatewayOptions, request: Request<Body>) -> (Self, Incoming) {
+    /// Also returns the body, if there is one.
+    pub(crate) fn parse(
+        options: &GatewayOptions,
+        request: Request<Body>,
+    ) -> (Self, Option<Incoming>) {
         let (mut parts, body) = request.into_parts();
-        let target = parts.uri.path_and_query();
-        let target = target.map_or("/", http::uri::PathAndQuery::as_str);
+        let target = parts.uri.path_and_query().cloned();
         let route = ProxyRoute::of(
             &parts.method,
             &options.config.http.prefix,
@@ -99,11 +103,7 @@ impl GatewayCall {
         );
         let peer = parts.extensions.get::<ConnectionInfo>();
         let connection = peer.copied().unwrap_or_default();
-        let authority = parts.uri.authority().map(http::uri::Authority::as_str);
-        let host = match authority {
-            Some(authority) => HeaderValue::from_str(authority).ok(),
-            None => parts.headers.get(HOST).cloned(),
-        };
+        let host = host(&parts);
         let host_text = host.as_ref().and_then(|host| host.to_str().ok());
         let origin = ClientOrigin::of(
             &parts.headers,
@@ -111,12 +111,19 @@ impl GatewayCall {
             connection,
             &options.config.proxies.trusted,
         );
-        let id = request_id(options, &parts.headers, connection);
+        let (given, mut buffer) = (
+            given_id(options, &parts.headers, connection),
+            Uuid::encode_buffer(),
+        );
+        let id = match &given {
+            Some(given) => given.as_bytes(),
+            None => new_id(&mut buffer),
+        };
         let length = length(&parts.headers, &body);
         let expects_continue = expects_continue(&parts.headers);
-        headers::for_node(&mut parts.headers, host.as_ref(), &origin, &id);
+        let id = headers::for_node(&mut parts.headers, host.as_ref(), &origin, id);
         let call = Self {
-            target: target.to_owned(),
+            target: target.unwrap_or_else(|| PathAndQuery::from_static("/")),
             method: parts.method,
             version: parts.version,
             route,
@@ -128,11 +135,12 @@ impl GatewayCall {
             handle: parts.extensions.remove().unwrap_or_default(),
             closed: parts.extensions.remove(),
             received_at: roadstead_util::system_clock()(),
+            started_at: Instant::now(),
             stats: Arc::default(),
             length,
             expects_continue,
         };
-        let body = call.incoming(options, body);
+        let body = call.has_body().then(|| call.incoming(options, body));
         (call, body)
     }
 
@@ -141,12 +149,12 @@ impl GatewayCall {
     }
 
     pub(crate) fn path(&self) -> &str {
-        self.target.split('?').next().unwrap_or_default()
+        self.target.path()
     }
 
     fn incoming(&self, options: &GatewayOptions, body: Body) -> Incoming {
         let (stats, on_error) = (Arc::clone(&self.stats), Arc::clone(&self.stats));
-        let is_sending = self.has_body() && !self.expects_continue;
+        let is_sending = !self.expects_continue;
         Incoming::new(
             self.handle.watch(
                 body.into_data_stream()
@@ -179,34 +187,44 @@ impl GatewayCall {
     }
 
     /// The client's address, with its port if no proxy is in between.
-    pub(crate) fn remote(&self) -> String {
-        match (self.connection.address, self.origin.client) {
+    pub(crate) fn write_remote(&self, out: &mut String) {
+        let _infallible = match (self.connection.address, self.origin.client) {
             (Some(address), Some(client)) if address.ip().to_canonical() == client => {
-                address.to_string()
+                write!(out, "{address}")
             }
-            (_, Some(client)) => client.to_string(),
-            (_, None) => String::new(),
-        }
+            (_, Some(client)) => write!(out, "{client}"),
+            (_, None) => Ok(()),
+        };
     }
 }
 
-/// The request id of a trusted proxy, or a new one.
-fn request_id(options: &GatewayOptions, headers: &HeaderMap, peer: ConnectionInfo) -> HeaderValue {
+/// The request id of a trusted proxy.
+fn given_id(
+    options: &GatewayOptions,
+    headers: &HeaderMap,
+    peer: ConnectionInfo,
+) -> Option<HeaderValue> {
+    let id = headers.get(headers::REQUEST_ID)?;
     let address = peer.address.map(|address| address.ip().to_canonical());
     let is_trusted = address.is_none_or(|address| {
         let mut trusted = options.config.proxies.trusted.iter();
         trusted.any(|range| range.contains(&address))
     });
-    let value = headers
-        .get(headers::REQUEST_ID)
-        .filter(|id| is_trusted && !id.is_empty() && id.len() <= LONGEST_ID && id.to_str().is_ok());
-    value.cloned().unwrap_or_else(|| {
-        // Not secret, only unique: the system's random generator would cost a system call per request.
-        let id = Builder::from_random_bytes(fastrand::u128(..).to_be_bytes()).into_uuid();
-        let mut text = Uuid::encode_buffer();
-        let text = id.hyphenated().encode_lower(&mut text);
-        HeaderValue::from_str(text).unwrap_or(HeaderValue::from_static("-"))
-    })
+    let is_valid = !id.is_empty() && id.len() <= LONGEST_ID && id.to_str().is_ok();
+    (is_trusted && is_valid).then(|| id.clone())
+}
+
+/// Not secret, only unique: the system's random generator would cost a system call per request.
+fn new_id(buffer: &mut [u8]) -> &[u8] {
+    let id = Builder::from_random_bytes(fastrand::u128(..).to_be_bytes()).into_uuid();
+    id.hyphenated().encode_lower(buffer).as_bytes()
+}
+
+fn host(parts: &Parts) -> Option<HeaderValue> {
+    match parts.uri.authority() {
+        Some(authority) => HeaderValue::from_str(authority.as_str()).ok(),
+        None => parts.headers.get(HOST).cloned(),
+    }
 }
 
 fn length(headers: &HeaderMap, body: &Body) -> Option<u64> {

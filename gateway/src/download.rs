@@ -18,7 +18,8 @@ use tokio::time::{Instant, Sleep};
 use crate::Gateway;
 use crate::call::GatewayCall;
 use crate::exchange::UpstreamBody;
-use crate::replay::replay;
+use crate::replay::ForwardResult;
+use crate::route::RouteKind;
 use crate::upstream_node::NodeState;
 use resume_plan::ResumePlan;
 
@@ -37,20 +38,24 @@ const GIVE_UP_AFTER: Duration = Duration::from_secs(27);
 /// Even then, another node gets this time.
 const LAST_CHANCE: Duration = Duration::from_secs(5);
 
-/// Downloads a blob, and resumes on another node if one fails.
-pub(crate) async fn blob(gateway: &Arc<Gateway>, call: &Arc<GatewayCall>) -> Response<Body> {
-    match replay(gateway, call, None).await {
-        Ok(response) => {
-            let plan = ResumePlan::of(&response, gateway, call);
-            response.map(|body| {
-                Body::new(ProxiedBody {
-                    plan,
-                    ..ProxiedBody::unchanged(gateway, call, body)
-                })
-            })
-        }
-        Err(response) => response,
-    }
+/// The response for the client. That of a blob is resumed on another node if one fails.
+pub(crate) fn proxied(
+    gateway: &Arc<Gateway>,
+    call: &Arc<GatewayCall>,
+    result: ForwardResult,
+) -> Response<Body> {
+    let response = match result {
+        Ok(response) => response,
+        Err(own) => return own,
+    };
+    let is_blob = call.route.kind == RouteKind::Blob;
+    let plan = is_blob.then(|| ResumePlan::of(&response, gateway, call));
+    response.map(|body| {
+        Body::new(ProxiedBody {
+            plan: plan.flatten(),
+            ..ProxiedBody::unchanged(gateway, call, body)
+        })
+    })
 }
 
 /// A node's response body on its way to the client.

@@ -21,7 +21,7 @@ const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(200);
 
 /// A refusal for overload or for a client's limit is the client's, and says nothing about the node's health.
 pub(crate) fn is_refusal<B>(response: &Response<B>) -> bool {
-    response.headers().contains_key(REFUSED)
+    !response.status().is_success() && response.headers().contains_key(REFUSED)
 }
 
 /// Whether the node could not carry out the request.
@@ -70,6 +70,7 @@ pub(crate) async fn exchange(
     let mut unsent = Some(request);
     let node = std::sync::Arc::clone(selected.node());
     let sent = tokio::select! {
+        biased;
         sent = send(connector, &node, &mut unsent, call) => sent,
         () = tokio::time::sleep(timeout) => Err(ErrorCause::TimedOut),
         () = node.went_down() => Err(ErrorCause::WentDown),
@@ -124,7 +125,7 @@ async fn send(
             (idle, true)
         } else {
             let connecting = Box::pin(connect(connector, node, call));
-            node.connects.run(&call.client, connecting).await?
+            Box::pin(node.connects.run(&call.client, connecting)).await?
         };
         let mut error = match sender.send(unsent.take().unwrap_or_default()).await {
             Ok(response) => return Ok((response, sender)),

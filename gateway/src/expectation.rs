@@ -32,7 +32,7 @@ pub(crate) fn update(
     configured: Option<ExpectedStatus>,
     cluster: Option<&ClusterKnowledge>,
 ) -> ExpectedStatus {
-    let expected = configured.or(node.expected());
+    let expected = configured.or_else(|| node.expected());
     let expected = expected.unwrap_or(ExpectedStatus::Unauthorized);
     if status == StatusCode::OK {
         node.set_protected(false);

@@ -14,7 +14,7 @@ use crate::Gateway;
 use crate::access_record::AccessRecord;
 use crate::admission::{self, Identity};
 use crate::call::GatewayCall;
-use crate::download::{self, ProxiedBody};
+use crate::download;
 use crate::headers::REQUEST_ID;
 use crate::replay::{pass_on, replay};
 use crate::responses::{self, API_VERSION};
@@ -46,7 +46,7 @@ async fn respond(
     gateway: &Arc<Gateway>,
     call: &Arc<GatewayCall>,
     identity: &Identity,
-    body: Incoming,
+    body: Option<Incoming>,
     access_record: &mut AccessRecord,
 ) -> Response<Body> {
     let ticket = match admission::enter(gateway, call, &call.client).await {
@@ -84,7 +84,7 @@ async fn respond(
         .exact()
         .is_none();
     if call.version == Version::HTTP_10 && has_unknown_length {
-        with_content_length(response).await
+        Box::pin(with_content_length(response)).await
     } else {
         response
     }
@@ -109,8 +109,7 @@ async fn in_turn(
     if let Some(response) = written {
         return response;
     }
-    let empty = Incoming::new(futures::stream::empty(), Duration::ZERO, false);
-    let mut response = forward(gateway, call, empty).await;
+    let mut response = forward(gateway, call, None).await;
     response.headers_mut().remove(CLIENT);
     response
 }
@@ -138,19 +137,26 @@ async fn with_content_length(response: Response<Body>) -> Response<Body> {
 async fn forward(
     gateway: &Arc<Gateway>,
     call: &Arc<GatewayCall>,
+    body: Option<Incoming>,
+) -> Response<Body> {
+    match body.filter(|_| call.route.kind != RouteKind::Blob) {
+        None => download::proxied(gateway, call, replay(gateway, call, None).await),
+        // Boxed, so that the future of each request stays small: it is copied several times.
+        Some(body) => Box::pin(forward_with_body(gateway, call, body)).await,
+    }
+}
+
+async fn forward_with_body(
+    gateway: &Arc<Gateway>,
+    call: &Arc<GatewayCall>,
     mut body: Incoming,
 ) -> Response<Body> {
-    let (kind, limits) = (&call.route.kind, &gateway.options.config.limits);
-    let result = match kind {
-        RouteKind::Blob => return download::blob(gateway, call).await,
-        RouteKind::UploadChunk | RouteKind::UploadFinish | RouteKind::MonolithicUpload(_)
-            if call.has_body() =>
-        {
+    let result = match call.route.kind {
+        RouteKind::UploadChunk | RouteKind::UploadFinish | RouteKind::MonolithicUpload(_) => {
             return upload::forward(gateway, call, body).await;
         }
-        _ if !call.has_body() => replay(gateway, call, None).await,
         // A short body waits here, without a reservation or a node. The node sees a longer one at once, and may refuse it.
-        _ if may_be_short(call, limits.manifest_size) => {
+        _ if may_be_short(call, gateway.options.config.limits.manifest_size) => {
             match body.peek_whole(SMALL_BUFFER, Duration::MAX).await {
                 Ok(Some(whole)) => replay(gateway, call, Some(whole)).await,
                 Ok(None) => return upload::forward(gateway, call, body).await,
@@ -159,10 +165,7 @@ async fn forward(
         }
         _ => pass_on(gateway, call, body).await,
     };
-    match result {
-        Ok(response) => response.map(|body| Body::new(ProxiedBody::unchanged(gateway, call, body))),
-        Err(response) => response,
-    }
+    download::proxied(gateway, call, result)
 }
 
 /// Whether the body is short, or a manifest that a node may accept.

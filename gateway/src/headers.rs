@@ -1,5 +1,9 @@
 //! Headers of forwarded requests and responses: removes those of a single connection, and tells nodes about the client.
 
+use std::io::Write as _;
+use std::ops::Range;
+
+use bytes::Bytes;
 use http::header::{
     CONNECTION, CONTENT_LENGTH, EXPECT, FORWARDED, HOST, PROXY_AUTHENTICATE, PROXY_AUTHORIZATION,
     TE, TRAILER, TRANSFER_ENCODING, UPGRADE,
@@ -8,13 +12,15 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use roadstead_http_server::{ClientOrigin, GATEWAY_REPORT, NEW_SECRET_RECEIPT, RECEIPT};
 
 pub(crate) const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
+/// In each response of a node whose storage fails.
+pub(crate) const DEGRADED: HeaderName = HeaderName::from_static("roadstead-degraded");
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 
 /// Headers of RFC 9110, section 7.6.1, and their predecessors.
-const HOP_BY_HOP: [HeaderName; 9] = [
+static HOP_BY_HOP: [HeaderName; 9] = [
     CONNECTION,
     HeaderName::from_static("keep-alive"),
     HeaderName::from_static("proxy-connection"),
@@ -27,7 +33,7 @@ const HOP_BY_HOP: [HeaderName; 9] = [
 ];
 
 /// Headers that only the gateway may set.
-const GATEWAY_ONLY: [HeaderName; 11] = [
+static GATEWAY_ONLY: [HeaderName; 11] = [
     FORWARDED,
     FORWARDED_FOR,
     FORWARDED_HOST,
@@ -43,8 +49,10 @@ const GATEWAY_ONLY: [HeaderName; 11] = [
 
 /// Removes hop-by-hop headers, including those that `Connection` names.
 pub(crate) fn remove_hop_by_hop(headers: &mut HeaderMap) {
-    remove_named(headers);
-    remove_all(headers, &HOP_BY_HOP);
+    if headers.keys().any(|name| HOP_BY_HOP.contains(name)) {
+        remove_named(headers);
+        remove_all(headers, &HOP_BY_HOP);
+    }
 }
 
 fn remove_named(headers: &mut HeaderMap) {
@@ -70,50 +78,59 @@ fn remove_all(headers: &mut HeaderMap, names: &[HeaderName]) {
     }
 }
 
-/// Turns a client's headers into those for a node. Each attempt sets length and `Expect` itself.
+/// Turns a client's headers into those for a node, and returns the request's id. Each attempt sets length and `Expect`
+/// itself.
 pub(crate) fn for_node(
     headers: &mut HeaderMap,
     host: Option<&HeaderValue>,
     origin: &ClientOrigin,
-    id: &HeaderValue,
-) {
+    id: &[u8],
+) -> HeaderValue {
     remove_hop_by_hop(headers);
     remove_all(headers, &GATEWAY_ONLY);
-    headers.reserve(GATEWAY_ONLY.len());
     if let Some(host) = host {
         headers.insert(HOST, host.clone());
     }
-    // The same single hop in all headers: nodes ignore contradicting ones.
-    let mut forwarded = String::with_capacity(64);
-    if let Some(client) = origin.client {
-        let client = client.to_string();
-        let (start, end) = if origin.client.is_some_and(|client| client.is_ipv6()) {
+    // The same single hop in all headers: nodes ignore contradicting ones. So all values are parts of one buffer.
+    let mut text = Vec::with_capacity(160);
+    text.extend_from_slice(id);
+    let client = origin.client.map(|client| {
+        let (start, end) = if client.is_ipv6() {
             ("for=\"[", "]\";")
         } else {
             ("for=", ";")
         };
-        forwarded.extend([start, &client, end]);
-        if let Ok(client) = HeaderValue::try_from(client) {
-            headers.insert(FORWARDED_FOR, client.clone());
-            headers.insert(REAL_IP, client);
+        text.extend_from_slice(start.as_bytes());
+        let first = text.len();
+        let _infallible = write!(text, "{client}");
+        let address = first..text.len();
+        text.extend_from_slice(end.as_bytes());
+        address
+    });
+    text.extend_from_slice(b"proto=");
+    text.extend_from_slice(origin.scheme.as_bytes());
+    let requested = origin.host.as_ref().map(|requested| {
+        for part in [";host=\"", requested, "\""] {
+            text.extend_from_slice(part.as_bytes());
         }
+        text.len() - requested.len() - 1..text.len() - 1
+    });
+    let text = Bytes::from(text);
+    let value = |part: Range<usize>| HeaderValue::from_maybe_shared(text.slice(part)).ok();
+    if let Some(client) = client.and_then(value) {
+        headers.insert(FORWARDED_FOR, client.clone());
+        headers.insert(REAL_IP, client);
     }
     headers.insert(FORWARDED_PROTO, HeaderValue::from_static(origin.scheme));
-    forwarded.extend(["proto=", origin.scheme]);
-    if let Some(requested) = &origin.host {
-        forwarded.extend([";host=\"", requested, "\""]);
-        let same = host.filter(|host| host.as_bytes() == requested.as_bytes());
-        let requested = same
-            .cloned()
-            .or_else(|| HeaderValue::from_str(requested).ok());
-        if let Some(requested) = requested {
-            headers.insert(FORWARDED_HOST, requested);
-        }
+    if let Some(requested) = requested.and_then(value) {
+        headers.insert(FORWARDED_HOST, requested);
     }
-    if let Ok(forwarded) = HeaderValue::try_from(forwarded) {
+    if let Some(forwarded) = value(id.len()..text.len()) {
         headers.insert(FORWARDED, forwarded);
     }
+    let id = value(0..id.len()).unwrap_or_else(|| HeaderValue::from_static("-"));
     headers.insert(REQUEST_ID, id.clone());
+    id
 }
 
 #[cfg(test)]
@@ -166,12 +183,7 @@ mod tests {
             client: Some("2001:db8::1".parse().unwrap()),
         };
         let host = HeaderValue::from_static("registry.example:8443");
-        for_node(
-            &mut headers,
-            Some(&host),
-            &origin,
-            &HeaderValue::from_static("ours"),
-        );
+        for_node(&mut headers, Some(&host), &origin, b"ours");
         let expected = map(&[
             ("authorization", "Basic x"),
             ("host", "registry.example:8443"),

@@ -60,7 +60,7 @@ pub struct Gateway {
     retries: RetryBudget,
     admission: Admission,
     credentials: KnownCredentials,
-    telemetry: GatewayTelemetry,
+    telemetry: Arc<GatewayTelemetry>,
 }
 
 impl Gateway {
@@ -83,7 +83,7 @@ impl Gateway {
             ),
             credentials: KnownCredentials::default(),
             pool,
-            telemetry,
+            telemetry: Arc::new(telemetry),
             options,
         })
     }

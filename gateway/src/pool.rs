@@ -129,6 +129,17 @@ impl NodePool {
         criteria: &NodeCriteria,
         tried: &[Arc<UpstreamNode>],
     ) -> Result<SelectedNode, NoNodeReason> {
+        match self.try_pick(criteria, tried) {
+            Ok(selected) => Ok(selected),
+            Err(_) => Box::pin(self.wait_and_pick(criteria, tried)).await,
+        }
+    }
+
+    async fn wait_and_pick(
+        &self,
+        criteria: &NodeCriteria,
+        tried: &[Arc<UpstreamNode>],
+    ) -> Result<SelectedNode, NoNodeReason> {
         let deadline = Instant::now() + self.options.settings.timeouts.wait_for_node;
         loop {
             match self.pick_healthy(criteria, tried).await {

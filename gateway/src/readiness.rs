@@ -9,6 +9,7 @@ use roadstead_http_server::GATEWAY_AGENT;
 use tokio::time::Instant;
 
 use crate::connector::UpstreamConnector;
+use crate::headers::DEGRADED;
 use crate::upstream_node::{NodeReadiness, NodeState, UpstreamNode};
 
 /// A registry without `/readyz` logs each request for it. It is asked again after this time, or after a restart.
@@ -16,9 +17,6 @@ const ASK_AGAIN_AFTER: Duration = Duration::from_mins(10);
 
 /// Enough for the names of all failing checks.
 const LONGEST_BODY: usize = 1024;
-
-/// In a response of `/readyz`: the node is ready, but its storage fails.
-const DEGRADED: &str = "roadstead-degraded";
 
 /// A node's response to `/readyz`.
 #[derive(Debug, PartialEq, Eq)]

@@ -17,7 +17,7 @@ use crate::responses;
 pub(crate) fn request(call: &GatewayCall, body: Body) -> Request<Body> {
     let mut request = Request::new(body);
     *request.method_mut() = call.method.clone();
-    *request.uri_mut() = call.target.parse().unwrap_or_default();
+    *request.uri_mut() = call.target.clone().into();
     *request.headers_mut() = call.headers.clone();
     request
 }

@@ -53,23 +53,25 @@ impl ProxyRoute {
         let below = path.strip_prefix(prefix.trim_end_matches('/'));
         let is_api = below.is_some_and(|below| below == "/v2" || below.starts_with("/v2/"));
         let below = below.and_then(|below| below.strip_prefix("/v2/"));
-        let segments: Vec<&str> = below.unwrap_or_default().split('/').collect();
-        let session = match segments.as_slice() {
-            [of @ .., "blobs", "uploads", id] if !of.is_empty() && !id.is_empty() => {
-                Some((*id).to_owned())
+        let mut segments = below.unwrap_or_default().rsplit('/');
+        // From the end; a name must precede the fixed ones.
+        let segments = [(); 4].map(|()| segments.next());
+        let session = match segments {
+            [Some(id), Some("uploads"), Some("blobs"), Some(_)] if !id.is_empty() => {
+                Some(id.to_owned())
             }
             _ => None,
         };
-        let kind = match (method.as_str(), segments.as_slice()) {
+        let kind = match (method.as_str(), segments) {
             ("PATCH", _) if session.is_some() => RouteKind::UploadChunk,
             ("PUT", _) if session.is_some() => RouteKind::UploadFinish,
-            ("POST", [of @ .., "blobs", "uploads"] | [of @ .., "blobs", "uploads", ""])
-                if !of.is_empty() =>
-            {
-                whole(query)
-            }
-            ("PUT", [of @ .., "manifests", _]) if !of.is_empty() => RouteKind::ManifestPut,
-            ("GET", [of @ .., "blobs", _]) if !of.is_empty() => RouteKind::Blob,
+            (
+                "POST",
+                [Some("uploads"), Some("blobs"), Some(_), _]
+                | [Some(""), Some("uploads"), Some("blobs"), Some(_)],
+            ) => whole(query),
+            ("PUT", [_, Some("manifests"), Some(_), _]) => RouteKind::ManifestPut,
+            ("GET", [_, Some("blobs"), Some(_), _]) => RouteKind::Blob,
             _ => RouteKind::Other,
         };
         Self {

@@ -52,7 +52,7 @@ pub(crate) async fn forward(
         call: Arc::clone(call),
         source: UploadSource::of(body),
         buffer: UploadBuffer::new(&BUFFERS),
-        location: UploadLocation::of(&call.target),
+        location: UploadLocation::of(call.target.as_str()),
         expects_continue,
     };
     match upload.forward().await {
@@ -124,7 +124,7 @@ impl UploadForwarder {
     /// Sends the whole body in one request.
     async fn send_whole(mut self) -> ForwardResult {
         let options = self.feed_options(false);
-        let (method, target) = (self.call.method.clone(), self.call.target.clone());
+        let (method, target) = (self.call.method.clone(), self.call.target.to_string());
         let length = self.call.length.map(HeaderValue::from);
         let mut headers = Vec::from_iter(length.map(|length| (CONTENT_LENGTH, length)));
         let range = self.call.headers.get(CONTENT_RANGE).cloned();

@@ -15,13 +15,13 @@ mod idle_connections;
 mod standing;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use roadstead_config::ExpectedStatus;
 use roadstead_util::Backoff;
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -60,7 +60,9 @@ pub(crate) struct UpstreamNode {
     is_protected: AtomicBool,
     /// Its first health check has ended.
     is_checked: AtomicBool,
-    state: watch::Sender<NodeState>,
+    /// A [`NodeState`]. Each request reads it several times.
+    state: AtomicU8,
+    down: Notify,
     record: Mutex<FailureRecord>,
     in_flight: AtomicUsize,
     responses: AtomicU64,
@@ -91,7 +93,8 @@ impl UpstreamNode {
             is_protected: AtomicBool::new(false),
             is_checked: AtomicBool::new(false),
             info,
-            state: watch::Sender::new(NodeState::Down),
+            state: AtomicU8::new(NodeState::Down as u8),
+            down: Notify::new(),
             record: Mutex::new(FailureRecord {
                 up_since: now,
                 failures: 0,
@@ -144,7 +147,11 @@ impl UpstreamNode {
     }
 
     pub(crate) fn state(&self) -> NodeState {
-        *self.state.borrow()
+        match self.state.load(Ordering::SeqCst) {
+            0 => NodeState::Up,
+            1 => NodeState::Suspect,
+            _ => NodeState::Down,
+        }
     }
 
     /// Whether the node can take a request.
@@ -160,8 +167,10 @@ impl UpstreamNode {
 
     /// Waits until the node is down.
     pub(crate) async fn went_down(&self) {
-        let mut state = self.state.subscribe();
-        let _down = state.wait_for(|state| *state == NodeState::Down).await;
+        let down = self.down.notified();
+        if self.state() != NodeState::Down {
+            down.await;
+        }
     }
 
     pub(crate) fn in_flight(&self) -> usize {
@@ -198,16 +207,16 @@ impl UpstreamNode {
             record.up_since = now;
         }
         drop(record);
-        self.state
-            .send_if_modified(|state| std::mem::replace(state, NodeState::Up) != NodeState::Up);
+        self.state.store(NodeState::Up as u8, Ordering::SeqCst);
         before == NodeState::Down
     }
 
     /// Marks the node as down. Returns whether that is new.
     pub(crate) fn mark_down(&self) -> bool {
         self.idle.clear();
-        self.state
-            .send_if_modified(|state| std::mem::replace(state, NodeState::Down) != NodeState::Down)
+        let before = self.state.swap(NodeState::Down as u8, Ordering::SeqCst);
+        self.down.notify_waiters();
+        before != NodeState::Down as u8
     }
 
     /// The number of its responses to clients' requests. While it grows, the node is busy at worst.
@@ -235,13 +244,11 @@ impl UpstreamNode {
 
     /// Keeps requests from the node until it has passed a check. Returns whether it was up.
     pub(crate) fn suspect(&self) -> bool {
-        let was_up = self.state.send_if_modified(|state| {
-            let is_up = *state == NodeState::Up;
-            if is_up {
-                *state = NodeState::Suspect;
-            }
-            is_up
-        });
+        let (up, suspect) = (NodeState::Up as u8, NodeState::Suspect as u8);
+        let changed = self
+            .state
+            .compare_exchange(up, suspect, Ordering::SeqCst, Ordering::SeqCst);
+        let was_up = changed.is_ok();
         if was_up {
             self.check_now.notify_one();
         }
@@ -271,6 +278,11 @@ impl UpstreamNode {
     /// An idle connection for the next request.
     pub(crate) fn idle_connection(&self) -> Option<UpstreamConnection> {
         self.idle.take()
+    }
+
+    /// Closes the idle connections that are too old.
+    pub(crate) fn prune_connections(&self) {
+        self.idle.prune();
     }
 
     /// Keeps a connection for the next request after its response is complete.

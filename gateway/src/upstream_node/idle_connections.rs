@@ -26,17 +26,35 @@ struct IdleConnection {
     thread: ThreadId,
 }
 
+thread_local! {
+    static THREAD: ThreadId = std::thread::current().id();
+}
+
+impl IdleConnection {
+    fn is_usable(&self, now: Instant) -> bool {
+        self.since + KEEP_ALIVE > now && !self.connection.is_closed()
+    }
+}
+
 impl IdleConnections {
     /// The most recently used connection of this thread.
     pub(super) fn take(&self) -> Option<UpstreamConnection> {
+        let (thread, now) = (THREAD.with(|id| *id), Instant::now());
         let mut idle = self.0.lock();
-        let now = Instant::now();
-        idle.retain(|kept| kept.since + KEEP_ALIVE > now && !kept.connection.is_closed());
-        let thread = std::thread::current().id();
         // A connection may still be finishing its last response.
-        let is_free = |kept: &IdleConnection| kept.thread == thread && kept.connection.is_ready();
-        let index = idle.iter().rposition(is_free)?;
-        Some(idle.remove(index).connection)
+        let index = idle.iter().rposition(|kept| {
+            kept.thread == thread && kept.connection.is_ready() && kept.is_usable(now)
+        });
+        if let Some(index) = index {
+            return Some(idle.remove(index).connection);
+        }
+        idle.retain(|kept| kept.is_usable(now));
+        None
+    }
+
+    pub(super) fn prune(&self) {
+        let now = Instant::now();
+        self.0.lock().retain(|kept| kept.is_usable(now));
     }
 
     /// Keeps a connection after its response is complete.
@@ -46,7 +64,7 @@ impl IdleConnections {
             idle.push(IdleConnection {
                 connection,
                 since: Instant::now(),
-                thread: std::thread::current().id(),
+                thread: THREAD.with(|id| *id),
             });
         }
     }
