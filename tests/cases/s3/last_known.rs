@@ -149,6 +149,19 @@ pub(crate) fn pulls_outlast_an_outage_and_a_restart(store: &dyn ObjectStore) {
     assert_unavailable(&site.app(), &["v2"]);
 }
 
+fn only_manifests_are_served(app: &Repository, image: &Content) {
+    let (client, layer) = (app.client(), &image.blobs()[0].digest);
+    client.head(&app.path("manifests/v1")).expect_status(200);
+    client
+        .head(&app.path(&format!("blobs/{layer}")))
+        .expect_status(503);
+    app.blob(layer).expect_status(503);
+    for list in ["tags/list", &format!("referrers/{}", digest_of(image))] {
+        client.get(&app.path(list)).expect_status(503);
+    }
+    client.get("/v2/_catalog").expect_status(503);
+}
+
 #[test]
 fn tags_and_manifests_are_served_from_memory_while_the_bucket_fails_or_hangs() {
     let seaweed = Seaweed::start();
@@ -189,17 +202,7 @@ fn tags_and_manifests_are_served_from_memory_while_the_bucket_fails_or_hangs() {
             &site.registry.repository("other"),
             &["v1", &digest_of(&image)],
         );
-        let (client, layer) = (
-            app.client(),
-            app.path(&format!("blobs/{}", image.blobs()[0].digest)),
-        );
-        client.head(&app.path("manifests/v1")).expect_status(200);
-        client.head(&layer).expect_status(503);
-        client.get(&layer).expect_status(503);
-        for list in ["tags/list", &format!("referrers/{}", digest_of(&image))] {
-            client.get(&app.path(list)).expect_status(503);
-        }
-        client.get("/v2/_catalog").expect_status(503);
+        only_manifests_are_served(&app, &image);
         assert!(
             site.proxy
                 .seen()
@@ -239,11 +242,8 @@ fn the_disk_cache_serves_layers_after_a_crash_but_no_deleted_content_and_no_old_
     site.app().delete_blob(unlinked).expect_status(202);
     site.registry.kill();
     site.proxy.set(ProxyFault::Down);
-    rewrite(&site.notes(), |line| match line.split_once(' ') {
-        Some((at, rest)) if line.ends_with("tag old") => {
-            format!("{} {rest}", at.parse::<u64>().expect("a time") - 600)
-        }
-        _ => line.to_owned(),
+    rewrite(&site.notes(), |line| {
+        earlier(line, if line.ends_with("tag old") { 600 } else { 0 })
     });
     site.registry.restart();
 
@@ -291,15 +291,7 @@ fn notes_of_another_time_or_storage_are_not_served(site: &mut Site, image: &Cont
                 line.replace("\"storage\":\"", "\"storage\":\"other")
             });
         },
-        // Confirmed long before the outage.
-        &|notes| {
-            rewrite(notes, |line| match line.split_once(' ') {
-                Some((_, rest)) if line.starts_with(|it: char| it.is_ascii_digit()) => {
-                    format!("1000 {rest}")
-                }
-                _ => line.to_owned(),
-            });
-        },
+        &|notes| rewrite(notes, |line| an_hour_ago(line, false)),
         &|notes| fs::write(notes, &sound[..sound.len() / 2]).expect("a file"),
     ];
     for edit in edits {
@@ -310,6 +302,37 @@ fn notes_of_another_time_or_storage_are_not_served(site: &mut Site, image: &Cont
         site.app().blob(&image.blobs()[1].digest).expect_status(503);
         site.registry.kill();
     }
+    fs::write(site.notes(), &sound).expect("a file");
+    rewrite(&site.notes(), |line| an_hour_ago(line, true));
+    site.registry.restart();
+    let answer = site.app().manifest("v1").expect_status(200);
+    assert!(
+        answer
+            .expect_header(STALE)
+            .parse()
+            .is_ok_and(|age: u64| age >= 3600)
+    );
+}
+
+/// A line of notes that were saved an hour ago, during this outage or while the store worked.
+fn an_hour_ago(line: &str, was_failing: bool) -> String {
+    if let Ok(mut header) = serde_json::from_str::<serde_json::Value>(line) {
+        for time in ["saved", "worked"] {
+            header[time] = (header[time].as_u64().expect("a time") - 3600).into();
+        }
+        header["was_failing"] = was_failing.into();
+        return header.to_string();
+    }
+    earlier(line, 3600)
+}
+
+fn earlier(line: &str, seconds: u64) -> String {
+    let (first, rest) = line.split_once(' ').unwrap_or_default();
+    let time = first.parse::<u64>();
+    time.map_or_else(
+        |_| line.to_owned(),
+        |at| format!("{} {rest}", at.saturating_sub(seconds)),
+    )
 }
 
 #[test]

@@ -161,11 +161,12 @@ impl Notebook {
     pub(crate) fn confirm_push(&self, stamp: ReadStamp, found: Finding<'_>) {
         let mut shard = self.shard(found.name).write();
         let is_proof = stamp.changes > shard.link_changed;
+        let is_move = shard.note(found.name, found.link).is_some();
         self.enter(&mut shard, is_proof.then_some(stamp.at), found);
         shard.tag_changed = self.next_change();
         let notes = shard.repositories.get_mut(found.name);
         if let Some(note) = notes.and_then(|notes| notes.get_mut(found.link)) {
-            note.needs_lookup = true;
+            note.needs_lookup |= is_move;
         }
     }
 
@@ -204,20 +205,20 @@ impl Notebook {
 
     /// Removes the note of a link that a read has not found. If the link may be newer than the read, it is in doubt.
     pub(crate) fn deny(&self, stamp: ReadStamp, name: &Name, link: &Link) {
-        let is_unchanged = {
-            let shard = self.shard(name).read();
-            if shard.note(name, link).is_none() {
-                return;
-            }
-            shard.is_unchanged(stamp, link)
-        };
-        if is_unchanged {
-            self.change(name, link.digest().is_none(), |notes| {
-                notes.remove(link).is_some()
-            });
-        } else {
-            self.doubt(name, link.digest().is_none(), |noted, _| noted == link);
+        if self.shard(name).read().note(name, link).is_none() {
+            return;
         }
+        let mut shard = self.shard(name).write();
+        let is_unchanged = shard.is_unchanged(stamp, link);
+        self.edit_in(&mut shard, name, |notes| {
+            if is_unchanged {
+                notes.remove(link);
+            } else if let Some(note) = notes.get_mut(link) {
+                note.doubt();
+                self.unsure.add(name.clone());
+            }
+        });
+        self.revise();
     }
 
     /// Doubts the notes that may have changed, which `is_meant` selects. `only_tags`: no other link has changed.

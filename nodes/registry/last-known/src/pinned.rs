@@ -158,10 +158,12 @@ impl Keeper {
             None => self.pinned_names(surveys).await?,
         };
         let mut surveyed = Ok(());
+        let mut links: usize = surveys.values().map(|it| it.links).sum();
         for name in names {
             let mut survey = surveys.remove(&name).unwrap_or_default();
-            let others: usize = surveys.values().map(|it| it.links).sum();
+            let others = links - survey.links;
             let result = self.survey(&name, &mut survey, others).await;
+            links = others + survey.links;
             if survey.links > 0 || result.is_err() {
                 surveys.insert(name, survey);
             }
