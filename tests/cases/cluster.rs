@@ -14,6 +14,7 @@ mod events;
 mod figures;
 mod first;
 mod forgotten;
+mod hot_tags;
 mod idle;
 mod moved;
 pub(crate) mod nodes;

@@ -29,6 +29,8 @@ pub(crate) struct Cluster {
     storage: Option<String>,
     /// Variables of the nodes.
     variables: Vec<(String, String)>,
+    /// The program of new nodes.
+    pub(super) program: PathBuf,
     home: TempDir,
 }
 
@@ -82,6 +84,7 @@ impl Cluster {
             nodes: Vec::new(),
             storage: None,
             variables: Vec::new(),
+            program: built("roadstead"),
             home: scratch(),
         };
         for _ in 0..nodes {
@@ -207,7 +210,7 @@ impl Cluster {
     fn prepared(&self, config: &Path, n: usize) -> Command {
         let own = self.home.path().join(format!("node-{n}"));
         std::fs::create_dir_all(&own).expect("a directory");
-        let mut command = Command::new(built("roadstead"));
+        let mut command = Command::new(&self.program);
         command
             .env_clear()
             .envs(self.variables.iter().map(|(name, value)| (name, value)))

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use roadstead_oci::{Digest, Manifest, Name, Tag};
 
 use crate::bounded_lru::BoundedLru;
-use crate::content::{CacheKey, CachedDescriptor, TypedManifest};
+use crate::content::{CacheKey, CachedDescriptor, ContentKind, TypedManifest};
 use crate::options::Descriptors;
 
 /// Groups of content that share the time of their last removal. A removal also voids insertions of other content in its
@@ -61,6 +61,8 @@ struct DescriptorCache {
     removed: Box<[u64]>,
     /// Content that is being removed, with the number of removals in progress.
     removing: HashMap<CacheKey, usize>,
+    /// The same for repositories whose manifests are being removed: any of their tags may go.
+    untagging: HashMap<Name, usize>,
     hits: u64,
     misses: u64,
 }
@@ -85,6 +87,7 @@ impl MemoryTier {
                 tags_dropped: 0,
                 removed: vec![0; GROUPS].into(),
                 removing: HashMap::new(),
+                untagging: HashMap::new(),
                 hits: 0,
                 misses: 0,
             }),
@@ -126,17 +129,15 @@ impl MemoryTier {
         self.descriptors.lock().is_current(ticket, key)
     }
 
-    /// Whether a tag that the store returned after the ticket has still this manifest, as far as this process knows.
-    pub(crate) fn is_tag_current(
-        &self,
-        ticket: Ticket,
-        (name, tag): &(Name, Tag),
-        manifest: &CacheKey,
-    ) -> bool {
-        let group = group(&(name, tag));
+    /// Whether a tag that the store returned after the ticket is unchanged, as far as this process knows.
+    pub(crate) fn is_tag_current(&self, ticket: Ticket, name: &Name, tag: &Tag) -> bool {
+        let groups = [group(name), group(&(name, tag))];
         let descriptors = self.descriptors.lock();
-        ticket.clock > descriptors.tags_dropped.max(descriptors.removed[group])
-            && descriptors.is_current(ticket, manifest)
+        let [repository, tag] = groups.map(|group| descriptors.removed[group]);
+        let all = descriptors.cleared.max(descriptors.tags_dropped);
+        descriptors.trusted
+            && ticket.clock > all.max(repository).max(tag)
+            && !descriptors.untagging.contains_key(name)
     }
 
     pub(crate) fn drop_tag(&self, name: &Name, tag: &Tag) {
@@ -173,16 +174,18 @@ impl MemoryTier {
     pub(crate) fn begin_removal(&self, key: &CacheKey) {
         let descriptors = &mut *self.descriptors.lock();
         *descriptors.removing.entry(key.clone()).or_default() += 1;
+        if key.kind == ContentKind::Manifest {
+            *descriptors.untagging.entry(key.name.clone()).or_default() += 1;
+        }
         descriptors.remove(key);
     }
 
     pub(crate) fn end_removal(&self, key: &CacheKey) {
         let descriptors = &mut *self.descriptors.lock();
-        if let Some(count) = descriptors.removing.get_mut(key) {
-            *count -= 1;
-            if *count == 0 {
-                descriptors.removing.remove(key);
-            }
+        count_down(&mut descriptors.removing, key);
+        if key.kind == ContentKind::Manifest {
+            count_down(&mut descriptors.untagging, &key.name);
+            descriptors.removed[group(&key.name)] = descriptors.clock;
         }
         descriptors.remove(key);
     }
@@ -274,6 +277,15 @@ impl DescriptorCache {
         self.clock += 1;
         if let Some(entries) = &mut self.entries {
             entries.clear();
+        }
+    }
+}
+
+fn count_down<K: Hash + Eq>(counts: &mut HashMap<K, usize>, key: &K) {
+    if let Some(count) = counts.get_mut(key) {
+        *count -= 1;
+        if *count == 0 {
+            counts.remove(key);
         }
     }
 }

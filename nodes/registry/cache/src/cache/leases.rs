@@ -1,7 +1,7 @@
 //! Tags and links that pulls have read from a bucket a moment ago.
 //!
 //! An entry keeps the ticket from before its read. It is valid for a short time from then on, unless its tag or link was
-//! dropped since. A tag also goes with its manifest's link: nodes announce that before they remove the tag.
+//! dropped since. All tags of a repository go with any of its manifests: nodes announce one before they remove a tag.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -43,7 +43,7 @@ struct LeasedTags {
 
 #[derive(Debug)]
 struct LeasedTag {
-    manifest: CacheKey,
+    digest: Digest,
     ticket: Ticket,
     is_renewing: Cell<bool>,
 }
@@ -125,11 +125,11 @@ impl Cache {
         let entry = tags.entries.get(key)?;
         let end = entry.ticket.taken + leases.options.tag_lease;
         let memory = &self.0.memory;
-        if now >= end || !memory.is_tag_current(entry.ticket, key, &entry.manifest) {
+        if now >= end || !memory.is_tag_current(entry.ticket, &key.0, &key.1) {
             return None;
         }
         let is_due = now + RENEW_AHEAD >= end && !entry.is_renewing.replace(true);
-        Some((entry.manifest.digest.clone(), is_due))
+        Some((entry.digest.clone(), is_due))
     }
 
     fn lease_tag(&self, ticket: Ticket, key: (Name, Tag), found: Option<&Digest>) {
@@ -145,10 +145,9 @@ impl Cache {
             tags.entries.remove(&key);
             return;
         };
-        let manifest = CacheKey::manifest(&key.0, digest);
-        let weight = key.0.as_str().len() + key.1.as_str().len() + manifest.weight();
+        let weight = key.0.as_str().len() + key.1.as_str().len() + digest.hex().len();
         let entry = LeasedTag {
-            manifest,
+            digest: digest.clone(),
             ticket,
             is_renewing: Cell::new(false),
         };

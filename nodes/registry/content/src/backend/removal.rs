@@ -24,18 +24,11 @@ impl Backend {
         &self,
         object: GcObject,
     ) -> Result<Option<AnnouncedRemoval>, RegistryError> {
-        self.announce_removals(vec![object]).await
-    }
-
-    pub(crate) async fn announce_removals(
-        &self,
-        objects: Vec<GcObject>,
-    ) -> Result<Option<AnnouncedRemoval>, RegistryError> {
         if self.lease.is_unlimited() {
             return Ok(None);
         }
         let invalidation = self.collection.invalidation();
-        let mut announced = invalidation.announce_removal(&self.lease, objects).await?;
+        let mut announced = invalidation.announce_removal(&self.lease, object).await?;
         self.collection.end_epochs_without_waiting().await?;
         announced.start()?;
         Ok(Some(announced))

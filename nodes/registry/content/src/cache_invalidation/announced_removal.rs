@@ -48,7 +48,7 @@ impl CacheInvalidation {
     pub(crate) async fn announce_removal(
         &self,
         lease: &Lease,
-        objects: Vec<GcObject>,
+        object: GcObject,
     ) -> Result<AnnouncedRemoval, RegistryError> {
         let mut removal = AnnouncedRemoval {
             invalidation: self.clone(),
@@ -56,7 +56,7 @@ impl CacheInvalidation {
             id: [0; 16],
             epoch: 0,
             version: 0,
-            objects,
+            objects: vec![object],
             progress: RemovalProgress::NotStarted,
             is_ended: false,
         };

@@ -25,7 +25,7 @@ impl Tags {
         }
     }
 
-    /// Call it when the store has answered. In a cluster, their manifests have been announced before.
+    /// Call it when the store has answered. In a cluster, a manifest of the repository has been announced before.
     pub async fn report_removed(&self, name: &Name, tags: &[Tag]) {
         self.drop_here(name, tags, TagChange::Removed);
         if self.is_relayed(tags) {
@@ -33,19 +33,19 @@ impl Tags {
         }
     }
 
-    /// Runs a removal of tags of up to 1,000 manifests while no node trusts them: a push that finds one of them missing
-    /// waits for no node.
+    /// Runs a removal of tags while no node trusts those of the repository: a push that finds one missing waits for no
+    /// node. `manifest` is that of any of them.
     pub async fn while_announced<T>(
         &self,
         name: &Name,
-        manifests: Vec<&Digest>,
+        manifest: &Digest,
         removal: impl Future<Output = Result<T, RegistryError>>,
     ) -> Result<T, RegistryError> {
         if !self.backend.cache.has_leases() {
             return removal.await;
         }
-        let objects = manifests.into_iter().map(|it| revision(name, it)).collect();
-        let announced = self.backend.announce_removals(objects).await?;
+        let object = revision(name, manifest);
+        let announced = self.backend.announce_removal(object).await?;
         end_announced_removal(announced, removal.await).await
     }
 

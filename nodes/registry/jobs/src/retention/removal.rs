@@ -7,7 +7,7 @@ use futures::future::{join_all, try_join_all};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_content::{RegistryError, RepositoryGraph};
 use roadstead_garbage::{RemovedTag, record_removed_tags, store_time};
-use roadstead_metadata_client::{MAX_GC_OBJECTS, Timestamp};
+use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name};
 use roadstead_storage_driver::{Expected, layout};
 use roadstead_tag_rules::{Decision, TaggedImage};
@@ -17,7 +17,7 @@ use super::run::RetentionOutput;
 use super::{AT_ONCE, Retention};
 
 /// Tags that are listed, announced, and then removed, together.
-const BATCH: usize = MAX_GC_OBJECTS;
+const BATCH: usize = 1000;
 
 /// Some stores report the time of a file in whole seconds in one answer and in milliseconds in another.
 const TIME_STEP: Duration = Duration::from_secs(1);
@@ -49,9 +49,8 @@ impl Retention {
                 }
                 Ok(())
             });
-            let manifests = batch.iter().map(|(image, _)| &image.digest).collect();
-            let tags = &self.content.tags;
-            tags.while_announced(name, manifests, removal).await?;
+            let (tags, manifest) = (&self.content.tags, &batch[0].0.digest);
+            tags.while_announced(name, manifest, removal).await?;
         }
         Ok(removed)
     }

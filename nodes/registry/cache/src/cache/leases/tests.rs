@@ -118,15 +118,17 @@ async fn misses_and_failures_are_not_kept() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_tag_is_read_each_time_while_its_manifest_is_announced() {
+async fn a_tag_is_read_each_time_while_a_manifest_of_its_repository_is_announced() {
     let test = Fixture::alone().await;
     test.pull().await;
-    let manifest = CacheKey::manifest(&test.name, &digest("old"));
+    let manifest = CacheKey::manifest(&test.name, &digest("any"));
     let removal = test.cache.begin_removal(&manifest).await;
     test.pull().await;
     test.store(Some("new"));
     assert_eq!(test.pull().await, Some(digest("new")));
+    test.store(None);
     removal.end().await;
+    assert_eq!(test.pull().await, None);
 }
 
 #[tokio::test(start_paused = true)]
