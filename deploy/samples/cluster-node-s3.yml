@@ -33,6 +33,10 @@ storage:
     enabled: true
   cache:
     blobdescriptor: redis
+    # Layers on this node's local disk, served without redirects (docs/disk-cache.md).
+    #- disk:
+    #-   dir: /var/cache/roadstead
+    #-   maxsize: 200GB
   maintenance:
     uploadpurging:
       enabled: true

@@ -101,6 +101,22 @@ groups:
           summary: "{{ $labels.instance }} does not use Redis, since it failed"
           description: The registry works without it, with more requests to the storage.
 
+      - alert: RoadsteadDiskCacheDown
+        expr: roadstead_disk_cache_up == 0 and roadstead_disk_cache_limit_bytes > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk cache of {{ $labels.instance }} has failed"
+          description: Blobs come from the bucket. The log has the cause.
+
+      - alert: RoadsteadPinnedImagesDoNotFit
+        expr: roadstead_disk_cache_pinned_excess_bytes > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Pinned images do not fit into the disk cache of {{ $labels.instance }}"
+          description: Some cannot be pulled during an outage. Raise storage.cache.disk.maxsize, or pin fewer repositories.
+
       - alert: RoadsteadContentDamaged
         expr: max by (namespace, job) (roadstead_verify_damaged_blobs + roadstead_verify_broken_references) > 0
         labels: {severity: critical}

@@ -21,6 +21,8 @@ tests:
       - {series: 'roadstead_notifications_set_aside{job="r", endpoint="ci"}', values: '0x10 1x2 0x468'}
       - {series: 'roadstead_notifications_orphaned{job="r"}', values: '0x10 9x20 0x450'}
       - {series: 'roadstead_notifications_dropped_total{job="r", endpoint="ci"}', values: '3x480'}
+      - {series: 'roadstead_disk_cache_up{job="r"}', values: '0x480'}
+      - {series: 'roadstead_disk_cache_limit_bytes{job="r"}', values: '0x480'}
       - {series: 'roadstead_cache_redis_up{job="r", instance="with Redis"}', values: '1x480'}
       - {series: 'registry_storage_cache_redis_seconds_count{job="r", instance="with Redis"}', values: '1x480'}
       - {series: 'roadstead_cache_redis_up{job="r", instance="without Redis"}', values: '0x480'}
@@ -63,6 +65,9 @@ tests:
       - {series: 'roadstead_notifications_set_aside{job="r", endpoint="ci"}', values: '1x320'}
       - {series: 'roadstead_notifications_orphaned{job="r"}', values: '9x320'}
       - {series: 'roadstead_notifications_dropped_total{job="r", endpoint="ci"}', values: '0x280 5x40'}
+      - {series: 'roadstead_disk_cache_up{job="r"}', values: '0x320'}
+      - {series: 'roadstead_disk_cache_limit_bytes{job="r"}', values: '9x320'}
+      - {series: 'roadstead_disk_cache_pinned_excess_bytes{job="r"}', values: '9x320'}
       - {series: 'roadstead_cache_redis_up{job="r"}', values: '0x320'}
       - {series: 'registry_storage_cache_redis_seconds_count{job="r", operation="Stat"}', values: '1x320'}
       - {series: 'roadstead_collection_failures_total{job="r"}', values: '0+1x320'}
@@ -82,6 +87,8 @@ tests:
           - {labels: '{alertname="RoadsteadNotificationsOrphaned"}', value: 1}
           - {labels: '{alertname="RoadsteadNotificationsDropped"}', value: 1}
           - {labels: '{alertname="RoadsteadRedisDown"}', value: 1}
+          - {labels: '{alertname="RoadsteadDiskCacheDown"}', value: 1}
+          - {labels: '{alertname="RoadsteadPinnedImagesDoNotFit"}', value: 1}
           - {labels: '{alertname="RoadsteadCollectionFails"}', value: 1}
     alert_rule_test:
       - eval_time: 75m

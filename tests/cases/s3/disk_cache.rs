@@ -76,7 +76,7 @@ impl Site {
 
     fn restart_empty(&mut self) {
         self.registry.stop();
-        fs::remove_dir_all(self.dir.path().join("cache")).unwrap();
+        fs::remove_dir_all(self.dir.path().join("cache")).expect("removed");
         self.registry.restart();
         self.downloads();
     }
@@ -85,7 +85,7 @@ impl Site {
         let name = format!("roadstead_disk_cache_{name} ");
         let text = self.debug.get("/metrics").expect_status(200).text();
         let value = text.lines().find_map(|line| line.strip_prefix(&name));
-        value.expect("the metric").parse().unwrap()
+        value.expect("the metric").parse().expect("a number")
     }
 }
 

@@ -125,7 +125,7 @@ async fn unfinished_and_removed_open_files_take_room() {
             .await
             .is_err()
     );
-    stalled.pop();
+    assert!(rest(stalled.remove(0)).await.is_ok());
     site.settle_blob(&blob).await;
     site.cache.insert(&blob.digest, blob.bytes).await.unwrap();
 }
