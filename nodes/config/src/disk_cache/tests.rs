@@ -66,7 +66,11 @@ fn mistakes_name_the_key_and_a_remedy() {
         ("{dir: /c, maxsize: 200}", "disk.maxsize", "with a unit"),
         ("{dir: /c, maxsize: 0}", "disk.maxsize", "for no cache"),
         ("{dir: /c, maxsize: 80%}", "disk.maxsize", "50GB"),
-        ("{dir: /c, maxsize: 1GB, stale: 12}", "disk.stale", "unit"),
+        (
+            "{dir: /c, maxsize: 1GB, stale: long}",
+            "disk.stale",
+            "duration",
+        ),
         ("/c", "storage.cache.disk", "map"),
     ] {
         let text = with_disk(disk).unwrap_err().to_string();

@@ -181,7 +181,7 @@ impl DiskCache {
         Some(held.into_open())
     }
 
-    /// As [`open`](Self::open), into memory. `None` for a blob above the limit.
+    /// As [`open`](Self::open), into memory, and not counted as a pull. `None` for a blob above the limit.
     pub async fn read(&self, digest: &Digest, limit: usize) -> Option<Bytes> {
         let cache = self.0.as_ref()?;
         let held = cache.look_up(digest).await?;
@@ -193,9 +193,7 @@ impl DiskCache {
             std::os::unix::fs::FileExt::read_exact_at(&*held.file, &mut bytes, 0)?;
             Ok(Bytes::from(bytes))
         });
-        let bytes = read.await.ok()?;
-        cache.count_hit(digest);
-        Some(bytes)
+        read.await.ok()
     }
 
     /// The bytes of a blob for a pull. `open` opens it in the bucket, and is awaited only after a miss. The client then
