@@ -79,6 +79,8 @@ probes: {{root: health, requests: health}}"
             .text()
             .contains(&format!("\nroadstead_storage_degraded {value}\n"))
     };
+    // The debug address is open before the first answer.
+    assert!(!is_degraded(&client));
     let slow_down = ProxyFault::Refused(usize::MAX, 503, "SlowDown");
     for (seed, fault) in (1..).zip([slow_down, ProxyFault::Hanging, ProxyFault::None]) {
         assert!(metric(0));
