@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::keeper::Keeper;
 
 /// How long one request to the metadata service waits for a deletion.
-const POLL_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The pause after a failed request to the metadata service.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);

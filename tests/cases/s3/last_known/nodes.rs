@@ -17,6 +17,8 @@ use super::{
 };
 use crate::cluster::nodes::Cluster;
 
+const COLLECT: &str = "/debug/collect/start?untagged=true";
+
 /// A node on the bucket itself, and a second one behind a proxy. Both pin `prod/**`.
 struct TwoNodes {
     cluster: Cluster,
@@ -24,6 +26,7 @@ struct TwoNodes {
     /// The settings of the second node.
     keys: String,
     debug: Client,
+    first_debug: Client,
     home: TempDir,
     _seaweed: Seaweed,
 }
@@ -35,7 +38,9 @@ impl TwoNodes {
         let (home, pinned) = (scratch(), "pinned: ['prod/**']");
         cluster
             .store_in(seaweed.storage("known") + &disk_cache(&home.path().join("first"), pinned));
-        cluster.add_with(&format!("http: {{addr: '127.0.0.1:0'}}\n{yaml}"), None);
+        let first = unused_address();
+        let http = format!("http: {{addr: '127.0.0.1:0', debug: {{addr: '{first}'}}}}");
+        cluster.add_with(&format!("{http}\n{yaml}"), None);
         let behind = seaweed::storage(&proxy.addr().to_string(), "known");
         cluster.store_in(behind + &disk_cache(home.path(), pinned));
         let keys = format!(
@@ -47,6 +52,7 @@ impl TwoNodes {
             proxy,
             keys,
             debug: Client::new(&format!("http://{debug}")),
+            first_debug: Client::new(&format!("http://{first}")),
             home,
             _seaweed: seaweed,
         }
@@ -167,44 +173,41 @@ fn a_node_without_its_bucket_serves_nothing_that_others_have_deleted_or_moved() 
 }
 
 #[test]
-fn a_node_without_its_bucket_serves_nothing_that_was_collected() {
-    let mut site = TwoNodes::start("gc: {interval: 1s, grace: 1s, window: 2s, untagged: true}\n");
+fn a_node_without_its_bucket_serves_nothing_that_a_collection_may_have_removed() {
+    let mut site = TwoNodes::start("gc: {grace: 0s, window: 1h, untagged: true}\n");
     let [kept, first, second] = [1, 2, 3].map(|seed| Image::new(seed).layers(1).build());
     let (other, app) = (site.at(0, "app"), site.at(1, "app"));
-    for (tag, content) in [("kept", &kept), ("first", &first), ("second", &second)] {
-        wait_until("the image is pushed between two collections", SOON, || {
-            for blob in content.blobs() {
-                other.push_blob(&blob.bytes, &blob.digest);
-            }
-            other.push_manifest(tag, content.root()).status == 201
-        });
+    for (tag, content) in [("first", &first), ("second", &second), ("kept", &kept)] {
+        other.push(tag, content);
         app.manifest(tag).expect_status(200);
     }
-    let collect = |cluster: &Cluster, tag: &str, content: &Content| {
-        let runs = || {
-            cluster
-                .node(0)
-                .log()
-                .matches("garbage collection: removing")
-                .count()
-        };
-        let before = runs();
-        other.push_manifest(tag, kept.root()).expect_status(201);
-        // A pull would rescue it.
-        wait_until("the image is removed", SOON, || runs() > before);
-        wait_until("the image is gone", SOON, || {
-            other.manifest(&digest_of(content)).status == 404
-        });
+    let runs = |cluster: &Cluster| {
+        cluster
+            .node(0)
+            .log()
+            .matches("garbage collection: condemned")
+            .count()
     };
     site.fail(ProxyFault::Down);
+    other.push_manifest("first", kept.root()).expect_status(201);
     app.manifest(&digest_of(&first)).expect_status(200);
-    collect(&site.cluster, "first", &first);
-    assert_unavailable(&app, &["first", &digest_of(&first)]);
+    site.first_debug.post(COLLECT);
+    wait_until("the condemned image is not served", SOON, || {
+        app.manifest(&digest_of(&first)).status == 503
+    });
     app.manifest("kept").expect_status(200);
+    site.first_debug.post("/debug/collect/cancel");
 
     // A node that is down hears neither of the move nor of the collection.
     site.cluster.stop(1);
-    collect(&site.cluster, "second", &second);
+    other
+        .push_manifest("second", kept.root())
+        .expect_status(201);
+    wait_until("another run has condemned the image", SOON, || {
+        site.first_debug.post(COLLECT);
+        runs(&site.cluster) > 1
+    });
+    site.first_debug.post("/debug/collect/cancel");
     site.cluster.restart_with(1, &site.keys);
     assert_unavailable(&site.at(1, "app"), &["second", &digest_of(&second)]);
 }
