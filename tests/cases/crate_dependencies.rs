@@ -43,7 +43,7 @@ const ALLOWED: &str = "
     mirror: config content garbage http-server metadata-client oci storage-driver telemetry upstream
     jobs: config content events garbage metadata-client mirror oci storage-driver tag-rules telemetry verify
     ui: content garbage oci storage-driver tag-rules
-    api: admission auth config content events http-server jobs last-known logins metadata-client mirror oci storage-driver telemetry ui
+    api: admission auth config content events http-server jobs last-known logins metadata-client mirror oci sharing storage-driver telemetry ui
     roadstead: acme api auth cache clouds config content disk-cache events garbage gateway http-client http-server jobs last-known listen logins metadata-client metadata-server mirror objects oci pem redirects s3 sharing storage-driver tag-rules telemetry verify
     gateway: admission config http-server metadata-client oci pem telemetry
     powercut:

@@ -135,11 +135,7 @@ pub(crate) fn a_roll_out_costs_about_one_copy(
 
     let (asked, read) = (site.asked(), site.proxy.forwarded_bytes() - before);
     let size: usize = image.documents().map(|it| it.bytes.len()).sum();
-    println!(
-        "{clients} clients, {size} bytes: {} requests, {read} bytes",
-        asked.len()
-    );
-    assert!(asked.len() <= 20, "{asked:#?}");
+    assert!(asked.len() <= 20, "{clients} clients: {asked:#?}");
     assert!(read <= size + size / 5, "{read} bytes for {size}");
     assert!(site.metric("roadstead_shared_reads_total") >= clients);
     assert!(site.metric("roadstead_shared_read_bytes_total") >= (clients - 2) * size);

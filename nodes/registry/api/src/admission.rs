@@ -8,26 +8,51 @@ use http::{Method, Response};
 use roadstead_admission::{Arrival, CLIENT, Client, IDENTIFY, Refusal, RequestKind};
 
 use crate::error::ErrorResponse;
+use crate::list_response::ListKey;
 use crate::request::{ApiRequest, RequestFacts};
 use crate::route::{ApiEndpoint, PathMatch};
 use crate::state::Api;
 
-/// Waits until a request for this endpoint may be handled.
+/// Waits until a request for this endpoint may be handled. Hold the result until the response is made: it is the request
+/// whose place for a list this one uses.
 pub(crate) async fn enter_endpoint(
     api: &Api,
     request: &ApiRequest,
     endpoint: &ApiEndpoint,
-) -> Result<(), ErrorResponse> {
+) -> Result<Option<Arc<RequestFacts>>, ErrorResponse> {
     let (kind, is_blob) = match endpoint {
         // The web UI enters by itself, when it knows its visitor.
-        _ if is_health_check(request, endpoint) || endpoint.admits_itself() => return Ok(()),
+        _ if is_health_check(request, endpoint) || endpoint.admits_itself() => return Ok(None),
         ApiEndpoint::Blob { .. } if request.method != Method::GET => (RequestKind::Other, true),
         ApiEndpoint::Blob { .. } | ApiEndpoint::Uploads { .. } => (RequestKind::Transfer, true),
         ApiEndpoint::Upload { .. } => (RequestKind::BegunUpload, true),
+        ApiEndpoint::Catalog if api.lists.are_shared() => {
+            return Box::pin(enter_list(api, request, ListKey::of_catalog(request))).await;
+        }
+        ApiEndpoint::Tags { .. } | ApiEndpoint::Referrers { .. } if api.lists.are_shared() => {
+            return Box::pin(enter_list(api, request, ListKey::of_repository(request))).await;
+        }
         _ if endpoint.is_list() => (RequestKind::List, false),
         _ => (RequestKind::Other, false),
     };
-    enter(api, request, kind, is_blob).await
+    enter(api, request, kind, is_blob).await.map(|()| None)
+}
+
+/// Equal requests share one list, and so one place for lists. Otherwise a fleet with one login could share only the few
+/// requests that a client may run at a time.
+async fn enter_list(
+    api: &Api,
+    request: &ApiRequest,
+    key: ListKey,
+) -> Result<Option<Arc<RequestFacts>>, ErrorResponse> {
+    let equal = api.lists.admitted_equal(&key);
+    if equal.is_some() {
+        enter(api, request, RequestKind::Other, false).await?;
+    } else {
+        enter(api, request, RequestKind::List, false).await?;
+        api.lists.record_admitted(key, &request.facts);
+    }
+    Ok(equal)
 }
 
 /// Waits until the request may be handled. It keeps its place until its response is sent.

@@ -108,9 +108,10 @@ async fn respond(
         PathMatch::UnknownNamespace(namespace) => return mirror::unknown_namespace(&namespace),
         PathMatch::NotFound => return responses::page_not_found(),
     };
-    if let Err(refused) = admission::enter_endpoint(api, &request, &endpoint).await {
-        return refused.into_response();
-    }
+    let _shared_place = match admission::enter_endpoint(api, &request, &endpoint).await {
+        Ok(shared) => shared,
+        Err(refused) => return refused.into_response(),
+    };
     if let Some(refused) = refuse(api, &request, &endpoint) {
         return refused;
     }

@@ -8,6 +8,7 @@ use roadstead_content::{Missing, RegistryError};
 use roadstead_http_server::body::BodyError;
 use roadstead_mirror::{MirrorError, PullError};
 use roadstead_oci::{Digest, ErrorCode, ErrorDocument, ErrorEntry, Name};
+use roadstead_sharing::SharedError;
 use roadstead_storage_driver::StoreError;
 use roadstead_storage_driver::budget::{RequestBudget, StoreSetback};
 use serde_json::{Value, json};
@@ -25,7 +26,7 @@ pub(crate) const RETRY_AFTER: Duration = Duration::from_secs(5);
 const LIMITED_FOR: u64 = 60;
 
 /// A response with errors.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct ErrorResponse {
     status: u16,
     entries: Vec<ErrorEntry>,
@@ -229,6 +230,18 @@ impl From<RegistryError> for ErrorResponse {
             RegistryError::Store(error) => Self::store(&error),
             RegistryError::Metadata(_) | RegistryError::Busy(_) => unavailable(detail),
         }
+    }
+}
+
+impl From<StoreError> for ErrorResponse {
+    fn from(error: StoreError) -> Self {
+        RegistryError::Store(error).into()
+    }
+}
+
+impl SharedError for ErrorResponse {
+    fn for_caller(&self) -> Self {
+        self.clone()
     }
 }
 

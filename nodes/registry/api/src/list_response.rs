@@ -1,46 +1,149 @@
 //! Responses with lists of tags, repositories or referrers, which can be long and are made as a whole before they are
-//! sent.
+//! sent. With a bucket, equal requests at the same time share one.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use axum::body::Body;
+use bytes::Bytes;
 use http::{Response, header};
-use roadstead_content::{MemoryBudget, RegistryError, SMALL};
+use parking_lot::Mutex;
+use roadstead_auth::VisibleRepositories;
+use roadstead_content::{MemoryBudget, Page, RegistryError, SMALL};
+use roadstead_oci::Name;
+use roadstead_sharing::{SharedCalls, SharedReads};
 use serde::Serialize;
+use tokio::time::Instant;
 
-use crate::error::HandlerResult;
+use crate::error::ErrorResponse;
+use crate::request::{ApiRequest, RequestFacts};
 use crate::responses::{json_line, set};
 
 /// KiB of long lists that are being sent.
 const SENT_AT_ONCE: u32 = 16 * 1024;
 
-/// Bounds the memory of lists that are being sent.
-#[derive(Debug)]
-pub(crate) struct ListResponses(MemoryBudget);
+/// The time for which equal requests use the place of an admitted one. After it, a list is made again beside it.
+const PLACE_SHARED_FOR: Duration = Duration::from_secs(2);
 
-impl ListResponses {
-    pub(crate) fn new() -> Self {
-        Self(MemoryBudget::of_kib(SENT_AT_ONCE))
+/// All that the answer to an authorized request for a list depends on.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) struct ListKey {
+    path: String,
+    query: Option<String>,
+    mirrored: Option<Name>,
+    /// For the catalog: the repositories that the client may see, and whether it has a login.
+    shown: Option<(Arc<VisibleRepositories>, bool)>,
+}
+
+impl ListKey {
+    pub(crate) fn of_repository(request: &ApiRequest) -> Self {
+        let mirrored = request.mirrored.as_ref();
+        Self {
+            path: request.path.clone(),
+            query: request.query_text.clone(),
+            mirrored: mirrored.map(|it| it.repository.name.clone()),
+            shown: None,
+        }
     }
 
-    /// 200 with a JSON document.
-    pub(crate) fn json(
+    pub(crate) fn of_catalog(request: &ApiRequest) -> Self {
+        let has_login = request.user().is_some();
+        Self {
+            shown: request.shown().map(|shown| (Arc::new(shown), has_login)),
+            ..Self::of_repository(request)
+        }
+    }
+}
+
+/// A page as JSON.
+#[derive(Debug, Clone)]
+pub(crate) struct ListBody {
+    json: Bytes,
+    /// The last item, if there are more.
+    pub(crate) last: Option<String>,
+}
+
+impl ListBody {
+    /// 200 with this document.
+    pub(crate) fn response(&self, media_type: &'static str) -> Response<Body> {
+        let mut response = Response::new(Body::from(self.json.clone()));
+        set(&mut response, header::CONTENT_TYPE, media_type);
+        response
+    }
+}
+
+/// Bounds the memory of lists that are being sent, and shares equal ones.
+#[derive(Debug)]
+pub(crate) struct ListResponses {
+    memory: MemoryBudget,
+    calls: Option<SharedCalls<ListKey, ListBody, ErrorResponse>>,
+    /// Requests that were admitted as lists, with the time. There are no more than places for lists.
+    admitted: Mutex<HashMap<ListKey, (Weak<RequestFacts>, Instant)>>,
+}
+
+impl ListResponses {
+    pub(crate) fn new(reads: &SharedReads) -> Self {
+        Self {
+            memory: MemoryBudget::of_kib(SENT_AT_ONCE),
+            calls: reads.calls(),
+            admitted: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn are_shared(&self) -> bool {
+        self.calls.is_some()
+    }
+
+    /// An equal request that has just been admitted. It keeps its place while the result exists.
+    pub(crate) fn admitted_equal(&self, key: &ListKey) -> Option<Arc<RequestFacts>> {
+        let admitted = self.admitted.lock();
+        let (facts, at) = admitted.get(key)?;
+        (at.elapsed() < PLACE_SHARED_FOR).then(|| facts.upgrade())?
+    }
+
+    pub(crate) fn record_admitted(&self, key: ListKey, facts: &Arc<RequestFacts>) {
+        let mut admitted = self.admitted.lock();
+        admitted.retain(|_, (facts, _)| facts.strong_count() > 0);
+        admitted.insert(key, (Arc::downgrade(facts), Instant::now()));
+    }
+
+    /// The result of `make`, or of an equal request's that begins from now on.
+    pub(crate) async fn shared(
+        &self,
+        key: impl FnOnce() -> ListKey,
+        make: impl Future<Output = Result<ListBody, ErrorResponse>> + Send + 'static,
+    ) -> Result<ListBody, ErrorResponse> {
+        match &self.calls {
+            Some(calls) => calls.next(key(), make).await,
+            None => make.await,
+        }
+    }
+
+    /// `document` has the items of the page.
+    pub(crate) fn json<T>(
         &self,
         document: &impl Serialize,
-        media_type: &'static str,
-    ) -> HandlerResult {
-        let mut response = Response::new(self.body(json_line(document))?);
-        set(&mut response, header::CONTENT_TYPE, media_type);
-        Ok(response)
+        page: &Page<T>,
+        name_of: impl FnOnce(&T) -> String,
+    ) -> Result<ListBody, ErrorResponse> {
+        Ok(ListBody {
+            json: self.held(json_line(document))?,
+            last: page.items.last().filter(|_| page.more).map(name_of),
+        })
     }
 
     /// A body. A long one counts against the budget until its client has read it.
-    pub(crate) fn body(&self, mut bytes: Vec<u8>) -> Result<Body, RegistryError> {
+    pub(crate) fn body(&self, bytes: Vec<u8>) -> Result<Body, RegistryError> {
+        Ok(Body::from(self.held(bytes)?))
+    }
+
+    fn held(&self, mut bytes: Vec<u8>) -> Result<Bytes, RegistryError> {
         if bytes.len() <= SMALL {
-            return Ok(Body::from(bytes));
+            return Ok(bytes.into());
         }
         bytes.shrink_to_fit();
-        let permitted = self.0.hold(bytes);
-        let permitted =
-            permitted.ok_or(RegistryError::Busy("too many long lists are being sent"))?;
-        Ok(Body::from(permitted))
+        let permitted = self.memory.hold(bytes);
+        permitted.ok_or(RegistryError::Busy("too many long lists are being sent"))
     }
 }

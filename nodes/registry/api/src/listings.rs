@@ -1,5 +1,7 @@
 //! `/v2/_catalog` and `/v2/<name>/tags/list`.
 
+use std::sync::Arc;
+
 use axum::body::Body;
 use http::{Response, header};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -9,6 +11,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::error::{ErrorResponse, HandlerResult, valid_name};
+use crate::list_response::ListKey;
 use crate::mirror::VisibleContent;
 use crate::request::ApiRequest;
 use crate::responses::set;
@@ -46,28 +49,26 @@ pub(crate) async fn catalog(api: &Api, request: &ApiRequest) -> HandlerResult {
     let maximum = api.registry.config().catalog_max_entries;
     // A shorter page than requested has a link to the rest.
     let limit = number(request)?.unwrap_or(CATALOG_PAGE).min(maximum);
-    let last = request.query.get("last").unwrap_or_default();
-    let page = match request.shown() {
-        Some(shown) => {
-            let shown = VisibleContent::new(api, request, shown);
-            api.registry
-                .content
-                .catalog
-                .list(last, limit, &shown)
-                .await?
-        }
-        None => Page::default(),
-    };
-    let last = page
-        .items
-        .last()
-        .filter(|_| page.more)
-        .map(ToString::to_string);
-    let repositories = CatalogDocument {
-        repositories: &page.items,
-    };
-    let mut response = api.lists.json(&repositories, JSON)?;
-    if let Some(last) = last {
+    let last = request.query.get("last").unwrap_or_default().to_owned();
+    let (registry, lists) = (Arc::clone(&api.registry), Arc::clone(&api.lists));
+    let (shown, has_login) = (request.shown(), request.user().is_some());
+    let make = Box::pin(async move {
+        let page = match shown {
+            Some(shown) => {
+                let shown = VisibleContent::new(&registry, has_login, shown);
+                registry.content.catalog.list(&last, limit, &shown).await?
+            }
+            None => Page::default(),
+        };
+        let repositories = &page.items;
+        lists.json(&CatalogDocument { repositories }, &page, Name::to_string)
+    });
+    let body = api
+        .lists
+        .shared(|| ListKey::of_catalog(request), make)
+        .await?;
+    let mut response = body.response(JSON);
+    if let Some(last) = body.last {
         link(
             &mut response,
             request,
@@ -82,22 +83,27 @@ pub(crate) async fn tags(api: &Api, request: &ApiRequest, name: &RawName) -> Han
     let maximum = api.registry.config().tags_max;
     let requested = number(request)?;
     let limit = requested.map_or(ALL_TAGS, |requested| requested.min(maximum));
-    let last = request.query.get("last");
-    let page = match &request.mirrored {
-        Some(mirrored) => mirrored.repository.tags(last, limit).await?,
-        None => api.registry.content.tags.list(name, last, limit).await?,
-    };
-    let last = page
-        .items
-        .last()
-        .filter(|_| page.more)
-        .map(ToString::to_string);
-    let tags = TagsDocument {
-        name: name.as_str(),
-        tags: page.items.iter().map(Tag::as_str).collect(),
-    };
-    let mut response = api.lists.json(&tags, JSON)?;
-    if let Some(last) = last {
+    let (name, last) = (name.clone(), request.query.get("last").map(str::to_owned));
+    let (registry, lists) = (Arc::clone(&api.registry), Arc::clone(&api.lists));
+    let mirrored = request.mirrored.as_ref().map(|it| it.repository.clone());
+    let make = Box::pin(async move {
+        let last = last.as_deref();
+        let page = match mirrored {
+            Some(repository) => repository.tags(last, limit).await?,
+            None => registry.content.tags.list(&name, last, limit).await?,
+        };
+        let tags = TagsDocument {
+            name: name.as_str(),
+            tags: page.items.iter().map(Tag::as_str).collect(),
+        };
+        lists.json(&tags, &page, Tag::to_string)
+    });
+    let body = api
+        .lists
+        .shared(|| ListKey::of_repository(request), make)
+        .await?;
+    let mut response = body.response(JSON);
+    if let Some(last) = body.last {
         let n = requested.map(|_| limit.to_string());
         let pairs: Vec<(&str, &str)> = std::iter::once(("last", last.as_str()))
             .chain(n.as_deref().map(|n| ("n", n)))

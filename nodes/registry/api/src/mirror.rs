@@ -12,6 +12,7 @@ use roadstead_oci::{Digest, ErrorCode, Name, Reference};
 
 use crate::authorize::login_needed;
 use crate::error::ErrorResponse;
+use crate::registry::Registry;
 use crate::request::{ApiRequest, MirrorRequest};
 use crate::responses::set;
 use crate::route::{ApiEndpoint, PathMatch};
@@ -162,8 +163,12 @@ pub(crate) struct VisibleContent<'a> {
 }
 
 impl<'a> VisibleContent<'a> {
-    pub(crate) fn new(api: &'a Api, request: &ApiRequest, allowed: VisibleRepositories) -> Self {
-        let mirrors = request.user().is_none().then_some(&api.registry.mirrors);
+    pub(crate) fn new(
+        registry: &'a Registry,
+        has_login: bool,
+        allowed: VisibleRepositories,
+    ) -> Self {
+        let mirrors = (!has_login).then_some(&registry.mirrors);
         Self { allowed, mirrors }
     }
 }

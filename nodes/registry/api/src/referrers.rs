@@ -1,11 +1,14 @@
 //! `/v2/<name>/referrers/<digest>`.
 
+use std::sync::Arc;
+
 use http::HeaderName;
 use roadstead_content::ReferrersQuery;
 use roadstead_oci::{Descriptor, MediaType};
 use serde::Serialize;
 
 use crate::error::{HandlerResult, valid_digest, valid_name};
+use crate::list_response::ListKey;
 use crate::listings::{link, number};
 use crate::request::ApiRequest;
 use crate::responses::set;
@@ -36,28 +39,33 @@ pub(crate) async fn list(
         .filter(|wanted| !wanted.is_empty());
     let requested = number(request)?;
     let limit = requested.unwrap_or(PAGE).min(PAGE);
-    let last = request.query.get("last");
-    let query = ReferrersQuery {
-        subject: &subject,
-        artifact_type,
-        last,
-        limit,
-    };
-    let page = match &request.mirrored {
-        Some(mirrored) => mirrored.repository.referrers(query).await?,
-        None => api.registry.content.referrers.list(name, query).await?,
-    };
-    let end = page
-        .items
-        .last()
-        .filter(|_| page.more)
-        .map(|descriptor| descriptor.digest.to_string());
-    let index = Index {
-        schema_version: 2,
-        media_type: MediaType::OciIndex.as_str(),
-        manifests: &page.items,
-    };
-    let mut response = api.lists.json(&index, MediaType::OciIndex.as_str())?;
+    let [last, wanted] = [request.query.get("last"), artifact_type].map(|it| it.map(str::to_owned));
+    let (registry, lists) = (Arc::clone(&api.registry), Arc::clone(&api.lists));
+    let mirrored = request.mirrored.as_ref().map(|it| it.repository.clone());
+    let (name, media_type) = (name.clone(), MediaType::OciIndex.as_str());
+    let make = Box::pin(async move {
+        let query = ReferrersQuery {
+            subject: &subject,
+            artifact_type: wanted.as_deref(),
+            last: last.as_deref(),
+            limit,
+        };
+        let page = match mirrored {
+            Some(repository) => repository.referrers(query).await?,
+            None => registry.content.referrers.list(&name, query).await?,
+        };
+        let index = Index {
+            schema_version: 2,
+            media_type,
+            manifests: &page.items,
+        };
+        lists.json(&index, &page, |last| last.digest.to_string())
+    });
+    let body = api
+        .lists
+        .shared(|| ListKey::of_repository(request), make)
+        .await?;
+    let mut response = body.response(media_type);
     if artifact_type.is_some() {
         set(
             &mut response,
@@ -65,7 +73,7 @@ pub(crate) async fn list(
             "artifactType",
         );
     }
-    if let Some(end) = end {
+    if let Some(end) = body.last {
         let n = limit.to_string();
         let mut pairs = vec![("last", end.as_str())];
         pairs.extend(requested.map(|_| ("n", n.as_str())));

@@ -44,7 +44,7 @@ pub(crate) struct Api {
     pub(crate) options: HttpOptions,
     pub(crate) admission: Admission,
     pub(crate) manifest_bodies: ManifestBodies,
-    pub(crate) lists: ListResponses,
+    pub(crate) lists: Arc<ListResponses>,
     pub(crate) gateways: Gateways,
 }
 
@@ -57,9 +57,9 @@ impl Api {
                 metrics.unwrap_or_default(),
             ),
             manifest_bodies: ManifestBodies::for_manifests(registry.config().limits.manifest_size),
+            lists: Arc::new(ListResponses::new(&registry.content.backend.reads)),
             registry,
             options,
-            lists: ListResponses::new(),
             gateways: Gateways::default(),
         }
     }

@@ -136,7 +136,7 @@ impl Granted {
 }
 
 /// The repositories that the catalog shows to a user.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq, Eq, Hash)]
 pub struct VisibleRepositories {
     all: bool,
     /// Those that the rules show to the user; with a limited credential, to every client.

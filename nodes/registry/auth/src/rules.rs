@@ -1,6 +1,7 @@
 //! The access rules for users of the htpasswd file and of the OIDC provider. Access that no rule allows is denied.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use roadstead_config::{AccessAction, AccessRule, AccessSettings, OIDC_PREFIX};
@@ -81,6 +82,21 @@ pub(crate) struct RuleVisibility {
     /// For each pattern, whether a rule with it makes its repositories visible to the user.
     patterns: Vec<bool>,
     prefixes: Prefixes,
+}
+
+/// Equal values show the same repositories. `prefixes` follows from the other fields.
+impl PartialEq for RuleVisibility {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.book, &other.book) && self.patterns == other.patterns
+    }
+}
+
+impl Eq for RuleVisibility {}
+
+impl Hash for RuleVisibility {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.patterns.hash(state);
+    }
 }
 
 impl RuleVisibility {

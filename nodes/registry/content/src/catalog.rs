@@ -8,9 +8,7 @@ use std::collections::VecDeque;
 use futures::future::{BoxFuture, FutureExt as _};
 use roadstead_auth::VisibleRepositories;
 use roadstead_oci::Name;
-use roadstead_storage_driver::{
-    BulkReads, DirectoryEntry, Driver, Optional as _, StorePath, layout,
-};
+use roadstead_storage_driver::{DirectoryEntry, Driver, Optional as _, StorePath, layout};
 
 use crate::backend::Backend;
 use crate::backend::links::exists;
@@ -60,14 +58,14 @@ impl Catalog {
         shown: &dyn RepositoryFilter,
     ) -> Result<Page<Name>, RegistryError> {
         let slot = self.backend.slots.long_list();
-        let (store, names) = (self.backend.reads.listings(), (namespace, last));
-        page(&*store, names, limit, shown, &slot).await
+        let names = (namespace, last);
+        page(&*self.backend.store, names, limit, shown, &slot).await
     }
 }
 
 /// At most `limit` repositories of a store after `last` that pass the filter, in a namespace or in all.
 pub(crate) async fn page(
-    store: &dyn BulkReads,
+    store: &dyn Driver,
     (namespace, last): (Option<&Name>, &str),
     limit: usize,
     shown: &dyn RepositoryFilter,
@@ -145,7 +143,7 @@ impl RepositoryFilter for VisibleRepositories {
 }
 
 struct CatalogWalk<'a, 't> {
-    store: &'a dyn BulkReads,
+    store: &'a dyn Driver,
     last: &'a str,
     shown: &'a dyn RepositoryFilter,
     wanted: usize,

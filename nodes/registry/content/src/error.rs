@@ -4,8 +4,6 @@ use roadstead_garbage::CollectError;
 use roadstead_http_server::body::BodyError;
 use roadstead_metadata_client::Unavailable;
 use roadstead_oci::{Digest, ManifestError, Name, Tag};
-use roadstead_sharing::SharedError;
-use roadstead_storage_driver::StoreError;
 use roadstead_tag_rules::Age;
 
 use crate::missing::Missing;
@@ -92,7 +90,7 @@ pub enum RegistryError {
     #[error(transparent)]
     Body(#[from] BodyError),
     #[error(transparent)]
-    Store(#[from] StoreError),
+    Store(#[from] roadstead_storage_driver::StoreError),
     #[error(transparent)]
     Metadata(#[from] Unavailable),
 }
@@ -120,18 +118,6 @@ impl RegistryError {
             name: name.clone(),
             digest: digest.clone(),
             why,
-        }
-    }
-}
-
-/// For the errors of lists.
-impl SharedError for RegistryError {
-    fn for_caller(&self) -> Self {
-        match self {
-            Self::NameUnknown(name) => Self::NameUnknown(name.clone()),
-            Self::Busy(why) => Self::Busy(why),
-            Self::Store(error) => Self::Store(error.duplicate()),
-            other => StoreError::other("listing".to_owned(), other.to_string()).into(),
         }
     }
 }

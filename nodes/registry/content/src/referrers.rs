@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use roadstead_oci::{Algorithm, Descriptor, Digest, Manifest, Name, Shape, Tag};
-use roadstead_sharing::SharedCalls;
 use roadstead_storage_driver::{Optional as _, StorePath, layout};
 use tokio::time::Instant;
 
@@ -18,7 +17,7 @@ use crate::backend::Backend;
 use crate::error::RegistryError;
 use crate::manifest_reader::ManifestReader;
 use crate::memory_budget::{SMALL, Slot};
-use crate::tags::{Page, PageKey};
+use crate::tags::Page;
 use subject_index::{ReferrerType, RepositorySubjects};
 
 mod subject_index;
@@ -83,17 +82,13 @@ pub struct ReferrersQuery<'a> {
     pub limit: usize,
 }
 
-/// A page, the subject and the artifact type.
-type QueryKey = (PageKey, Digest, Option<String>);
-
 /// The referrers of all manifests: `/v2/<name>/referrers/<digest>`.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub struct Referrers {
     backend: Backend,
     reader: ManifestReader,
     /// The subjects of manifests that were read.
     subjects: Arc<SubjectIndex>,
-    pages: Option<SharedCalls<QueryKey, Page<Descriptor>, RegistryError>>,
 }
 
 impl Referrers {
@@ -103,7 +98,6 @@ impl Referrers {
         subjects: Arc<SubjectIndex>,
     ) -> Self {
         Self {
-            pages: backend.reads.calls(),
             backend,
             reader,
             subjects,
@@ -112,34 +106,6 @@ impl Referrers {
 
     /// The referrers of a digest in the order of their digests; none for an unknown digest.
     pub async fn list(
-        &self,
-        name: &Name,
-        query: ReferrersQuery<'_>,
-    ) -> Result<Page<Descriptor>, RegistryError> {
-        let Some(pages) = &self.pages else {
-            return self.read_page(name, query).await;
-        };
-        let page = (name.clone(), query.last.map(str::to_owned), query.limit);
-        let key = (
-            page,
-            query.subject.clone(),
-            query.artifact_type.map(str::to_owned),
-        );
-        let (this, ((name, last, limit), subject, kind)) = (self.clone(), key.clone());
-        let read = Box::pin(async move {
-            let (subject, artifact_type, last) = (&subject, kind.as_deref(), last.as_deref());
-            let query = ReferrersQuery {
-                subject,
-                artifact_type,
-                last,
-                limit,
-            };
-            this.read_page(&name, query).await
-        });
-        Box::pin(pages.next(key, read)).await
-    }
-
-    async fn read_page(
         &self,
         name: &Name,
         query: ReferrersQuery<'_>,

@@ -11,7 +11,6 @@ mod undeletable;
 use bytes::Bytes;
 use roadstead_cache::TagChange;
 use roadstead_oci::{Digest, Name, Tag};
-use roadstead_sharing::SharedCalls;
 use roadstead_storage_driver::{
     DirectoryEntry, Expected, FileVersion, Optional as _, StoreError, StorePath, layout,
 };
@@ -28,7 +27,7 @@ use restorable::RestorableTags;
 const STEP: usize = 1000;
 
 /// A page of a list.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq)]
 pub struct Page<T> {
     pub items: Vec<T>,
     pub more: bool,
@@ -52,46 +51,25 @@ impl<T> Page<T> {
     }
 }
 
-/// A repository, the item after which a page begins, and its length.
-pub(crate) type PageKey = (Name, Option<String>, usize);
-
 /// The tags of all repositories: `/v2/<name>/tags/list`.
 #[derive(Debug, Clone)]
 pub struct Tags {
     backend: Backend,
     creations: TagCreations,
     restorable: RestorableTags,
-    pages: Option<SharedCalls<PageKey, Page<Tag>, RegistryError>>,
 }
 
 impl Tags {
     pub(crate) fn new(backend: Backend) -> Self {
         Self {
-            pages: backend.reads.calls(),
             backend,
             creations: TagCreations::default(),
             restorable: RestorableTags::default(),
         }
     }
 
-    /// At most `limit` tags after `last`. Equal requests at the same time share a page.
+    /// At most `limit` tags after `last`.
     pub async fn list(
-        &self,
-        name: &Name,
-        last: Option<&str>,
-        limit: usize,
-    ) -> Result<Page<Tag>, RegistryError> {
-        let Some(pages) = &self.pages else {
-            return self.read_page(name, last, limit).await;
-        };
-        let key = (name.clone(), last.map(str::to_owned), limit);
-        let (this, (name, last, _)) = (self.clone(), key.clone());
-        let read = Box::pin(async move { this.read_page(&name, last.as_deref(), limit).await });
-        Box::pin(pages.next(key, read)).await
-    }
-
-    /// As [`list`](Self::list), from the store itself.
-    pub(crate) async fn read_page(
         &self,
         name: &Name,
         last: Option<&str>,

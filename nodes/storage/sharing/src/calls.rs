@@ -11,13 +11,17 @@ use parking_lot::Mutex;
 use roadstead_storage_driver::StoreError;
 use roadstead_storage_driver::budget::RequestBudget;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 use tracing::Instrument as _;
 
 use crate::observer::{Observer, SharingEvent};
 
 /// The age of a call from which later callers do not wait for it: one connection that hangs must not stop all readers.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(2);
+
+/// The time for which callers with the same ticket take what a call has found. A lookup reads a link and then a size, and
+/// only then fills the caches: a client that arrives in between must not read both again.
+pub(crate) const FOUND_LASTS: Duration = Duration::from_secs(1);
 
 /// The number of the next call. Unlike a clock, it orders any two events.
 static NEXT_CALL: AtomicU64 = AtomicU64::new(0);
@@ -37,7 +41,7 @@ impl SharedError for StoreError {
 
 /// The calls whose answer a caller may take.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Freshness {
+struct Freshness {
     /// Any answer of this call or a later one.
     since: u64,
     earlier: Earlier,
@@ -53,7 +57,7 @@ pub(crate) enum Earlier {
 }
 
 impl Freshness {
-    pub(crate) fn now(earlier: Earlier) -> Self {
+    fn now(earlier: Earlier) -> Self {
         let since = NEXT_CALL.load(Ordering::SeqCst);
         Self { since, earlier }
     }
@@ -113,15 +117,14 @@ where
     where
         F: Future<Output = Result<V, E>> + Send + 'static,
     {
-        let freshness = Freshness::now(Earlier::Refused);
-        self.read(key, freshness, read).await
+        self.read(key, Earlier::Refused, read).await
     }
 
-    pub(crate) async fn read<F>(&self, key: K, freshness: Freshness, read: F) -> Result<V, E>
+    pub(crate) async fn read<F>(&self, key: K, earlier: Earlier, read: F) -> Result<V, E>
     where
         F: Future<Output = Result<V, E>> + Send + 'static,
     {
-        let budget = RequestBudget::current();
+        let (freshness, budget) = (Freshness::now(earlier), RequestBudget::current());
         let options = budget.as_ref().map(RequestBudget::options);
         let key = (key, options.map(|it| (it.has_retry, it.is_retry)));
         let call = loop {
@@ -171,7 +174,9 @@ where
         let mut running = self.running.lock();
         match running.get(key).and_then(Weak::upgrade) {
             Some(call) if call.number >= freshness.since => return Turn::Fresh(call),
-            Some(call) if call.began.elapsed() < PATIENCE => return Turn::Earlier(call),
+            Some(call) if call.is_worth_waiting_for(freshness.earlier) => {
+                return Turn::Earlier(call);
+            }
             _ => {}
         }
         let (sender, answer) = watch::channel(None);
@@ -207,14 +212,30 @@ where
                 answer = read => Some(answer),
                 () = sender.closed() => None,
             };
-            drop(registration);
+            let is_found = matches!(answer, Some(Ok(_)));
+            let lasting = registration.call.upgrade();
+            let lasting =
+                lasting.filter(|call| is_found && matches!(call.earlier, Earlier::WithTicket(_)));
+            let registration = lasting.is_some().then_some(registration);
             sender.send_replace(answer);
+            if registration.is_some() {
+                sleep(FOUND_LASTS).await;
+            }
         };
         tokio::spawn(run.in_current_span());
     }
 }
 
 impl<V: Clone, E: SharedError> Call<V, E> {
+    /// For a caller that arrived after the call began.
+    fn is_worth_waiting_for(&self, earlier: Earlier) -> bool {
+        if self.answer.borrow().is_some() {
+            // Only calls with a ticket are listed after their end.
+            return earlier == self.earlier;
+        }
+        self.began.elapsed() < PATIENCE
+    }
+
     async fn answer(&self) -> Result<V, E> {
         let mut answer = self.answer.clone();
         let answer = answer.wait_for(Option::is_some).await;

@@ -5,7 +5,6 @@
 mod blob;
 mod blocks;
 mod calls;
-mod listings;
 mod observer;
 mod reader;
 mod reads;

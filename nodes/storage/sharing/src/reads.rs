@@ -5,20 +5,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use roadstead_oci::Digest;
-use roadstead_storage_driver::{BulkReads, Driver, OpenFile, StoreError, StorePath, layout};
+use roadstead_storage_driver::{Driver, OpenFile, StoreError, StorePath, layout};
 use roadstead_util::BufferBudget;
 
 use crate::blob::SharedBlob;
 use crate::blocks::BlockMemory;
-use crate::calls::{Earlier, Freshness, SharedCalls, SharedError};
-use crate::listings::{ListingCalls, SharedListings};
+use crate::calls::{Earlier, SharedCalls, SharedError};
 use crate::observer::{Observer, SharingEvent};
 use crate::reader::SharedContent;
 
 /// Reads of a store that equal reads at the same time share. Cheap to clone.
 ///
 /// A read gets an answer that the store gave after the read began. A *ticket* widens that: it is a number that changes
-/// whenever the file may have been removed, and with it a read also takes what a running read with the same ticket finds.
+/// whenever the file may have been removed, and with it a read also takes what an earlier read with the same ticket finds.
 #[derive(Debug, Clone)]
 pub struct SharedReads {
     store: Arc<dyn Driver>,
@@ -31,7 +30,6 @@ struct Sharing {
     /// By path and limit.
     files: SharedCalls<(StorePath, usize), Bytes>,
     opens: SharedCalls<Digest, Arc<SharedBlob>>,
-    listings: ListingCalls,
     memory: Arc<BlockMemory>,
 }
 
@@ -42,7 +40,6 @@ impl SharedReads {
         let sharing = Sharing {
             files: SharedCalls::new(&observer),
             opens: SharedCalls::new(&observer),
-            listings: ListingCalls::new(&observer),
             memory: Arc::new(BlockMemory::new(budget, observer)),
         };
         let sharing = Some(Arc::new(sharing));
@@ -70,19 +67,6 @@ impl SharedReads {
         E: SharedError,
     {
         Some(SharedCalls::new(&self.sharing.as_ref()?.memory.observer))
-    }
-
-    /// The store for a walk through directories that begins now.
-    pub fn listings(&self) -> Arc<dyn BulkReads> {
-        let store = Arc::clone(&self.store);
-        let Some(sharing) = &self.sharing else {
-            return store;
-        };
-        Arc::new(SharedListings {
-            store,
-            calls: sharing.listings.clone(),
-            freshness: Freshness::now(Earlier::Refused),
-        })
     }
 
     /// Whether reads are shared. If not, tickets are not needed.
@@ -113,7 +97,7 @@ impl SharedReads {
         };
         let (store, key, path) = (Arc::clone(&self.store), (path.clone(), limit), path.clone());
         let get = async move { store.get(&path, limit).await };
-        Box::pin(sharing.files.read(key, Freshness::now(earlier), get)).await
+        Box::pin(sharing.files.read(key, earlier, get)).await
     }
 
     /// Asks the store for a blob. Its readers share their bytes.
@@ -156,7 +140,7 @@ impl SharedReads {
             }
             Ok(memory.register(SharedBlob::new(store, digest, opened)))
         };
-        let blob = sharing.opens.read(key, Freshness::now(earlier), open);
+        let blob = sharing.opens.read(key, earlier, open);
         Ok(SharedContent::open(&sharing.memory, blob.await?))
     }
 

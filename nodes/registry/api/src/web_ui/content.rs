@@ -153,7 +153,8 @@ pub(super) async fn image(
 /// The repositories that the visitor may see.
 fn visible<'a>(api: &'a Api, request: &ApiRequest) -> Result<VisibleContent<'a>, PageError> {
     let shown = request.shown().ok_or(PageError::LoginNeeded)?;
-    Ok(VisibleContent::new(api, request, shown))
+    let has_login = request.user().is_some();
+    Ok(VisibleContent::new(&api.registry, has_login, shown))
 }
 
 /// As for pulls: without access, a repository looks as if it did not exist. A mirror shows what it has stored, without

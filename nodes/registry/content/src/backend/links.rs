@@ -7,8 +7,7 @@ use roadstead_garbage::FetchRecord;
 use roadstead_metadata_client::{Timestamp, Unavailable};
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_storage_driver::{
-    Driver, Existing, FencedPut, FencingToken, FileStore, Optional as _, Put, StoreError,
-    StorePath, layout,
+    Driver, Existing, FencedPut, FencingToken, Optional as _, Put, StoreError, StorePath, layout,
 };
 
 use crate::backend::Backend;
@@ -208,7 +207,7 @@ pub fn link_digest(
     }
 }
 
-pub async fn exists(store: &dyn FileStore, path: &StorePath) -> Result<bool, RegistryError> {
+pub async fn exists(store: &dyn Driver, path: &StorePath) -> Result<bool, RegistryError> {
     Ok(store.stat(path).await.optional()?.is_some())
 }
 

@@ -51,7 +51,7 @@ impl Manifests {
         let mut after: Option<Tag> = None;
         loop {
             let after_text = after.as_ref().map(Tag::as_str);
-            let page = self.tags.read_page(name, after_text, PAGE).await?;
+            let page = self.tags.list(name, after_text, PAGE).await?;
             after = page.items.last().cloned();
             let mut deletions = stream::iter(page.items)
                 .map(|tag| async move {

@@ -40,10 +40,7 @@ impl Tags {
         let (mut found, mut after) = (Vec::new(), None);
         let mut has_more = self.backend.immutable.has_repository(name);
         while has_more {
-            let page = match self
-                .read_page(name, after.as_ref().map(Tag::as_str), STEP)
-                .await
-            {
+            let page = match self.list(name, after.as_ref().map(Tag::as_str), STEP).await {
                 Err(RegistryError::NameUnknown(_)) => break,
                 page => page?,
             };

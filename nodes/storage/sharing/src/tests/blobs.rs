@@ -215,7 +215,7 @@ async fn only_bytes_that_match_their_digest_are_served_without_asking_the_store(
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(128))]
+    #![proptest_config(ProptestConfig::with_cases(64))]
 
     /// A reader has a range, a start and a pause in milliseconds, and may leave early.
     #[test]

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{LATENCY, Site};
 use crate::SharedCalls;
-use crate::calls::PATIENCE;
+use crate::calls::{FOUND_LASTS, PATIENCE};
 use crate::observer::Observer;
 
 fn link() -> StorePath {
@@ -68,24 +68,21 @@ async fn only_an_equal_ticket_takes_what_a_running_read_finds() {
         let found = join_all([first, second].map(|ticket| site.reads.link(&link, ticket))).await;
         assert!(found.iter().all(Result::is_ok));
         assert_eq!(site.calls(), calls, "{first:?} and {second:?}");
+        sleep(FOUND_LASTS + LATENCY).await;
+    }
+    for (ticket, calls) in [
+        (Some(1), 1),
+        (Some(1), 0),
+        (Some(2), 1),
+        (None, 1),
+        (None, 1),
+    ] {
+        site.reads.link(&link, ticket).await.unwrap();
+        assert_eq!(site.calls(), calls, "{ticket:?} after the end of a read");
     }
     let digest = site.put_blob(b"manifest", b"manifest").await;
     join_all((0..200).map(|_| site.reads.content(&digest, 100))).await;
     assert_eq!(site.calls(), 1);
-}
-
-#[tokio::test(start_paused = true)]
-async fn walks_that_began_together_stay_together() {
-    let site = Site::new();
-    site.put(&link(), b"").await;
-    let walk = || async {
-        let store = site.reads.listings();
-        for limit in 1..=10 {
-            store.list(&StorePath::root(), None, limit).await.unwrap();
-        }
-    };
-    join_all((0..50).map(|_| walk())).await;
-    assert!(site.calls() <= 2 * 10);
 }
 
 #[tokio::test(start_paused = true)]
