@@ -94,16 +94,6 @@ pub(super) async fn repository(
     name: &Name,
 ) -> Result<String, PageError> {
     let browser = &api.registry.browser;
-    let has_children = browser.has_children(name, &visible(api, request)?).await?;
-    let mut allowed = check_pull(api, request, name);
-    if allowed.is_ok() && !browser.is_repository(name).await? {
-        allowed = Err(PageError::not_found());
-    }
-    // The name may be that of a namespace, whose path has a slash at its end.
-    if allowed.is_err() && has_children {
-        return Err(PageError::Elsewhere(format!("/{name}/")));
-    }
-    allowed?;
     let filter = request.query.get("tag").unwrap_or_default().trim();
     let from = request.query.get("from");
     let query = TagQuery {
@@ -111,7 +101,24 @@ pub(super) async fn repository(
         from: from.and_then(|from| from.parse().ok()).unwrap_or_default(),
         after: request.query.get("after"),
     };
-    let page = browser.tag_page(name, &query).await?;
+    let (shown, allowed) = (visible(api, request)?, check_pull(api, request, name));
+    let is_allowed = allowed.is_ok();
+    // At the same time: each takes a bucket several requests.
+    let reading = async {
+        if !is_allowed {
+            return Ok(None);
+        }
+        let page = Box::pin(browser.tag_page(name, &query));
+        let (exists, page) = tokio::try_join!(browser.is_repository(name), page)?;
+        Ok::<_, roadstead_content::RegistryError>(exists.then_some(page))
+    };
+    let (has_children, page) = tokio::try_join!(browser.has_children(name, &shown), reading)?;
+    // The name may be that of a namespace, whose path has a slash at its end.
+    if page.is_none() && has_children {
+        return Err(PageError::Elsewhere(format!("/{name}/")));
+    }
+    allowed?;
+    let page = page.ok_or_else(PageError::not_found)?;
     Ok(render(&RepositoryView {
         frame,
         name: name.clone(),

@@ -20,7 +20,7 @@ const AT_ONCE: usize = 25;
 /// Links in one call of the store, which a bucket reads at a time.
 const LINKS: usize = 16;
 
-/// A page that stands in for the order by time waits this long for manifests.
+/// A page that stands in for the order by time waits this long for manifests, unless they are in a bucket.
 const MANIFESTS_WITHIN: Duration = Duration::from_millis(50);
 
 /// Names among which a filter searches where tags are listed by name.
@@ -157,6 +157,7 @@ impl Browser {
             FILTERED
         };
         let (mut names, within) = match first {
+            Some(names) if self.backend.is_on_bucket() => (names, Some(Duration::ZERO)),
             Some(names) => (names, Some(MANIFESTS_WITHIN)),
             None => (self.tag_names(name, query.after, limit + 1).await?, None),
         };
