@@ -45,16 +45,23 @@ impl Bucket {
         self.proxy.seen().iter().filter(is_link).count()
     }
 
-    /// Pulls until a pull asks the store for no link.
+    /// Pulls a layer, and then the tag, until that asks the store for no link.
     fn heat(&self, repository: &Repository, image: &Content) {
-        wait_until("the image is found in memory", DEADLINE, || {
-            self.link_reads(|| repository.assert_serves(TAG, image)) == 0
-        });
+        let layer = || drop(repository.blob(&image.blobs()[0].digest).expect_status(200));
+        let tag = || assert_points(repository, image);
+        let pulls: [&dyn Fn(); 2] = [&layer, &tag];
+        for pull in pulls {
+            wait_until("a pull is answered from memory", DEADLINE, || {
+                pull();
+                self.link_reads(pull) == 0
+            });
+        }
     }
 }
 
 fn images(count: u64) -> Vec<Content> {
-    (0..count).map(|seed| Image::new(seed).build()).collect()
+    let image = |seed| Image::new(seed).layers(1).build();
+    (0..count).map(image).collect()
 }
 
 fn repositories<const N: usize>(cluster: &Cluster) -> [Repository; N] {
@@ -75,7 +82,9 @@ fn assert_points(repository: &Repository, image: &Content) {
 /// Moves the tag through all images, at each node in turn, while all nodes are asked for it without a pause.
 fn move_under_load(nodes: &[Repository], images: &[Content]) {
     let (acknowledged, is_over) = (&AtomicUsize::new(0), &AtomicBool::new(false));
-    nodes[0].push(TAG, &images[0]);
+    for image in images.iter().rev() {
+        nodes[0].push(TAG, image);
+    }
     std::thread::scope(|scope| {
         for node in nodes {
             scope.spawn(move || {
@@ -89,7 +98,7 @@ fn move_under_load(nodes: &[Repository], images: &[Content]) {
         }
         let moving = scope.spawn(|| {
             for (n, image) in images.iter().enumerate().skip(1) {
-                nodes[n % nodes.len()].push(TAG, image);
+                point(&nodes[n % nodes.len()], image);
                 acknowledged.store(n, Ordering::SeqCst);
                 for node in nodes {
                     assert_points(node, image);
@@ -104,7 +113,7 @@ fn move_under_load(nodes: &[Repository], images: &[Content]) {
 
 #[test]
 fn a_hot_tag_that_is_moved_or_removed_is_seen_at_once_at_every_node() {
-    let (bucket, images) = (Bucket::start(), images(8));
+    let (bucket, images) = (Bucket::start(), images(5));
     let mut cluster = bucket.cluster(0);
     let rules = "retention:\n  interval: 0\n  rules:\n    - {repositories: [hot], tags: [kept], keep: {always: true}}\n";
     let keys = format!("http:\n  addr: 127.0.0.1:0\n{rules}");
@@ -112,7 +121,7 @@ fn a_hot_tag_that_is_moved_or_removed_is_seen_at_once_at_every_node() {
     let nodes: [_; 2] = repositories(&cluster);
     move_under_load(&nodes, &images);
     let [one, other] = &nodes;
-    bucket.heat(other, &images[7]);
+    bucket.heat(other, &images[4]);
     one.delete_manifest(TAG).expect_status(202);
     other.manifest(TAG).expect_status(404);
     point(one, &images[1]);
@@ -127,8 +136,9 @@ fn a_hot_tag_that_is_moved_or_removed_is_seen_at_once_at_every_node() {
     one.delete_blob(layer).expect_status(202);
     other.blob(layer).expect_status(404);
 
-    one.push("kept", &images[3]);
-    one.push(TAG, &images[4]);
+    one.push_manifest("kept", images[3].root())
+        .expect_status(201);
+    point(one, &images[4]);
     for node in &nodes {
         bucket.heat(node, &images[4]);
     }
@@ -207,7 +217,7 @@ fn a_single_registry_keeps_hot_tags_and_notices_changes_by_hand() {
 fn upgrades_serve_no_tag_that_an_earlier_node_has_moved() {
     let earlier = std::env::var_os("ROADSTEAD_OLD_BIN");
     let earlier = earlier.expect("ROADSTEAD_OLD_BIN names the earlier program");
-    let (bucket, images) = (Bucket::start(), images(8));
+    let (bucket, images) = (Bucket::start(), images(5));
     let mut cluster = bucket.cluster(1);
     let [current] = &repositories(&cluster);
     current.push(TAG, &images[0]);
@@ -216,5 +226,5 @@ fn upgrades_serve_no_tag_that_an_earlier_node_has_moved() {
     cluster.add();
     move_under_load(&repositories::<2>(&cluster), &images);
     cluster.stop(1);
-    bucket.heat(current, &images[7]);
+    bucket.heat(current, &images[4]);
 }

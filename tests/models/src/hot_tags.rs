@@ -166,7 +166,7 @@ impl Model for HotTags {
                 answer.is_none_or(|version| version >= world.promised)
             }),
             Property::sometimes("a changed tag comes from memory", |_, world: &World| {
-                world.writers.iter().all(Writer::is_over)
+                world.writers.into_iter().all(Writer::is_over)
                     && world.reader.answer().is_some_and(|version| version > 0)
             }),
         ]

@@ -58,7 +58,7 @@ impl Writer {
         self.waits = self.waits.saturating_sub(1);
     }
 
-    pub(super) fn is_over(&self) -> bool {
+    pub(super) fn is_over(self) -> bool {
         self.phase == Phase::Over
     }
 }
