@@ -169,6 +169,9 @@ fn everything_else(bench: &Bench, digest: &Digest) {
         "the tag and the revision; the bytes are remembered: {tag:?}"
     );
     let digest = image.root().digest.to_string();
-    let by_digest = bench.asked(|repository| drop(repository.manifest(&digest)));
-    assert_eq!(by_digest.len(), 1, "the revision: {by_digest:?}");
+    wait_until("the revision is remembered", SOON, || {
+        let by_digest = bench.asked(|repository| drop(repository.manifest(&digest)));
+        assert!(by_digest.len() <= 1, "the revision: {by_digest:?}");
+        by_digest.is_empty()
+    });
 }

@@ -224,7 +224,9 @@ impl Blobs {
         if linked == *digest {
             let cache = &self.backend.cache;
             cache.insert(ticket, key, &CachedDescriptor::of_blob(opened.size));
-            cache.lease_link(ticket, key, opened.size);
+            if is_pull {
+                cache.lease_link(ticket, key, opened.size);
+            }
         }
         Ok((linked, opened))
     }
