@@ -173,6 +173,7 @@ fn in_production(
                     samples.push(sample);
                 }
                 Err(error) => {
+                    writeln!(std::io::stdout(), "{error:#}")?;
                     failures += 1;
                     notes.push(format!("{error:#}"));
                 }

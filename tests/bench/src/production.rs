@@ -86,7 +86,8 @@ impl<'a> Production<'a> {
         for (number, set_up) in set_ups(programs, earlier).into_iter().enumerate() {
             let mut own = scenarios.clone();
             own.retain(|scenario| scenario.compares(&set_up));
-            if own.is_empty() {
+            // A quick run saves the start of a cluster that differs only in a setting.
+            if own.is_empty() || (bench.is_quick && set_up == SetUp::WithoutCaches) {
                 continue;
             }
             let (name, is_peer) = (set_up.name().to_owned(), matches!(set_up, SetUp::Peer(_)));

@@ -48,9 +48,9 @@ fn the_production_set_up_is_measured_against_its_aims() {
     assert!(copies >= Some(2.0), "{printed}");
     let succeeded = &line("production-outage", "docker-registry")["rate"]["median"];
     assert_eq!(*succeeded, 0.0, "{printed}");
-    // All but the comparison with an earlier build.
+    // All but the comparison with an earlier build, and the cluster without caches.
     let aims = report["aims"].as_array().expect("aims");
-    assert_eq!(aims.len(), 10, "{printed}");
+    assert_eq!(aims.len(), 8, "{printed}");
 }
 
 #[test]
