@@ -20,7 +20,7 @@ use crate::retries::is_recent;
 
 /// A read that has waited this long raises a doubt, unless the store has answered another request meanwhile.
 const QUIET: Duration = Duration::from_secs(1);
-/// From one probe to the next; half of it while refusals are still being counted.
+/// From one probe to the next; half of it while the first run of refusals is being counted.
 const PROBE_EVERY: Duration = Duration::from_secs(1);
 /// A store hangs if no probe ends within three times its recent latency, kept within these limits.
 const LEAST_PATIENCE: Duration = Duration::from_secs(3);
@@ -31,9 +31,10 @@ const STEP: Duration = Duration::from_millis(100);
 const FAILED_PROBES: u32 = 3;
 /// Failures in a row that an outage needs, those of probes included.
 const FAILURES: u32 = 6;
-/// The same if the store asks to slow down: one that refuses four of five requests has such a run once in 200 times.
+/// The same if the store asks to slow down, or shortly after a run of failures that was no outage. A store that refuses
+/// four of five requests has such a run once in 200 times.
 const THROTTLED_FAILURES: u32 = 24;
-/// The same shortly after a run of failures that was no outage: once in 45,000 times.
+/// The same if both hold: once in 45,000 times.
 const FLAKY_FAILURES: u32 = 48;
 /// While the store refuses within this time, a read sends a probe of its own: so the first after the outage succeeds.
 const TRIAL: Duration = Duration::from_millis(500);
@@ -76,8 +77,8 @@ impl StoreRecord {
 
     fn has_failed_enough(&self) -> bool {
         let needed = match (is_recent(self.flaky_at), self.is_throttled) {
-            (true, _) => FLAKY_FAILURES,
-            (false, true) => THROTTLED_FAILURES,
+            (true, true) => FLAKY_FAILURES,
+            (true, false) | (false, true) => THROTTLED_FAILURES,
             (false, false) => FAILURES,
         };
         self.failures >= needed
@@ -174,15 +175,19 @@ impl CircuitBreaker {
                 () = self.doubt.notified() => {}
                 _outage = self.health.until_failing() => {}
             }
-            let (answers, has_failed) = {
+            let (answers, has_failed, is_flaky) = {
                 let record = self.record.lock();
-                (record.answers, record.failures > 0)
+                (
+                    record.answers,
+                    record.failures > 0,
+                    is_recent(record.flaky_at),
+                )
             };
             let is_quiet = self.health.since_last_success();
             let is_quiet = is_quiet.is_none_or(|quiet| quiet >= QUIET);
             if has_failed {
                 // The request's own retry may settle it.
-                sleep(PROBE_EVERY / 2).await;
+                sleep(PROBE_EVERY / if is_flaky { 1 } else { 2 }).await;
             }
             if has_failed || is_quiet || self.health.is_failing() {
                 self.probe_until_answered(answers, &probe).await;
@@ -198,8 +203,9 @@ impl CircuitBreaker {
     ) {
         let (mut probes, mut findings) = (FuturesUnordered::new(), ProbeFindings::default());
         let mut probed_at: Option<Instant> = None;
+        let is_flaky = is_recent(self.record.lock().flaky_at);
         while self.is_unanswered(answers, &findings) {
-            let is_counting = probes.is_empty() && !self.health.is_failing();
+            let is_counting = probes.is_empty() && !is_flaky && !self.health.is_failing();
             let interval = PROBE_EVERY / if is_counting { 2 } else { 1 };
             let began = Instant::now();
             if probed_at.is_none_or(|at| at.elapsed() >= interval) {
