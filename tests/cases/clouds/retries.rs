@@ -28,6 +28,7 @@ pub(crate) fn request(client: &Client, kind: &str, image: &Content) -> Answer {
         "unknown tag" => repository.manifest("unknown"),
         "unknown digest" => repository.manifest(&Digest::of(Algorithm::Sha256, b"").to_string()),
         "blob" => repository.blob(&image.blobs()[0].digest),
+        "unknown blob" => repository.blob(&Digest::of(Algorithm::Sha256, b"unknown")),
         "list" => client.get(&repository.path("tags/list")),
         "chunk" => repository.patch(&repository.open_upload(), b"a chunk"),
         "large chunk" => repository.patch(&repository.open_upload(), &noise(1, 2 << 20)),
@@ -65,6 +66,7 @@ impl StoreProxies {
             let (kind, status) = match kind {
                 "tag" => ("unknown tag", 404),
                 "digest" => ("unknown digest", 404),
+                "blob" => ("unknown blob", 404),
                 kind => (kind, 299),
             };
             self.count();
@@ -74,8 +76,10 @@ impl StoreProxies {
             let refused = request(client, kind, image).expect_status(503);
             let failing = self.count();
             self.set(ProxyFault::None);
+            // On a slow machine the circuit breaker may have opened meanwhile.
+            let least = usize::from(refused.header("roadstead-degraded").is_none());
             assert!(
-                (1..=2 * working).contains(&failing),
+                (least..=2 * working).contains(&failing),
                 "{kind} during {outage:?}: {failing} requests instead of {working}"
             );
             refused.expect_header("retry-after");

@@ -132,7 +132,13 @@ fn a_hanging_store_gives_503_in_time_and_gets_no_request_for_a_client_that_left(
     }
     thread::scope(|scope| {
         for url in &urls {
-            for kind in ["unknown tag", "blob", "layer", "large chunk", "manifest"] {
+            for kind in [
+                "unknown tag",
+                "unknown blob",
+                "layer",
+                "large chunk",
+                "manifest",
+            ] {
                 let (client, image) = (Client::with_timeout(url, REFUSED_WITHIN), &site.image);
                 scope.spawn(move || request(&client, kind, image).expect_status(503));
             }

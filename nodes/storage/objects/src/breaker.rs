@@ -60,6 +60,8 @@ struct StoreRecord {
     failures: u32,
     last_failure: String,
     is_throttled: bool,
+    /// The last failure had a `Retry-After`.
+    wants_pause: bool,
     /// The end of the last run of failures that was no outage.
     flaky_at: Option<Instant>,
     refuses_quickly: bool,
@@ -87,7 +89,7 @@ impl StoreRecord {
     fn take_trial(&mut self) -> bool {
         let now = Instant::now();
         let until = self.trials_until.unwrap_or(now).max(now) + TRIAL_EVERY;
-        let has_one = self.refuses_quickly && until <= now + TRIALS_SAVED;
+        let has_one = self.refuses_quickly && !self.wants_pause && until <= now + TRIALS_SAVED;
         if has_one {
             self.trials_until = Some(until);
         }
@@ -130,6 +132,7 @@ impl CircuitBreaker {
         let mut record = self.record.lock();
         record.failures = record.failures.saturating_add(1);
         record.is_throttled |= matches!(failure.status, Some(429 | 503));
+        record.wants_pause = failure.retry_after.is_some();
         record.last_failure = format!("{}: {}", failure.what, failure.details());
         self.doubt.notify_one();
     }
