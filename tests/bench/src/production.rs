@@ -146,9 +146,6 @@ impl<'a> Production<'a> {
             _ if stack.set_up == SetUp::Directory => (None, None),
             _ => (Some(requests / done.units), None),
         };
-        if scenario == Scenario::Outage {
-            loads::recover(stack)?;
-        }
         Ok(Sample {
             server: stack.set_up.name().to_owned(),
             round,

@@ -35,9 +35,9 @@ const MANIFEST_CONNECTIONS: usize = 32;
 const LARGEST_LAYER: u64 = 256 << 20;
 
 /// Pulls during an outage begin at this interval, whatever became of earlier ones.
-const PULL_EVERY: Duration = Duration::from_millis(25);
+const PULL_EVERY: Duration = Duration::from_millis(50);
 /// A pull during an outage has failed if the registry is silent for this long.
-const PATIENCE: Duration = Duration::from_secs(5);
+const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Work that is ready to be measured.
 type Prepared<'a> = Box<dyn FnOnce() -> Result<WorkDone> + 'a>;
@@ -88,6 +88,9 @@ pub(super) fn prepare<'a>(
     scenario: Scenario,
     round: usize,
 ) -> Result<Option<Prepared<'a>>> {
+    if scenario != Scenario::Idle {
+        recover(stack)?;
+    }
     let (entry, node, time) = (&stack.server.target, &stack.nodes[0], bench.time);
     let seed = 2 * round as u64 + 2;
     let few = |clients: usize| if bench.is_quick { 6 } else { clients };
@@ -117,7 +120,11 @@ pub(super) fn prepare<'a>(
         }
         Scenario::Layer => {
             let pull = move || work::pull(node, &stack.layer, layer_bytes(bench), 1);
-            pull()?;
+            wait_until("the node serves the layer without the bucket", || {
+                let before = stack.door.traffic().bytes;
+                pull()?;
+                Ok(stack.door.traffic().bytes - before < layer_bytes(bench) / 2)
+            })?;
             Box::new(move || repeated(time / 2, pull))
         }
         Scenario::TagMove { hangs } => {
@@ -128,7 +135,7 @@ pub(super) fn prepare<'a>(
         Scenario::Outage => {
             let content = KnownContent::of(REPOSITORY, "small", &small_image());
             pull_at_each_node(stack, &content)?;
-            Box::new(move || outage(stack, &content, time))
+            Box::new(move || outage(stack, &content, time * 2))
         }
         Scenario::Idle => return Ok(None),
     }))
@@ -242,10 +249,10 @@ fn outage(stack: &Stack, content: &[KnownContent], time: Duration) -> Result<Wor
     })
 }
 
-/// Waits until each instance writes to the bucket again, so that the next outage is a new one.
-pub(super) fn recover(stack: &Stack) -> Result<()> {
+/// Waits until each instance writes to the bucket, so that an outage or a paused node does not affect the next work.
+fn recover(stack: &Stack) -> Result<()> {
     let recovered = together(NODES, |node| {
-        wait_until("each instance takes pushes after the outage", || {
+        wait_until("each instance takes pushes", || {
             let mut blob = Blob::new(fastrand::u64(..), 64);
             let (digest, bytes) = (blob.digest(), blob.bytes());
             let client = Client::new(&stack.nodes[node]);
