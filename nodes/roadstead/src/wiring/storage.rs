@@ -21,16 +21,16 @@ pub(crate) use bucket::BucketLocation;
 use bucket::Writers;
 pub(crate) use bucket_start::{BucketStart, store_error};
 use root_lock::RootLock;
+use session_directory::SessionDirectory;
 
 mod bucket;
 mod bucket_start;
 mod root_lock;
+mod session_directory;
 
 /// In the storage root, outside the CNCF registry's layout, or in `metadata.dir`.
 pub(crate) const SESSIONS: &str = "sessions.redb";
 pub(super) const EVENTS: &str = "events.redb";
-/// The file with the id of the server that owns the directory. The lock on the log beside it proves ownership.
-const OWNER: &str = "owner";
 
 /// The error of commands that need storage, if the file names none.
 pub(crate) const NO_DRIVER: &str =
@@ -316,82 +316,6 @@ async fn claim_bucket(
     let claim = claim.map(|claim| claim.with_lease(lease));
     start.complete("", "");
     Ok(claim)
-}
-
-/// The directory for upload sessions and notifications of a server that stores content in a bucket. The log in it
-/// locks it.
-struct SessionDirectory {
-    path: PathBuf,
-    metadata: LocalMetadata,
-    owner: String,
-}
-
-impl SessionDirectory {
-    /// `None` if the default directory cannot be used.
-    fn open(named: Option<&Path>) -> Result<Option<Self>> {
-        let path = named.map_or_else(default_directory, Path::to_owned);
-        let opened = Self::open_at(path.clone());
-        match (opened, named) {
-            (Ok(directory), _) => Ok(Some(directory)),
-            (Err(Unopened::InUse), _) => bail!(
-                "metadata.dir: {} is in use by another roadstead; give each its own directory",
-                path.display()
-            ),
-            (Err(Unopened::Failed(error)), Some(_)) => {
-                Err(error).with_context(|| format!("metadata.dir: {}", path.display()))
-            }
-            (Err(Unopened::Failed(error)), None) => {
-                tracing::warn!(
-                    "uploads in progress will not survive a restart: {} cannot be used ({error:#}); name a directory in \
-                     metadata.dir",
-                    path.display()
-                );
-                Ok(None)
-            }
-        }
-    }
-
-    fn open_at(path: PathBuf) -> Result<Self, Unopened> {
-        std::fs::create_dir_all(&path)?;
-        let metadata =
-            match LocalMetadata::open(LogLocation::File(path.join(SESSIONS)), system_clock()) {
-                Err(error) if error.is_in_use() => return Err(Unopened::InUse),
-                opened => opened.map_err(anyhow::Error::from)?,
-            };
-        let owner = owner(&path.join(OWNER))?;
-        Ok(Self {
-            path,
-            metadata,
-            owner,
-        })
-    }
-}
-
-enum Unopened {
-    InUse,
-    Failed(anyhow::Error),
-}
-
-impl<E: Into<anyhow::Error>> From<E> for Unopened {
-    fn from(error: E) -> Self {
-        Self::Failed(error.into())
-    }
-}
-
-/// The id in the file, created if there is none. The directory is locked.
-fn owner(file: &Path) -> Result<String> {
-    let known = match std::fs::read_to_string(file) {
-        Ok(text) => text.trim().parse::<uuid::Uuid>().ok(),
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
-        Err(error) => return Err(error.into()),
-    };
-    if let Some(known) = known {
-        return Ok(known.to_string());
-    }
-    // If a power failure damages the file, the next start waits for the old claim.
-    let owner = uuid::Uuid::new_v4().to_string();
-    std::fs::write(file, &owner)?;
-    Ok(owner)
 }
 
 /// In the volume of the CNCF registry's images, or beside the default storage root.

@@ -1,0 +1,88 @@
+//! `metadata.dir` of a single registry on a bucket.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result, bail};
+use roadstead_metadata_client::{LocalMetadata, LogLocation};
+use roadstead_util::system_clock;
+
+use super::{SESSIONS, default_directory};
+
+/// The file with the id of the server that owns the directory. The lock on the log beside it proves ownership.
+const OWNER: &str = "owner";
+
+/// The directory for upload sessions and notifications of a server that stores content in a bucket. The log in it
+/// locks it.
+pub(super) struct SessionDirectory {
+    pub(super) path: PathBuf,
+    pub(super) metadata: LocalMetadata,
+    pub(super) owner: String,
+}
+
+impl SessionDirectory {
+    /// `None` if the default directory cannot be used.
+    pub(super) fn open(named: Option<&Path>) -> Result<Option<Self>> {
+        let path = named.map_or_else(default_directory, Path::to_owned);
+        let opened = Self::open_at(path.clone());
+        match (opened, named) {
+            (Ok(directory), _) => Ok(Some(directory)),
+            (Err(Unopened::InUse), _) => bail!(
+                "metadata.dir: {} is in use by another roadstead; give each its own directory",
+                path.display()
+            ),
+            (Err(Unopened::Failed(error)), Some(_)) => {
+                Err(error).with_context(|| format!("metadata.dir: {}", path.display()))
+            }
+            (Err(Unopened::Failed(error)), None) => {
+                tracing::warn!(
+                    "uploads in progress will not survive a restart: {} cannot be used ({error:#}); name a directory in \
+                     metadata.dir",
+                    path.display()
+                );
+                Ok(None)
+            }
+        }
+    }
+
+    fn open_at(path: PathBuf) -> Result<Self, Unopened> {
+        std::fs::create_dir_all(&path)?;
+        let metadata =
+            match LocalMetadata::open(LogLocation::File(path.join(SESSIONS)), system_clock()) {
+                Err(error) if error.is_in_use() => return Err(Unopened::InUse),
+                opened => opened.map_err(anyhow::Error::from)?,
+            };
+        let owner = owner(&path.join(OWNER))?;
+        Ok(Self {
+            path,
+            metadata,
+            owner,
+        })
+    }
+}
+
+enum Unopened {
+    InUse,
+    Failed(anyhow::Error),
+}
+
+impl<E: Into<anyhow::Error>> From<E> for Unopened {
+    fn from(error: E) -> Self {
+        Self::Failed(error.into())
+    }
+}
+
+/// The id in the file, created if there is none. The directory is locked.
+fn owner(file: &Path) -> Result<String> {
+    let known = match std::fs::read_to_string(file) {
+        Ok(text) => text.trim().parse::<uuid::Uuid>().ok(),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
+        Err(error) => return Err(error.into()),
+    };
+    if let Some(known) = known {
+        return Ok(known.to_string());
+    }
+    // If a power failure damages the file, the next start waits for the old claim.
+    let owner = uuid::Uuid::new_v4().to_string();
+    std::fs::write(file, &owner)?;
+    Ok(owner)
+}
