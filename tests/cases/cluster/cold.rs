@@ -141,7 +141,9 @@ fn nodes_serve_pulls_without_a_quorum_and_join_when_it_is_back() {
 
 #[test]
 fn a_revocation_that_only_the_members_have_holds_without_a_quorum() {
-    let (mut cluster, home) = (Cluster::start(0), scratch());
+    let (mut group, home) = (Group::new(1..=3), scratch());
+    group.start_all();
+    let mut cluster = Cluster::around(group, 0);
     fill(&mut cluster);
     let keys = with_users(&home);
     cluster.restart_with(0, &keys);
