@@ -110,7 +110,7 @@ impl StorageProof {
                 rung = Some(Instant::now());
             }
             silent.retain(|node| others.contains(node));
-            if silent.is_empty() {
+            if silent.is_empty() || self.is_outage_of(&silent, &view.nodes).await {
                 (silent, since) = (others, Instant::now());
             } else if since.elapsed() > TIMEOUT {
                 break None;
@@ -129,6 +129,20 @@ impl StorageProof {
                 self.setting
             ),
         }
+    }
+
+    /// Whether the outage in which this node has started goes on for these others: then their silence proves nothing.
+    async fn is_outage_of(&self, silent: &BTreeSet<NodeId>, nodes: &Nodes) -> bool {
+        if !self.store.health().is_start_postponed() {
+            return false;
+        }
+        let members = self.metadata.members().await.into_iter();
+        let degraded: Vec<_> = members
+            .filter_map(|it| it.1.ok())
+            .flat_map(|it| it.degraded_nodes)
+            .collect();
+        let mut silent = silent.iter().filter_map(|id| nodes.get(id));
+        silent.all(|node| degraded.contains(&node.address))
     }
 
     /// The nodes that joined before this one, and may still run.
