@@ -5,15 +5,13 @@ use std::sync::Arc;
 use roadstead_config::Config;
 use roadstead_content::Content;
 use roadstead_jobs::Retention;
-use roadstead_last_known::LastKnown;
-use roadstead_logins::Logins;
+use roadstead_last_known::{LastKnown, TokenListing};
+use roadstead_logins::{AccessTokenCache, Logins};
 use roadstead_metadata_client::Metadata;
 use roadstead_mirror::{Mirrors, Upstreams};
 use roadstead_telemetry::metrics::{LastKnownMetrics, RetentionMetrics};
 use roadstead_ui::Browser;
 use roadstead_util::system_clock;
-
-use crate::stale::StoredTokenNames;
 
 /// One of each feature, over the same content.
 #[derive(Debug)]
@@ -58,5 +56,19 @@ impl Registry {
 
     pub fn config(&self) -> &Config {
         &self.content.backend.config
+    }
+}
+
+/// Lets the notes keep the names of the tokens' files over a restart.
+#[derive(Debug)]
+struct StoredTokenNames(AccessTokenCache);
+
+impl TokenListing for StoredTokenNames {
+    fn names(&self) -> Option<Vec<String>> {
+        self.0.stored_names()
+    }
+
+    fn restore(&self, names: &[String]) {
+        self.0.begin_without_storage(names);
     }
 }

@@ -4,8 +4,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use http::{HeaderName, StatusCode};
-use roadstead_last_known::{Stale, TokenListing};
-use roadstead_logins::AccessTokenCache;
+use roadstead_last_known::Stale;
 use roadstead_storage_driver::budget::RequestBudget;
 use tokio::time::timeout;
 
@@ -78,18 +77,4 @@ fn marked(api: &Api, stale: Stale<HandlerResult>) -> HandlerResult {
     response.headers_mut().insert(STALE, stale.age.into());
     api.registry.last_known.count_stale();
     Ok(response)
-}
-
-/// Lets the notes keep the names of the tokens' files over a restart.
-#[derive(Debug)]
-pub(crate) struct StoredTokenNames(pub(crate) AccessTokenCache);
-
-impl TokenListing for StoredTokenNames {
-    fn names(&self) -> Option<Vec<String>> {
-        self.0.stored_names()
-    }
-
-    fn restore(&self, names: &[String]) {
-        self.0.begin_without_storage(names);
-    }
 }

@@ -5,9 +5,7 @@
 
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use roadstead_metadata_client::{GcObject, InvalidationUpdate, Unavailable};
-use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::keeper::Keeper;
@@ -20,28 +18,6 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// A pull waits this long for the metadata service: longer than an election.
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(4);
-
-/// The state of the metadata service that the notes reflect.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ClusterPosition {
-    /// The version of the announced deletions.
-    pub(crate) deletions: Option<u64>,
-    /// The version of the condemned objects.
-    pub(crate) collection: u64,
-    /// A node of an early release deletes without an announcement.
-    pub(crate) has_silent_node: bool,
-    /// The lease under which the cache has reported all condemned objects up to that version.
-    #[serde(skip)]
-    pub(crate) epoch: Option<u64>,
-}
-
-#[derive(Debug, Default)]
-pub(crate) struct ClusterFollower {
-    /// Locked before the notes.
-    pub(crate) position: Mutex<ClusterPosition>,
-    /// Locked during a catch-up, which all waiting pulls share. Contains the beginning and outcome of the last one.
-    caught_up: tokio::sync::Mutex<Option<(Instant, bool)>>,
-}
 
 impl Keeper {
     /// Keeps up with the metadata service, which remembers only its latest deletions. Never ends.

@@ -13,9 +13,9 @@ use std::fmt::Write as _;
 use roadstead_oci::{Algorithm, Digest, Name};
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::ClusterPosition;
 use crate::link::Link;
 use crate::notebook::{Note, RepositoryNotes};
+use crate::position::ClusterPosition;
 
 const FORMAT: &str = "roadstead-last-known 1 ";
 

@@ -14,11 +14,11 @@ use roadstead_telemetry::metrics::LastKnownMetrics;
 use roadstead_util::{Clock, system_clock, unix_seconds};
 use tokio::sync::Notify;
 
-use crate::cluster::ClusterFollower;
 use crate::link::Link;
 use crate::notebook::{Finding, Note, Notebook, ReadStamp};
-use crate::pinned::PinnedRepositories;
-use crate::saving::{NotesSaver, TokenListing};
+use crate::pins::PinnedRepositories;
+use crate::position::ClusterFollower;
+use crate::saver::{NotesSaver, TokenListing};
 
 /// A note is served only if the store confirmed it this shortly before its last answer, in seconds: an older tag could
 /// roll a deployment back.

@@ -11,7 +11,8 @@ use tokio_util::task::TaskTracker;
 use crate::keeper::Keeper;
 use crate::link::Link;
 use crate::notebook::{Finding, ReadStamp};
-use crate::saving::{TokenListing, discard_notes};
+use crate::saver::TokenListing;
+use crate::saving::discard_notes;
 
 /// The last-known content of a server. The default notes nothing and serves nothing, at no cost.
 #[derive(Debug, Default)]

@@ -12,9 +12,13 @@ mod last_known;
 mod link;
 mod notebook;
 mod pinned;
+mod pins;
+mod position;
 mod recheck;
+mod saver;
 mod saving;
 mod work_set;
 
 pub use last_known::{LastKnown, NoteTicket, Stale};
-pub use saving::{TokenListing, discard_notes};
+pub use saver::TokenListing;
+pub use saving::discard_notes;

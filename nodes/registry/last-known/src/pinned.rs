@@ -7,16 +7,14 @@ use std::time::Duration;
 
 use futures::future::{join_all, ready};
 use futures::{StreamExt as _, stream};
-use roadstead_content::{RegistryError, RepositoryFilter, RepositoryNames};
+use roadstead_content::{RegistryError, RepositoryNames};
 use roadstead_disk_cache::FillError;
 use roadstead_metadata_client::relay_tags;
-use roadstead_oci::{Digest, GlobKind, Globs, Name, Tag};
+use roadstead_oci::{Digest, Name, Tag};
 use roadstead_storage_driver::StoreError;
-use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::keeper::Keeper;
-use crate::work_set::WorkSet;
 use survey::Survey;
 
 /// The interval of surveys of all pinned repositories: before their links are due one by one.
@@ -35,67 +33,7 @@ const AT_ONCE: usize = 4;
 /// Nodes relay only tags that move. A change of this one tells them of any push.
 const PUSH_SIGNAL: &str = "_roadstead-pinned";
 
-/// The setting `pinned`, and the work for it.
-#[derive(Debug)]
-pub(crate) struct PinnedRepositories {
-    patterns: Option<Globs>,
-    /// The beginnings of the patterns, up to the first star.
-    prefixes: Vec<String>,
-    changed: WorkSet<Name>,
-    all_changed: Notify,
-    /// Repositories that were pushed to here, of which other nodes have yet to hear.
-    pushed: WorkSet<Name>,
-}
-
 type Surveys = HashMap<Name, Survey>;
-
-impl PinnedRepositories {
-    pub(crate) fn new(patterns: &[String]) -> Self {
-        let literal = |pattern: &String| pattern.split('*').next().unwrap_or_default().to_owned();
-        Self {
-            patterns: (!patterns.is_empty()).then(|| Globs::new(GlobKind::Repository, patterns)),
-            prefixes: patterns.iter().map(literal).collect(),
-            changed: WorkSet::default(),
-            all_changed: Notify::new(),
-            pushed: WorkSet::default(),
-        }
-    }
-
-    pub(crate) fn contains(&self, name: &Name) -> bool {
-        let patterns = self.patterns.as_ref();
-        patterns.is_some_and(|patterns| patterns.matches(name.as_str()))
-    }
-
-    /// Reads the repository again soon, if it is pinned.
-    pub(crate) fn survey(&self, name: &Name) {
-        if self.contains(name) {
-            self.changed.add(name.clone());
-        }
-    }
-
-    pub(crate) fn survey_all(&self) {
-        self.all_changed.notify_one();
-    }
-
-    /// The same at all nodes.
-    pub(crate) fn announce(&self, name: &Name) {
-        if self.contains(name) {
-            self.changed.add(name.clone());
-            self.pushed.add(name.clone());
-        }
-    }
-}
-
-impl RepositoryFilter for PinnedRepositories {
-    fn has(&self, name: &Name) -> bool {
-        self.contains(name)
-    }
-
-    fn may_have(&self, beginning: &str) -> bool {
-        let mut prefixes = self.prefixes.iter();
-        prefixes.any(|it| it.starts_with(beginning) || beginning.starts_with(it.as_str()))
-    }
-}
 
 impl Keeper {
     /// Tells the other nodes of pushes to pinned repositories. Never ends.

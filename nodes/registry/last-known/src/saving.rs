@@ -1,17 +1,15 @@
 //! Keeps the notes beside the disk cache, for a start during an outage.
 
 use std::cmp::Reverse;
-use std::fmt;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use roadstead_config::{Config, DriverKind};
 use roadstead_oci::{Algorithm, Digest};
-use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -37,37 +35,6 @@ const OPEN_INTERVAL: Duration = Duration::from_millis(200);
 /// Seconds for which a node may be down and still take an outage for the one that it saw: enough for a reboot. The store
 /// may have worked in between, and other nodes may have moved tags.
 const SAME_OUTAGE: u64 = 30 * 60;
-
-/// The names of the files of access tokens in the store.
-pub trait TokenListing: fmt::Debug + Send + Sync {
-    /// The last listing, if there was one.
-    fn names(&self) -> Option<Vec<String>>;
-
-    /// Uses the listing of an earlier process until the store answers.
-    fn restore(&self, names: &[String]);
-}
-
-#[derive(Debug)]
-pub(crate) struct NotesSaver {
-    tokens: Box<dyn TokenListing>,
-    /// Locked during a save. Contains the revision of the file; `None` until the earlier file was considered.
-    saved: Arc<Mutex<Option<u64>>>,
-    is_serving: AtomicBool,
-    is_failing: AtomicBool,
-    is_cut: AtomicBool,
-}
-
-impl NotesSaver {
-    pub(crate) fn new(tokens: Box<dyn TokenListing>) -> Self {
-        Self {
-            tokens,
-            saved: Arc::default(),
-            is_serving: AtomicBool::new(false),
-            is_failing: AtomicBool::new(false),
-            is_cut: AtomicBool::new(false),
-        }
-    }
-}
 
 impl Keeper {
     /// Reads the notes of the previous process, once the disk cache has its directory. Returns whether it has.

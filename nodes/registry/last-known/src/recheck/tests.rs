@@ -8,7 +8,7 @@ use roadstead_telemetry::metrics::LastKnownMetrics;
 use roadstead_util::system_clock;
 
 use super::*;
-use crate::saving::TokenListing;
+use crate::saver::TokenListing;
 
 #[derive(Debug)]
 struct NoTokens;
