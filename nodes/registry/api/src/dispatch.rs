@@ -108,7 +108,7 @@ async fn respond(
         PathMatch::UnknownNamespace(namespace) => return mirror::unknown_namespace(&namespace),
         PathMatch::NotFound => return responses::page_not_found(),
     };
-    let _shared_place = match admission::enter_endpoint(api, &request, &endpoint).await {
+    let shared_place = match admission::enter_endpoint(api, &request, &endpoint).await {
         Ok(shared) => shared,
         Err(refused) => return refused.into_response(),
     };
@@ -119,7 +119,8 @@ async fn respond(
         return refused.into_response();
     }
     if endpoint.is_list() && request.is_read() {
-        let client = request.other_end.address;
+        // The check reads the table of all sockets: too much for each of the many requests that share a list.
+        let client = request.other_end.address.filter(|_| shared_place.is_none());
         let listing = Box::pin(handle(api, request, endpoint, body));
         let listed = client::while_connected(client, listing).await;
         return listed.unwrap_or_else(responses::client_closed);
