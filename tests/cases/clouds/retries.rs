@@ -49,6 +49,10 @@ impl StoreProxies {
 
     /// The requests since the last call that concern the repository, blobs or uploads, and so are no periodic ones.
     pub(crate) fn count(&self) -> usize {
+        self.asked().len()
+    }
+
+    fn asked(&self) -> Vec<String> {
         let seen = self.0.iter().flat_map(FaultProxy::seen);
         let is_for_client = |asked: &String| {
             let asked = asked.replace("%2F", "/");
@@ -56,7 +60,19 @@ impl StoreProxies {
                 || asked.contains("/blobs/sha256/")
                 || (asked.contains("/roadstead/uploads/") && !asked.starts_with("DELETE"))
         };
-        seen.filter(is_for_client).count()
+        seen.filter(is_for_client).collect()
+    }
+
+    /// Without the background checks of the image's links, unless this kind of request reads those itself.
+    fn asked_for(&self, kind: &str, image: &Content) -> Vec<String> {
+        let digests = image.blobs().iter().chain([image.root()]);
+        let mut links: Vec<_> = digests
+            .map(|it| format!("{}/link", it.digest).replace(':', "/"))
+            .collect();
+        links.push("/tags/v1/current/link".to_owned());
+        let mut asked = self.asked();
+        asked.retain(|asked| kind == "manifest" || !links.iter().any(|link| asked.contains(link)));
+        asked
     }
 
     /// Each kind of request gets 503 for at most twice its usual requests, and succeeds as soon as the store is back.
@@ -71,16 +87,16 @@ impl StoreProxies {
             };
             self.count();
             assert!(request(client, kind, image).status <= status, "{kind}");
-            let working = self.count();
+            let working = self.asked_for(kind, image).len();
             self.set(outage);
             let refused = request(client, kind, image).expect_status(503);
-            let failing = self.count();
+            let failing = self.asked_for(kind, image);
             self.set(ProxyFault::None);
             // On a slow machine the circuit breaker may have opened meanwhile.
             let least = usize::from(refused.header("roadstead-degraded").is_none());
             assert!(
-                (least..=2 * working).contains(&failing),
-                "{kind} during {outage:?}: {failing} requests instead of {working}"
+                (least..=2 * working).contains(&failing.len()),
+                "{kind} during {outage:?}: {failing:#?} instead of {working} requests"
             );
             refused.expect_header("retry-after");
             assert_eq!(refused.header("roadstead-storage-failure"), None);
