@@ -92,7 +92,10 @@ impl<'a> Production<'a> {
             }
             let (name, is_peer) = (set_up.name().to_owned(), matches!(set_up, SetUp::Peer(_)));
             let started = Stack::start(bench, set_up, store.addr, &format!("stack{number}"));
-            let filled = started.and_then(|stack| loads::fill(stack, bench, &own));
+            let filled = started.and_then(|mut stack| {
+                attempt(bench, || loads::fill(&mut stack, bench, &own))?;
+                Ok(stack)
+            });
             match filled.with_context(|| format!("the production set-up of {name}")) {
                 Ok(stack) => stacks.push(stack),
                 Err(error) if is_peer => notes.push(format!("{error:#}")),
@@ -119,7 +122,7 @@ impl<'a> Production<'a> {
         let scenario = scenario(row).filter(|it| round == 0 || *it != Scenario::Idle);
         self.stacks.iter().filter_map(move |stack| {
             let scenario = scenario.filter(|it| it.compares(&stack.set_up))?;
-            let sample = self.sample(row, scenario, stack, round);
+            let sample = attempt(self.bench, || self.sample(row, scenario, stack, round));
             Some(sample.with_context(|| format!("{} against {}", row.name, stack.set_up.name())))
         })
     }
@@ -169,6 +172,17 @@ impl<'a> Production<'a> {
             ..WorkDone::default()
         })
     }
+}
+
+/// A quick run only shows that the rows work, often on a machine that is too busy for nodes to keep their leases. So it
+/// repeats failed work; a measurement never does.
+fn attempt<T>(bench: &Bench, mut work: impl FnMut() -> Result<T>) -> Result<T> {
+    let repetitions = if bench.is_quick { 4 } else { 0 };
+    let mut result = work();
+    for _ in 0..repetitions {
+        result = result.or_else(|_failure| work());
+    }
+    result
 }
 
 pub(crate) fn scenario(row: &Row) -> Option<Scenario> {

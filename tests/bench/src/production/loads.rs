@@ -56,11 +56,11 @@ fn small_image() -> Image {
 }
 
 /// Pushes the content of these rows, and then makes the bucket distant.
-pub(super) fn fill(mut stack: Stack, bench: &Bench, scenarios: &[Scenario]) -> Result<Stack> {
+pub(super) fn fill(stack: &mut Stack, bench: &Bench, scenarios: &[Scenario]) -> Result<()> {
     let entry = stack.server.target.clone();
-    let mut client = Client::new(&entry)?;
     if stack.set_up != SetUp::AllFeatures {
-        client.push_image_whole(REPOSITORY, "small", &small_image())?;
+        recover(stack)?;
+        Client::new(&entry)?.push_image_whole(REPOSITORY, "small", &small_image())?;
     }
     if scenarios.contains(&Scenario::Layer) {
         let mut blob = Blob::new(1 << 40, layer_bytes(bench));
@@ -73,12 +73,12 @@ pub(super) fn fill(mut stack: Stack, bench: &Bench, scenarios: &[Scenario]) -> R
         let mix = Mix::push_some(&entry, MIX_OBJECTS, bench.is_quick)?;
         if stack.set_up == SetUp::Production {
             let content: Vec<KnownContent> = mix.content().cloned().collect();
-            pull_at_each_node(&stack, &content)?;
+            pull_at_each_node(stack, &content)?;
         }
         stack.mix = Some(mix);
     }
     stack.door.set_distant(true);
-    Ok(stack)
+    Ok(())
 }
 
 /// Pushes and warms up, which is not measured. `None` for the row without clients.
