@@ -54,7 +54,10 @@ impl Site {
     /// The requests for images since the last call.
     fn asked(&self) -> Vec<String> {
         let mut seen = self.proxy.seen();
-        seen.retain(|asked| asked.replace("%2F", "/").contains("docker/registry/v2/"));
+        seen.retain(|asked| {
+            let asked = asked.replace("%2F", "/");
+            asked.contains("/v2/repositories") || asked.contains("/v2/blobs")
+        });
         seen
     }
 
@@ -77,11 +80,12 @@ impl Site {
 }
 
 /// Clients that have sent the same request, and read nothing yet.
-struct Crowd(Vec<TcpStream>);
+struct Crowd(Vec<TcpStream>, Instant);
 
 impl Crowd {
     /// `request` is a method and a path.
     fn send(addr: SocketAddr, clients: usize, request: &str) -> Self {
+        let began = Instant::now();
         let connect = |_| TcpStream::connect(addr).expect("a connection");
         let mut streams: Vec<_> = (0..clients).map(connect).collect();
         let head =
@@ -90,7 +94,17 @@ impl Crowd {
             stream.set_read_timeout(Some(SOON)).expect("set");
             stream.write_all(head.as_bytes()).expect("sent");
         }
-        Self(streams)
+        Self(streams, began)
+    }
+
+    /// Waits for all responses to begin. Returns the reads that a busy machine may have added, none on a quiet one: a node
+    /// repeats a read that takes two seconds, and renews what it remembers.
+    fn repeated_reads(&self) -> usize {
+        for stream in &self.0 {
+            stream.peek(&mut [0]).expect("a response");
+        }
+        let seconds = usize::try_from(self.1.elapsed().as_secs()).expect("a short time");
+        seconds / 2 * 2
     }
 
     /// Reads one response after the other, while the remaining clients stall. Returns the body that all have.
@@ -123,19 +137,24 @@ pub(crate) fn a_roll_out_costs_about_one_copy(
     site.registry.repository(REPOSITORY).push("v1", &image);
     site.registry.restart();
     site.registry.client().get("/v2/").expect_status(200);
-    site.proxy.set(ProxyFault::Late(LATE));
+    site.proxy.set(ProxyFault::Late(LATE / 3));
     site.asked();
     let before = site.proxy.forwarded_bytes();
 
-    let pull = |what: String| site.crowd(clients, &format!("GET /v2/{REPOSITORY}/{what}"));
-    assert!(pull("manifests/v1".to_owned()).expect_status(200) == image.root().bytes);
+    let mut most = 20;
+    let mut pull = |what: String| {
+        let crowd = site.crowd(clients, &format!("GET /v2/{REPOSITORY}/{what}"));
+        most += crowd.repeated_reads();
+        crowd.expect_status(200)
+    };
+    assert!(pull("manifests/v1".to_owned()) == image.root().bytes);
     for blob in image.blobs() {
-        assert!(pull(format!("blobs/{}", blob.digest)).expect_status(200) == blob.bytes);
+        assert!(pull(format!("blobs/{}", blob.digest)) == blob.bytes);
     }
 
     let (asked, read) = (site.asked(), site.proxy.forwarded_bytes() - before);
     let size: usize = image.documents().map(|it| it.bytes.len()).sum();
-    assert!(asked.len() <= 20, "{clients} clients: {asked:#?}");
+    assert!(asked.len() <= most, "{clients} clients: {asked:#?}");
     assert!(read <= size + size / 5, "{read} bytes for {size}");
     assert!(site.metric("roadstead_shared_reads_total") >= clients);
     assert!(site.metric("roadstead_shared_read_bytes_total") >= (clients - 2) * size);
@@ -179,12 +198,10 @@ fn each_kind_of_read_is_shared_and_so_is_its_failure() {
     site.proxy.set(ProxyFault::Late(LATE));
     for (request, status) in reads_of(&image) {
         site.asked();
-        let began = Instant::now();
         let crowd = site.crowd(100, &request);
-        // The arrival takes longer on a busy machine.
-        let most = 4 + began.elapsed().as_millis() / LATE.as_millis();
+        let most = 4 + crowd.repeated_reads();
         crowd.expect_status(status);
-        let mut counts = BTreeMap::<String, u128>::new();
+        let mut counts = BTreeMap::<String, usize>::new();
         for asked in site.asked() {
             *counts.entry(asked).or_default() += 1;
         }
