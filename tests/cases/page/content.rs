@@ -223,10 +223,10 @@ fn very_many_tags_are_shown_by_name_until_their_times_are_known() {
     let image = Image::new(1).layers(1).layer_size(100).build();
     repository.push("a", &image);
     let tags = "docker/registry/v2/repositories/many/_manifests/tags";
+    // Links cost the disk far less than directories.
     for number in 0..10_000 {
-        let current = registry.root().join(format!("{tags}/v{number:05}/current"));
-        std::fs::create_dir_all(&current).expect("a directory");
-        std::fs::write(current.join("link"), image.root().digest.to_string()).expect("a link");
+        let tag = registry.root().join(format!("{tags}/v{number:05}"));
+        std::os::unix::fs::symlink("a", tag).expect("a link");
     }
     let first = client.get("/ui/many").expect_status(200);
     let by_name = [
