@@ -41,10 +41,11 @@ impl Bench {
 
     fn seen(&self) -> Vec<String> {
         let mut seen = self.proxy.seen();
-        // The periodic checks of the bucket's owner and of collection requests do not count.
+        // The periodic checks of the bucket's owner and of collection requests do not count, nor probes beside a slow write.
         let goes_on = [
             "/costs/roadstead/server",
             "/costs/roadstead/collect/",
+            "/costs/docker/registry/v2/probe",
             "prefix=costs%2Froadstead%2Fquestions%2F",
         ];
         seen.retain(|asked| !goes_on.iter().any(|key| asked.contains(key)));

@@ -208,7 +208,7 @@ impl Backend {
                 CacheKey::blob(name, digest),
                 CacheKey::manifest(name, digest),
             ] {
-                let is_leased = self.cache.leased_link(&key).is_some();
+                let is_leased = self.cache.is_leased(&key);
                 if is_leased || self.cache.describe(&key).await.is_some() {
                     self.forget(&key).await;
                 }

@@ -16,6 +16,7 @@ use crate::backend::Backend;
 use crate::backend::admission::{
     ADMISSION_ATTEMPTS, Admission, attempts_exhausted, blob_objects, data, layer,
 };
+use crate::backend::links::link_digest;
 use crate::backend::removal::end_announced_removal;
 use crate::error::RegistryError;
 use crate::in_flight::InFlightGuard;
@@ -124,7 +125,7 @@ impl Blobs {
         let leased = || {
             self.backend
                 .cache
-                .leased_link(&key)
+                .leased_size(&key)
                 .filter(|_| admission.is_pull())
         };
         if !damage.is_recorded(digest)
@@ -212,7 +213,11 @@ impl Blobs {
         // The check of a push takes only answers that the store gives after its admission.
         let shared = self.backend.sharing_ticket(ticket, key).filter(|_| is_pull);
         let link = layout::layer_link(name, digest);
-        let linked = self.backend.pull_link(&link, shared).await?;
+        let linked = if is_pull {
+            self.backend.pull_link(&link, key, ticket).await?
+        } else {
+            link_digest(&link, self.backend.reads.link(&link, None).await)?
+        };
         let linked = linked.ok_or_else(|| unknown(Missing::NotInRepository))?;
         let opened = self.backend.reads.open(&linked, shared).await;
         let opened = opened
@@ -225,7 +230,7 @@ impl Blobs {
             let cache = &self.backend.cache;
             cache.insert(ticket, key, &CachedDescriptor::of_blob(opened.size));
             if is_pull {
-                cache.lease_link(ticket, key, opened.size);
+                cache.lease_link(ticket, key, Some(opened.size));
             }
         }
         Ok((linked, opened))

@@ -135,15 +135,14 @@ impl Manifests {
         let key = CacheKey::manifest(name, requested);
         let link = layout::revision_link(name, requested);
         let known = self.backend.known_to_exist(ticket, &key, link).await?;
-        if known.is_some() || self.backend.cache.leased_link(&key).is_some() {
+        if known.is_some() {
             if let Ok(content) = self.sound_content(requested).await? {
                 return Ok(Ok(StoredManifest::of(requested.clone(), content)));
             }
             self.backend.forget(&key).await;
         }
         let link = layout::revision_link(name, requested);
-        let shared = self.backend.sharing_ticket(ticket, &key);
-        let Some(digest) = self.backend.pull_link(&link, shared).await? else {
+        let Some(digest) = self.backend.pull_link(&link, &key, ticket).await? else {
             return Ok(Err(Missing::NotInRepository));
         };
         let content = match self.sound_content(&digest).await? {
@@ -157,7 +156,6 @@ impl Manifests {
                 media_type: stored.media_type.clone(),
             };
             self.backend.cache.insert(ticket, &key, &descriptor);
-            self.backend.cache.lease_link(ticket, &key, descriptor.size);
         }
         Ok(Ok(stored))
     }

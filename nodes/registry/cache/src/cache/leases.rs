@@ -30,8 +30,13 @@ const BYTES: usize = 4 << 20;
 pub(super) struct Leases {
     options: LeaseOptions,
     tags: Mutex<LeasedTags>,
-    /// With the size of the content.
-    links: Mutex<BoundedLru<CacheKey, (Ticket, u64)>>,
+    links: Mutex<BoundedLru<CacheKey, LeasedLink>>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct LeasedLink {
+    ticket: Ticket,
+    size: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -180,22 +185,36 @@ impl Cache {
         }
     }
 
-    /// The size of content whose link a pull has read recently. Good for another pull, but no proof for a client that
-    /// would skip an upload.
-    pub fn leased_link(&self, key: &CacheKey) -> Option<u64> {
-        let leases = self.trusted_leases()?;
-        let (ticket, size) = *leases.links.lock().get(key)?;
-        let is_recent = leases.now() < ticket.taken + LINK_LEASE;
-        (is_recent && self.0.memory.is_current(ticket, key)).then_some(size)
+    /// Whether a pull has found this link recently. Good for another pull, but no proof for a client that would skip an
+    /// upload.
+    pub fn is_leased(&self, key: &CacheKey) -> bool {
+        self.leased_link(key).is_some()
     }
 
-    /// Adds content that the store had after the ticket was taken.
-    pub fn lease_link(&self, ticket: Ticket, key: &CacheKey, size: u64) {
+    /// The size of such content, if the pull has found that, too.
+    pub fn leased_size(&self, key: &CacheKey) -> Option<u64> {
+        self.leased_link(key)?.size
+    }
+
+    fn leased_link(&self, key: &CacheKey) -> Option<LeasedLink> {
+        let leases = self.trusted_leases()?;
+        let link = *leases.links.lock().get(key)?;
+        let is_recent = leases.now() < link.ticket.taken + LINK_LEASE;
+        (is_recent && self.0.memory.is_current(link.ticket, key)).then_some(link)
+    }
+
+    /// Adds a link that the store had after the ticket was taken, or the size of its content. The link comes first, so
+    /// that pulls need not read it while another asks for the size. No lease is extended.
+    pub fn lease_link(&self, ticket: Ticket, key: &CacheKey, size: Option<u64>) {
         if let Some(leases) = self.trusted_leases()
             && self.0.memory.is_current(ticket, key)
         {
-            let mut links = leases.links.lock();
-            links.insert(key.clone(), (ticket, size), key.weight());
+            let known = self.leased_link(key);
+            let link = LeasedLink {
+                ticket: known.map_or(ticket, |known| known.ticket),
+                size: size.or_else(|| known?.size),
+            };
+            leases.links.lock().insert(key.clone(), link, key.weight());
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use roadstead_cache::{CacheKey, Ticket};
 use roadstead_garbage::FetchRecord;
 use roadstead_metadata_client::{Timestamp, Unavailable};
 use roadstead_oci::{Digest, Name, Tag};
@@ -22,13 +23,22 @@ impl Backend {
         link_digest(link, content)
     }
 
-    /// As [`read_link`](Self::read_link), for a pull. `ticket` is from `sharing_ticket`.
-    pub async fn pull_link(
+    /// As [`read_link`](Self::read_link), for a pull of this content. In a bucket, a recent answer is good enough.
+    pub(crate) async fn pull_link(
         &self,
         link: &StorePath,
-        ticket: Option<u64>,
+        key: &CacheKey,
+        ticket: Ticket,
     ) -> Result<Option<Digest>, RegistryError> {
-        link_digest(link, self.reads.link(link, ticket).await)
+        if self.cache.is_leased(key) {
+            return Ok(Some(key.digest.clone()));
+        }
+        let shared = self.sharing_ticket(ticket, key);
+        let found = link_digest(link, self.reads.link(link, shared).await)?;
+        if found.as_ref() == Some(&key.digest) {
+            self.cache.lease_link(ticket, key, None);
+        }
+        Ok(found)
     }
 
     /// The digest in a tag, for a pull. A hot tag of a bucket comes from memory.
