@@ -37,6 +37,10 @@ const PAUSED: usize = 8192;
 /// Clients whose recent requests are remembered. A forgotten one gains a burst.
 const REMEMBERED: NonZeroUsize = NonZeroUsize::new(16_384).expect("above zero");
 
+/// Small requests that may run outside of any share, while the process has [`SPARE_FROM`] free places.
+const SPARE: usize = 64;
+const SPARE_FROM: usize = 16 * SPARE;
+
 /// Admits the requests of a process.
 #[derive(Debug)]
 pub struct Admission(Arc<Shared>);
@@ -49,6 +53,8 @@ struct Shared {
     ids: RandomState,
     state: Mutex<State>,
     paused: Semaphore,
+    /// Each request outside of the shares holds a clone.
+    spare: Arc<()>,
     reporter: Reporter,
 }
 
@@ -78,8 +84,11 @@ impl History {
 }
 
 /// The place of a request, until it is dropped.
-#[derive(Debug)]
-pub struct Ticket(Option<(Arc<Shared>, Claim)>);
+#[derive(Debug, Default)]
+pub struct Ticket {
+    claim: Option<(Arc<Shared>, Claim)>,
+    _spare: Option<Arc<()>>,
+}
 
 /// An arrival, classified.
 #[derive(Debug)]
@@ -105,6 +114,7 @@ impl Admission {
                 is_making_room: false,
             }),
             paused: Semaphore::new(PAUSED),
+            spare: Arc::default(),
             reporter: Reporter::new(metrics),
             limits: limits.clone(),
         }))
@@ -136,7 +146,7 @@ impl Admission {
     pub fn reassign(&self, mut ticket: Ticket, arrival: &Arrival<'_>) -> Option<Ticket> {
         let entry = self.0.entry(arrival);
         let state = &mut *self.0.state.lock();
-        if let Some((_, claim)) = ticket.0.take() {
+        if let Some((_, claim)) = ticket.claim.take() {
             state.places.remove(claim);
         }
         let has_obstacle = |class| state.places.obstacle(entry.id, class).is_some();
@@ -235,9 +245,18 @@ impl Shared {
     /// A place, if the request can have one now.
     fn take_place(self: &Arc<Self>, places: &mut Places, entry: &Entry<'_>) -> Option<Ticket> {
         let (Some(class), arrival) = (entry.class, entry.arrival) else {
-            return Some(Ticket(None));
+            return Some(Ticket::default());
         };
         places.set_capacity(arrival.places());
+        if class == Class::Other
+            && places.free() >= SPARE_FROM
+            && Arc::strong_count(&self.spare) <= SPARE
+        {
+            return Some(Ticket {
+                claim: None,
+                _spare: Some(Arc::clone(&self.spare)),
+            });
+        }
         if places.obstacle(entry.id, class).is_some() {
             return None;
         }
@@ -246,7 +265,14 @@ impl Shared {
         }
         let claim = places.claim(entry.id, class);
         places.take(claim, arrival.client, arrival.handle.clone());
-        Some(Ticket(Some((Arc::clone(self), claim))))
+        Some(self.ticket(claim))
+    }
+
+    fn ticket(self: &Arc<Self>, claim: Claim) -> Ticket {
+        Ticket {
+            claim: Some((Arc::clone(self), claim)),
+            _spare: None,
+        }
     }
 
     async fn wait(
@@ -318,7 +344,7 @@ impl Shared {
             _ => Refusal::Overload,
         };
         let Some(class) = entry.class else {
-            return Ok(Ticket(None));
+            return Ok(Ticket::default());
         };
         let (claim, admitted, why) = {
             let places = &mut self.state.lock().places;
@@ -329,7 +355,7 @@ impl Shared {
             let admitted = places.enqueue(claim, arrival.client, arrival.handle.clone());
             (claim, admitted.ok_or(why)?, why)
         };
-        let ticket = Ticket(Some((Arc::clone(self), claim)));
+        let ticket = self.ticket(claim);
         if why == Refusal::Transfers {
             self.reporter.above_transfers(arrival.client, false);
         }
@@ -367,7 +393,7 @@ impl Ticket {
     /// The response is made, and only has to be sent.
     pub fn answered(&self) {
         if let Some((shared, claim)) = self
-            .0
+            .claim
             .as_ref()
             .filter(|(_, claim)| claim.class == Class::List)
         {
@@ -380,7 +406,7 @@ impl Ticket {
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        if let Some((shared, claim)) = &self.0 {
+        if let Some((shared, claim)) = &self.claim {
             let places = &mut shared.state.lock().places;
             places.remove(*claim);
             places.admit_waiting();

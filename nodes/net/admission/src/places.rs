@@ -122,6 +122,10 @@ impl Places {
         }
     }
 
+    pub(crate) fn free(&self) -> usize {
+        self.capacity.saturating_sub(self.held)
+    }
+
     pub(crate) fn has_waiting(&self) -> bool {
         self.waiting > 0
     }
@@ -157,7 +161,7 @@ impl Places {
             Some(Obstacle::TransferLimit)
         } else if class == Class::List && (lists >= LISTS_OF_CLIENT || self.lists >= LISTS) {
             Some(Obstacle::Lists)
-        } else if has_room(held, self.capacity.saturating_sub(self.held), per_free) {
+        } else if has_room(held, self.free(), per_free) {
             None
         } else {
             Some(Obstacle::Places)

@@ -249,8 +249,10 @@ fn path_below(prefix: &str, path: &str) -> String {
 }
 
 fn incoming(request: &ApiRequest, body: Body, idle: Duration) -> Incoming {
-    let is_sending =
-        !http_body::Body::is_end_stream(&body) && request.header(header::EXPECT).is_none();
+    if http_body::Body::is_end_stream(&body) {
+        return Incoming::new(futures::stream::empty(), idle, false);
+    }
+    let is_sending = request.header(header::EXPECT).is_none();
     // The rest of an unwanted body is read after the response, and must not keep the request's place.
     let facts = Arc::downgrade(&request.facts);
     let pieces = body

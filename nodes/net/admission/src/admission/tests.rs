@@ -248,3 +248,13 @@ async fn only_a_loop_over_many_connections_beside_another_client_is_paced() {
     assert!(is_paced(&process, 32).await);
     assert!(process.ask(&user("ada"), Other).now_or_never().is_some());
 }
+
+#[tokio::test(start_paused = true)]
+async fn few_small_requests_run_outside_of_the_shares() {
+    let process = process(2 * SPARE_FROM, &ClientLimits::default());
+    for _ in 0..2 {
+        let held = process.fill(&user("ann"), Other).await;
+        let free = process.admission.0.state.lock().places.free();
+        assert_eq!(2 * SPARE_FROM - free, held.len() - SPARE);
+    }
+}

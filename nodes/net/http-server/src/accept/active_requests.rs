@@ -156,12 +156,13 @@ impl ActiveRequest {
             if body.is_end_stream() {
                 return TrackedBody(None);
             }
+            let now = Instant::now();
             let sending = Arc::new(Mutex::new(SendingBody {
                 body: Some(body),
-                readable_since: Some(Instant::now()),
+                readable_since: Some(now),
                 handle: self.handle(),
             }));
-            self.1.wait_for_client();
+            self.1.wait_for_client(now);
             (self.0).0.lock().bodies.push(Arc::clone(&sending));
             TrackedBody(Some(BodyTracker {
                 sending,
@@ -216,12 +217,18 @@ impl http_body::Body for TrackedBody {
         ready!(tracker.gate.poll_open(context));
         let polled = Pin::new(&mut *body).poll_frame(context);
         let is_last = body.is_end_stream();
-        sending.readable_since = polled.is_ready().then(Instant::now);
         if let Poll::Ready(Some(Ok(frame))) = &polled {
-            let bytes = frame.data_ref().map_or(0, BodyChunk::remaining);
-            sending.handle.moved(bytes);
-            sending.handle.wait_for_client();
+            // Most bodies are one chunk, whose wait has begun with the response.
+            if !is_last || sending.readable_since.is_none() {
+                let now = Instant::now();
+                sending.readable_since = Some(now);
+                sending
+                    .handle
+                    .moved(frame.data_ref().map_or(0, BodyChunk::remaining));
+                sending.handle.wait_for_client(now);
+            }
         } else {
+            sending.readable_since = polled.is_ready().then(Instant::now);
             sending.handle.moved(0);
         }
         let gate = &mut tracker.gate;

@@ -117,7 +117,7 @@ impl RequestHandle {
             }
             let polled = pieces.poll_next_unpin(context);
             match &polled {
-                Poll::Pending => handle.wait_for_client(),
+                Poll::Pending => handle.wait_for_client(Instant::now()),
                 Poll::Ready(Some(Ok(piece))) => handle.moved(piece.len()),
                 Poll::Ready(_) => handle.moved(0),
             }
@@ -125,9 +125,8 @@ impl RequestHandle {
         })
     }
 
-    pub(super) fn wait_for_client(&self) {
-        let mut progress = self.0.progress.lock();
-        progress.waiting_since.get_or_insert_with(Instant::now);
+    pub(super) fn wait_for_client(&self, now: Instant) {
+        self.0.progress.lock().waiting_since.get_or_insert(now);
     }
 
     /// Ends the wait for the client.
@@ -194,11 +193,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn time_that_the_server_takes_is_no_stall() {
         let handle = RequestHandle::default();
-        handle.wait_for_client();
+        handle.wait_for_client(Instant::now());
         handle.moved(1);
         sleep(60 * SECOND).await;
         assert_eq!(handle.stalled_for(), Duration::ZERO);
-        handle.wait_for_client();
+        handle.wait_for_client(Instant::now());
         sleep(SECOND).await;
         assert_eq!(handle.stalled_for(), SECOND);
     }
