@@ -24,8 +24,8 @@ use crate::stated_sizes::StatedSizes;
 pub const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 /// After this time, all registries that can read the store know a new record.
 pub const KNOWN_WITHIN: Duration = Duration::from_secs(4);
-/// A request waits this long for the records after a pause in their reading. It must not hang with the store.
-const CATCH_UP_WITHIN: Duration = Duration::from_secs(1);
+/// A request waits this long for the records after a pause in their reading. An outage of the store ends the wait.
+const CATCH_UP_WITHIN: Duration = Duration::from_secs(5);
 /// Files of the records' directory that are listed, which bounds the memory.
 const MOST_FILES: usize = 200_000;
 /// Recorded content up to this size is hashed for each request: a replacement may have its size and its time.
