@@ -2,6 +2,7 @@
 
 mod access;
 mod nodes;
+mod restarts;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -333,18 +334,4 @@ fn earlier(line: &str, seconds: u64) -> String {
         |_| line.to_owned(),
         |at| format!("{} {rest}", at.saturating_sub(seconds)),
     )
-}
-
-#[test]
-fn nothing_is_served_after_the_stale_time() {
-    let seaweed = Seaweed::start();
-    let (site, image) = (
-        Site::start(&seaweed, Some("stale: 1s"), ""),
-        Image::new(1).build(),
-    );
-    site.app().push("v1", &image);
-    site.fail(ProxyFault::Down);
-    wait_until("the tag is too old", SOON, || {
-        site.app().manifest("v1").status == 503
-    });
 }

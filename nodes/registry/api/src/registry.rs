@@ -5,7 +5,7 @@ use std::sync::Arc;
 use roadstead_config::Config;
 use roadstead_content::Content;
 use roadstead_jobs::Retention;
-use roadstead_last_known::{LastKnown, TokenListing};
+use roadstead_last_known::{LastKnown, StartListing, StartListings};
 use roadstead_logins::{AccessTokenCache, Logins};
 use roadstead_metadata_client::Metadata;
 use roadstead_mirror::{Mirrors, Upstreams};
@@ -49,8 +49,11 @@ impl Registry {
 
     /// Notes what a bucket confirms, and serves that while the bucket fails. Call [`LastKnown::stop`] at the end.
     pub async fn with_last_known(self, metrics: LastKnownMetrics) -> Arc<Self> {
-        let tokens = Box::new(StoredTokenNames(self.logins.access_tokens.clone()));
-        let last_known = Box::pin(LastKnown::start(&self.content, metrics, tokens)).await;
+        let listings = StartListings {
+            tokens: Box::new(StoredTokenNames(self.logins.access_tokens.clone())),
+            short_names: Box::new(ShortNames(self.mirrors.clone())),
+        };
+        let last_known = Box::pin(LastKnown::start(&self.content, metrics, listings)).await;
         Arc::new(Self { last_known, ..self })
     }
 
@@ -63,12 +66,26 @@ impl Registry {
 #[derive(Debug)]
 struct StoredTokenNames(AccessTokenCache);
 
-impl TokenListing for StoredTokenNames {
+impl StartListing for StoredTokenNames {
     fn names(&self) -> Option<Vec<String>> {
         self.0.stored_names()
     }
 
     fn restore(&self, names: &[String]) {
         self.0.begin_without_storage(names);
+    }
+}
+
+/// The same for the names that keep a mirror of Docker Hub from adding `library/`.
+#[derive(Debug)]
+struct ShortNames(Mirrors);
+
+impl StartListing for ShortNames {
+    fn names(&self) -> Option<Vec<String>> {
+        self.0.short_names()
+    }
+
+    fn restore(&self, names: &[String]) {
+        self.0.assume_short_names(names);
     }
 }

@@ -9,6 +9,7 @@ use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use futures::future::BoxFuture;
 use roadstead_cache::{Cache, CacheKey, CachedDescriptor, Ticket, TrustedWhile};
 use roadstead_config::{Config, DriverKind};
 use roadstead_disk_cache::DiskCache;
@@ -31,6 +32,7 @@ use crate::memory_budget::Slots;
 use crate::mirror_scope::mirror_scope;
 
 type LinkObserver = Box<dyn Fn(&Name, &Digest) + Send + Sync>;
+type RemovalObserver = Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// Storage, metadata service, cache and lease of this process. Its methods read and write links, so that they are safe
 /// from garbage collection, deletions at other nodes, and damage. Cheap to clone.
@@ -45,6 +47,8 @@ pub struct Backend {
     pub disk: DiskCache,
     /// Called when the link of a blob has been written.
     pub on_linked: Arc<OnceLock<LinkObserver>>,
+    /// Awaited when a job has removed tags of a bucket.
+    pub on_untagged: Arc<OnceLock<RemovalObserver>>,
     pub config: Arc<Config>,
     /// Derived from the secret that all nodes share.
     pub keys: SigningKeys,
@@ -135,6 +139,7 @@ impl Backend {
             cache,
             disk: DiskCache::default(),
             on_linked: Arc::default(),
+            on_untagged: Arc::default(),
             config: Arc::new(config),
             lease: Lease::unlimited(),
             auth_status: AuthStatus::default(),

@@ -26,6 +26,17 @@ impl Keeper {
                     }
                 })
             });
+            let keeper = Arc::downgrade(self);
+            self.backend().on_untagged.get_or_init(|| {
+                Box::new(move || {
+                    let keeper = keeper.upgrade();
+                    Box::pin(async move {
+                        if let Some(keeper) = keeper {
+                            keeper.save().await;
+                        }
+                    })
+                })
+            });
         }
     }
 
@@ -46,12 +57,20 @@ impl Keeper {
             // Tags that were removed are announced as links, too. Moved ones have the window.
             Dropped::AnyTag => self.recheck_all(),
             // Missed deletions are read from the metadata service, but long lists of condemned objects come only here.
-            Dropped::AnyLink => {
-                let (_, has_condemned) = self.backend().collection.version();
-                if has_condemned {
-                    self.unconfirm_all(false);
+            Dropped::AnyLink => self.doubt_condemned(),
+        }
+    }
+
+    /// Objects stay condemned for a day, and each start and each new lease reports them: all other notes must stay.
+    fn doubt_condemned(&self) {
+        let (_, has_condemned) = self.backend().collection.version();
+        if has_condemned {
+            self.book.change_all(|name, link, note| {
+                if self.is_condemned(name, link) {
+                    note.doubt();
                 }
-            }
+            });
+            self.recheck.notify_one();
         }
     }
 
@@ -72,7 +91,10 @@ impl Keeper {
 
     /// Nothing is served until the store has confirmed it again. With `needs_lookup`, link by link.
     pub(crate) fn unconfirm_all(&self, needs_lookup: bool) {
-        self.book.unconfirm_all(needs_lookup);
+        self.book.change_all(|_, _, note| {
+            note.confirmed = 0;
+            note.needs_lookup |= needs_lookup;
+        });
         self.recheck_all();
     }
 

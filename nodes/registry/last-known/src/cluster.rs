@@ -5,10 +5,13 @@
 
 use std::time::Duration;
 
+use roadstead_content::Tags;
 use roadstead_metadata_client::{GcObject, InvalidationUpdate, Unavailable};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::keeper::Keeper;
+use crate::link::Link;
+use crate::notebook::Note;
 
 /// How long one request to the metadata service waits for a deletion.
 const POLL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -94,6 +97,10 @@ impl Keeper {
         };
         for object in settled {
             match object {
+                GcObject::Revision { repository, digest } if *digest == Tags::any_manifest() => {
+                    let is_tag = |link: &Link, _: &Note| matches!(link, Link::Tag(_));
+                    self.book.doubt(repository, false, is_tag);
+                }
                 GcObject::Revision { repository, digest } => {
                     self.doubt_manifest(repository, digest);
                 }

@@ -34,6 +34,9 @@ pub(crate) struct NotesHeader {
     pub(crate) position: ClusterPosition,
     /// The names of the files of access tokens, which tell revocations and owners. They contain no secret.
     pub(crate) token_files: Option<Vec<String>>,
+    /// With a mirror of Docker Hub: the repositories whose names do not stand for those below `library/`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) short_names: Option<Vec<String>>,
 }
 
 /// Writes a file of limited size. Notes that do not fit are left out, which is safe for any of them.
@@ -47,10 +50,11 @@ pub(crate) struct NotesWriter {
 impl NotesWriter {
     pub(crate) fn new(mut header: NotesHeader, limit: usize) -> Self {
         let limit = limit.saturating_sub(FIRST_LINE_BYTES);
-        let names = header.token_files.iter().flatten();
+        let names = header.token_files.iter().chain(&header.short_names);
+        let names = names.flatten();
         let is_complete = names.map(|name| name.len() + 3).sum::<usize>() <= limit / 2;
         if !is_complete {
-            header.token_files = None;
+            (header.token_files, header.short_names) = (None, None);
         }
         Self {
             text: serde_json::to_string(&header).unwrap_or_default() + "\n",

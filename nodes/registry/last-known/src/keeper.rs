@@ -18,7 +18,8 @@ use crate::link::Link;
 use crate::notebook::{Finding, Note, Notebook, ReadStamp};
 use crate::pins::PinnedRepositories;
 use crate::position::ClusterFollower;
-use crate::saver::{NotesSaver, TokenListing};
+use crate::relapses::Relapses;
+use crate::saver::{NotesSaver, StartListings};
 
 /// A note is served only if the store confirmed it this shortly before its last answer, in seconds: an older tag could
 /// roll a deployment back.
@@ -70,11 +71,12 @@ pub(crate) struct Keeper {
     pub(crate) follower: ClusterFollower,
     pub(crate) saver: NotesSaver,
     /// The store's last answer before this process, or else its start.
-    pub(crate) worked_before: AtomicU64,
+    worked_before: AtomicU64,
     /// Begins a pass of rechecks.
     pub(crate) recheck: Notify,
     /// The next pass rechecks images of any age.
     pub(crate) is_all_due: AtomicBool,
+    relapses: Relapses,
     clock: Clock,
 }
 
@@ -82,7 +84,7 @@ impl Keeper {
     pub(crate) fn new(
         content: &Arc<Content>,
         metrics: LastKnownMetrics,
-        tokens: Box<dyn TokenListing>,
+        listings: StartListings,
     ) -> Self {
         let (backend, clock) = (&content.backend, system_clock());
         let settings = backend.config.storage.disk_cache.as_ref();
@@ -98,10 +100,11 @@ impl Keeper {
             book: Notebook::new(limits.notes),
             pinned: PinnedRepositories::new(patterns),
             follower: ClusterFollower::default(),
-            saver: NotesSaver::new(tokens),
+            saver: NotesSaver::new(listings),
             worked_before: AtomicU64::new(unix_seconds(clock())),
             recheck: Notify::new(),
             is_all_due: AtomicBool::new(false),
+            relapses: Relapses::default(),
             clock,
         }
     }
@@ -123,12 +126,32 @@ impl Keeper {
         self.book.stamp(self.now())
     }
 
-    /// The time of the store's last answer, with which an outage begins.
+    /// The time with which an outage begins.
     pub(crate) fn last_worked(&self) -> u64 {
+        self.relapses.worked_until(self.last_answer())
+    }
+
+    /// Never ends.
+    pub(crate) async fn follow_outages(&self) {
+        loop {
+            self.health.until_failing().await;
+            self.relapses.failed(self.last_answer());
+            self.health.until_working().await;
+            self.relapses.returned(self.now());
+        }
+    }
+
+    fn last_answer(&self) -> u64 {
         match self.health.since_last_success() {
             Some(ago) => self.now().saturating_sub(ago.as_secs()),
             None => self.worked_before.load(Ordering::SeqCst),
         }
+    }
+
+    /// Continues the outage of an earlier process, whose store has last answered at this time.
+    pub(crate) fn continue_from(&self, worked: u64) {
+        self.worked_before.store(worked, Ordering::SeqCst);
+        self.relapses.backdate(worked);
     }
 
     /// The note of a link, if it may be served.
@@ -173,11 +196,11 @@ impl Keeper {
     }
 }
 
-/// `worked` is the time of the store's last answer.
+/// `worked` is the beginning of the outage. The store may have confirmed the note in a later moment of work.
 fn is_servable(confirmed: u64, worked: u64, now: u64, stale: u64) -> bool {
     confirmed > 0
         && worked.saturating_sub(confirmed) <= WINDOW
-        && now.saturating_sub(worked) < stale
+        && now.saturating_sub(worked.max(confirmed)) < stale
 }
 
 #[cfg(test)]

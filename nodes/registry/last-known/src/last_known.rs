@@ -11,7 +11,7 @@ use tokio_util::task::TaskTracker;
 use crate::keeper::Keeper;
 use crate::link::Link;
 use crate::notebook::{Finding, ReadStamp};
-use crate::saver::TokenListing;
+use crate::saver::StartListings;
 use crate::saving::discard_notes;
 
 /// The last-known content of a server. The default notes nothing and serves nothing, at no cost.
@@ -39,7 +39,7 @@ impl LastKnown {
     pub async fn start(
         content: &Arc<Content>,
         metrics: LastKnownMetrics,
-        tokens: Box<dyn TokenListing>,
+        listings: StartListings,
     ) -> Self {
         let backend = &content.backend;
         if !backend.store.health().has_breaker() {
@@ -50,7 +50,7 @@ impl LastKnown {
             discard_notes(&backend.config);
             return Self::default();
         }
-        let keeper = Arc::new(Keeper::new(content, metrics, tokens));
+        let keeper = Arc::new(Keeper::new(content, metrics, listings));
         keeper.listen();
         keeper.restore().await;
         let known = Self {
@@ -267,6 +267,7 @@ async fn work(keeper: &Keeper) {
         }
     };
     tokio::join!(
+        keeper.follow_outages(),
         Box::pin(following),
         Box::pin(saving),
         Box::pin(keeper.keep_confirmed()),

@@ -15,10 +15,11 @@ mod pinned;
 mod pins;
 mod position;
 mod recheck;
+mod relapses;
 mod saver;
 mod saving;
 mod work_set;
 
 pub use last_known::{LastKnown, NoteTicket, Stale};
-pub use saver::TokenListing;
+pub use saver::{StartListing, StartListings};
 pub use saving::discard_notes;

@@ -256,18 +256,15 @@ impl Notebook {
         }
     }
 
-    /// Any link may have changed. With `needs_lookup`, also one that a tag leads to.
-    pub(crate) fn unconfirm_all(&self, needs_lookup: bool) {
+    /// Any link may have changed: `edit` gets each note.
+    pub(crate) fn change_all(&self, edit: impl Fn(&Name, &Link, &mut Note)) {
         for shard in &self.shards {
             let mut shard = shard.write();
             shard.link_changed = self.next_change();
-            for note in shard
-                .repositories
-                .values_mut()
-                .flat_map(HashMap::values_mut)
-            {
-                note.confirmed = 0;
-                note.needs_lookup |= needs_lookup;
+            for (name, notes) in &mut shard.repositories {
+                for (link, note) in notes {
+                    edit(name, link, note);
+                }
             }
         }
         self.revise();

@@ -1,7 +1,7 @@
 //! Keeps the notes of recently used images confirmed while the store works, and removes the others.
 
 use std::cmp::Reverse;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -133,7 +133,18 @@ impl Keeper {
             |(_, _, link)| !matches!(link, Link::Blob(digest) if !self.disk.contains(digest)),
         );
         used.sort_unstable_by_key(|(at, _, _)| Reverse(*at));
+        // A fifth stays free: an image that cannot be noted could never displace an older one.
+        let mut room = self.limits.notes / 5 * 4;
+        let mut counted = HashMap::<&Name, HashSet<Link>>::new();
         for (_, name, link) in used.into_iter().take(self.limits.images) {
+            let top = vec![link.clone()];
+            let image = self.book.read(name, |notes| graph::reachable(notes, top));
+            let counted = counted.entry(name).or_default();
+            let Some(left) = room.checked_sub(image.difference(counted).count()) else {
+                continue;
+            };
+            room = left;
+            counted.extend(image);
             kept.entry(name.clone()).or_default().push(link);
         }
         kept

@@ -6,8 +6,8 @@ use std::sync::atomic::AtomicBool;
 
 use tokio::sync::Mutex;
 
-/// The names of the files of access tokens in the store.
-pub trait TokenListing: fmt::Debug + Send + Sync {
+/// Names that a server reads from the store at its start, and needs for pulls.
+pub trait StartListing: fmt::Debug + Send + Sync {
     /// The last listing, if there was one.
     fn names(&self) -> Option<Vec<String>>;
 
@@ -15,9 +15,18 @@ pub trait TokenListing: fmt::Debug + Send + Sync {
     fn restore(&self, names: &[String]);
 }
 
+/// The listings that are saved with the notes.
+#[derive(Debug)]
+pub struct StartListings {
+    /// The files of access tokens.
+    pub tokens: Box<dyn StartListing>,
+    /// The repositories that a mirror of Docker Hub does not take for official images.
+    pub short_names: Box<dyn StartListing>,
+}
+
 #[derive(Debug)]
 pub(crate) struct NotesSaver {
-    pub(crate) tokens: Box<dyn TokenListing>,
+    pub(crate) listings: StartListings,
     /// Locked during a save. Contains the revision of the file; `None` until the earlier file was considered.
     pub(crate) saved: Arc<Mutex<Option<u64>>>,
     pub(crate) is_serving: AtomicBool,
@@ -26,9 +35,9 @@ pub(crate) struct NotesSaver {
 }
 
 impl NotesSaver {
-    pub(crate) fn new(tokens: Box<dyn TokenListing>) -> Self {
+    pub(crate) fn new(listings: StartListings) -> Self {
         Self {
-            tokens,
+            listings,
             saved: Arc::default(),
             is_serving: AtomicBool::new(false),
             is_failing: AtomicBool::new(false),

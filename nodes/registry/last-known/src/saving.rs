@@ -60,7 +60,7 @@ impl Keeper {
         };
         let is_continued = self.continues(&header);
         if is_continued {
-            self.worked_before.store(header.worked, Ordering::SeqCst);
+            self.continue_from(header.worked);
         }
         let mut position = self.follower.position.lock();
         *position = header.position;
@@ -100,7 +100,10 @@ impl Keeper {
             return;
         }
         if let Some(names) = &header.token_files {
-            self.saver.tokens.restore(names);
+            self.saver.listings.tokens.restore(names);
+        }
+        if let Some(names) = &header.short_names {
+            self.saver.listings.short_names.restore(names);
         }
         tracing::info!(
             notes = self.book.count(),
@@ -170,7 +173,8 @@ impl Keeper {
             worked: self.last_worked(),
             was_failing: self.health.is_failing(),
             position,
-            token_files: self.saver.tokens.names(),
+            token_files: self.saver.listings.tokens.names(),
+            short_names: self.saver.listings.short_names.names(),
         };
         // The old file stays until the new one is complete.
         let limit = usize::try_from(self.disk.notes_limit() / 2).unwrap_or(usize::MAX);

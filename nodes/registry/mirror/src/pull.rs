@@ -89,6 +89,7 @@ impl Mirrors {
         let backend = &content.backend;
         let shared = Arc::new(SharedByMirrors {
             short_names: routing::short_names(&backend.store, &backend.config).await,
+            assumed_short_names: OnceLock::new(),
             evictor: Evictor::new(content, clock),
             tasks: MirrorTasks::new(backend.background.clone()),
             transfers: Arc::default(),
@@ -130,6 +131,8 @@ struct SharedByMirrors {
     evictor: Evictor,
     /// Repositories that keep a name which Docker Hub knows only with `library/`.
     short_names: Arc<OnceLock<HashSet<String>>>,
+    /// Those of an earlier process, which count until the store answers.
+    assumed_short_names: OnceLock<HashSet<String>>,
     tasks: MirrorTasks,
     transfers: Arc<Transfers>,
     gate: StoreGate,

@@ -6,8 +6,8 @@ use roadstead_tests::gateway::unused_address;
 use roadstead_tests::image::layout;
 use roadstead_tests::tools::skopeo;
 use roadstead_tests::{
-    Client, Content, Family, FaultProxy, Image, ProxyFault, Repository, Seaweed, scratch, seaweed,
-    wait_until,
+    Client, Content, Family, FaultProxy, Gateway, Image, ProxyFault, Repository, Seaweed, scratch,
+    seaweed, wait_until,
 };
 use tempfile::TempDir;
 
@@ -28,7 +28,7 @@ struct TwoNodes {
     debug: Client,
     first_debug: Client,
     home: TempDir,
-    _seaweed: Seaweed,
+    seaweed: Seaweed,
 }
 
 impl TwoNodes {
@@ -54,7 +54,7 @@ impl TwoNodes {
             debug: Client::new(&format!("http://{debug}")),
             first_debug: Client::new(&format!("http://{first}")),
             home,
-            _seaweed: seaweed,
+            seaweed,
         }
     }
 
@@ -210,4 +210,55 @@ fn a_node_without_its_bucket_serves_nothing_that_a_collection_may_have_removed()
     site.first_debug.post("/debug/collect/cancel");
     site.cluster.restart_with(1, &site.keys);
     assert_unavailable(&site.at(1, "app"), &["second", &digest_of(&second)]);
+}
+
+#[test]
+fn a_node_that_was_down_serves_no_tag_that_retention_has_removed() {
+    let rules = "retention: {rules: [{repositories: [ci], tags: [kept], keep: {always: true}}]}\n";
+    let mut site = TwoNodes::start(rules);
+    let images = [1, 2].map(|seed| Image::new(seed).layers(1).build());
+    for (tag, image) in ["one", "two"].into_iter().zip(&images) {
+        site.at(1, "ci").push(tag, image);
+    }
+    site.at(1, "app").push("v1", &images[0]);
+    site.cluster.stop(1);
+    let retention = roadstead_tests::registry::command().args(["retention", "run", "--config"]);
+    retention.arg(site.cluster.node_with(&site.keys, None)).ok();
+    site.proxy.set(ProxyFault::Down);
+    site.cluster.restart_with(1, &site.keys);
+    site.at(1, "app").manifest("v1").expect_status(200);
+    assert_unavailable(&site.at(1, "ci"), &["one", "two"]);
+}
+
+#[test]
+fn the_gateway_finds_the_node_that_knows_an_image() {
+    let mut site = TwoNodes::start("");
+    let addrs = [0, 1].map(|n| {
+        let url = site.cluster.node(n).url().replace("http://", "");
+        url.parse::<std::net::SocketAddr>().expect("an address")
+    });
+    let health = "  health: {interval: 200ms, timeout: 10s, slowstart: 0}\n";
+    let gateway = Gateway::start(&addrs, health, "");
+    let images = [1, 2].map(|seed| Image::new(seed).build());
+    for (n, home) in ["first", ""].into_iter().enumerate() {
+        site.at(n, "app").push(&format!("v{n}"), &images[n]);
+        let blobs = site.home.path().join(home).join("roadstead-cache/blobs");
+        wait_until("the image is on the disk", SOON, || {
+            let mut files = images[n].documents();
+            files.all(|it| blobs.join(it.digest.as_str().replace(':', ".")).is_file())
+        });
+    }
+    site.seaweed.process().kill();
+    for (n, addr) in addrs.into_iter().enumerate() {
+        wait_for_outage(&site.cluster.node(n).client(), true);
+        gateway.wait_until(addr, "degraded");
+    }
+    let app = gateway.repository("app");
+    for n in [0, 1].repeat(3) {
+        let tag = format!("v{n}");
+        app.assert_serves(&tag, &images[n]);
+        let head = app.client().head(&app.path(&format!("manifests/{tag}")));
+        head.expect_status(200).expect_header(STALE);
+    }
+    assert_unavailable(&app, &["never"]);
 }

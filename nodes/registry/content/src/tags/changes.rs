@@ -2,7 +2,7 @@
 
 use roadstead_cache::TagChange;
 use roadstead_metadata_client::relay_tags;
-use roadstead_oci::{Digest, Name, Tag};
+use roadstead_oci::{Algorithm, Digest, Name, Tag};
 use roadstead_storage_driver::FileVersion;
 
 use super::Tags;
@@ -33,20 +33,28 @@ impl Tags {
         }
     }
 
+    /// No manifest has this digest. An announced removal of it stands for that of any tags of the repository.
+    pub fn any_manifest() -> Digest {
+        Digest::of(Algorithm::Sha256, b"")
+    }
+
     /// Runs a removal of tags while no node trusts those of the repository: a push that finds one missing waits for no
-    /// node. `manifest` is that of any of them.
+    /// node.
     pub async fn while_announced<T>(
         &self,
         name: &Name,
-        manifest: &Digest,
         removal: impl Future<Output = Result<T, RegistryError>>,
     ) -> Result<T, RegistryError> {
         if !self.backend.cache.has_leases() {
             return removal.await;
         }
-        let object = revision(name, manifest);
+        let object = revision(name, &Self::any_manifest());
         let announced = self.backend.announce_removal(object).await?;
-        end_announced_removal(announced, removal.await).await
+        let removed = removal.await;
+        if let Some(observer) = self.backend.on_untagged.get() {
+            observer().await;
+        }
+        end_announced_removal(announced, removed).await
     }
 
     fn drop_here(&self, name: &Name, tags: &[Tag], change: TagChange) {

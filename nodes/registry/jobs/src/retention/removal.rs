@@ -49,8 +49,7 @@ impl Retention {
                 }
                 Ok(())
             });
-            let (tags, manifest) = (&self.content.tags, &batch[0].0.digest);
-            tags.while_announced(name, manifest, removal).await?;
+            self.content.tags.while_announced(name, removal).await?;
         }
         Ok(removed)
     }

@@ -14,6 +14,7 @@ fn sample() -> (NotesHeader, Name, Vec<(Link, Note)>) {
             ..ClusterPosition::default()
         },
         token_files: Some(vec!["01.json".to_owned(), "01.revoked".to_owned()]),
+        short_names: None,
     };
     let [image, layer] = [b"image", b"layer"].map(|it| Digest::of(Algorithm::Sha256, it));
     let note = |target| Note {
@@ -46,6 +47,14 @@ fn the_file_has_its_frozen_bytes() {
     let (header, name, notes) = sample();
     let repositories = HashMap::from([(name, notes.into_iter().collect())]);
     assert_eq!(decode(GOLDEN), Some((header, repositories)));
+}
+
+#[test]
+fn the_short_names_have_their_frozen_bytes() {
+    let frozen = include_str!("../../tests/golden/last-known-1-short-names.txt");
+    let (header, _) = decode(frozen).unwrap();
+    assert_eq!(header.short_names, Some(vec!["hub/own".to_owned()]));
+    assert_eq!(NotesWriter::new(header, usize::MAX).finish(), frozen);
 }
 
 #[test]

@@ -8,12 +8,12 @@ use roadstead_telemetry::metrics::LastKnownMetrics;
 use roadstead_util::system_clock;
 
 use super::*;
-use crate::saver::TokenListing;
+use crate::saver::{StartListing, StartListings};
 
 #[derive(Debug)]
-struct NoTokens;
+struct NoNames;
 
-impl TokenListing for NoTokens {
+impl StartListing for NoNames {
     fn names(&self) -> Option<Vec<String>> {
         None
     }
@@ -25,7 +25,11 @@ async fn keeper() -> Keeper {
     let metadata = Arc::new(LocalMetadata::open(LogLocation::Memory, system_clock()).unwrap());
     let opening = Content::open(Arc::new(MemoryDriver::new()), metadata, Config::default());
     let content = Box::pin(opening).await.unwrap();
-    Keeper::new(&content, LastKnownMetrics::default(), Box::new(NoTokens))
+    let listings = StartListings {
+        tokens: Box::new(NoNames),
+        short_names: Box::new(NoNames),
+    };
+    Keeper::new(&content, LastKnownMetrics::default(), listings)
 }
 
 fn name() -> Name {
@@ -99,4 +103,21 @@ async fn only_the_most_recently_used_images_are_rechecked() {
     let is_served = |n: u64| keeper.servable(&name(), &tag(&format!("v{n}"))).is_some();
     assert!((0..most).all(is_served));
     assert_eq!(keeper.book.count(), keeper.limits.images);
+}
+
+#[tokio::test]
+async fn large_images_leave_room_for_the_notes_of_a_new_one() {
+    let mut keeper = keeper().await;
+    keeper.limits.notes = 10;
+    keeper.book.set_limit(10);
+    for n in 0..5 {
+        let (link, image) = (tag(&format!("v{n}")), digest(&n.to_string()));
+        store(&keeper, &link, &image).await;
+        note(&keeper, &link, Some(&image), 2 * WINDOW, 20 * n);
+        note(&keeper, &Link::Manifest(image), None, 2 * WINDOW, 20 * n);
+    }
+    keeper.pass().await;
+    note(&keeper, &tag("new"), Some(&digest("new")), 0, 0);
+    let is_served = |it| keeper.servable(&name(), &tag(it)).is_some();
+    assert_eq!(["new", "v0", "v4"].map(is_served), [true, true, false]);
 }

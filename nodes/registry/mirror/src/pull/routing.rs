@@ -7,7 +7,7 @@ use roadstead_config::{Config, MirrorSettings};
 use roadstead_oci::Name;
 use roadstead_storage_driver::{Driver, StoreError, layout};
 
-use super::{Mirror, MirroredRepository, Mirrors};
+use super::{Mirror, MirroredRepository, Mirrors, SharedByMirrors};
 
 /// Docker Hub as clients name it, and the hosts of its API.
 const DOCKER_HUB: &str = "docker.io";
@@ -62,6 +62,19 @@ impl Mirrors {
         below.unwrap_or_else(|| self.route(name, None))
     }
 
+    /// The repositories that keep a name without `library/`, if Docker Hub is mirrored and they are known.
+    pub fn short_names(&self) -> Option<Vec<String>> {
+        let has_hub = self.all.iter().any(|it| is_docker_hub(&it.settings));
+        let names = self.shared.known_short_names().filter(|_| has_hub)?;
+        Some(names.iter().cloned().collect())
+    }
+
+    /// Uses the [short names](Self::short_names) of an earlier process until the store answers.
+    pub fn assume_short_names(&self, names: &[String]) {
+        let assumed = &self.shared.assumed_short_names;
+        assumed.get_or_init(|| names.iter().cloned().collect());
+    }
+
     /// Whether clients without a login may not pull all content of this repository, or of any.
     pub fn has_secrets_in(&self, repository: Option<&Name>) -> bool {
         let mut mirrors = self.all.iter().filter(|mirror| mirror.has_secrets());
@@ -69,6 +82,13 @@ impl Mirrors {
             mirror.prefix().is_none()
                 || repository.is_none_or(|name| mirror.below_prefix(name).is_some())
         })
+    }
+}
+
+impl SharedByMirrors {
+    fn known_short_names(&self) -> Option<&HashSet<String>> {
+        let found = self.short_names.get();
+        found.or_else(|| self.assumed_short_names.get())
     }
 }
 
@@ -98,7 +118,7 @@ impl Mirror {
         if !upstream.contains('/') && is_docker_hub(&self.settings) {
             upstream = format!("{OFFICIAL}/{upstream}");
             // While they are unknown, an official image must not stand in for a pushed one.
-            let short_names = self.shared.short_names.get();
+            let short_names = self.shared.known_short_names();
             if short_names.is_some_and(|names| !names.contains(&name)) {
                 name = here(&upstream);
             }

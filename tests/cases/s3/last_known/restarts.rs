@@ -1,0 +1,73 @@
+//! A single registry in outages that are long, or that it starts in.
+
+use roadstead_tests::{Fault, Image, MockUpstream, ProxyFault, Seaweed, registry, wait_until};
+
+use super::{SOON, Site, assert_unavailable, digest_of, wait_until_saved};
+
+#[test]
+fn a_restart_serves_what_retention_and_a_waiting_collection_keep() {
+    let seaweed = Seaweed::start();
+    let yaml = "gc: {grace: 0s, window: 1h, untagged: true}
+retention: {rules: [{repositories: [app], tags: [kept], keep: {always: true}}]}";
+    let mut site = Site::start(&seaweed, Some(""), yaml);
+    let [kept, untagged] = [1, 2].map(|seed| Image::new(seed).layers(1).build());
+    for (tag, content) in [("kept", &untagged), ("kept", &kept), ("expired", &kept)] {
+        site.app().push(tag, content);
+    }
+    site.wait_until_cached(&kept);
+    wait_until("an image is condemned", SOON, || {
+        site.debug.post("/debug/collect/start?untagged=true");
+        let log = site.registry.log();
+        log.contains("garbage collection: condemned")
+    });
+    let retention = registry::command().args(["retention", "run", "--config"]);
+    retention.arg(site.registry.config()).ok();
+    site.registry.kill();
+    site.proxy.set(ProxyFault::Down);
+    site.registry.restart();
+    site.app().assert_serves("kept", &kept);
+    assert_unavailable(&site.app(), &["expired", &digest_of(&untagged)]);
+}
+
+#[test]
+fn official_images_keep_their_short_names_over_a_restart() {
+    let (seaweed, hub) = (Seaweed::start(), MockUpstream::start());
+    let image = Image::new(1).layers(1).build();
+    hub.push("library/alpine", "v1", &image);
+    let url = hub.url();
+    let yaml = format!("mirrors: {{hub: {{remoteurl: '{url}', ns: [docker.io]}}}}");
+    let mut site = Site::start(&seaweed, Some(""), &yaml);
+    let short = |site: &Site| site.registry.repository("hub/alpine");
+    short(&site).assert_serves("v1", &image);
+    site.wait_until_cached(&image);
+    for blob in image.blobs() {
+        wait_until_saved(&site.notes(), &format!("blob {}", blob.digest));
+    }
+    wait_until(
+        "the tag is noted, and all notes are confirmed",
+        SOON,
+        || {
+            short(&site).manifest("v1");
+            let notes = std::fs::read_to_string(site.notes()).expect("a file");
+            notes.contains("tag v1") && !notes.contains("\n0 ")
+        },
+    );
+    site.fail(ProxyFault::Down);
+    hub.fail(Fault::Status(503));
+    site.crash_in_outage();
+    short(&site).assert_serves("v1", &image);
+}
+
+#[test]
+fn nothing_is_served_after_the_stale_time() {
+    let seaweed = Seaweed::start();
+    let (site, image) = (
+        Site::start(&seaweed, Some("stale: 1s"), ""),
+        Image::new(1).build(),
+    );
+    site.app().push("v1", &image);
+    site.fail(ProxyFault::Down);
+    wait_until("the tag is too old", SOON, || {
+        site.app().manifest("v1").status == 503
+    });
+}
