@@ -27,7 +27,7 @@ impl NodePool {
             .into_iter()
             .map(|nodes| nodes.watch(drain.clone()))
             .collect();
-        self.take_over(&mut watched);
+        self.take_over(&watched);
         let (pool, until) = (Arc::clone(self), drain.clone());
         tokio::spawn(async move {
             let following = async {
@@ -37,7 +37,7 @@ impl NodePool {
                         // No discovery is left: the last list stays valid.
                         std::future::pending::<()>().await;
                     }
-                    pool.take_over(&mut watched);
+                    pool.take_over(&watched);
                 }
             };
             until.run_until_cancelled(following).await
@@ -90,8 +90,9 @@ impl NodePool {
         }
     }
 
-    fn take_over(self: &Arc<Self>, watched: &mut [watch::Receiver<Vec<NodeInfo>>]) {
-        // Read first: the lists are then at least as new.
+    fn take_over(self: &Arc<Self>, watched: &[watch::Receiver<Vec<NodeInfo>>]) {
+        // Read first: the lists are then at least as new. They are not marked as seen, so a change in between is taken
+        // over again: it may be the only sign that they are complete.
         let is_complete = self.cluster.as_ref().is_none_or(|it| it.is_complete());
         self.set(&union(watched));
         self.has_listed_all.store(is_complete, Ordering::Release);
@@ -99,10 +100,10 @@ impl NodePool {
 }
 
 /// The union of all lists. The first entry wins for nodes with the same name, but not over the demand for a login.
-fn union(watched: &mut [watch::Receiver<Vec<NodeInfo>>]) -> Vec<NodeInfo> {
+fn union(watched: &[watch::Receiver<Vec<NodeInfo>>]) -> Vec<NodeInfo> {
     let mut all: Vec<NodeInfo> = Vec::new();
     for list in watched {
-        for info in list.borrow_and_update().iter() {
+        for info in list.borrow().iter() {
             match all.iter().position(|known| known.name == info.name) {
                 None => all.push(info.clone()),
                 Some(first) if info.expect == Some(ExpectedStatus::Unauthorized) => {
