@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -217,7 +218,12 @@ impl Keeper {
 }
 
 fn write(directory: &Path, content: &[u8]) -> io::Result<()> {
-    let mut file = File::create(directory.join(UNFINISHED))?;
+    let mut file = File::options()
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(0o600)
+        .open(directory.join(UNFINISHED))?;
     file.write_all(content)?;
     file.sync_all()?;
     fs::rename(directory.join(UNFINISHED), directory.join(FILE))?;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{BudgetOptions, RequestBudget};
+use super::{BudgetOptions, BudgetState, RequestBudget};
 
 impl RequestBudget {
     /// The budget of work that this request begins, and that others may join. It lasts as long as the longest of theirs,
@@ -14,7 +14,11 @@ impl RequestBudget {
             ..self.0.options.clone()
         });
         let state = *self.0.state.lock();
-        *shared.0.state.lock() = state;
+        // Requests that join have deadlines of their own.
+        *shared.0.state.lock() = BudgetState {
+            is_expired: false,
+            ..state
+        };
         shared.work_for(self);
         shared
     }
