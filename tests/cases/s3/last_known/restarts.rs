@@ -15,13 +15,16 @@ retention: {rules: [{repositories: [app], tags: [kept], keep: {always: true}}]}"
         site.app().push(tag, content);
     }
     site.wait_until_cached(&kept);
+    wait_until_saved(&site.notes(), "tag expired");
+    let retention = registry::command().args(["retention", "run", "--config"]);
+    retention.arg(site.registry.config()).ok();
+    let saved = std::fs::read_to_string(site.notes()).expect("a file");
+    assert!(!saved.contains("tag expired"));
     wait_until("an image is condemned", SOON, || {
         site.debug.post("/debug/collect/start?untagged=true");
         let log = site.registry.log();
         log.contains("garbage collection: condemned")
     });
-    let retention = registry::command().args(["retention", "run", "--config"]);
-    retention.arg(site.registry.config()).ok();
     site.registry.kill();
     site.proxy.set(ProxyFault::Down);
     site.registry.restart();
