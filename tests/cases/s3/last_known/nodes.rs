@@ -237,7 +237,7 @@ fn the_gateway_finds_the_node_that_knows_an_image() {
         let url = site.cluster.node(n).url().replace("http://", "");
         url.parse::<std::net::SocketAddr>().expect("an address")
     });
-    let health = "  health: {interval: 200ms, timeout: 10s, slowstart: 0}\n";
+    let health = "  health: {expect: 200, interval: 200ms, timeout: 10s, slowstart: 0}\n";
     let gateway = Gateway::start(&addrs, health, "");
     let images = [1, 2].map(|seed| Image::new(seed).build());
     for (n, home) in ["first", ""].into_iter().enumerate() {
