@@ -53,8 +53,8 @@ pub use roadstead_machine::{
     encode_command, encode_nodes, encode_outcome,
 };
 pub use roadstead_proto::metadata::v1::{
-    Certificate, DropTagsRequest, Member, PollTagsRequest, PollTagsResponse, SecretStatus,
-    SettingChanges, StatusResponse,
+    Certificate, DropTagsRequest, Member, PollTagsRequest, PollTagsResponse, RelayPosition,
+    SecretStatus, SettingChanges, StatusResponse,
 };
 pub use sealed_records::SealedRecords;
 pub use secrets::{SigningSecret, SigningSecrets};

@@ -15,7 +15,7 @@ use roadstead_config::{Config, DriverKind};
 use roadstead_disk_cache::DiskCache;
 use roadstead_garbage::MirrorScope;
 use roadstead_metadata_client::{AuthStatus, Lease, Metadata, SINGLE_NODE_EPOCH, Unavailable};
-use roadstead_oci::{Digest, Name};
+use roadstead_oci::{Digest, Name, Tag};
 use roadstead_redirects::Redirects;
 use roadstead_sharing::SharedReads;
 use roadstead_storage_driver::claim::Doorbell;
@@ -32,6 +32,7 @@ use crate::memory_budget::Slots;
 use crate::mirror_scope::mirror_scope;
 
 type LinkObserver = Box<dyn Fn(&Name, &Digest) + Send + Sync>;
+type TagObserver = Box<dyn Fn(&Name, &[Tag]) -> BoxFuture<'static, ()> + Send + Sync>;
 type RemovalObserver = Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// Storage, metadata service, cache and lease of this process. Its methods read and write links, so that they are safe
@@ -47,6 +48,8 @@ pub struct Backend {
     pub disk: DiskCache,
     /// Called when the link of a blob has been written.
     pub on_linked: Arc<OnceLock<LinkObserver>>,
+    /// Awaited when tags have been written, before that is acknowledged.
+    pub on_tagged: Arc<OnceLock<TagObserver>>,
     /// Awaited when a job has removed tags of a bucket.
     pub on_untagged: Arc<OnceLock<RemovalObserver>>,
     pub config: Arc<Config>,
@@ -139,6 +142,7 @@ impl Backend {
             cache,
             disk: DiskCache::default(),
             on_linked: Arc::default(),
+            on_tagged: Arc::default(),
             on_untagged: Arc::default(),
             config: Arc::new(config),
             lease: Lease::unlimited(),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use roadstead_cache::{ContentKind, Dropped, TagChange};
-use roadstead_oci::{Digest, Name};
+use roadstead_oci::{Digest, Name, Tag};
 
 use crate::keeper::Keeper;
 use crate::link::Link;
@@ -38,6 +38,20 @@ impl Keeper {
                 })
             });
         }
+        // A node asks the metadata service for the moves that its file lacks.
+        if self.disk.is_enabled() && !self.is_node() {
+            let keeper = Arc::downgrade(self);
+            self.backend().on_tagged.get_or_init(|| {
+                Box::new(move |name: &Name, tags: &[Tag]| {
+                    let (keeper, name, tags) = (keeper.upgrade(), name.clone(), tags.to_vec());
+                    Box::pin(async move {
+                        if let Some(keeper) = keeper {
+                            keeper.save_moves(&name, &tags).await;
+                        }
+                    })
+                })
+            });
+        }
     }
 
     fn apply_change(&self, dropped: Dropped<'_>) {
@@ -54,7 +68,7 @@ impl Keeper {
                 ContentKind::Manifest => self.doubt_manifest(&key.name, &key.digest),
                 ContentKind::Blob => self.doubt_blob(&key.name, &key.digest),
             },
-            // Tags that were removed are announced as links, too. Moved ones have the window.
+            // Tags that were removed are announced as links, too. Moved ones are read from the metadata service.
             Dropped::AnyTag => self.recheck_all(),
             // Missed deletions are read from the metadata service, but long lists of condemned objects come only here.
             Dropped::AnyLink => self.doubt_condemned(),

@@ -13,11 +13,11 @@ use crate::keeper::Keeper;
 use crate::link::Link;
 use crate::notebook::Note;
 
-/// How long one request to the metadata service waits for a deletion.
-const POLL_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long one request to the metadata service waits for a change.
+pub(crate) const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The pause after a failed request to the metadata service.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// A pull waits this long for the metadata service: longer than an election.
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(4);
@@ -34,7 +34,7 @@ impl Keeper {
         }
     }
 
-    /// Whether the notes reflect each deletion that was acknowledged before this call.
+    /// Whether the notes reflect each deletion and relayed move that was acknowledged before this call.
     pub(crate) async fn catch_up(&self) -> bool {
         if !self.is_node() {
             return true;
@@ -46,9 +46,11 @@ impl Keeper {
         }
         let begun = Instant::now();
         let collection = self.backend().collection.refresh();
-        let reading = async { tokio::try_join!(self.read_deletions(Duration::ZERO), collection) };
+        let moves = Box::pin(self.read_moves(Duration::ZERO));
+        let reading =
+            async { tokio::try_join!(self.read_deletions(Duration::ZERO), moves, collection) };
         let outcome = match timeout(CATCH_UP_WITHIN, reading).await {
-            Ok(Ok((is_complete, ()))) => {
+            Ok(Ok((is_complete, (), ()))) => {
                 self.apply_collection(true);
                 is_complete && !self.follower.position.lock().has_silent_node
             }

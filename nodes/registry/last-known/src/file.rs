@@ -5,12 +5,15 @@
 //! <header as JSON>
 //! repository <name>
 //! <confirmed> <used> <target or -> <link>
+//! moved <name> <tag>
 //! ```
+//!
+//! The lines `moved` are appended later, and the digest leaves them out. Each voids the note of a tag.
 
 use std::collections::HashMap;
 use std::fmt::Write as _;
 
-use roadstead_oci::{Algorithm, Digest, Name};
+use roadstead_oci::{Algorithm, Digest, Name, Tag};
 use serde::{Deserialize, Serialize};
 
 use crate::link::Link;
@@ -89,8 +92,15 @@ impl NotesWriter {
     }
 }
 
+/// The line to append for a tag that has been written.
+pub(crate) fn moved_line(name: &Name, tag: &Tag) -> String {
+    format!("moved {name} {tag}\n")
+}
+
 pub(crate) fn decode(text: &str) -> Option<(NotesHeader, HashMap<Name, RepositoryNotes>)> {
     let (digest, rest) = text.strip_prefix(FORMAT)?.split_once('\n')?;
+    let end = rest.find("\nmoved ").map_or(rest.len(), |at| at + 1);
+    let (rest, moves) = rest.split_at_checked(end)?;
     if Digest::of(Algorithm::Sha256, rest.as_bytes()).as_str() != digest {
         return None;
     }
@@ -105,7 +115,16 @@ pub(crate) fn decode(text: &str) -> Option<(NotesHeader, HashMap<Name, Repositor
             repositories.last_mut()?.1.insert(link, note);
         }
     }
-    Some((header, repositories.into_iter().collect()))
+    let mut repositories: HashMap<_, _> = repositories.into_iter().collect();
+    for line in moves.split_inclusive('\n') {
+        let moved = line.strip_prefix("moved ")?.strip_suffix('\n')?;
+        let (name, tag) = moved.split_once(' ')?;
+        let (name, link) = (name.parse::<Name>().ok()?, Link::Tag(tag.parse().ok()?));
+        if let Some(note) = repositories.get_mut(&name).and_then(|it| it.get_mut(&link)) {
+            note.doubt();
+        }
+    }
+    Some((header, repositories))
 }
 
 fn decode_note(line: &str) -> Option<(Link, Note)> {

@@ -70,6 +70,7 @@ impl LastKnown {
         self.tasks.close();
         self.tasks.wait().await;
         if let Some(keeper) = &self.keeper {
+            Box::pin(keeper.ask_store_at_stop()).await;
             keeper.book.revise();
         }
         self.save().await;
@@ -258,7 +259,7 @@ impl LastKnown {
 async fn work(keeper: &Keeper) {
     let following = async {
         if keeper.is_node() {
-            keeper.follow_cluster().await;
+            tokio::join!(keeper.follow_cluster(), keeper.follow_moves());
         }
     };
     let saving = async {

@@ -10,6 +10,7 @@ mod graph;
 mod keeper;
 mod last_known;
 mod link;
+mod moves;
 mod notebook;
 mod pinned;
 mod pins;

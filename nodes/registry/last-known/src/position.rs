@@ -1,4 +1,4 @@
-//! How far the notes of a node reflect the deletions and collections of its cluster.
+//! How far the notes of a node reflect the deletions, collections and moved tags of its cluster.
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -13,6 +13,12 @@ pub(crate) struct ClusterPosition {
     pub(crate) collection: u64,
     /// A node of an early release deletes without an announcement.
     pub(crate) has_silent_node: bool,
+    /// The term, the leader and the number in the relay of tags.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) tags: Option<(u64, u64, u64)>,
+    /// The node has stopped while its store worked, and has not read the relay since.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) was_down: bool,
     /// The lease under which the cache has reported all condemned objects up to that version.
     #[serde(skip)]
     pub(crate) epoch: Option<u64>,

@@ -32,6 +32,8 @@ pub(crate) struct NotesSaver {
     pub(crate) is_serving: AtomicBool,
     pub(crate) is_failing: AtomicBool,
     pub(crate) is_cut: AtomicBool,
+    /// The store has not answered the last request of a stopping node.
+    pub(crate) stops_in_outage: AtomicBool,
 }
 
 impl NotesSaver {
@@ -42,6 +44,7 @@ impl NotesSaver {
             is_serving: AtomicBool::new(false),
             is_failing: AtomicBool::new(false),
             is_cut: AtomicBool::new(false),
+            stops_in_outage: AtomicBool::new(false),
         }
     }
 }

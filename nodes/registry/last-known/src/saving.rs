@@ -10,12 +10,13 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use roadstead_config::{Config, DriverKind};
-use roadstead_oci::{Algorithm, Digest};
+use roadstead_oci::{Algorithm, Digest, Name, Tag};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::file::{self, NotesHeader, NotesWriter};
 use crate::keeper::{Keeper, WINDOW};
+use crate::link::Link;
 
 const FILE: &str = "last-known";
 const UNFINISHED: &str = "last-known.part";
@@ -29,6 +30,9 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 
 /// The longest wait for a disk that hangs.
 const DISK_WITHIN: Duration = Duration::from_secs(5);
+
+/// How long a stopping node waits for its store.
+const LAST_ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
 /// The interval of the question whether the disk cache has opened its directory.
 const OPEN_INTERVAL: Duration = Duration::from_millis(200);
@@ -65,6 +69,7 @@ impl Keeper {
         }
         let mut position = self.follower.position.lock();
         *position = header.position;
+        position.was_down |= self.is_node() && !header.was_failing;
         for (name, mut notes) in repositories {
             // Another registry may have served the storage in between.
             if !self.is_node() && !self.pinned.contains(&name) {
@@ -88,7 +93,7 @@ impl Keeper {
         let longest = match (header.was_failing, self.is_node()) {
             (false, _) => WINDOW,
             (true, true) => SAME_OUTAGE,
-            (true, false) => self.stale,
+            (true, false) => u64::MAX,
         };
         self.now().saturating_sub(header.saved) <= longest
     }
@@ -165,6 +170,57 @@ impl Keeper {
         }
     }
 
+    /// An idle node may not have noticed an outage, and its next start needs to know whether it stopped in one.
+    pub(crate) async fn ask_store_at_stop(&self) {
+        let is_open = self.is_node() && self.disk.is_enabled() && !self.health.is_failing();
+        if let Some(name) = self.book.names().pop().filter(|_| is_open)
+            && let Ok(path) = Link::Public.path(&name)
+        {
+            let answer = timeout(LAST_ANSWER_WITHIN, self.backend().exists(&path)).await;
+            let has_failed = !matches!(answer, Ok(Ok(_)));
+            self.saver
+                .stops_in_outage
+                .store(has_failed, Ordering::SeqCst);
+        }
+    }
+
+    /// Like [`Self::save`] for tags that have been written, but it only appends a line for each that has a note.
+    pub(crate) async fn save_moves(&self, name: &Name, tags: &[Tag]) {
+        let is_noted = |tag: &&Tag| self.book.get(name, &Link::Tag((*tag).clone())).is_some();
+        let noted = tags.iter().filter(is_noted);
+        let lines: String = noted.map(|tag| file::moved_line(name, tag)).collect();
+        if lines.is_empty() {
+            return;
+        }
+        let (wanted, limit) = (*self.book.revision.borrow(), self.file_limit());
+        let appending = async {
+            let saved = Arc::clone(&self.saver.saved).lock_owned().await;
+            let is_due = saved.is_some_and(|saved| saved < wanted);
+            let Some(directory) = self.disk.notes_directory().filter(|_| is_due) else {
+                return Ok(());
+            };
+            let writing = spawn_blocking(move || -> io::Result<()> {
+                let mut file = File::options().append(true).open(directory.join(FILE))?;
+                if file.metadata()?.len() + lines.len() as u64 > limit {
+                    return Err(io::ErrorKind::FileTooLarge.into());
+                }
+                file.write_all(lines.as_bytes())?;
+                // Concurrent moves share the wait for the disk.
+                drop(saved);
+                file.sync_data()
+            });
+            writing.await.map_err(io::Error::other)?
+        };
+        if let Ok(Err(_not_appended)) = timeout(DISK_WITHIN, appending).await {
+            self.save().await;
+        }
+    }
+
+    /// The old file stays until the new one is complete.
+    fn file_limit(&self) -> u64 {
+        self.disk.notes_limit() / 2
+    }
+
     fn encode(&self) -> NotesWriter {
         // Before the notes, which then reflect at least this.
         let position = *self.follower.position.lock();
@@ -172,13 +228,13 @@ impl Keeper {
             storage: self.storage_id(),
             saved: self.now(),
             worked: self.last_worked(),
-            was_failing: self.health.is_failing(),
+            was_failing: self.health.is_failing()
+                || self.saver.stops_in_outage.load(Ordering::SeqCst),
             position,
             token_files: self.saver.listings.tokens.names(),
             short_names: self.saver.listings.short_names.names(),
         };
-        // The old file stays until the new one is complete.
-        let limit = usize::try_from(self.disk.notes_limit() / 2).unwrap_or(usize::MAX);
+        let limit = usize::try_from(self.file_limit()).unwrap_or(usize::MAX);
         let (mut writer, mut names) = (NotesWriter::new(header, limit), self.book.names());
         names.sort_by_cached_key(|name| {
             let used = self

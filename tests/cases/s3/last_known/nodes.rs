@@ -231,6 +231,58 @@ fn a_node_that_was_down_serves_no_tag_that_retention_has_removed() {
 }
 
 #[test]
+fn a_node_that_was_down_serves_no_tag_that_has_moved() {
+    let mut site = TwoNodes::start("");
+    let [old, new] = [1, 2].map(|seed| Image::new(seed).layers(1).build());
+    let other = site.at(0, "app");
+    other.push("new", &new);
+    for tag in ["kept", "first", "second"] {
+        other.push(tag, &old);
+    }
+    let miss_move = |site: &mut TwoNodes, tag: &str| {
+        wait_until("the tags are noted and confirmed", SOON, || {
+            site.at(1, "app").manifest("kept");
+            site.at(1, "app").manifest(tag);
+            let notes = std::fs::read_to_string(site.notes()).unwrap_or_default();
+            notes.contains(&format!("tag {tag}")) && !notes.contains("\n0 ")
+        });
+        site.cluster.stop(1);
+        other.push_manifest(tag, new.root()).expect_status(201);
+        site.proxy.set(ProxyFault::Down);
+    };
+    let restart_metadata = |site: &mut TwoNodes| {
+        site.cluster.stop_metadata();
+        site.cluster.start_metadata();
+    };
+    let start_until_served = |site: &mut TwoNodes, reference: &str| {
+        site.cluster.restart_with(1, &site.keys);
+        wait_until("the notes are served", SOON, || {
+            site.at(1, "app").manifest(reference).status == 200
+        });
+    };
+    miss_move(&mut site, "first");
+    start_until_served(&mut site, "kept");
+    assert_unavailable(&site.at(1, "app"), &["first"]);
+
+    // All stop during the outage.
+    site.cluster.stop(1);
+    restart_metadata(&mut site);
+    start_until_served(&mut site, "kept");
+    assert_unavailable(&site.at(1, "app"), &["first"]);
+
+    // The leader that relayed the move is gone.
+    site.proxy.set(ProxyFault::None);
+    wait_for_outage(&site.cluster.node(1).client(), false);
+    wait_until("the first node takes pushes", SOON, || {
+        other.push_manifest("new", new.root()).status == 201
+    });
+    miss_move(&mut site, "second");
+    restart_metadata(&mut site);
+    start_until_served(&mut site, &digest_of(&old));
+    assert_unavailable(&site.at(1, "app"), &["second"]);
+}
+
+#[test]
 fn the_gateway_finds_the_node_that_knows_an_image() {
     let mut site = TwoNodes::start("");
     let addrs = [0, 1].map(|n| {
@@ -261,4 +313,20 @@ fn the_gateway_finds_the_node_that_knows_an_image() {
         head.expect_status(200).expect_header(STALE);
     }
     assert_unavailable(&app, &["never"]);
+}
+
+#[test]
+fn a_node_that_is_stopped_in_an_unnoticed_outage_serves_its_tags_under_a_new_leader() {
+    let mut site = TwoNodes::start("");
+    let image = Image::new(1).layers(1).build();
+    site.at(0, "prod/app").push("v1", &image);
+    site.wait_until_pinned(image.documents().count());
+    site.proxy.set(ProxyFault::Down);
+    site.cluster.stop(1);
+    site.cluster.stop_metadata();
+    site.cluster.start_metadata();
+    site.cluster.restart_with(1, &site.keys);
+    wait_until("the tag is served", SOON, || {
+        site.at(1, "prod/app").manifest("v1").status == 200
+    });
 }

@@ -2,7 +2,7 @@
 
 use roadstead_tests::{Fault, Image, MockUpstream, ProxyFault, Seaweed, registry, wait_until};
 
-use super::{SOON, Site, assert_unavailable, digest_of, wait_until_saved};
+use super::{SOON, Site, assert_unavailable, digest_of, rewrite, wait_until_saved};
 
 #[test]
 fn a_restart_serves_what_retention_and_a_waiting_collection_keep() {
@@ -73,4 +73,59 @@ fn nothing_is_served_after_the_stale_time() {
     wait_until("the tag is too old", SOON, || {
         site.app().manifest("v1").status == 503
     });
+}
+
+#[test]
+fn a_restart_does_not_begin_the_stale_time_again() {
+    let seaweed = Seaweed::start();
+    let mut site = Site::start(&seaweed, Some("stale: 100s"), "");
+    let image = Image::new(1).layers(1).build();
+    site.app().push("v1", &image);
+    site.wait_until_cached(&image);
+    site.fail(ProxyFault::Down);
+    site.crash_in_outage();
+    site.app().manifest("v1").expect_status(200);
+    site.registry.kill();
+    let earlier = |word: &str| match word.trim_end_matches([' ', ',']).parse::<u64>() {
+        Ok(time) if time > 1 << 30 => word.replace(&time.to_string(), &(time - 110).to_string()),
+        _ => word.to_owned(),
+    };
+    rewrite(&site.notes(), |line| {
+        line.split_inclusive([' ', ':', ',']).map(earlier).collect()
+    });
+    for _ in 0..2 {
+        site.registry.restart();
+        assert_unavailable(&site.app(), &["v1"]);
+        site.registry.kill();
+    }
+}
+
+#[test]
+fn a_crash_right_after_a_move_does_not_bring_the_former_image_back() {
+    let seaweed = Seaweed::start();
+    let mut site = Site::start(&seaweed, Some(""), "");
+    let [old, new] = [1, 2].map(|seed| Image::new(seed).layers(1).build());
+    let (app, tags) = (site.app(), ["a", "b", "c", "d", "e", "f"]);
+    app.push("kept", &new);
+    for tag in tags {
+        app.push(tag, &old);
+    }
+    site.wait_until_cached(&new);
+    site.wait_until_cached(&old);
+    wait_until_saved(&site.notes(), "tag f");
+    // The disk as a crash would leave it after each answer.
+    let files = tags.map(|tag| {
+        app.push_manifest(tag, new.root()).expect_status(201);
+        std::fs::read(site.notes()).expect("a file")
+    });
+    site.proxy.set(ProxyFault::Down);
+    for (tag, file) in tags.into_iter().zip(files).skip(3) {
+        site.registry.kill();
+        std::fs::write(site.notes(), file).expect("a file");
+        site.registry.restart();
+        site.app().manifest("kept").expect_status(200);
+        let answer = site.app().manifest(tag);
+        let is_current = answer.status == 503 || answer.body == new.root().bytes;
+        assert!(is_current, "{tag} has its former image");
+    }
 }

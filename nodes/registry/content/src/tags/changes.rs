@@ -15,6 +15,9 @@ impl Tags {
     /// attempt may have ended before this call. Afterwards no node answers with what they were before.
     pub(super) async fn report_written(&self, name: &Name, tags: &[Tag], seen: &[FileVersion]) {
         self.drop_here(name, tags, TagChange::Written);
+        if let Some(observer) = self.backend.on_tagged.get() {
+            observer(name, tags).await;
+        }
         if !self.is_relayed(tags) {
             return;
         }

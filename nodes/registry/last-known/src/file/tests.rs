@@ -73,3 +73,20 @@ fn notes_beyond_the_limit_are_left_out() {
     assert!(!is_complete && text.len() <= limit);
     assert!(decode(&text).is_some());
 }
+
+#[test]
+fn moves_have_their_frozen_bytes() {
+    let frozen = include_str!("../../tests/golden/last-known-1-moves.txt");
+    let (name, tag): (Name, Tag) = ("prod/app".parse().unwrap(), "v1".parse().unwrap());
+    let before = frozen.strip_suffix(&moved_line(&name, &tag)).unwrap();
+    let (header, notes) = decode(before).unwrap();
+    assert_eq!(header.position.tags, Some((2, 1, 40)));
+    let mut writer = NotesWriter::new(header, usize::MAX);
+    writer.add(&name, notes[&name].iter());
+    assert_eq!(writer.finish(), before);
+    assert_eq!(
+        decode(frozen).unwrap().1[&name][&Link::Tag(tag)].confirmed,
+        0
+    );
+    assert_eq!(decode(frozen.trim_end()), None);
+}
