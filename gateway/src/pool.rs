@@ -101,6 +101,14 @@ impl NodePool {
         self.all().iter().any(|node| node.is_available(false))
     }
 
+    /// Whether requests go to degraded nodes, for lack of a ready one.
+    pub(crate) fn is_degraded(&self) -> bool {
+        let all = self.nodes.read();
+        let mut nodes = healthy(&all, false);
+        nodes.clone().any(|node| node.standing.is_degraded())
+            && !nodes.any(|node| node.standing.is_ready())
+    }
+
     /// Without this, only requests would show that a node was healthy recently, and the first one after a pause would
     /// not wait while one node takes over from another.
     pub(crate) fn record_healthy(&self) {

@@ -11,6 +11,7 @@ use roadstead_util::BUFFERS;
 use serde_json::json;
 
 use crate::Gateway;
+use crate::headers::DEGRADED;
 use crate::pool::NoNodeReason;
 use crate::upstream_node::{NodeState, UpstreamNode};
 
@@ -158,6 +159,13 @@ pub(crate) fn ready(gateway: &Gateway) -> Response<Body> {
         "draining"
     } else if !gateway.pool.any_healthy() {
         "nodes"
+    } else if gateway.pool.is_degraded() {
+        // As at a node: balancers may match the first word.
+        let text = "degraded: the storage fails; serving last-known content\n";
+        let mut response = plain(StatusCode::OK, text);
+        set(&mut response, header::CACHE_CONTROL, "no-cache");
+        set(&mut response, DEGRADED, "storage");
+        return response;
     } else {
         return document(StatusCode::OK, &json!({ "status": "ready" }));
     };

@@ -17,6 +17,8 @@ pub enum ProxyFault {
     None,
     /// This many requests get this status and error code; later ones are forwarded.
     Refused(usize, u16, &'static str),
+    /// Another server answers all requests: with this status, content type and body.
+    Foreign(u16, &'static str, &'static str),
     /// Requests get 503 `SlowDown` with a `Retry-After` of so many seconds.
     Throttled(u32),
     /// Every second request with the same method and path gets 503 `SlowDown`.
@@ -162,6 +164,11 @@ fn carry(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> {
                 drop(fault);
                 return std::io::copy(&mut client, &mut std::io::sink()).map(drop);
             }
+            ProxyFault::Foreign(status, kind, body) => Some(
+                Response::new(status)
+                    .header("Content-Type", kind)
+                    .body(body),
+            ),
             ProxyFault::Throttled(seconds) => {
                 Some(refusal(503, "SlowDown").header("Retry-After", seconds))
             }
@@ -182,11 +189,7 @@ fn carry(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> {
         && method == "POST"
         && target.contains("uploadId=")
     {
-        #[expect(
-            clippy::disallowed_methods,
-            reason = "each connection has a thread of its own"
-        )]
-        std::thread::sleep(time);
+        delay(ProxyFault::Late(time), first, shared);
         if is_gone(&client)? {
             return Ok(());
         }

@@ -136,6 +136,14 @@ impl<'a> SettingReader<'a> {
         if key.is_empty() {
             return self.node;
         }
+        /// A period of hours or days: nobody means milliseconds by a number without a unit.
+        fn long_period(text: &str) -> Result<Duration, InvalidValue> {
+            scalar::duration(text).map_err(|invalid| match scalar::missing_unit(text) {
+                Some(remedy) => InvalidValue::new(remedy).tolerated("the default is used"),
+                None => invalid,
+            })
+        }
+
         #[cfg(test)]
         crate::tests::recipe::record(&self.full(key));
         debug_assert!(
@@ -174,7 +182,13 @@ impl<'a> SettingReader<'a> {
 
     /// As [`period`](Self::period), with a default. Zero is allowed.
     pub(crate) fn period_or(&mut self, key: &str, default: Duration) -> Duration {
-        self.period(key, scalar::duration).unwrap_or(default)
+        let is_long = default >= Duration::from_hours(1);
+        let parse: Parse<Duration> = if is_long {
+            long_period
+        } else {
+            scalar::duration
+        };
+        self.period(key, parse).unwrap_or(default)
     }
 
     /// As [`period_or`](Self::period_or), for a period above zero.
@@ -247,7 +261,12 @@ impl<'a> SettingReader<'a> {
 
     /// The path of a key; `None` if it is absent or empty.
     pub(crate) fn path(&mut self, key: &str) -> Option<PathBuf> {
-        self.text(key).map(PathBuf::from)
+        let text = self.text(key)?;
+        let is_variable = |part: &str| part.starts_with('$') || part.contains("${");
+        if text.starts_with('~') || text.split('/').any(is_variable) {
+            self.warning(key, "~ and variables are not expanded; write the full path");
+        }
+        Some(text.into())
     }
 
     /// The secret of a key; `None` if it is absent or empty.
@@ -283,7 +302,8 @@ impl<'a> SettingReader<'a> {
 
     /// The path of a mandatory key.
     pub(crate) fn required_path(&mut self, key: &str, what_to_write: &str) -> Option<PathBuf> {
-        self.required(key, what_to_write, |text| Ok(text.into()))
+        self.required(key, what_to_write, |_| Ok(()))?;
+        self.path(key)
     }
 
     /// The parsed items of a list, without empty ones.

@@ -44,7 +44,9 @@ fn degraded_nodes_serve_what_any_of_them_knows_until_one_is_healthy() {
     }
     let client = gateway.client();
     let pull = |tag: &str| client.get(&format!("/v2/a/manifests/{tag}"));
-    client.get("/readyz").expect_status(200);
+    let ready = client.get("/readyz").expect_status(200);
+    assert!(ready.text().starts_with("degraded"));
+    assert_eq!(ready.header("roadstead-degraded"), Some("storage"));
     for tag in names.repeat(5) {
         let stale = pull(tag).expect_status(200);
         assert_eq!(stale.header("roadstead-stale"), Some("7"));
@@ -69,6 +71,7 @@ fn degraded_nodes_serve_what_any_of_them_knows_until_one_is_healthy() {
     nodes[1].1.store(false, Ordering::Relaxed);
     gateway.wait_until(addrs[1], "up");
     assert!(!is_degraded(addrs[1]));
+    assert_eq!(client.get("/readyz").header("roadstead-degraded"), None);
     for _ in 0..20 {
         assert_eq!(pull("one").text(), "two");
     }

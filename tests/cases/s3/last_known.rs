@@ -1,6 +1,7 @@
 //! Pulls while the bucket fails or hangs.
 
 mod access;
+mod foreign;
 mod nodes;
 mod restarts;
 

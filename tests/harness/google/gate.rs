@@ -82,7 +82,10 @@ impl Shared {
             }
             None => self.ask(&request)?,
         };
-        client.write_all(&answer)?;
+        // Google's answers have an id, which the emulator's lack.
+        let line_end = answer.iter().position(|byte| *byte == b'\n');
+        let (status, rest) = answer.split_at(line_end.map_or(0, |at| at + 1));
+        client.write_all(&[status, b"X-GUploader-UploadID: gate\r\n", rest].concat())?;
         client.shutdown(Shutdown::Both)
     }
 

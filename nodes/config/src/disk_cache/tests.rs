@@ -87,3 +87,17 @@ fn a_pattern_that_matches_nothing_and_a_driver_without_a_bucket_cause_warnings()
     assert_eq!(loaded.config.storage.disk_cache, None);
     assert!(loaded.warnings[0].to_string().contains("has no effect"));
 }
+
+#[test]
+fn a_path_for_a_shell_and_seconds_without_a_unit_cause_warnings() {
+    for (settings, words) in [
+        ("dir: ~/c", "not expanded"),
+        ("dir: '/var/${NAME}'", "not expanded"),
+        ("dir: $HOME/c", "not expanded"),
+        ("dir: /c, stale: 3600", "if it counts seconds, write 1h"),
+    ] {
+        let loaded = with_disk(&format!("{{maxsize: 1GB, {settings}}}")).unwrap();
+        let text = loaded.warnings[0].to_string();
+        assert!(text.contains(words), "{text}");
+    }
+}

@@ -96,7 +96,11 @@ pub(crate) async fn has_objects(
 }
 
 /// Known causes of unanswered requests: a word of the error, and the reason.
-const CAUSES: [(&str, &str); 4] = [
+const CAUSES: [(&str, &str); 5] = [
+    (
+        "is not the store's",
+        "something else than the store answers at its address",
+    ),
     (
         "no credentials",
         "no login to the store: neither the configuration nor the environment nor this machine has a valid one",

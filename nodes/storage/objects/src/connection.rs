@@ -1,4 +1,4 @@
-//! The connections to a store: they count requests, and track the store's clock.
+//! The connections to a store: they count requests, track the store's clock, and refuse the answers of other servers.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -10,10 +10,11 @@ use http::header::{DATE, USER_AGENT};
 use http::{HeaderValue, Request, Response};
 use http_body::Body;
 use parking_lot::Mutex;
-use roadstead_http_client::{Client, ClientOptions, Incoming, RequestError, TlsTrust};
+use roadstead_http_client::{Client, ClientOptions, Incoming, TlsTrust};
 use tokio::time::Instant;
 
 use crate::breaker::CircuitBreaker;
+use crate::marks::{RequestKind, StoreMarks};
 use crate::retries::RetryLedger;
 
 /// The limit of idle connections: the default number of parts that S3 copies at a time.
@@ -33,6 +34,8 @@ pub struct StoreConnection {
     /// The store's time in its last response, and the arrival of that response.
     server_time: Arc<Mutex<Option<(SystemTime, Instant)>>>,
     responded_at: Arc<Mutex<Option<Instant>>>,
+    /// `None` for servers that give credentials.
+    marks: Option<Arc<Mutex<StoreMarks>>>,
     pub(crate) ledger: Arc<Mutex<RetryLedger>>,
     pub(crate) breaker: Arc<CircuitBreaker>,
     /// Held during a probe of the store.
@@ -59,18 +62,20 @@ impl StoreConnection {
             requests: Arc::default(),
             server_time: Arc::default(),
             responded_at: Arc::default(),
+            marks: Some(Arc::default()),
             ledger: RetryLedger::shared(),
             breaker: Arc::new(CircuitBreaker::new()),
             probing: Arc::default(),
         }
     }
 
-    /// The same connections, for servers that give credentials: their clocks are not the store's.
+    /// The same connections, for servers that give credentials: their clocks and answers are not the store's.
     #[must_use]
     pub fn for_credentials(&self) -> Self {
         Self {
             server_time: Arc::default(),
             responded_at: Arc::default(),
+            marks: None,
             ..self.clone()
         }
     }
@@ -80,8 +85,11 @@ impl StoreConnection {
         &self.client
     }
 
-    /// Sends a request once, without a timeout.
-    pub async fn send<B>(&self, mut request: Request<B>) -> Result<Response<Incoming>, RequestError>
+    /// Sends a request once, without a timeout. An answer that is not the store's counts as none.
+    pub async fn send<B>(
+        &self,
+        mut request: Request<B>,
+    ) -> Result<Response<Incoming>, Box<dyn Error + Send + Sync>>
     where
         B: Body<Data = Bytes> + Send + 'static,
         B::Error: Into<Box<dyn Error + Send + Sync>>,
@@ -90,7 +98,18 @@ impl StoreConnection {
         let agent = self.user_agent.clone();
         request.headers_mut().insert(USER_AGENT, agent);
         self.requests.fetch_add(1, Ordering::Relaxed);
+        let kind = RequestKind::of(&request);
         let response = self.client.send(request).await?;
+        let (status, is_failing) = (response.status(), self.breaker.health.is_failing());
+        if let Some(marks) = &self.marks
+            && !marks
+                .lock()
+                .admit(kind, (status, response.headers()), is_failing)
+        {
+            let reason =
+                "is not the store's: another server, such as a proxy, answers at its address";
+            return Err(format!("the answer ({status}) {reason}").into());
+        }
         *self.responded_at.lock() = Some(Instant::now());
         if let Some(time) = response.headers().get(DATE).and_then(parse_date) {
             *self.server_time.lock() = Some((time, Instant::now()));
@@ -104,6 +123,11 @@ impl StoreConnection {
         let server_time = *self.server_time.lock();
         let recent = server_time.filter(|(_, at)| at.elapsed() < SERVER_TIME_VALID);
         recent.map(|(time, at)| time + at.elapsed())
+    }
+
+    /// Whether the last answer was another server's.
+    pub(crate) fn is_displaced(&self) -> bool {
+        self.marks.as_ref().is_some_and(|it| it.lock().is_displaced)
     }
 
     pub(crate) fn has_responded_within(&self, time: Duration) -> bool {
@@ -146,7 +170,9 @@ mod tests {
     #[tokio::test]
     async fn the_clock_of_a_credentials_server_is_not_taken_for_the_stores() {
         let server = MockServer::start(|_| {
-            MockResponse::new(200).header("Date", "Thu, 01 Jan 1970 01:00:00 GMT")
+            MockResponse::new(200)
+                .header("ETag", "1")
+                .header("Date", "Thu, 01 Jan 1970 01:00:00 GMT")
         });
         let store = StoreConnection::new(TlsTrust::unverified(), None, Duration::from_secs(1));
         let request = |url: String| Request::get(url).body(String::new()).unwrap();

@@ -13,6 +13,7 @@ pub mod fence;
 mod keys;
 pub mod list;
 mod locks;
+mod marks;
 mod names;
 mod publish;
 pub mod read;
@@ -30,7 +31,7 @@ pub use failure::{Failure, FailureCause, xml_element};
 pub use keys::{ObjectKeys, escaped, escaped_path};
 pub use locks::{ObjectLock, ObjectLocks};
 pub use read::ObjectBody;
-pub use retries::{RetryPolicy, StoreAttempts};
+pub use retries::{RetryPolicy, StoreAttempts, learn_marks};
 pub use service::{
     CONTENT_TYPE, LargeUpload, ListPage, ObjectInfo, ObjectListing, ObjectService, ObjectWrite,
     Part, PutCondition, SentPart, SignatureValidity, SignedRequest, range_header,

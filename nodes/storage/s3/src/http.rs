@@ -1,5 +1,6 @@
 //! The HTTP client of the AWS SDK.
 
+use std::error::Error;
 use std::time::Duration;
 
 use aws_sdk_s3::config::{HttpClient, RuntimeComponents};
@@ -10,7 +11,6 @@ use aws_smithy_runtime_api::client::orchestrator::{HttpRequest, HttpResponse};
 use aws_smithy_runtime_api::client::result::ConnectorError;
 use aws_smithy_types::body::SdkBody;
 use aws_smithy_types::retry::ErrorKind;
-use roadstead_http_client::RequestError;
 use roadstead_objects::StoreConnection;
 
 /// Sends the SDK's requests.
@@ -46,8 +46,8 @@ impl Http {
 }
 
 /// The store did not respond: a retry may succeed, regardless of the cause.
-fn broken(error: RequestError) -> ConnectorError {
-    ConnectorError::other(error.into(), Some(ErrorKind::TransientError))
+fn broken(error: Box<dyn Error + Send + Sync>) -> ConnectorError {
+    ConnectorError::other(error, Some(ErrorKind::TransientError))
 }
 
 impl HttpClient for Http {

@@ -69,7 +69,12 @@ fn explained(bucket: &str, failure: Failure) -> ProbeError {
 }
 
 /// Known causes of unanswered requests: a word of the error, the setting, and the reason.
-const CAUSES: [(&str, &str, &str); 6] = [
+const CAUSES: [(&str, &str, &str); 7] = [
+    (
+        "is not the store's",
+        "regionendpoint",
+        "something else than a store answers at this address",
+    ),
     (
         "InvalidContentType",
         "regionendpoint",

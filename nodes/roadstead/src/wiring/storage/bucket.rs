@@ -32,7 +32,7 @@ pub(super) enum Writers {
 
 /// Connects to the object store that the configuration names, and checks it; `None` for other storage.
 pub(super) async fn checked(driver: &DriverKind, writers: Writers) -> Result<Option<ObjectDriver>> {
-    Ok(Some(match driver {
+    let driver = match driver {
         DriverKind::S3(settings) => {
             let driver = roadstead_s3::connect(settings, aws_ca_bundle().as_deref()).await?;
             roadstead_s3::probe(&driver, &settings.bucket).await?;
@@ -47,7 +47,9 @@ pub(super) async fn checked(driver: &DriverKind, writers: Writers) -> Result<Opt
         DriverKind::Filesystem { .. } | DriverKind::InMemory | DriverKind::Unnamed => {
             return Ok(None);
         }
-    }))
+    };
+    roadstead_objects::learn_marks(driver.service()).await;
+    Ok(Some(driver))
 }
 
 /// The same for a command.
