@@ -136,14 +136,6 @@ impl<'a> SettingReader<'a> {
         if key.is_empty() {
             return self.node;
         }
-        /// A period of hours or days: nobody means milliseconds by a number without a unit.
-        fn long_period(text: &str) -> Result<Duration, InvalidValue> {
-            scalar::duration(text).map_err(|invalid| match scalar::missing_unit(text) {
-                Some(remedy) => InvalidValue::new(remedy).tolerated("the default is used"),
-                None => invalid,
-            })
-        }
-
         #[cfg(test)]
         crate::tests::recipe::record(&self.full(key));
         debug_assert!(
@@ -428,4 +420,12 @@ pub(crate) fn texts_of<'a>(key: &str, list: &'a ConfigNode) -> Vec<LocatedText<'
             })
         })
         .collect()
+}
+
+/// A period of hours or days: nobody means milliseconds by a number without a unit.
+fn long_period(text: &str) -> Result<Duration, InvalidValue> {
+    scalar::duration(text).map_err(|invalid| match scalar::missing_unit(text) {
+        Some(remedy) => InvalidValue::new(remedy).tolerated("the default is used"),
+        None => invalid,
+    })
 }
