@@ -164,11 +164,7 @@ fn carry(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> {
                 drop(fault);
                 return std::io::copy(&mut client, &mut std::io::sink()).map(drop);
             }
-            ProxyFault::Foreign(status, kind, body) => Some(
-                Response::new(status)
-                    .header("Content-Type", kind)
-                    .body(body),
-            ),
+            ProxyFault::Foreign(status, kind, body) => Some(page(status, kind, body)),
             ProxyFault::Throttled(seconds) => {
                 Some(refusal(503, "SlowDown").header("Retry-After", seconds))
             }
@@ -288,7 +284,11 @@ fn forward_part(
 
 fn refusal(status: u16, code: &str) -> Response {
     let body = format!("<Error><Code>{code}</Code><Message>by the proxy</Message></Error>");
-    let response = Response::new(status).header("Content-Type", "application/xml");
+    page(status, "application/xml", &body)
+}
+
+fn page(status: u16, kind: &str, body: &str) -> Response {
+    let response = Response::new(status).header("Content-Type", kind);
     response.body(body)
 }
 
