@@ -46,6 +46,7 @@ impl Bench {
             "/costs/roadstead/server",
             "/costs/roadstead/collect/",
             "/costs/docker/registry/v2/probe",
+            "prefix=costs%2Froadstead%2Fcollect%2F",
             "prefix=costs%2Froadstead%2Fquestions%2F",
         ];
         seen.retain(|asked| !goes_on.iter().any(|key| asked.contains(key)));

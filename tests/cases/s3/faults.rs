@@ -21,8 +21,11 @@ fn store_failures_cost_only_time() {
     proxy.set(ProxyFault::Refused(1, 503, "SlowDown"));
     repository.assert_serves("v1", &image);
     for (status, code) in [(503, "SlowDown"), (500, "InternalError")] {
+        // The registry would answer from memory for an image that it has just served.
+        let (tag, unread) = (status.to_string(), Image::new(status.into()).build());
+        repository.push(&tag, &unread);
         proxy.set(ProxyFault::Refused(3, status, code));
-        repository.assert_serves("v1", &image);
+        repository.assert_serves(&tag, &unread);
         assert_eq!(
             proxy.fault(),
             ProxyFault::None,
