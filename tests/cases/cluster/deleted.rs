@@ -194,8 +194,9 @@ fn a_node_with_a_warm_cache_sends_no_request_to_the_bucket() {
         proxy.seen();
         act();
         let mut seen = proxy.seen();
-        // The periodic renewal of the cluster's claim on the bucket does not count.
-        seen.retain(|asked| !asked.contains("/roadstead/"));
+        // The claim on the bucket, commands, the recheck of the pushed tag and probes are work in the background.
+        let background = ["/roadstead/", "%2Froadstead%2F", "/tags/", "/v2/probe"];
+        seen.retain(|asked| !background.iter().any(|key| asked.contains(key)));
         seen
     };
     for n in 0..2 {

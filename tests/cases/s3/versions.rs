@@ -23,6 +23,8 @@ fn no_object_is_rewritten_periodically_in_a_versioned_bucket() {
     let claim = "versions/roadstead/server";
     let mut checks = 0;
     wait_until("the server has read the owner's name", SOON, || {
+        // An idle server leaves the name out of most checks.
+        repository.manifest("latest").expect_status(404);
         let seen = proxy.seen().into_iter();
         checks += seen
             .filter(|asked| asked.starts_with("GET") && asked.contains(claim))
