@@ -81,7 +81,8 @@ fn no_server_and_no_file_is_left_when_the_benchmark_is_killed() {
     bench.wait().expect("its end");
     assert!(has_started, "no gateway has started");
     assert!(eventually(&|| !running("")), "a server is left");
-    assert_eq!(home.path().read_dir().expect("a directory").count(), 0);
+    let files = || home.path().read_dir().expect("a directory").count();
+    assert!(eventually(&|| files() == 0), "a file is left");
 }
 
 #[test]

@@ -140,7 +140,8 @@ fn clients_in_the_named_regions_are_sent_to_the_bucket() {
         !answer.location().starts_with("https://cdn.example/")
     };
     assert!(!is_direct(&registry, "192.0.2.7"), "there is no list yet");
-    assert!(registry.log().contains("could not load the AWS IP ranges"));
+    let has_warned = || registry.log().contains("could not load the AWS IP ranges");
+    wait_until("the missing list is logged", SOON, has_warned);
 
     stage.store(1, Ordering::SeqCst);
     wait_until("a list arrives", SOON, || is_direct(&registry, "192.0.2.7"));

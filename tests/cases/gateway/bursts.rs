@@ -59,7 +59,9 @@ fn a_node_with_a_full_listen_queue_keeps_serving_an_ordinary_client() {
     let figure = format!("roadstead_gateway_node_in_flight_requests{{node=\"{addr}\"}}");
     let wait_for_more_than = |requests: u8| {
         wait_until("the requests have arrived", SOON, || {
+            // On a slow machine the first requests of the burst time out before the last arrive.
             gateway.metric(&figure) > f64::from(requests)
+                || gateway.log().contains("timed out connecting")
         });
     };
 

@@ -244,7 +244,8 @@ fn very_many_tags_are_shown_by_name_until_their_times_are_known() {
     );
 
     let shows = |text: &str| {
-        let within = std::time::Duration::from_mins(3);
+        // A list is kept for twenty times as long as reading it took.
+        let within = std::time::Duration::from_mins(10);
         roadstead_tests::wait_for(text, within, || {
             Some(client.get("/ui/many")).filter(|page| page.text().contains(text))
         })
