@@ -15,7 +15,8 @@ pub enum ProxyFault {
     /// Requests are forwarded.
     #[default]
     None,
-    /// This many requests get this status and error code; later ones are forwarded.
+    /// This many requests for images get this status and error code; others are forwarded. With `usize::MAX`, all
+    /// requests of any kind are refused.
     Refused(usize, u16, &'static str),
     /// Another server answers all requests: with this status, content type and body.
     Foreign(u16, &'static str, &'static str),
@@ -124,6 +125,18 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// Whether a request concerns repositories or blobs, unlike probes, health checks and the server's own files.
+pub fn is_for_image(request: &str) -> bool {
+    let request = request.replace("%2F", "/");
+    request.contains("/v2/repositories") || request.contains("/v2/blobs")
+}
+
+fn record(shared: &Shared, head: &str, method: &str, target: &str) {
+    let is_copy = head.to_ascii_lowercase().contains("\r\nx-amz-copy-source:");
+    let shown = if is_copy { "COPY" } else { method };
+    lock(&shared.seen).push(format!("{shown} {target}"));
+}
+
 /// Whether the response to this request is lost. Later ones are not.
 fn is_unanswered(shared: &Shared, method: &str, target: &str) -> bool {
     let mut fault = lock(&shared.fault);
@@ -146,9 +159,7 @@ fn carry(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> {
     let first = head.lines().next().unwrap_or_default();
     let mut words = first.split(' ');
     let [method, target] = [(); 2].map(|()| words.next().unwrap_or_default());
-    let is_copy = head.to_ascii_lowercase().contains("\r\nx-amz-copy-source:");
-    let shown = if is_copy { "COPY" } else { method };
-    lock(&shared.seen).push(format!("{shown} {target}"));
+    record(shared, &head, method, target);
     let refused = {
         let mut fault = lock(&shared.fault);
         match *fault {
@@ -171,13 +182,14 @@ fn carry(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> {
             ProxyFault::EverySecond => {
                 is_refused_in_turn(shared, first).then(|| refusal(503, "SlowDown"))
             }
-            ProxyFault::Refused(left, status, code) => {
+            ProxyFault::Refused(usize::MAX, status, code) => Some(refusal(status, code)),
+            ProxyFault::Refused(left, status, code) => is_for_image(target).then(|| {
                 *fault = match left {
                     0 | 1 => ProxyFault::None,
                     left => ProxyFault::Refused(left - 1, status, code),
                 };
-                Some(refusal(status, code))
-            }
+                refusal(status, code)
+            }),
         }
     };
     let fault = *lock(&shared.fault);

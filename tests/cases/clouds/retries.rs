@@ -47,11 +47,14 @@ impl StoreProxies {
         }
     }
 
-    /// The requests since the last call that concern the repository, blobs or uploads, and so are no periodic ones.
+    /// The requests since the last call, without the background checks of the tag that was pushed again.
     pub(crate) fn count(&self) -> usize {
-        self.asked().len()
+        let mut asked = self.asked();
+        asked.retain(|asked| !asked.contains("/tags/v1/current/link"));
+        asked.len()
     }
 
+    /// The requests since the last call that concern the repository, blobs or uploads, and so are no periodic ones.
     fn asked(&self) -> Vec<String> {
         let seen = self.0.iter().flat_map(FaultProxy::seen);
         let is_for_client = |asked: &String| {

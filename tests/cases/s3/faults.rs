@@ -36,8 +36,11 @@ fn store_failures_cost_only_time() {
         assert_eq!(proxy.fault(), ProxyFault::None);
     }
 
+    // A layer that has just been pulled may still be in memory.
+    let unread = Image::new(3).layers(2).build();
+    repository.push("unread", &unread);
     proxy.set(ProxyFault::Down);
-    let layer = &image.blobs()[1];
+    let layer = &unread.blobs()[1];
     let pull = repository.blob(&layer.digest).expect_status(503);
     assert_eq!(pull.codes(), ["UNAVAILABLE"]);
     assert!(pull.header("retry-after").is_some());

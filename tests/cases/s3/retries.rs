@@ -125,11 +125,16 @@ fn a_hanging_store_gives_503_in_time_and_gets_no_request_for_a_client_that_left(
         site.cluster.node(0).url(),
     ];
     site.proxies.set(ProxyFault::Hanging);
-    for url in &urls {
-        let impatient = Client::with_timeout(url, Duration::from_secs(2));
-        let left = impatient.call("GET", "/v2/left/manifests/v1").try_send();
-        assert!(left.is_none());
-    }
+    // At the same time: after four seconds of silence, the circuit breaker would answer.
+    thread::scope(|scope| {
+        for url in &urls {
+            let impatient = Client::with_timeout(url, Duration::from_secs(2));
+            scope.spawn(move || {
+                let left = impatient.call("GET", "/v2/left/manifests/v1").try_send();
+                assert!(left.is_none());
+            });
+        }
+    });
     thread::scope(|scope| {
         for url in &urls {
             for kind in [

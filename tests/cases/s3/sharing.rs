@@ -7,6 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use roadstead_oci::{Algorithm, Digest};
+use roadstead_tests::fault_proxy::is_for_image;
 use roadstead_tests::gateway::unused_address;
 use roadstead_tests::image::noise;
 use roadstead_tests::{
@@ -54,10 +55,7 @@ impl Site {
     /// The requests for images since the last call.
     fn asked(&self) -> Vec<String> {
         let mut seen = self.proxy.seen();
-        seen.retain(|asked| {
-            let asked = asked.replace("%2F", "/");
-            asked.contains("/v2/repositories") || asked.contains("/v2/blobs")
-        });
+        seen.retain(|asked| is_for_image(asked));
         seen
     }
 
