@@ -92,17 +92,19 @@ pub(crate) async fn blob_written_again_while_read(seaweed: &Seaweed) {
 
 /// Requests are retried later when the store asks to slow down.
 pub(crate) async fn slow_down(seaweed: &Seaweed) {
+    // The proxy counts its refusals for images.
+    const BLOB: &str = "/docker/registry/v2/blobs/x";
     let direct = seaweed.driver("slow").await;
-    put(&direct, "/x", "content".into()).await;
+    put(&direct, BLOB, "content".into()).await;
     let proxy = proxy_to(seaweed);
     let driver = behind(seaweed, &proxy, "slow").await;
     proxy.set(ProxyFault::Refused(2, 503, "SlowDown"));
-    let got = driver.get(&path("/x"), 100).await;
+    let got = driver.get(&path(BLOB), 100).await;
     assert_eq!(got.expect("in the end"), "content");
     assert_eq!(driver.requests(), 3, "two were refused");
     proxy.set(ProxyFault::Refused(1000, 503, "SlowDown"));
     let driver = behind(seaweed, &proxy, "slow").await;
-    let error = driver.get(&path("/x"), 100).await.expect_err("never");
+    let error = driver.get(&path(BLOB), 100).await.expect_err("never");
     let text = error.to_string();
     assert!(text.contains("503 SlowDown"), "{text}");
     assert_eq!(driver.requests(), 6, "six tries are enough");
