@@ -83,7 +83,7 @@ impl<'c> Attempts<'c> {
         }
     }
 
-    /// Prefers other nodes to the one that has failed.
+    /// Prefers other nodes to the node that has failed.
     pub(crate) fn after(mut self, failed: Option<Arc<UpstreamNode>>) -> Self {
         self.tried.extend(failed);
         self

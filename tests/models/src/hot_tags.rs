@@ -27,7 +27,7 @@ pub enum Flaw {
     NoTicket,
     /// A tag's lease counts from the end of its read.
     LeaseFromAnswer,
-    /// A repeated push that finds its own image tells nobody.
+    /// A repeated push that finds its own image tells no node.
     SkipsUnchanged,
     /// A tag is removed without an announcement before.
     RemovesUnannounced,

@@ -137,7 +137,7 @@ impl CircuitBreaker {
         self.doubt.notify_one();
     }
 
-    /// Counts a large transfer that begins, or one that ends.
+    /// Counts the beginning or the end of a large transfer.
     pub(crate) fn count_transfer(&self, change: i32) {
         let mut record = self.record.lock();
         record.transfers = record.transfers.saturating_add_signed(change);
