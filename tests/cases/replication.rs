@@ -14,6 +14,6 @@ mod mishaps;
 mod operators;
 mod read_through;
 mod rules;
-mod sites;
+pub(crate) mod sites;
 mod soak;
 mod tokens;

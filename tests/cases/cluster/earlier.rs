@@ -1,10 +1,13 @@
 //! Storage of each earlier release is opened by the current program; `tests/golden/README.md` describes the files.
 
+mod archive;
+
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use roadstead_oci::{Algorithm, Digest};
-use roadstead_tests::{MockUpstream, Options, Registry, Repository, Run, registry, scratch};
+use roadstead_tests::site::FOLLOWING;
+use roadstead_tests::{MockUpstream, Options, Registry, Repository, Run, Site, registry, scratch};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -12,9 +15,16 @@ use super::nodes::{Cluster, DEADLINE};
 use crate::auth::access_tokens::status;
 use crate::metadata::group::Group;
 use crate::operations::Receiver;
+use crate::replication::sites::{APP, copy_tree};
+
+/// Its `undo` is ten years, so that the archives do not expire.
+const RETENTION: &str = "{interval: 0, undo: 87600h, rules: [{repositories: ['ci/**'], tags: ['*'], keep: {newest: 1}}]}";
 
 /// All unreferenced content is removed regardless of its age; the rest must stay.
 const GC: &str = "gc: {grace: 0s, window: 1s}\n";
+
+/// The open uploads of the archives are old enough for the purge, which comes at once after one start in sixty.
+const NO_PURGE: &str = "{uploadpurging: {enabled: false}}";
 
 /// The storage of one release, unpacked.
 struct Stored {
@@ -74,11 +84,17 @@ fn pull_blob(repository: &Repository, digest: &Digest) {
     assert_eq!(Digest::of(digest.algorithm(), &blob.body), *digest);
 }
 
-/// Pulls an image with its configuration and layers.
+/// Pulls an image with its configuration and layers, or an index with its images.
 fn pull(repository: &Repository, reference: &str, digest: &Digest) {
     let manifest = repository.manifest(reference).expect_status(200);
     assert_eq!(Digest::of(digest.algorithm(), &manifest.body), *digest);
     let manifest = manifest.json();
+    if let Some(platforms) = manifest["manifests"].as_array() {
+        for digest in platforms.iter().map(|it| digest_at(&it["digest"])) {
+            pull(repository, digest.as_str(), &digest);
+        }
+        return;
+    }
     let layers = manifest["layers"].as_array().expect("layers");
     for blob in layers.iter().chain([&manifest["config"]]) {
         pull_blob(repository, &digest_at(&blob["digest"]));
@@ -140,6 +156,7 @@ fn a_registry_opens_the_storage_of_each_earlier_release() {
         let options = Options::default()
             .root(&root)
             .env("REGISTRY_HTTP_SECRET", "baseline")
+            .env("REGISTRY_STORAGE_MAINTENANCE", NO_PURGE)
             .yaml(&reported)
             .yaml(GC);
         let registry = Registry::roadstead(options);
@@ -167,20 +184,24 @@ fn a_cluster_opens_the_storage_of_each_earlier_release() {
         std::fs::rename(stored.path("meta"), group.dir(1)).expect("the member's disk");
         group.start_all();
         let mut cluster = Cluster::around(group, 0);
+        cluster.store_in(format!(
+            "  filesystem: {{rootdirectory: {}}}\n  maintenance: {NO_PURGE}\n",
+            root.display()
+        ));
         let keys = format!("http:\n  addr: 127.0.0.1:0\n{GC}");
         for _ in 0..2 {
-            cluster.add_with(&keys, Some(&root));
+            cluster.add_with(&keys, None);
         }
         for n in 0..2 {
             pull_all(&cluster.node(n).repository("team/app"), note, true);
         }
-        collect(&cluster.node_with(&keys, Some(&root)));
+        collect(&cluster.node_with(&keys, None));
         pull_all(&cluster.node(0).repository("team/app"), note, false);
         finish_upload(&cluster.node(1).repository("team/app"), note, &first);
         if let Some(token) = note["token"].as_str() {
             (0..2).for_each(|n| cluster.stop(n));
             let keys = format!("{keys}{}", robots_only(stored.home.path()));
-            cluster.add_with(&keys, Some(&root));
+            cluster.add_with(&keys, None);
             let url = cluster.node(2).url();
             assert_eq!(status(&url, token, "GET", "/v2/"), 200, "its access token");
         }
@@ -205,8 +226,8 @@ fn tokens_removed_tags_and_mirrors_of_each_earlier_release_are_kept() {
         let text = |key: &str| note[key].as_str().expect("a text");
         let (mut settings, upstream) = (note["settings"].clone(), MockUpstream::start());
         settings["mirrors"]["up"]["remoteurl"] = upstream.url().into();
-        let (rules, mirrors) = (&settings["retention"], &settings["mirrors"]);
-        let settings = format!("retention: {rules}\nmirrors: {mirrors}\n{GC}");
+        let mirrors = &settings["mirrors"];
+        let settings = format!("retention: {RETENTION}\nmirrors: {mirrors}\n{GC}");
         let options = Options::default().root(&root).yaml(&settings);
 
         let mut registry = Registry::roadstead(options.clone().yaml(&robots_only(&root)));
@@ -236,5 +257,31 @@ fn tokens_removed_tags_and_mirrors_of_each_earlier_release_are_kept() {
         ] {
             pull(&registry.repository(name), tag, &digest_at(&note[key]));
         }
+    }
+}
+
+#[test]
+fn sites_of_each_earlier_release_keep_their_deletions_and_the_losers_of_conflicts() {
+    let mut all = Stored::all();
+    all.retain(|stored| stored.note["sites"].is_object());
+    assert!(!all.is_empty(), "no release has replication");
+    for stored in all {
+        let digest = |key: &str| digest_at(&stored.note["sites"][key]);
+        let options = Options::default().yaml(&format!("retention: {RETENTION}"));
+        let (mut eu, mut us) = Site::pair_with(&options, FOLLOWING);
+        eu.stop();
+        us.stop();
+        for site in [&mut eu, &mut us] {
+            copy_tree(&stored.path(site.name()), site.root());
+            site.restart();
+            pull(&site.repository(APP), "prod", &digest("winner"));
+        }
+        us.wait_for_no_tag(APP, "deleted");
+        eu.command(&["replication", "restore", "team/app:prod"])
+            .ok();
+        us.wait_for("the loser has its tag again", || {
+            us.stored_tag(APP, "prod") == Some(digest("loser"))
+        });
+        pull(&us.repository(APP), "prod", &digest("loser"));
     }
 }

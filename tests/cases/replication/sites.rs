@@ -6,13 +6,13 @@ use roadstead_tests::site::{EVERYTHING, FOLLOWING, peer};
 use roadstead_tests::{Content, Document, Family, Image, Options, Run, Site, scratch};
 use serde_json::{Value, json};
 
-pub(super) const APP: &str = "team/app";
+pub(crate) const APP: &str = "team/app";
 
-pub(super) fn image(seed: u64) -> Content {
+pub(crate) fn image(seed: u64) -> Content {
     Image::new(seed).layers(1).layer_size(100).build()
 }
 
-pub(super) fn referrer(seed: u64, subject: &Content) -> Content {
+pub(crate) fn referrer(seed: u64, subject: &Content) -> Content {
     let referrer = Image::new(seed).layers(1).layer_size(50);
     referrer
         .artifact_type("application/vnd.example.sbom")
@@ -43,7 +43,7 @@ pub(super) fn status_when(site: &Site, sentence: &str, holds: impl Fn(&Value) ->
 
 /// Waits until all earlier changes of the source have been decided at the receiver.
 #[track_caller]
-pub(super) fn catch_up(source: &Site, receiver: &Site, seed: u64) {
+pub(crate) fn catch_up(source: &Site, receiver: &Site, seed: u64) {
     let marker = image(1000 + seed);
     source
         .repository("team/marker")
@@ -60,7 +60,7 @@ pub(super) fn catch_up(source: &Site, receiver: &Site, seed: u64) {
 }
 
 /// Runs `changes` while neither site reaches the other.
-pub(super) fn apart(eu: &Site, us: &Site, changes: impl FnOnce()) {
+pub(crate) fn apart(eu: &Site, us: &Site, changes: impl FnOnce()) {
     eu.link().refuse();
     us.link().refuse();
     changes();
@@ -68,7 +68,7 @@ pub(super) fn apart(eu: &Site, us: &Site, changes: impl FnOnce()) {
     us.link().heal();
 }
 
-pub(super) fn copy_tree(from: &Path, to: &Path) {
+pub(crate) fn copy_tree(from: &Path, to: &Path) {
     let _absent = std::fs::remove_dir_all(to);
     Run::new("cp").arg("-a").arg(from).arg(to).ok();
 }
