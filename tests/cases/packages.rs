@@ -166,6 +166,7 @@ fn the_archive_installs_in_usr_local() {
          systemctl daemon-reload; systemctl enable --now roadstead",
     );
     host.serves(5000);
+    host.run("grep -qx '  addr: localhost:5000' /etc/roadstead/config.yml");
     host.push();
     host.run(&format!("{install}; systemctl restart roadstead"));
     host.pull();
