@@ -119,7 +119,10 @@ impl MembershipAdmin {
     pub(crate) async fn remove(&self, id: u64) -> Result<(), Status> {
         let lock = self.lock_changes().await?;
         if self.member(id).is_none() {
-            let text = format!("{id} is no member; there are {:?}", self.voters());
+            let text = format!(
+                "{id} is no member; the members are {}",
+                listed(&self.voters())
+            );
             return Err(Status::not_found(text));
         }
         let mut voters = self.voters();
@@ -209,14 +212,16 @@ impl MembershipAdmin {
         let silent = answers
             .into_iter()
             .filter(|(_, is_reachable)| !is_reachable);
-        let silent: Vec<u64> = silent.map(|(id, _)| id).collect();
+        let silent: BTreeSet<u64> = silent.map(|(id, _)| id).collect();
         let quorum = voters.len() / 2 + 1;
         if voters.len() - silent.len() >= quorum {
             return Ok(());
         }
         Err(Status::invalid_argument(format!(
-            "the members would then be {voters:?}, and {quorum} of them must answer: {silent:?} do not; bring them back, or \
-             remove those instead"
+            "the members would then be {}, and {quorum} of them must answer; no answer from {}: bring those back, or remove \
+             them instead",
+            listed(voters),
+            listed(&silent)
         )))
     }
 
@@ -276,4 +281,9 @@ pub(crate) fn incarnation(bytes: &[u8]) -> Result<Incarnation, Status> {
     bytes
         .try_into()
         .map_err(|_length| Status::invalid_argument("an incarnation has 16 bytes"))
+}
+
+fn listed(ids: &BTreeSet<u64>) -> String {
+    let ids: Vec<String> = ids.iter().map(u64::to_string).collect();
+    ids.join(", ")
 }

@@ -295,7 +295,10 @@ async fn members_can_be_removed_only_while_a_quorum_remains() {
     assert!(late.message().contains("with that disk"), "{late:?}");
     stop(running.remove(&away).unwrap()).await;
     let refused = remote.remove(there).await.expect_err("two would be left");
-    assert!(refused.0.contains(&format!("[{away}] do not")), "{refused}");
+    assert!(
+        refused.0.contains(&format!("no answer from {away}:")),
+        "{refused}"
+    );
     let mut all = vec![leader, away, there];
     all.sort_unstable();
     assert_eq!(voters(&remote, &peers[&leader]).await, all);

@@ -5,6 +5,7 @@ use std::num::NonZeroU64;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use roadstead_util::counted;
 use roadstead_verify::{Finding, HashProgress, VerifyReport};
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -110,7 +111,11 @@ fn summary(report: &VerifyReport) -> String {
         ..
     } = report;
     let hashed = match &report.hashed {
-        Some(hashed) => format!("hashed {} blobs, {}", hashed.blobs, size(hashed.bytes)),
+        Some(hashed) => format!(
+            "hashed {}, {}",
+            counted(hashed.blobs, "blob", "blobs"),
+            size(hashed.bytes)
+        ),
         None => "--content also hashes the blobs".to_owned(),
     };
     let result = match report.findings.len() {
@@ -122,7 +127,11 @@ fn summary(report: &VerifyReport) -> String {
         ),
     };
     format!(
-        "checked {repositories} repositories, {tags} tags, {manifests} manifests and {blobs} blobs; {hashed}\n{result}"
+        "checked {}, {}, {} and {}; {hashed}\n{result}",
+        counted(repositories, "repository", "repositories"),
+        counted(tags, "tag", "tags"),
+        counted(manifests, "manifest", "manifests"),
+        counted(blobs, "blob", "blobs"),
     )
 }
 
