@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::{Context as _, Result, bail};
 use roadstead_config::{Config, DriverKind};
 use roadstead_jobs::{AdminClient, SocketKind};
-use roadstead_storage_driver::claim::{Claim, ClaimError};
+use roadstead_storage_driver::claim::Claim;
 use roadstead_storage_driver::layout;
 
 use crate::wiring::storage::{self, OpenStorage};
@@ -28,18 +28,7 @@ pub(crate) async fn executor(config: &Config, instance: &str) -> Result<Executor
             roadstead_last_known::discard_notes(config);
             Ok(Executor::ThisProcess(Box::new(opened)))
         }
-        Err(refused) => {
-            // The check of a claim has announced a wait for its expiry. A lock is refused at once.
-            let has_waited = refused.is::<ClaimError>()
-                || !matches!(config.storage.driver, DriverKind::Filesystem { .. });
-            let server = mailbox(config).await.ok_or(refused)?;
-            if has_waited {
-                tracing::info!(
-                    "no need to wait for the claim: the registry or cluster that holds the storage carries out this command"
-                );
-            }
-            Ok(Executor::Server(server))
-        }
+        Err(refused) => Ok(Executor::Server(mailbox(config).await.ok_or(refused)?)),
     }
 }
 

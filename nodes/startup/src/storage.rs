@@ -75,7 +75,7 @@ async fn open_for(writers: Writers, config: &Config, instance: &str) -> Result<O
         DriverKind::Filesystem { root, .. } if storage.read_only => Ok(with_sessions_in_memory(
             Arc::new(FilesystemDriver::open_read_only(root)?),
         )?),
-        DriverKind::Filesystem { root, .. } => in_directory(root, instance).await,
+        DriverKind::Filesystem { root, .. } => in_directory(writers, root, instance).await,
         DriverKind::S3(_) | DriverKind::Azure(_) | DriverKind::Gcs(_) => {
             in_bucket(writers, config, instance).await
         }
@@ -214,7 +214,7 @@ fn with_sessions_in_memory(driver: Arc<dyn Driver>) -> Result<OpenStorage> {
     Ok(OpenStorage::with_local_log(driver, metadata, None))
 }
 
-async fn in_directory(root: &Path, instance: &str) -> Result<OpenStorage> {
+async fn in_directory(writers: Writers, root: &Path, instance: &str) -> Result<OpenStorage> {
     let driver: Arc<dyn Driver> = Arc::new(FilesystemDriver::open(root)?);
     let lock = RootLock::alone(root)?;
     let home = roadstead_storage_driver::home(root);
@@ -227,7 +227,7 @@ async fn in_directory(root: &Path, instance: &str) -> Result<OpenStorage> {
         ),
         Err(error) => return Err(error.into()),
     };
-    let claim = claim_after_cluster(&driver, instance).await;
+    let claim = claim_after_cluster(writers, &driver, instance).await;
     let claim =
         claim.with_context(|| format!("storage.filesystem.rootdirectory: {}", root.display()))?;
     let driver = match &claim {
@@ -246,6 +246,7 @@ async fn in_directory(root: &Path, instance: &str) -> Result<OpenStorage> {
 /// A cluster may serve the root from machines that do not see the lock, but it renews a claim. This waits until the
 /// claim expires, and then takes it. A node that was only paused finds the new claim, and ends.
 async fn claim_after_cluster(
+    writers: Writers,
     driver: &Arc<dyn Driver>,
     instance: &str,
 ) -> Result<Option<Claim>, ClaimError> {
@@ -257,6 +258,7 @@ async fn claim_after_cluster(
         instance: instance.to_owned(),
         host: super::host_name(),
         liveness: Liveness::Renews,
+        is_command: writers == Writers::Command,
     };
     Claim::take(Arc::clone(driver), claimant).await.map(Some)
 }
@@ -265,13 +267,18 @@ async fn in_bucket(writers: Writers, config: &Config, instance: &str) -> Result<
     let (driver, start) = BucketStart::connect(config, writers).await?;
     let bucket = Some(start.driver.clone());
     let (is_postponed, may_write) = (start.postponed().is_some(), !config.storage.read_only);
-    let directory = may_write.then(|| SessionDirectory::open(config.metadata_dir.as_deref()));
+    let (named, is_command) = (config.metadata_dir.as_deref(), writers == Writers::Command);
+    // A command leaves no directory behind in the place where it is run.
+    let has_directory =
+        may_write && (!is_command || named.is_some() || default_directory().is_dir());
+    let directory = has_directory.then(|| SessionDirectory::open(named));
     let directory = directory.transpose()?.flatten();
     let claimant = may_write.then(|| Claimant {
         owner: directory.as_ref().map(|it| it.owner.clone()),
         instance: instance.to_owned(),
         host: super::host_name(),
         liveness: Liveness::Answers,
+        is_command,
     });
     let (lease, kind) = (ClaimLease::pending(), config.storage.driver.clone());
     let claiming = claim_bucket(start, kind, Arc::clone(&driver), claimant, lease.clone());

@@ -22,7 +22,7 @@ fn export(config: &Path, layout: &Path, more: &[&str]) -> Run {
         .args(more)
 }
 
-/// In the directory of the configuration: for a bucket, the command creates `data` there, as a registry does.
+/// In the directory of the configuration.
 fn import(config: &Path, layout: &Path, more: &[&str]) -> Run {
     let run = command()
         .dir(config.parent().expect("a directory"))
@@ -358,12 +358,16 @@ fn a_single_registry_in_a_bucket_imports_while_it_runs_and_while_it_is_stopped()
     let (seaweed, home, image) = (Seaweed::start(), scratch(), Image::new(7180).build());
     roadstead_tests::image::layout::write(home.path(), "v1", &image);
     let mut target = Registry::roadstead(Options::default().storage(seaweed.storage("single")));
-    let config = target.config();
-    let run = |name| import(&config, home.path(), &["--to", name]).ok();
+    let (config, elsewhere) = (target.config(), scratch());
+    let run = |name| {
+        let importing = import(&config, home.path(), &["--to", name]);
+        importing.dir(elsewhere.path()).ok()
+    };
     let printed = run("running").printed();
-    assert!(printed.contains("carries out this command"), "{printed}");
+    assert!(!printed.contains("claim"), "{printed}");
     target.stop();
     run("stopped");
+    assert!(!elsewhere.path().join("data").exists());
     target.restart();
     for name in ["running", "stopped"] {
         target.repository(name).assert_serves("v1", &image);

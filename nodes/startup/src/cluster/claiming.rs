@@ -119,6 +119,7 @@ impl StorageClaiming {
             instance: name.clone(),
             host: format!("cluster {cluster}"),
             liveness: liveness(kind),
+            is_command: false,
         };
         let mut proof = self.proof();
         match driver.get(&own::CLUSTER_ID, MARK_BYTES).await {

@@ -82,6 +82,8 @@ pub struct Claimant {
     /// Shown to servers that are refused.
     pub host: String,
     pub liveness: Liveness,
+    /// A command, which a running owner carries out for it: so an owner is news only if it does not answer.
+    pub is_command: bool,
 }
 
 /// Why a claim fails.
@@ -144,6 +146,7 @@ impl Claim {
             instance,
             host,
             liveness,
+            ..
         } = claimant;
         let record = ClaimRecord {
             owner: owner.unwrap_or_else(|| instance.clone()),
@@ -313,13 +316,19 @@ async fn wait_out(
         (None, DEAD_AFTER.saturating_sub(age(store).await?))
     };
     let (began, mut was_own) = (Instant::now(), false);
-    if !left.is_zero() {
-        tracing::info!(
-            host = other.host,
-            "another server may hold the storage; waiting up to {left:?} for its claim to expire"
-        );
-    }
+    let mut silent_for = Some(if claimant.is_command {
+        BEAT + AGAIN
+    } else {
+        Duration::ZERO
+    });
     while began.elapsed() < left {
+        if let Some(waited) = silent_for.take_if(|it| *it <= began.elapsed()) {
+            let left = left.saturating_sub(waited);
+            tracing::info!(
+                host = other.host,
+                "another server may hold the storage; waiting up to {left:?} for its claim to expire"
+            );
+        }
         sleep(POLL_INTERVAL).await;
         let is_answered = match &question {
             Some(question) => question.is_answered(store).await?,

@@ -12,6 +12,7 @@ fn claimant(owner: Option<&str>, instance: &str) -> Claimant {
         instance: instance.to_owned(),
         host: format!("host-of-{instance}"),
         liveness: Liveness::Renews,
+        is_command: false,
     }
 }
 
