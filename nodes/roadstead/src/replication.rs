@@ -57,7 +57,7 @@ enum Action {
     },
     /// Make the running registry compare everything with its peers now, and retry failing images.
     Compare(PeerChoice),
-    /// Carry out the deletions of a peer that are held back: unusually many, or with signs of a restored backup.
+    /// Carry out the deletions of a peer that are held back: unusually many, from before new rules, or with signs of a restored backup.
     Confirm {
         /// The name of the peer.
         peer: String,

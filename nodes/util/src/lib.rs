@@ -5,9 +5,11 @@ mod buffers;
 mod bytes;
 mod clock;
 mod error_chain;
+mod plural;
 mod private_file;
 mod single_flight;
 mod size;
+mod walk;
 
 pub use backoff::{Backoff, jitter};
 pub use buffers::{BUFFERS, BufferBudget, LargeBuffers, Reservation, SMALL_BUFFER, UNRESERVED};
@@ -16,6 +18,8 @@ pub use clock::{
     Clock, TimeSource, from_unix_seconds, millis, since_epoch, system_clock, unix_seconds,
 };
 pub use error_chain::error_chain;
+pub use plural::counted;
 pub use private_file::open_private;
 pub use single_flight::{Flight, SingleFlight};
 pub use size::format_size;
+pub use walk::walk_children_first;

@@ -163,6 +163,31 @@ fn an_image_that_lacks_a_layer_or_exceeds_a_quota_gets_no_tag_and_blocks_no_othe
     receiver.wait_for_tag(APP, "broken", &broken);
 }
 
+/// An index of two platforms with 60 KiB each.
+pub(super) fn two_platforms(seed: u64) -> Content {
+    let platform = |seed, architecture| {
+        let image = Image::new(seed).architecture(architecture);
+        image.layers(1).layer_size(60 << 10).build()
+    };
+    let platforms = [platform(seed, "amd64"), platform(seed + 1, "arm64")];
+    Content::index(Family::Oci, &platforms)
+}
+
+#[test]
+fn an_index_that_exceeds_a_quota_takes_none_of_it() {
+    let (mut source, mut receiver) = (Site::new("us"), Site::new("eu"));
+    source.start(Options::default(), &[]);
+    source.repository(APP).push("large", &two_platforms(20));
+    // Only tags are selected: the platforms are no images of their own.
+    let rules = "pull: [{repositories: ['**'], tags: ['*']}]";
+    let quota = Options::default().yaml("quotas: [{prefix: team, limit: 100KB}]");
+    receiver.start(quota, &[source.as_peer(rules)]);
+    wait_for_failure(&receiver, "0 B used of 100");
+    let (fitting, _) = with_layer(22, 80);
+    source.repository(APP).push("fitting", &fitting);
+    receiver.wait_for_tag(APP, "fitting", &fitting);
+}
+
 #[test]
 fn the_events_of_a_copy_are_marked_at_both_sites() {
     let endpoint = MockServer::start(|_| Response::new(200));

@@ -128,6 +128,40 @@ fn unusually_many_deletions_wait_for_a_confirmation_also_after_a_restart() {
 }
 
 #[test]
+fn deletions_from_before_a_rule_follows_them_wait_for_a_confirmation() {
+    let (us, mut eu) = Site::one_way(EVERYTHING);
+    let delete = |tag| us.repository(APP).delete_manifest(tag).expect_status(202);
+    for tag in ["earlier", "later", "stays"] {
+        us.repository(APP).push(tag, &image(1));
+        eu.wait_for_tag(APP, tag, &image(1));
+    }
+    delete("earlier");
+    catch_up(&us, &eu, 1);
+    eu.start(Options::default(), &[us.as_peer(FOLLOWING)]);
+    let peer = status_when(&eu, "the deletion waits", |peer| {
+        peer["held_deletions"] == 1
+    });
+    assert!(
+        peer["problems"].to_string().contains("rules changed"),
+        "{peer}"
+    );
+    eu.kill();
+    eu.restart();
+    catch_up(&us, &eu, 0);
+    assert_eq!(eu.repository(APP).tags(), ["earlier", "later", "stays"]);
+
+    eu.wait_for("the deletion is confirmed", || {
+        let confirm = eu.command(&["replication", "confirm", "us"]);
+        confirm.ends().status.success()
+    });
+    eu.wait_for_no_tag(APP, "earlier");
+    eu.stop();
+    delete("later");
+    eu.restart();
+    eu.wait_for_no_tag(APP, "later");
+}
+
+#[test]
 fn retention_is_local_and_goes_by_the_first_push() {
     let (mut us, mut eu) = (Site::new("us"), Site::new("eu"));
     us.start(Options::default(), &[]);

@@ -22,14 +22,23 @@ fn sites_that_copy_each_others_copies_under_a_prefix_stop_and_say_so() {
 
 #[test]
 fn the_status_names_a_repository_of_the_rules_that_the_peer_lacks() {
-    let keys = "interval: 1s\npull: [{repositories: [team/app]}]";
+    for name in [APP, "team/**"] {
+        assert_hint_until_the_first_push(name);
+    }
+}
+
+fn assert_hint_until_the_first_push(name: &str) {
+    let keys = &format!("interval: 1s\npull: [{{repositories: ['{name}']}}]");
     let (us, eu) = Site::one_way(keys);
     let (listed, mut other) = (Registry::roadstead(Options::default()), Site::new("other"));
     other.start(Options::default(), &[peer("old", &listed.url(), keys)]);
     for is_absent in [true, false] {
         for site in [&eu, &other] {
             status_when(site, "the hint agrees with the peer", |peer| {
-                peer["hints"].to_string().contains("rules name team/app") == is_absent
+                peer["hints"]
+                    .to_string()
+                    .contains(&format!("rules name {name},"))
+                    == is_absent
             });
         }
         for source in [&*us, &listed] {

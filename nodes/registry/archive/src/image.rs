@@ -5,9 +5,9 @@ use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 
 use bytes::Bytes;
-use roadstead_content::walk_manifests;
 use roadstead_oci::{Child, Descriptor, Digest, Manifest, MediaType, Name, Tag, TagError};
 use roadstead_tag_rules::subject_of;
+use roadstead_util::walk_children_first;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{ArchiveError, refusal, refuse};
@@ -261,7 +261,7 @@ pub(crate) async fn parts_of(
         refuse_many(count.get())?;
         Ok((parts, manifests))
     };
-    let parts = walk_manifests(top, read).await?;
+    let parts = walk_children_first(top, read).await?;
     Ok(parts.into_iter().flatten().collect())
 }
 

@@ -5,7 +5,7 @@ mod children;
 mod delete;
 mod delete_repository;
 pub(crate) mod push;
-pub(crate) mod tree;
+mod tree;
 mod undeletable;
 
 use std::borrow::Cow;

@@ -13,7 +13,7 @@ use roadstead_util::format_size;
 pub struct ContentId([u8; 16]);
 
 impl ContentId {
-    pub(crate) fn of(digest: &Digest) -> Self {
+    pub fn of(digest: &Digest) -> Self {
         let number = digest
             .hex()
             .get(..32)

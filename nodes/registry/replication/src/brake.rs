@@ -1,6 +1,8 @@
 //! The brake on unusual numbers of deletions. As for retention, usual is twice the largest of the last ten, and at least 100.
 
+use roadstead_config::{Deletions, PeerSettings};
 use roadstead_metadata_client::Timestamp;
+use roadstead_oci::{Algorithm, Digest};
 use serde::{Deserialize, Serialize};
 
 const USUAL: usize = 100;
@@ -19,6 +21,19 @@ pub(crate) struct Brake {
     earlier: Vec<usize>,
     /// It stays engaged on the next day, and over a restart.
     pub(crate) is_engaged: bool,
+    /// The [`fingerprint`] of the rules under which the peer's earlier deletions were decided.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(crate) rules: String,
+}
+
+/// A hash of the peer's pull rules.
+pub(crate) fn fingerprint(peer: &PeerSettings) -> String {
+    let rules = peer.pull.iter().map(|rule| {
+        let follows = rule.deletions == Deletions::Follow;
+        serde_json::json!([rule.repositories, rule.tags, rule.prefix, follows]).to_string()
+    });
+    let hash = Digest::of(Algorithm::Sha256, rules.collect::<String>().as_bytes());
+    hash.hex().chars().take(12).collect()
 }
 
 impl Brake {

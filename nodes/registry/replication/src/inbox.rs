@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
+use crate::brake::fingerprint;
 use crate::peer::{Peer, PeerRepository};
 use crate::record::{ImageKey, Key, Record, now};
 use crate::rules::TagChoice;
@@ -31,6 +32,8 @@ pub(crate) struct Inbox {
     pub(crate) peer: Arc<Peer>,
     pub(crate) site: Arc<Replication>,
     writer: String,
+    /// The [`fingerprint`] of its rules.
+    pub(crate) rules: String,
     pub(crate) queue: Mutex<Queue>,
     /// There may be work in the queue.
     pub(crate) has_work: Notify,
@@ -52,6 +55,7 @@ impl Inbox {
             peer: Arc::clone(peer),
             site: Arc::clone(site),
             writer: writer.to_owned(),
+            rules: fingerprint(&peer.settings),
             queue: Mutex::default(),
             has_work: Notify::new(),
             compare_again: Notify::new(),
@@ -64,6 +68,13 @@ impl Inbox {
 
     pub(crate) fn report(&self, change: impl FnOnce(&mut PeerStatus)) {
         self.site.status.update(&self.peer.name, change);
+    }
+
+    /// Whether the peer's earlier deletions were decided under other rules.
+    pub(crate) fn has_new_rules(&self) -> bool {
+        let table = self.site.records.table();
+        let brake = table.head.brakes.get(&self.peer.name);
+        brake.is_none_or(|it| it.rules != self.rules)
     }
 
     pub(crate) fn source(&self, work: &Work) -> PeerRepository {

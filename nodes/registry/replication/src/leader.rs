@@ -30,7 +30,7 @@ impl Replication {
     /// Replicates while the node with this epoch may lead. Safe to drop at any `await`, and to run at two nodes at a time.
     pub async fn lead(self: &Arc<Self>, epoch: u64) -> Result<(), RegistryError> {
         let backend = &self.content.backend;
-        let _leading = Box::pin(self.records.lead(backend, &self.settings.site)).await?;
+        let _leading = Box::pin(self.records.lead(backend, &self.settings)).await?;
         self.status.resume().await?;
         let keeper = Arc::new(Keeper::new(self));
         // Deletions that the former leader has not recorded must not look like lost links.

@@ -254,8 +254,8 @@ impl FeedPosition {
             .cursor
             .replace(|it: char| !it.is_ascii_alphanumeric() && it != '.', "");
         let knows_all = !page.more && page.behind.is_some() && self.repositories.len() < COUNTED;
-        let is_empty = |name: &Name| knows_all && !self.repositories.contains(name);
-        let advice = inbox.peer.rules.advice(is_empty);
+        let shown = knows_all.then_some(&self.repositories);
+        let advice = inbox.peer.rules.advice(shown);
         inbox.report(|status| (status.source, status.notice) = (SourceKind::Feed, advice));
         inbox.answered();
         if page.more {
@@ -366,6 +366,7 @@ async fn tend(keeper: &Keeper, inbox: &Inbox) {
         let is_settled = !counts.has_undecided && !inbox.is_paused.load(Ordering::Relaxed);
         let is_due = match held {
             None => counts.deleting > 0 || counts.complete.is_some(),
+            Some(0) if counts.complete.is_some() && inbox.has_new_rules() => true,
             Some(held) => counts.deleting != held || inbox.confirmed.load(Ordering::Relaxed) > 0,
         };
         if is_settled

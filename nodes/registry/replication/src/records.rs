@@ -8,6 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use futures::{StreamExt as _, stream};
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
+use roadstead_config::ReplicationSettings;
 use roadstead_content::{Backend, RegistryError};
 use roadstead_metadata_client::Unavailable;
 use roadstead_oci::{Digest, Name, Tag};
@@ -18,6 +19,7 @@ use roadstead_storage_driver::{
 use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 
+use crate::brake::fingerprint;
 use crate::record::{Key, Record};
 use crate::version::Target;
 pub(crate) use table::{Head, Line, LogFile, Table};
@@ -219,7 +221,7 @@ impl Records {
     pub(crate) async fn lead(
         &self,
         backend: &Backend,
-        site: &str,
+        settings: &ReplicationSettings,
     ) -> Result<Leading, RegistryError> {
         let _reading = self.0.reading.lock().await;
         *self.table_mut() = Table::default();
@@ -237,8 +239,14 @@ impl Records {
         if head.first == 0 {
             head.first = number + 1;
         }
-        if head.site != site {
-            (head.site, head.id) = (site.to_owned(), random());
+        if head.site != settings.site {
+            (head.site, head.id) = (settings.site.clone(), random());
+        }
+        // Without records, no earlier deletion can remove anything.
+        if self.table().len() == 0 {
+            for peer in &settings.peers {
+                head.brakes.entry(peer.name.clone()).or_default().rules = fingerprint(peer);
+            }
         }
         (head.writer, head.is_compared) = (random(), false);
         self.append(backend, head, Vec::new()).await?;

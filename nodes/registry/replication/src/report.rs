@@ -5,6 +5,7 @@ use std::time::Duration;
 use roadstead_config::{PeerSettings, ReplicationSettings};
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::Digest;
+use roadstead_util::counted;
 use serde::Serialize;
 
 use crate::status::{Conflict, PeerStatus, SiteStatus, SourceKind};
@@ -211,13 +212,16 @@ impl PeerReport {
         problems.extend(tokens.map(|error| format!("access tokens are not copied: {error}")));
         if status.held_deletions > 0 {
             let cause = match status.source {
-                SourceKind::Feed | SourceKind::Unknown => "",
+                _ if status.held_for_new_rules => {
+                    "has deleted images before the pull rules changed"
+                }
+                SourceKind::Feed | SourceKind::Unknown => "has deleted unusually much",
                 SourceKind::Listed | SourceKind::ListedRoadstead => {
-                    " or may have been restored from a backup"
+                    "has deleted unusually much or may have been restored from a backup"
                 }
             };
             problems.push(format!(
-                "{} back, since {name} has deleted unusually much{cause}; if the tags are to go, run \
+                "{} back, since {name} {cause}; if the tags are to go, run \
                  `roadstead replication confirm {name}`",
                 counted(
                     status.held_deletions,
@@ -283,11 +287,6 @@ impl Conflict {
         let other = self.restorable_until.and(self.other.as_ref())?;
         Some(format!("roadstead replication restore {image}@{other}"))
     }
-}
-
-pub(crate) fn counted(number: impl ToString + Copy, one: &str, several: &str) -> String {
-    let number = number.to_string();
-    format!("{number} {}", if number == "1" { one } else { several })
 }
 
 fn hints(status: &PeerStatus) -> Vec<String> {

@@ -1,5 +1,6 @@
 //! The pull rules of a peer: which of its repositories and tags are copied, and under which names.
 
+use std::collections::HashSet;
 use std::sync::OnceLock;
 
 use roadstead_config::{Deletions, MirrorSettings, PeerSettings, PullRule};
@@ -95,10 +96,25 @@ impl PullRules {
         });
     }
 
-    /// Advice about rules that do not work as they were meant. `is_empty` tells whether the peer shows no image in a repository.
-    pub(crate) fn advice(&self, is_empty: impl Fn(&Name) -> bool) -> Option<String> {
+    /// Advice about rules that do not work as they were meant. `shown` has the peer's repositories with images, if all are
+    /// known.
+    pub(crate) fn advice(&self, shown: Option<&HashSet<Name>>) -> Option<String> {
         let absent = || {
-            let name = self.literal_names().into_iter().find(is_empty)?;
+            let shown = shown?;
+            let is_idle = |rule: &&Rule| !shown.iter().any(|it| rule.patterns.has_repository(it));
+            let patterns = || {
+                Some(
+                    self.rules
+                        .iter()
+                        .find(is_idle)?
+                        .settings
+                        .repositories
+                        .join(", "),
+                )
+            };
+            let mut names = self.literal_names().into_iter();
+            let name = names.find(|it| !shown.contains(it));
+            let name = name.map(|it| it.to_string()).or_else(patterns)?;
             Some(format!(
                 "the rules name {name}, but the peer shows no image there; check the name, and the rights of the login"
             ))

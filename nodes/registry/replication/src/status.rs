@@ -63,8 +63,11 @@ pub struct PeerStatus {
     pub failures: Vec<FailedImage>,
     /// The latest conflicts, the oldest first.
     pub conflicts: Vec<Conflict>,
-    /// Deletions that wait for an operator because of their number, or of signs of a restored backup.
+    /// Deletions that wait for an operator because of their number, of signs of a restored backup, or of new rules.
     pub held_deletions: u64,
+    /// Some of them are from before the present rules.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub held_for_new_rules: bool,
     pub tokens_compared: Option<Timestamp>,
     pub tokens_error: Option<String>,
     /// Owners of the peer's access tokens that are not users here.

@@ -10,6 +10,7 @@ use roadstead_tests::{
 use serde_json::Value;
 use tempfile::TempDir;
 
+use super::super::copies::{two_platforms, with_layer};
 use super::{SignedImage, assert_fails, export, file_of, import, registry, results, small};
 
 const SOON: Duration = Duration::from_secs(30);
@@ -96,6 +97,22 @@ fn the_settings_of_the_running_registry_hold_whatever_the_commands_file_says() {
     )
     .unwrap();
     assert_fails(run("other"), "read-only");
+}
+
+#[test]
+fn an_index_that_exceeds_a_quota_takes_none_of_it() {
+    let quota = Options::default().yaml("quotas: [{prefix: team, limit: 100KB}]");
+    let (target, index) = (Registry::roadstead(quota), two_platforms(7220));
+    let run = |content| {
+        let layout = layout_of("v1", content);
+        let importing = import(&target.config(), layout.path(), &["--to", "team/app"]);
+        importing.ends()
+    };
+    let refused = run(&index);
+    assert!(refused.stderr.contains("quota of team"), "{refused:?}");
+    let (fitting, _) = with_layer(7222, 80);
+    let imported = run(&fitting);
+    assert!(imported.status.success(), "{imported:?}");
 }
 
 #[test]

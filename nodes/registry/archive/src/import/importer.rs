@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use roadstead_content::{Content, ManifestPush, Missing, RegistryError, StoredManifest};
+use roadstead_content::{Content, ContentId, ManifestPush, Missing, RegistryError, StoredManifest};
 use roadstead_events::{Event, EventActor, EventKind, EventRequest, EventTarget, Notifier};
 use roadstead_http_server::body::{Body, BodyError};
 use roadstead_oci::{Digest, Manifest, Name, Reference, Tag};
@@ -106,6 +106,10 @@ impl Importer {
     ) -> Result<ImageStatus, ArchiveError> {
         self.check_writable()?;
         let status = Box::pin(check(&self.content, image, batch.overwrite)).await?;
+        let sizes = image.parts.iter();
+        let sizes = sizes.map(|it| (ContentId::of(&it.digest), it.size));
+        let quotas = &self.content.quotas;
+        let _space = Box::pin(quotas.reserve_sizes(&image.repository, sizes.collect())).await?;
         for part in &image.parts {
             let _turn = turns[&part.digest].lock().await;
             if part.kind != PartKind::Manifest {

@@ -46,7 +46,7 @@ struct Quota {
 
 #[derive(Debug)]
 struct QuotaPush {
-    content: Vec<(ContentId, u64)>,
+    content: ContentSizes,
     ended: OnceLock<Instant>,
 }
 
@@ -99,8 +99,7 @@ impl Quotas {
         manifest: &Manifest,
         length: usize,
     ) -> Result<Option<SpaceReservation>, RegistryError> {
-        let quotas = self.of(name);
-        let Some(first) = quotas.first() else {
+        let Some(first) = self.of(name).pop() else {
             return Ok(None);
         };
         let known = first
@@ -110,9 +109,20 @@ impl Quotas {
             .unwrap_or_default();
         let mut content = stored_sizes(store, &children(manifest), &known.content).await?;
         content.push((ContentId::of(digest), length as u64));
+        let content = content.into_iter().collect();
+        self.reserve_sizes(name, content).await.map(Some)
+    }
+
+    /// Holds the space of an image before its parts are stored, so that none of them stays if the whole does not fit. The
+    /// sizes may be false: each manifest is still admitted by those in the store.
+    pub async fn reserve_sizes(
+        &self,
+        name: &Name,
+        content: ContentSizes,
+    ) -> Result<SpaceReservation, RegistryError> {
         let ended = OnceLock::new();
         let reservation = SpaceReservation(Arc::new(QuotaPush { content, ended }));
-        for quota in quotas {
+        for quota in self.of(name) {
             let is_recent = quota
                 .tracker
                 .latest()
@@ -122,7 +132,7 @@ impl Quotas {
                 quota.admit(&reservation.0, 1)?;
             }
         }
-        Ok(Some(reservation))
+        Ok(reservation)
     }
 
     /// Spares a client the upload of layers whose manifest would be refused.
@@ -176,14 +186,14 @@ impl Quota {
             "the space of this quota is still being counted",
         ))?;
         let uncounted = uncounted(&mut admitted, &count);
-        let is_new = |id| !count.report.content.contains_key(id) && !uncounted.contains_key(id);
-        let needed = push
-            .content
-            .iter()
-            .filter_map(|(id, bytes)| is_new(id).then_some(bytes));
-        let (needed, others): (u64, u64) = (needed.sum(), uncounted.values().sum());
+        let new = push.content.iter();
+        let needed = new
+            .filter(|(id, _)| !count.report.content.contains_key(id))
+            .map(|(id, bytes)| bytes.saturating_sub(uncounted.get(id).copied().unwrap_or(0)));
+        let needed = needed.fold(0, u64::saturating_add);
+        let others = total(&uncounted, 0);
         let free = self.settings.limit.saturating_sub(count.report.total.bytes);
-        if needed > 0 && others + needed > free / shares {
+        if needed > 0 && others.saturating_add(needed) > free / shares {
             return Err(self.refusal(&count, others, needed));
         }
         admitted.push(Arc::clone(push));
@@ -193,7 +203,8 @@ impl Quota {
     fn used(&self) -> Option<u64> {
         let mut admitted = self.admitted.lock();
         let count = self.tracker.latest()?;
-        Some(count.report.total.bytes + uncounted(&mut admitted, &count).values().sum::<u64>())
+        let uncounted = uncounted(&mut admitted, &count);
+        Some(total(&uncounted, count.report.total.bytes))
     }
 
     fn full(&self) -> Option<Arc<TimedCount>> {
@@ -205,7 +216,7 @@ impl Quota {
     fn refusal(&self, count: &TimedCount, uncounted: u64, needed: u64) -> RegistryError {
         RegistryError::QuotaExceeded(QuotaRefusal {
             prefix: self.settings.label(),
-            used: count.report.total.bytes + uncounted,
+            used: count.report.total.bytes.saturating_add(uncounted),
             limit: self.settings.limit,
             needed,
             report: Arc::clone(&count.report),
@@ -222,11 +233,19 @@ impl Quota {
     }
 }
 
+fn total(sizes: &ContentSizes, base: u64) -> u64 {
+    sizes.values().copied().fold(base, u64::saturating_add)
+}
+
 /// Forgets the pushes that ended before the count, and returns the content of the others that the count lacks.
 fn uncounted(admitted: &mut Vec<Arc<QuotaPush>>, count: &TimedCount) -> ContentSizes {
     admitted.retain(|push| push.ended.get().is_none_or(|ended| *ended >= count.began));
-    let content = admitted.iter().flat_map(|push| &push.content).copied();
-    content
-        .filter(|(id, _)| !count.report.content.contains_key(id))
-        .collect()
+    let mut sizes = ContentSizes::new();
+    for (id, bytes) in admitted.iter().flat_map(|push| &push.content) {
+        if !count.report.content.contains_key(id) {
+            let size = sizes.entry(*id).or_default();
+            *size = (*size).max(*bytes);
+        }
+    }
+    sizes
 }

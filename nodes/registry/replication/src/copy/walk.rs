@@ -7,9 +7,10 @@ use futures::future::try_join_all;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, TryStreamExt as _};
 use roadstead_config::RequiredPlatforms;
-use roadstead_content::{ManifestPush, RegistryError, walk_manifests};
+use roadstead_content::{ContentId, ContentSizes, ManifestPush, RegistryError, SpaceReservation};
 use roadstead_oci::{Child, Digest, Manifest, Reference};
 use roadstead_upstream::{PullError, PullIdentity};
+use roadstead_util::walk_children_first;
 
 use super::{CopiedImage, Copier, CopyError, Urgency};
 use crate::peer::PeerRepository;
@@ -44,9 +45,10 @@ impl<'a> ImageWalk<'a> {
     /// Stores all that the manifest refers to. `NotFound` is about this manifest.
     pub(super) async fn parts(&self, root: &Digest) -> Result<CopiedImage, CopyError> {
         let read = |digest: Digest| self.read(root, digest).boxed();
-        let images = walk_manifests(root, read).await?;
+        let images = walk_children_first(root, read).await?;
         let mut images: Vec<CopiedImage> = images.into_iter().flatten().collect();
         let found: HashSet<Digest> = images.iter().map(|it| it.digest.clone()).collect();
+        let _space = Box::pin(self.reserve(&images)).await?;
         let mut downloaded = 0_u64;
         for together in images.chunks(MANIFESTS_AT_ONCE) {
             let copies = together
@@ -68,6 +70,21 @@ impl<'a> ImageWalk<'a> {
             downloaded,
             ..image
         })
+    }
+
+    /// Without it, the first platforms of an index that does not fit would use up the quota.
+    async fn reserve(&self, images: &[CopiedImage]) -> Result<SpaceReservation, RegistryError> {
+        let mut sizes = ContentSizes::new();
+        for image in images {
+            sizes.insert(ContentId::of(&image.digest), image.bytes.len() as u64);
+            for child in image.manifest.children() {
+                if let Child::Blob(blob) = child {
+                    sizes.insert(ContentId::of(&blob.digest), blob.size);
+                }
+            }
+        }
+        let quotas = &self.copier.content.quotas;
+        quotas.reserve_sizes(&self.from.local, sizes).await
     }
 
     /// Stores an image without a tag.

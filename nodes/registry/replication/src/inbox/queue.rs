@@ -67,6 +67,8 @@ pub(crate) struct Counts {
     pub(crate) backlog: u64,
     pub(crate) failing: u64,
     pub(crate) deleting: u64,
+    /// One of them is from this leader's first comparison, and so may be of any age.
+    pub(crate) has_earlier_deletion: bool,
     /// Deletions are still being decided.
     pub(crate) has_undecided: bool,
     pub(crate) complete: Option<Timestamp>,
@@ -287,7 +289,10 @@ impl Queue {
         for item in self.items.values() {
             match item.stage {
                 Stage::Parked | Stage::Conflicting => {}
-                Stage::Deleting => counts.deleting += 1,
+                Stage::Deleting => {
+                    counts.deleting += 1;
+                    counts.has_earlier_deletion |= item.after.is_none();
+                }
                 stage => {
                     counts.backlog += 1;
                     counts.failing += u64::from(item.failures > 0);

@@ -3,9 +3,8 @@
 use std::fmt;
 
 use roadstead_oci::{Digest, Name};
+use roadstead_util::counted;
 use serde::Serialize;
-
-use crate::report::counted;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Report {

@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use futures::FutureExt as _;
 use parking_lot::Mutex;
-use roadstead_content::{ManifestReader, RegistryError, link_digest, walk_manifests};
+use roadstead_content::{ManifestReader, RegistryError, link_digest};
 use roadstead_oci::{Child, Descriptor, Digest, Manifest, Reference, Tag};
 use roadstead_storage_driver::{Driver, StorePath, layout};
+use roadstead_util::walk_children_first;
 
 use super::report::{Difference, DifferenceKind};
 use crate::listing::{ListedImage, Listing};
@@ -83,7 +84,7 @@ impl<'a> StoredImages<'a> {
             return Ok(None);
         }
         let read = |digest: Digest| self.unsound_part(digest).boxed();
-        let part = walk_manifests(image, read)
+        let part = walk_children_first(image, read)
             .await?
             .into_iter()
             .flatten()

@@ -21,7 +21,10 @@ const BATCH: usize = 64;
 impl Keeper {
     /// Follows all waiting deletions of the peer, or none. Returns the number that the brake holds.
     pub(crate) async fn follow_deletions(&self, inbox: &Inbox) -> Result<usize, RegistryError> {
-        let (peer, mut all) = (&inbox.peer.name, inbox.queue.lock().deletions());
+        let (peer, (mut all, counts)) = (&inbox.peer.name, {
+            let queue = inbox.queue.lock();
+            (queue.deletions(), queue.counts())
+        });
         // A confirmation waits while the peer fails, and the peer may return with far more deletions.
         let confirmed = inbox.confirmed.swap(0, Ordering::Relaxed);
         let is_confirmed = (1..=confirmed.saturating_mul(2)).contains(&(all.len() as u64));
@@ -32,12 +35,19 @@ impl Keeper {
         brake.is_engaged &= !all.is_empty();
         let (was_engaged, limit) = (brake.is_engaged, brake.limit());
         let is_doubtful = all.iter().any(|it| it.offer.is_doubtful());
-        brake.is_engaged |= is_doubtful;
+        let predates_rules = counts.has_earlier_deletion && brake.rules != inbox.rules;
+        brake.is_engaged |= is_doubtful || predates_rules;
         let is_admitted = brake.admit((tags, all.len() - tags), is_confirmed, now());
+        if is_admitted && (is_confirmed || counts.complete.is_some()) {
+            brake.rules.clone_from(&inbox.rules);
+        }
         step.save().await?;
         drop(step);
+        inbox.report(|status| status.held_for_new_rules = predates_rules && !is_admitted);
         if !is_admitted {
-            if !was_engaged && is_doubtful {
+            if !was_engaged && predates_rules {
+                tracing::warn!(%peer, waiting = all.len(), "replication: the pull rules have changed, and would remove images that the peer deleted before, so these stay here; `roadstead replication confirm {peer}` deletes them");
+            } else if !was_engaged && is_doubtful {
                 tracing::warn!(%peer, waiting = all.len(), "replication: tags are gone at a peer that may have been restored from a backup, so they stay here; `roadstead replication confirm {peer}` deletes them");
             } else if !was_engaged {
                 tracing::warn!(%peer, waiting = all.len(), limit, "replication: a peer has deleted unusually many images today, so its further deletions wait; `roadstead replication confirm {peer}` follows them");

@@ -52,7 +52,7 @@ async fn leader_of(store: &Arc<dyn Driver>, keys: &str) -> (Keeper, Leading) {
     let site = site(store, keys).await;
     let leading = site
         .records
-        .lead(&site.content.backend, "eu")
+        .lead(&site.content.backend, &site.settings)
         .await
         .unwrap();
     let keeper = Keeper::new(&site);
@@ -368,7 +368,7 @@ async fn a_damaged_log_begins_anew_and_that_of_a_later_release_stays() {
     let site = site(&store, "").await;
     let error = site
         .records
-        .lead(&site.content.backend, "eu")
+        .lead(&site.content.backend, &site.settings)
         .await
         .unwrap_err();
     assert!(format!("{error:?}").contains("later release"), "{error:?}");

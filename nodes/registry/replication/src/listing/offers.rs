@@ -57,8 +57,11 @@ pub(crate) async fn list(inbox: &Inbox) {
                 change: Offered::Unlisted { is_doubtful },
             });
         }
-        let is_empty = |name: &Name| losses.empty.binary_search(name).is_ok();
-        let notice = losses.sign.or_else(|| peer.rules.advice(is_empty));
+        let is_shown = |name: &Name| losses.empty.binary_search(name).is_err();
+        let shown = first
+            .is_none()
+            .then(|| names.into_iter().filter(is_shown).collect());
+        let notice = losses.sign.or_else(|| peer.rules.advice(shown.as_ref()));
         inbox.report(|status| status.notice = notice);
     }
     match first {

@@ -49,11 +49,11 @@ fn a_name_that_has_the_prefix_twice_is_left_out_with_advice() {
         assert!(local(&rules, ordinary).is_some(), "{ordinary}");
     }
     assert!(rules.of_local(&name("us/us/us/app")).is_none());
-    assert_eq!(rules.advice(|_| true), None);
+    assert_eq!(rules.advice(None), None);
     for returned in ["us/us/app", "eu/us/eu/us/app"] {
         assert_eq!(local(&rules, returned), None);
     }
-    assert!(rules.advice(|_| true).unwrap().contains("circle"));
+    assert!(rules.advice(None).unwrap().contains("circle"));
 }
 
 #[test]
