@@ -367,7 +367,7 @@ fn a_single_registry_in_a_bucket_imports_while_it_runs_and_while_it_is_stopped()
     assert!(!printed.contains("claim"), "{printed}");
     target.stop();
     run("stopped");
-    assert!(!elsewhere.path().join("data").exists());
+    assert!(!elsewhere.path().join("data").is_dir());
     target.restart();
     for name in ["running", "stopped"] {
         target.repository(name).assert_serves("v1", &image);

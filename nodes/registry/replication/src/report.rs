@@ -211,15 +211,7 @@ impl PeerReport {
         let tokens = status.tokens_error.iter();
         problems.extend(tokens.map(|error| format!("access tokens are not copied: {error}")));
         if status.held_deletions > 0 {
-            let cause = match status.source {
-                _ if status.held_for_new_rules => {
-                    "has deleted images before the pull rules changed"
-                }
-                SourceKind::Feed | SourceKind::Unknown => "has deleted unusually much",
-                SourceKind::Listed | SourceKind::ListedRoadstead => {
-                    "has deleted unusually much or may have been restored from a backup"
-                }
-            };
+            let cause = cause_of_held_deletions(status);
             problems.push(format!(
                 "{} back, since {name} {cause}; if the tags are to go, run \
                  `roadstead replication confirm {name}`",
@@ -286,6 +278,16 @@ impl Conflict {
         }
         let other = self.restorable_until.and(self.other.as_ref())?;
         Some(format!("roadstead replication restore {image}@{other}"))
+    }
+}
+
+fn cause_of_held_deletions(status: &PeerStatus) -> &'static str {
+    match status.source {
+        _ if status.held_for_new_rules => "has deleted images before the pull rules changed",
+        SourceKind::Feed | SourceKind::Unknown => "has deleted unusually much",
+        SourceKind::Listed | SourceKind::ListedRoadstead => {
+            "has deleted unusually much or may have been restored from a backup"
+        }
     }
 }
 

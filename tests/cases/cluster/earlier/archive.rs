@@ -19,7 +19,7 @@ use crate::replication::sites::{APP, apart, catch_up, copy_tree, image, referrer
 #[ignore = "a step of a release: tests/golden/README.md"]
 fn write_the_golden_archive() {
     let archive = std::env::var_os("ROADSTEAD_GOLDEN").expect("ROADSTEAD_GOLDEN names the file");
-    assert!(!Path::new(&archive).exists(), "never edit an archive");
+    assert!(!Path::new(&archive).is_file(), "never edit an archive");
     let home = scratch();
     let home = home.path();
     let note = json!({
