@@ -182,7 +182,10 @@ fn an_index_that_exceeds_a_quota_takes_none_of_it() {
     let rules = "pull: [{repositories: ['**'], tags: ['*']}]";
     let quota = Options::default().yaml("quotas: [{prefix: team, limit: 100KB}]");
     receiver.start(quota, &[source.as_peer(rules)]);
-    wait_for_failure(&receiver, "0 B used of 100");
+    wait_for_failure(
+        &receiver,
+        "0 B used of 100 kB allowed, and this image needs",
+    );
     let (fitting, _) = with_layer(22, 80);
     source.repository(APP).push("fitting", &fitting);
     receiver.wait_for_tag(APP, "fitting", &fitting);

@@ -142,7 +142,10 @@ fn deletions_from_before_a_rule_follows_them_wait_for_a_confirmation() {
         peer["held_deletions"] == 1
     });
     assert!(
-        peer["problems"].to_string().contains("rules changed"),
+        peer["problems"].to_string().contains("rules changed")
+            && peer["hints"]
+                .to_string()
+                .contains("delete team/app:earlier"),
         "{peer}"
     );
     eu.kill();

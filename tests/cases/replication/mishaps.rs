@@ -73,6 +73,29 @@ fn another_address_of_a_listed_peer_deletes_only_tags_that_were_seen_there() {
 }
 
 #[test]
+fn the_tags_of_a_listed_peer_follow_it_under_a_new_name_and_its_deletions_wait() {
+    let source = Registry::roadstead(Options::default());
+    let (mut eu, keys) = (Site::new("eu"), format!("interval: 1s\n{FOLLOWING}"));
+    for tag in ["latest", "gone"] {
+        source.repository(APP).push(tag, &image(1));
+    }
+    eu.start(Options::default(), &[peer("old", &source.url(), &keys)]);
+    eu.wait_for("both tags have arrived", || eu.stored_tags().len() == 2);
+    eu.stop();
+    let deleted = source.repository(APP).delete_manifest("gone");
+    deleted.expect_status(202);
+    for (seed, name) in [(2, "renamed"), (3, "old")] {
+        source.repository(APP).push("latest", &image(seed));
+        eu.start(Options::default(), &[peer(name, &source.url(), &keys)]);
+        eu.wait_for_tag(APP, "latest", &image(seed));
+        status_when(&eu, "the deletion waits", |peer| {
+            peer["held_for_new_rules"] == true && peer["held_images"][0] == "team/app:gone"
+        });
+        assert!(eu.stored_tag(APP, "gone").is_some());
+    }
+}
+
+#[test]
 fn neither_the_site_itself_nor_an_empty_peer_proves_that_images_have_arrived() {
     let mut eu = Site::new("eu");
     let own = peer("us", &format!("http://{}", eu.link().addr()), EVERYTHING);

@@ -37,13 +37,6 @@ pub(crate) async fn explained<T>(
     };
     api.registry.metrics.quota_refused(&refusal.prefix);
     let mut message = refusal.to_string();
-    if refusal.needed > 0 {
-        let _infallible = write!(
-            message,
-            ", and this image needs {} more",
-            format_size(refusal.needed)
-        );
-    }
     message.push_str(". Delete images by digest, or ask for a higher quota");
     let visible = refusal.report.largest_first().into_iter();
     let largest: Vec<_> = visible

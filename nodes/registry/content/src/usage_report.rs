@@ -56,7 +56,7 @@ impl UsageReport {
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("quota of {prefix} exceeded: {} used of {} allowed", format_size(.used), format_size(.limit))]
+#[error("quota of {prefix} exceeded: {} used of {} allowed{}", format_size(.used), format_size(.limit), need(*.needed))]
 pub struct QuotaRefusal {
     pub prefix: String,
     pub used: u64,
@@ -64,4 +64,9 @@ pub struct QuotaRefusal {
     /// The new bytes of the image; 0 for an upload.
     pub needed: u64,
     pub report: Arc<UsageReport>,
+}
+
+fn need(bytes: u64) -> String {
+    let text = format!(", and this image needs {} more", format_size(bytes));
+    if bytes > 0 { text } else { String::new() }
 }

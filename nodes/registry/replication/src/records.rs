@@ -242,6 +242,13 @@ impl Records {
         if head.site != settings.site {
             (head.site, head.id) = (settings.site.clone(), random());
         }
+        // Rules that return later are new, too: deletions have passed them by.
+        for (name, brake) in &mut head.brakes {
+            let mut peers = settings.peers.iter();
+            if !peers.any(|it| it.name == *name && fingerprint(it) == brake.rules) {
+                brake.rules.clear();
+            }
+        }
         // Without records, no earlier deletion can remove anything.
         if self.table().len() == 0 {
             for peer in &settings.peers {

@@ -19,6 +19,9 @@ const BEHIND_AFTER: Duration = Duration::from_mins(1);
 /// An operator sees an alert of this length also after a night.
 const RECENT: Duration = Duration::from_hours(24);
 
+/// Held deletions in a sentence.
+const NAMED: usize = 5;
+
 #[derive(Debug, Clone, Serialize)]
 pub struct SiteReport {
     pub site: String,
@@ -293,6 +296,16 @@ fn cause_of_held_deletions(status: &PeerStatus) -> &'static str {
 
 fn hints(status: &PeerStatus) -> Vec<String> {
     let mut hints = Vec::from_iter(status.notice.clone());
+    let named = &status.held_images[..status.held_images.len().min(NAMED)];
+    if !named.is_empty() {
+        let rest = match status.held_deletions.saturating_sub(named.len() as u64) {
+            0 => String::new(),
+            more => format!(
+                " and {more} more; `roadstead replication status --json` lists the first 100"
+            ),
+        };
+        hints.push(format!("`confirm` would delete {}{rest}", named.join(", ")));
+    }
     if status.source == SourceKind::ListedRoadstead {
         hints.push(format!(
             "the peer is a Roadstead that does not report its changes; add `replication: {{site: {}}}` to its configuration, and \

@@ -14,6 +14,8 @@ use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{Driver, JsonRecord, StoreError};
 use serde::{Deserialize, Serialize};
 
+use crate::record::ImageKey;
+
 /// Far more than the full lists of a hundred peers.
 const LIMIT: usize = 32 << 20;
 const RECORD: JsonRecord<SiteStatus> = JsonRecord::new(own::REPLICATION_STATUS, LIMIT);
@@ -65,6 +67,9 @@ pub struct PeerStatus {
     pub conflicts: Vec<Conflict>,
     /// Deletions that wait for an operator because of their number, of signs of a restored backup, or of new rules.
     pub held_deletions: u64,
+    /// The first of them, tags before manifests.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub held_images: Vec<String>,
     /// Some of them are from before the present rules.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub held_for_new_rules: bool,
@@ -191,6 +196,12 @@ impl PeerStatus {
                 attempts: 1,
             });
         }
+    }
+
+    pub(crate) fn list_held(&mut self, mut images: Vec<&ImageKey>) {
+        images.sort_unstable_by_key(|it| (it.1.tag().is_none(), *it));
+        let first = images.into_iter().take(LISTED_FAILURES);
+        self.held_images = first.map(|(name, key)| key.in_repository(name)).collect();
     }
 
     /// The image has arrived, or is no longer wanted.

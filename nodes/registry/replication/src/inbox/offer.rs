@@ -85,8 +85,10 @@ impl Offer {
             return decide(Some(&local.state), state, policy);
         }
         let target = &local.state.target;
-        let listed = local.listed.as_ref().filter(|it| it.peer == peer.name);
-        let is_from_elsewhere = listed.is_some_and(|it| it.place != Some(self.place(peer)));
+        // An entry may get another name or another address.
+        let (listed, place) = (local.listed.as_ref(), Some(self.place(peer)));
+        let listed = listed.filter(|it| it.peer == peer.name || it.place == place);
+        let is_from_elsewhere = listed.is_some_and(|it| it.place != place);
         let Some(digest) = self.digest() else {
             let deleted = State::new(Target::Deleted, writer, now().0, [&local.state]);
             return match (listed, target) {
@@ -108,8 +110,11 @@ impl Offer {
             Target::Image(own) if own == digest => {
                 let has_no_origin =
                     local.state.change.is_found && local.listed.is_none() && local.peer.is_none();
-                let is_own_copy = local.peer.as_ref() == Some(&peer.name);
-                if has_no_origin || (is_from_elsewhere && is_own_copy) {
+                let is_outdated = |it: &Listed| {
+                    let is_own_copy = local.peer.as_ref() == Some(&it.peer);
+                    is_own_copy && (is_from_elsewhere || it.peer != peer.name)
+                };
+                if has_no_origin || listed.is_some_and(is_outdated) {
                     Decision::Record(local.state.clone())
                 } else {
                     Decision::Keep

@@ -43,7 +43,11 @@ impl Keeper {
         }
         step.save().await?;
         drop(step);
-        inbox.report(|status| status.held_for_new_rules = predates_rules && !is_admitted);
+        inbox.report(|status| {
+            let held = all.iter().filter(|_| !is_admitted);
+            status.list_held(held.map(|it| &it.image).collect());
+            status.held_for_new_rules = predates_rules && !is_admitted;
+        });
         if !is_admitted {
             if !was_engaged && predates_rules {
                 tracing::warn!(%peer, waiting = all.len(), "replication: the pull rules have changed, and would remove images that the peer deleted before, so these stay here; `roadstead replication confirm {peer}` deletes them");

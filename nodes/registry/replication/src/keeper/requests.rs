@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use roadstead_content::{ManifestPush, RegistryError};
 use roadstead_oci::{Digest, Name, Reference, Tag};
+use roadstead_util::counted;
 
 use super::Keeper;
 use crate::inbox::{Inbox, Offer};
@@ -70,7 +71,8 @@ impl Keeper {
         }
         inbox.confirmed.store(waiting, Ordering::Relaxed);
         Ok(format!(
-            "{waiting} deletions of {peer} are followed now; `roadstead retention restore` undoes them"
+            "this site follows {} of {peer} now; `roadstead retention restore` undoes that",
+            counted(waiting, "deletion", "deletions")
         ))
     }
 
