@@ -126,7 +126,8 @@ debian_version() { printf '%s\n' "${1/-/\~}"; }
 # documents DIRECTORY: copies the README and the manual. Their links to the samples lead to the package's examples.
 documents() {
     cp -r README.md docs "$1/"
-    sed -i -e 's|](\.\./deploy/samples|](../examples|g' -e 's|](\.\./deploy/local-cluster|](../examples/local-cluster|g' "$1"/docs/*.md
+    sed -i -E -e 's#]\(\.\./deploy/samples#](../examples#g' \
+        -e 's#]\(\.\./deploy/(helm/monitoring/)?(local-cluster|alerts\.yml|dashboard\.json)#](../examples/\2#g' "$1"/docs/*.md
 }
 
 # manuals SHARE [ZSH]: writes the manual pages and the completions below a directory like /usr/share. ZSH is the directory for zsh

@@ -162,7 +162,7 @@ fn the_archive_installs_in_usr_local() {
 
     host.run(install);
     host.run(
-        "install -D /usr/local/share/doc/roadstead/examples/config.yml /etc/roadstead/config.yml
+        "install -D -m 644 /usr/local/share/doc/roadstead/examples/config.yml /etc/roadstead/config.yml
          systemctl daemon-reload; systemctl enable --now roadstead",
     );
     host.serves(5000);

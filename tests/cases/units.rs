@@ -33,6 +33,18 @@ fn answers(machine: &Systemd, unit: &str, url: &str, status: u16) {
 }
 
 #[test]
+fn a_unit_starts_once_the_cause_of_many_failed_starts_is_gone() {
+    let machine = machine(&["roadstead.service"]);
+    machine.run("systemctl start roadstead");
+    machine.until(
+        "systemd has restarted it more than five times",
+        "test $(systemctl show --value --property NRestarts roadstead) -gt 5",
+    );
+    machine.write("/etc/roadstead/config.yml", sample("config.yml"));
+    answers(&machine, "roadstead", "http://localhost:5000/v2/", 200);
+}
+
+#[test]
 fn the_units_of_a_single_registry_start_with_the_samples() {
     let machine = machine(&["roadstead.service", "roadstead.socket"]);
     machine.write("/etc/roadstead/config.yml", sample("config.yml"));
