@@ -1,5 +1,8 @@
 //! Errors at the start.
 
+use std::io;
+use std::path::PathBuf;
+
 use crate::rules::RuleMistake;
 use crate::watched::WatchedFileError;
 
@@ -18,6 +21,14 @@ pub enum AuthBuildError {
     /// A file cannot be used.
     #[error(transparent)]
     File(#[from] WatchedFileError),
+    /// The file of users is missing, and its directory cannot be written.
+    #[error(
+        "{} does not exist, and the registry cannot create it: {}; correct the path, or create the file with \
+         `roadstead htpasswd -c FILE USER`",
+        .0.display(),
+        .1
+    )]
+    NoUserFile(PathBuf, io::ErrorKind),
     /// Rules are invalid.
     #[error("{}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))]
     Rules(Vec<RuleMistake>),

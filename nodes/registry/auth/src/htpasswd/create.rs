@@ -29,7 +29,8 @@ pub(crate) fn if_missing(path: &Path) -> Result<(), AuthBuildError> {
     let password = URL_SAFE_NO_PAD.encode(random);
     let hash = Hash::of(&password, COST).map_err(|_none| AuthBuildError::NoRandomness)?;
     let line = format!("{USER}:{}\n", hash.as_str());
-    if put_new(path, &line).map_err(io_error)? {
+    let not_created = |error: io::Error| AuthBuildError::NoUserFile(path.to_owned(), error.kind());
+    if put_new(path, &line).map_err(not_created)? {
         tracing::warn!(
             user = USER,
             password,
@@ -94,6 +95,13 @@ mod tests {
         if_missing(&path).unwrap();
         assert_eq!(fs::read(&path).unwrap(), content);
         assert_eq!(fs::read_dir(path.parent().unwrap()).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn a_file_that_cannot_be_created_is_called_missing() {
+        let error = if_missing(Path::new("/proc/htpasswd")).unwrap_err();
+        let expected = "/proc/htpasswd does not exist, and the registry cannot create it";
+        assert!(error.to_string().starts_with(expected), "{error}");
     }
 
     #[test]
