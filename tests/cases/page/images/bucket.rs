@@ -29,6 +29,10 @@ fn a_view_of_a_bucket_needs_few_requests_and_a_push_stops_a_deletion() {
 fn a_repeated_view_reads_no_tag_and_no_manifest(registry: &Registry, proxy: &FaultProxy) {
     let repository = registry.repository("many");
     for number in 1..=4 {
+        if number == 4 {
+            // A bucket's times are whole seconds, and `newest` keeps all images of one time.
+            thread::sleep(Duration::from_secs(1));
+        }
         let image = image(number);
         repository.push(&format!("pr-{number}"), &image);
         sign(&repository, image.root());
