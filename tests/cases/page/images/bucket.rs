@@ -8,6 +8,7 @@ use roadstead_tests::{
     Content, Family, FaultProxy, Options, ProxyFault, Registry, Seaweed, seaweed, wait_for,
     wait_until,
 };
+use tokio::time::Instant;
 
 use super::deletion::delete;
 use super::{image, page, rows, sign};
@@ -31,7 +32,10 @@ fn a_repeated_view_reads_no_tag_and_no_manifest(registry: &Registry, proxy: &Fau
     for number in 1..=4 {
         if number == 4 {
             // A bucket's times are whole seconds, and `newest` keeps all images of one time.
-            thread::sleep(Duration::from_secs(1));
+            let pushed = Instant::now();
+            wait_until("a second has passed", DEADLINE, || {
+                pushed.elapsed().as_secs() >= 1
+            });
         }
         let image = image(number);
         repository.push(&format!("pr-{number}"), &image);
