@@ -163,6 +163,9 @@ fn the_archive_installs_in_usr_local() {
     host.run(install);
     host.run(
         "install -D -m 644 /usr/local/share/doc/roadstead/examples/config.yml /etc/roadstead/config.yml
+         useradd --system roadstead
+         mkdir -p /etc/systemd/system/roadstead.service.d
+         printf '[Service]\\nDynamicUser=no\\n' >/etc/systemd/system/roadstead.service.d/user.conf
          systemctl daemon-reload; systemctl enable --now roadstead",
     );
     host.serves(5000);
@@ -172,6 +175,23 @@ fn the_archive_installs_in_usr_local() {
     host.pull();
     host.run("man --local-file /usr/local/share/man/man1/roadstead.1 | grep garbage-collect");
     host.run("test -s /usr/local/share/doc/roadstead/docs/configuration.md");
+    let dead_links = host.run(
+        r#"cd /usr/local/share/doc/roadstead
+           grep -oP '\]\(\K[^):#]+(?=[)#])' README.md docs/*.md | while IFS=: read -r page link; do
+               test -e "$(dirname "$page")/$link" || echo "$page: $link"
+           done"#,
+    );
+    assert_eq!(dead_links, "");
+
+    // A command that writes to the storage.
+    host.run(
+        "touch /etc/roadstead/htpasswd
+         echo 'auth: {htpasswd: {realm: registry, path: /etc/roadstead/htpasswd}}' >>/etc/roadstead/config.yml
+         systemctl restart roadstead",
+    );
+    let asks_for_login = "curl -s http://localhost:5000/v2/ | grep -q UNAUTHORIZED";
+    host.machine.until("logins are on", asks_for_login);
+    host.run("runuser -u roadstead -- /usr/local/bin/roadstead token reviewed --config /etc/roadstead/config.yml");
 
     host.run(
         "systemctl disable --now roadstead
