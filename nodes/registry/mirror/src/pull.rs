@@ -5,6 +5,7 @@
 
 mod blobs;
 mod claims;
+mod cncf_tags;
 mod counting;
 mod downloads;
 mod expiring_map;

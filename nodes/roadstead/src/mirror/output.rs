@@ -13,7 +13,7 @@ use crate::progress;
 use crate::table::{columns, period, size};
 
 /// What becomes of images that no mirror is known to have fetched.
-pub(crate) const UNMANAGED: &str = "they are never evicted, and their tags do not follow the upstream; `roadstead mirror adopt` hands them over to the mirror";
+pub(crate) const UNMANAGED: &str = "they are never evicted, and pushed tags do not follow the upstream; `roadstead mirror adopt` hands them over to the mirror";
 
 /// Collects what becomes a table or a JSON object. Results of commands are printed as they come.
 pub(super) struct MirrorOutput {

@@ -109,7 +109,7 @@ impl MirrorCaches {
                 tracing::warn!(
                     %repository,
                     images,
-                    "a repository below a mirror has content that no mirror is known to have fetched: it is never evicted, and its tags do not follow the upstream; `roadstead mirror adopt` hands it over to the mirror"
+                    "a repository below a mirror has content that no mirror is known to have fetched: it is never evicted, and pushed tags do not follow the upstream; `roadstead mirror adopt` hands it over to the mirror"
                 );
             }
             if new.next().is_some() {

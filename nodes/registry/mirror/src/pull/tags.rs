@@ -189,12 +189,15 @@ impl MirroredRepository {
         let (mut marker, only) = (Marker::default(), MirrorScope::One(name.clone()));
         let caches = &self.mirror.shared.evictor.caches;
         let holdings = caches.read_holdings(store, &mut marker, &only);
-        let is_pushed = !holdings.await?.iter().all(|it| it.is_fetched_tag(tag));
-        if is_pushed {
+        if holdings.await?.iter().all(|it| it.is_fetched_tag(tag)) {
+            return Ok(false);
+        }
+        let is_cached = Box::pin(self.is_from_cncf_cache(digest)).await?;
+        if is_cached == Some(false) {
             let pushed = &self.mirror.pushed_tags;
             pushed.insert(key, digest.clone(), PUSHED_FOR);
         }
-        Ok(is_pushed)
+        Ok(is_cached != Some(true))
     }
 
     /// A HEAD, which registries do not count as a pull, and a GET of the manifest if the store lacks it.
