@@ -11,6 +11,7 @@ mod deletions;
 mod guides;
 mod listing;
 mod mishaps;
+mod moves;
 mod operators;
 mod read_through;
 mod rules;

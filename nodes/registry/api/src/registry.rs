@@ -10,7 +10,7 @@ use roadstead_last_known::{LastKnown, StartListing, StartListings};
 use roadstead_logins::{AccessTokenCache, Logins};
 use roadstead_metadata_client::Metadata;
 use roadstead_mirror::{Mirrors, Upstreams};
-use roadstead_replication::{Peer, Replication};
+use roadstead_replication::{Peer, Records, Replication};
 use roadstead_telemetry::metrics::{LastKnownMetrics, Metrics, RetentionMetrics};
 use roadstead_ui::Browser;
 use roadstead_util::system_clock;
@@ -26,6 +26,7 @@ pub struct Registry {
     pub last_known: LastKnown,
     /// `None` without the section `replication`.
     pub replication: Option<Arc<Replication>>,
+    records: Records,
     pub(crate) browser: Browser,
     pub(crate) metrics: RetentionMetrics,
 }
@@ -41,13 +42,17 @@ impl Registry {
         let backend = &content.backend;
         let writes = read_only_log.is_none();
         let log = read_only_log.unwrap_or_else(|| Arc::clone(&backend.metadata));
+        let records = Records::new(Arc::clone(&backend.store));
+        let mut retention = Retention::new(&content, metrics.clone());
+        retention.share_records(&records);
         Self {
             logins: Logins::new(log, &backend.store, writes),
             mirrors: Mirrors::open(&content, upstreams, system_clock()).await,
-            retention: Retention::new(&content, metrics.clone()),
+            retention,
             last_known: LastKnown::default(),
             replication: None,
-            browser: Browser::new(&content),
+            browser: Browser::new(&content, &records),
+            records,
             metrics,
             content,
         }
@@ -57,10 +62,8 @@ impl Registry {
     #[must_use]
     pub fn with_replication(mut self, peers: Vec<Arc<Peer>>, notifier: Option<Notifier>) -> Self {
         let tokens = &self.logins.access_tokens;
-        self.replication = Replication::new(&self.content, peers, tokens, notifier);
-        if let Some(replication) = &self.replication {
-            self.retention.share_records(&replication.records);
-        }
+        self.replication =
+            Replication::new(&self.content, self.records.clone(), peers, tokens, notifier);
         self
     }
 
@@ -82,7 +85,7 @@ impl Registry {
         drain: &CancellationToken,
     ) -> Jobs {
         let jobs = Jobs::new(&self.content, &self.mirrors, metrics, notifier, drain);
-        jobs.with_replication(self.replication.clone())
+        jobs.with_replication(self.replication.clone(), &self.records)
     }
 
     pub fn config(&self) -> &Config {

@@ -2,6 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
+use std::time::SystemTime;
 
 use bytes::Bytes;
 use futures::TryStreamExt as _;
@@ -39,14 +40,22 @@ pub struct ExportOptions {
     pub deleted: HashSet<(Name, Digest)>,
 }
 
+/// The push time of a tag, given the time of its file.
+type PushTimes = dyn Fn((&Name, &Tag, &Digest), Option<SystemTime>) -> Option<SystemTime> + Sync;
+
 /// Writes a layout with each selected image that is whole. Blocks its thread while it writes.
 pub async fn export(
     content: &Content,
     path: &Path,
     options: &ExportOptions,
+    push_time: &PushTimes,
     observer: &mut dyn Observer,
 ) -> Result<(), ArchiveError> {
-    let source = StoreSource { content, options };
+    let source = StoreSource {
+        content,
+        options,
+        push_time,
+    };
     let (mut planned, mut sizes) = (Vec::new(), HashMap::new());
     let (mut names, earlier) = (
         RepositoryNames::new(None, ""),
@@ -131,6 +140,7 @@ impl<'a> Earlier<'a> {
 struct StoreSource<'a> {
     content: &'a Content,
     options: &'a ExportOptions,
+    push_time: &'a PushTimes,
 }
 
 impl StoreSource<'_> {
@@ -138,21 +148,25 @@ impl StoreSource<'_> {
     async fn repository(&self, name: Name) -> Result<Repository, RegistryError> {
         let (store, selection) = (&*self.content.backend.store, &self.options.selection);
         let read = ScanContent::Unless(layout::LINK_LIMIT, &|_name| None);
-        let mut tags = store
+        let tags = store
             .scan(&layout::tags(&name), layout::CURRENT_LINK, read)
             .await?;
-        tags.sort_by_cached_key(|it| {
-            (it.file.as_ref().and_then(|it| it.modified), it.name.clone())
+        let tags = tags.into_iter().filter_map(|entry| {
+            let (tag, file) = (entry.name.parse::<Tag>().ok()?, entry.file?);
+            let digest = layout::link_target(&file.content?)?;
+            Some((
+                (self.push_time)((&name, &tag, &digest), file.modified),
+                tag,
+                digest,
+            ))
         });
+        let mut tags: Vec<_> = tags.collect();
+        tags.sort_unstable();
         let mut repository = Repository::new(name.clone());
-        for entry in tags {
-            let link = entry.file.and_then(|it| it.content);
-            let digest = link.as_deref().and_then(layout::link_target);
-            if let (Ok(tag), Some(digest)) = (entry.name.parse::<Tag>(), digest) {
-                let is_selected = selection.select(Some(&name), Some(&tag));
-                let tag = Some(tag);
-                repository.add(Root { tag, digest }, is_selected);
-            }
+        for (_, tag, digest) in tags {
+            let is_selected = selection.select(Some(&name), Some(&tag));
+            let tag = Some(tag);
+            repository.add(Root { tag, digest }, is_selected);
         }
         if !repository.has_selected() && !self.options.untagged {
             return Ok(repository);

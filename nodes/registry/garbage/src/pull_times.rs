@@ -95,7 +95,7 @@ impl ManifestUse {
         }
     }
 
-    pub(crate) fn is_in_use(self, now: Timestamp) -> bool {
+    pub fn is_in_use(self, now: Timestamp) -> bool {
         self.pinned_until.max(self.marked_until) > Some(now)
     }
 }

@@ -76,7 +76,7 @@ impl Retention {
     /// Takes the push times from these records, so that the process has them in memory only once.
     pub fn share_records(&mut self, records: &roadstead_replication::Records) {
         if let Some(planner) = &mut self.planner {
-            planner.records = Some(records.clone());
+            planner.records = records.clone();
         }
     }
 

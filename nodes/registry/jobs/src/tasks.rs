@@ -8,7 +8,7 @@ use roadstead_content::{Backend, Content};
 use roadstead_events::Notifier;
 use roadstead_metadata_client::Unavailable;
 use roadstead_mirror::Mirrors;
-use roadstead_replication::Replication;
+use roadstead_replication::{Records, Replication};
 use roadstead_telemetry::metrics::Metrics;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -73,12 +73,12 @@ impl Jobs {
     }
 
     #[must_use]
-    pub fn with_replication(mut self, replication: Option<Arc<Replication>>) -> Self {
-        if let Some(replication) = &replication {
-            self.dispatcher
-                .retention
-                .share_records(&replication.records);
-        }
+    pub fn with_replication(
+        mut self,
+        replication: Option<Arc<Replication>>,
+        records: &Records,
+    ) -> Self {
+        self.dispatcher.retention.share_records(records);
         Self {
             replication,
             ..self

@@ -70,14 +70,20 @@ fn is_released(records: &Records, name: &Name, manifest: &Digest) -> bool {
     record.state.target == Target::Deleted && record.peer.is_some()
 }
 
-/// The manifests whose deletion this site has followed, for a command. They may still be stored.
-pub async fn followed_deletions(backend: &Backend) -> Result<HashSet<(Name, Digest)>, StoreError> {
+/// Reads the records for a command, and returns the manifests whose deletion this site has followed. They may still be stored.
+pub async fn followed_deletions(
+    backend: &Backend,
+    records: &Records,
+) -> Result<HashSet<(Name, Digest)>, StoreError> {
+    records.refresh().await?;
     let mut all = HashSet::new();
     if backend.config.replication.is_none() {
         return Ok(all);
     }
-    let deletions = Deletions::for_command(backend);
-    deletions.records.refresh().await?;
+    let deletions = Deletions {
+        records: records.clone(),
+        notes: Notes::observing(backend),
+    };
     let names = deletions.records.table().names();
     for name in names {
         let keys = deletions.records.table().keys(&name);

@@ -5,19 +5,20 @@ mod arrival;
 mod report;
 mod wholeness;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use futures::{StreamExt as _, TryFutureExt as _, stream};
 use parking_lot::Mutex;
 use roadstead_oci::{Digest, Name, Tag};
-use roadstead_storage_driver::{Driver, ScanContent, StoreError, layout};
+use roadstead_storage_driver::{Driver, ScanContent, StoreError, StorePath, layout};
 
 use crate::listing::{ListedImage, Listing};
 use crate::peer::Peer;
 use crate::record::Key;
 use crate::records::Records;
 use crate::rules::{Selection, TagChoice};
+use crate::wanted;
 pub use arrival::{Arrival, WantedImage, arrival};
 pub use report::{Difference, DifferenceKind, Report, RepositoryReport};
 use wholeness::StoredImages;
@@ -55,8 +56,22 @@ async fn compare(peer: &Peer, store: &Arc<dyn Driver>, checks_parts: bool) -> Re
 
 async fn fill(report: &mut Report, peer: &Peer, store: &Arc<dyn Driver>, checks_parts: bool) {
     let listing = Listing::new(peer, store);
-    let (names, failure) = listing.repositories().await;
+    let (mut names, failure) = listing.repositories().await;
     report.failures.extend(failure);
+    let reading =
+        async { wanted::read(&**store, wanted::paths(&**store, &peer.name).await?).await };
+    let mut wanted = reading.await.unwrap_or_else(|error| {
+        let failure = format!("could not read the digests that were read through: {error}");
+        report.failures.push(failure);
+        BTreeMap::new()
+    });
+    names.extend(
+        wanted
+            .keys()
+            .filter_map(|it| Some(peer.rules.of_local(it)?.remote)),
+    );
+    names.sort_unstable();
+    names.dedup();
     let records = Records::new(Arc::clone(store));
     let _then_removed_tags_count_as_missing = records.refresh().await;
     for name in &names {
@@ -69,6 +84,7 @@ async fn fill(report: &mut Report, peer: &Peer, store: &Arc<dyn Driver>, checks_
             &selection,
             &stored,
             &records,
+            wanted.remove(&selection.local).unwrap_or_default(),
             &mut report.failures,
         )
         .await
@@ -92,6 +108,7 @@ async fn repository(
     selection: &Selection<'_>,
     stored: &StoredImages<'_>,
     records: &Records,
+    wanted: Vec<(StorePath, Digest)>,
     failures: &mut Vec<String>,
 ) -> Result<RepositoryReport, String> {
     let (listed, images) = (listing.repository(selection).await?, Mutex::new(Vec::new()));
@@ -117,6 +134,10 @@ async fn repository(
         let removed = || records.get(local, &Key::Tag(tag.clone())).removed;
         !here.contains_key(tag) && removed().as_ref() == Some(digest)
     });
+    for (_, digest) in wanted {
+        images.push(ListedImage::untagged(&digest));
+        images.extend(listed.attachments(&digest).await?);
+    }
     images.retain(|it| it.tag.is_some() || !records.is_deleted(local, &it.key()));
     let mut checks = stream::iter(images)
         .map(|image| {
@@ -135,6 +156,7 @@ async fn repository(
         }
     }
     report.differences.sort_by(|a, b| a.image.cmp(&b.image));
+    report.differences.dedup();
     Ok(report)
 }
 

@@ -3,6 +3,7 @@
 mod apply;
 mod comparison;
 mod deletions;
+mod in_use;
 mod noted;
 mod requests;
 mod signatures;

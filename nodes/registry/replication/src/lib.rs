@@ -21,6 +21,7 @@ mod site;
 mod status;
 mod tokens;
 pub mod version;
+mod wanted;
 
 pub use copy::{CopiedImage, Copier, CopyError, PeerRepairs, offer_repairs};
 pub use deleted::followed_deletions;
@@ -33,7 +34,7 @@ pub use listing::PRODUCT;
 pub use notes::{Request, RequestError, request};
 pub use peer::{InvalidPeer, Peer, PeerRepository, is_peer_agent};
 pub use read_through::ReadThrough;
-pub use records::Records;
+pub use records::{OriginalPush, Records};
 pub use report::{PeerReport, PeerState, SiteReport};
 pub use rules::{PullRules, Selection, TagChoice};
 pub use site::Replication;

@@ -52,11 +52,19 @@ pub(crate) struct Listing<'a> {
 pub(crate) struct ListedImage {
     pub(crate) tag: Option<Tag>,
     pub(crate) digest: Digest,
-    /// The tagged image to which it belongs.
+    /// The image to which it belongs.
     pub(crate) image: Digest,
 }
 
 impl ListedImage {
+    pub(crate) fn untagged(digest: &Digest) -> Self {
+        Self {
+            tag: None,
+            digest: digest.clone(),
+            image: digest.clone(),
+        }
+    }
+
     pub(crate) fn key(&self) -> Key {
         let by_digest = || Key::Manifest(self.digest.clone());
         self.tag.clone().map_or_else(by_digest, Key::Tag)
@@ -297,7 +305,9 @@ impl ListedRepository<'_> {
             return Ok(());
         };
         // An image whose referrers cannot be listed is still copied.
-        let related = self.visit_related(&resolved, found).await;
+        let related = self
+            .visit_related(Subject::resolved(&resolved), found)
+            .await;
         found(ListedImage {
             tag: Some(tag),
             image: resolved.digest.clone(),
@@ -307,14 +317,25 @@ impl ListedRepository<'_> {
             .map_err(|error| format!("could not list the referrers of {name}:{reference}: {error}"))
     }
 
+    /// The signatures and referrers of an image that were not visited yet.
+    pub(crate) async fn attachments(&self, image: &Digest) -> Result<Vec<ListedImage>, String> {
+        let all = Mutex::new(Vec::new());
+        let found = |it: ListedImage| all.lock().push(it);
+        let visited = self.visit_related(Subject::new(image, None), &found).await;
+        let name = &self.selection.remote;
+        visited
+            .map_err(|error| format!("could not list the referrers of {name}@{image}: {error}"))?;
+        Ok(all.into_inner())
+    }
+
     /// Passes on the signatures and referrers of an image, of the manifests in it, and of each other.
-    pub(crate) async fn visit_related(
+    async fn visit_related(
         &self,
-        image: &ResolvedManifest,
+        root: Subject,
         found: &(dyn Fn(ListedImage) + Sync),
     ) -> Result<(), PullError> {
         let (listing, name) = (self.listing, &self.selection.remote);
-        let mut pending = vec![Subject::resolved(image)];
+        let (image, mut pending) = (root.digest.clone(), vec![root]);
         for _ in 0..RELATED {
             let Some(subject) = pending.pop() else {
                 return Ok(());
@@ -329,13 +350,13 @@ impl ListedRepository<'_> {
             if !self.visited.lock().insert(subject.digest.clone()) {
                 continue;
             }
-            for referrer in self.referrers(&subject.digest, &image.digest).await? {
+            for referrer in self.referrers(&subject.digest, &image).await? {
                 pending.push(Subject::described(&referrer));
                 let digest = referrer.digest;
                 found(ListedImage {
                     tag: None,
                     digest,
-                    image: image.digest.clone(),
+                    image: image.clone(),
                 });
             }
             let attached = self.attached.lock().remove(&subject.digest);
@@ -347,7 +368,7 @@ impl ListedRepository<'_> {
                     found(ListedImage {
                         tag,
                         digest,
-                        image: image.digest.clone(),
+                        image: image.clone(),
                     });
                 }
             }

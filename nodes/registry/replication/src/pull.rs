@@ -4,6 +4,8 @@
 //! feed or listing ──▶ inbox ──▶ copies, side by side ──▶ the keeper writes the tags
 //! ```
 
+mod by_digest;
+
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -64,6 +66,7 @@ pub(crate) async fn pull(keeper: Arc<Keeper>, inbox: Arc<Inbox>) {
     tokio::join!(
         Box::pin(compare(&inbox)),
         Box::pin(copy(&inbox, sender)),
+        Box::pin(by_digest::follow(&keeper, &inbox)),
         Box::pin(applying),
         Box::pin(tend(&keeper, &inbox))
     );

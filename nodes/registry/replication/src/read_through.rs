@@ -1,7 +1,9 @@
 //! Read-through: a client gets from a peer what has not arrived yet.
 //!
 //! Manifests are only passed on, so a tag appears here only when the copy of its image is whole. Blobs are stored while the
-//! client reads them. Callers have checked the client's access, and never call this for a request of a peer: one hop only.
+//! client reads them, and an image that is read by digest is queued for a copy.
+//!
+//! Callers have checked the client's access, and never call this for a request of a peer: one hop only.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -23,6 +25,7 @@ use crate::copy::{Copier, CopyError, ImageWalk, Urgency};
 use crate::deleted::Deletions;
 use crate::peer::{InvalidPeer, Peer, PeerRepository};
 use crate::rules::TagChoice;
+use crate::wanted::{self, WantedDigests};
 
 /// Manifests that are fetched from one peer at a time. Each may be as large as the limit for manifests.
 const MANIFESTS_AT_ONCE: usize = 32;
@@ -42,6 +45,7 @@ pub struct ReadThrough {
     peers: Arc<[(Arc<Peer>, Arc<Semaphore>)]>,
     copier: Copier,
     deletions: Deletions,
+    wanted: WantedDigests,
     large_manifests: MemoryBudget,
 }
 
@@ -52,6 +56,7 @@ impl ReadThrough {
             peers: peers.into_iter().map(with_slots).collect(),
             copier,
             deletions,
+            wanted: WantedDigests::default(),
             large_manifests: MemoryBudget::of_kib(LARGE_MANIFESTS),
         }
     }
@@ -91,7 +96,8 @@ impl ReadThrough {
         name: &Name,
         reference: &Reference,
     ) -> Result<Option<StoredManifest>, RegistryError> {
-        let limit = self.copier.content.backend.config.limits.manifest_size;
+        let backend = &self.copier.content.backend;
+        let limit = backend.config.limits.manifest_size;
         for (from, slots) in self.sources(name, Some(reference)) {
             let (at, wanted) = (from.clone(), reference.clone());
             let fetching = async move {
@@ -107,6 +113,10 @@ impl ReadThrough {
                 return Ok(None);
             }
             let bytes = self.for_slow_client(bytes)?;
+            if matches!(reference, Reference::Digest(_)) && !backend.config.storage.read_only {
+                let file = wanted::file(&from.peer.name, name, &digest)?;
+                self.wanted.add(&backend.store, file).await;
+            }
             return Ok(Some(StoredManifest::fetched(digest, bytes, false)));
         }
         Ok(None)

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::str::FromStr;
+use std::time::Duration;
 
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Reference, ReferenceError, Tag};
@@ -10,6 +11,9 @@ use roadstead_util::system_clock;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use crate::version::{State, Target};
+
+/// Replication writes a link within this time of its decision.
+pub(crate) const WRITE_TIME: Duration = Duration::from_mins(1);
 
 /// The subject of a record in its repository.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -130,6 +134,9 @@ pub(crate) struct Listed {
     /// A hash of the address and the repository that had the tag. Its absence anywhere else proves no deletion.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) place: Option<String>,
+    /// The start of the last complete listing in which the tag lacked this image. `None` after a first listing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) after: Option<Timestamp>,
 }
 
 /// An image that lost its tag in a conflict.

@@ -10,7 +10,7 @@ use futures::{StreamExt as _, stream};
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use roadstead_config::ReplicationSettings;
 use roadstead_content::{Backend, RegistryError};
-use roadstead_metadata_client::Unavailable;
+use roadstead_metadata_client::{Timestamp, Unavailable};
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_storage_driver::layout::own::REPLICATION_LOG;
 use roadstead_storage_driver::{
@@ -20,7 +20,7 @@ use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 
 use crate::brake::fingerprint;
-use crate::record::{Key, Record};
+use crate::record::{Key, Record, WRITE_TIME};
 use crate::version::Target;
 pub(crate) use table::{Head, Line, LogFile, Table};
 
@@ -37,7 +37,15 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// Some stores report the time of a file in whole seconds.
 const TIME_STEP: Duration = Duration::from_secs(1);
 
-/// Cheap to clone. It reads nothing before its first use.
+/// When a replicated tag was pushed to its first site.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OriginalPush {
+    At(SystemTime),
+    /// A listed peer tells no times: after the listing that lacked the tag, if there was one, and before its copy.
+    Between(Option<SystemTime>, SystemTime),
+}
+
+/// Cheap to clone. It reads nothing before its first use. The log outlasts the section `replication`, with the push times.
 #[derive(Debug, Clone)]
 pub struct Records(Arc<Shared>);
 
@@ -108,18 +116,39 @@ impl Records {
         self.0.written.subscribe()
     }
 
-    /// The time at which a replicated tag was pushed to its first site. `file` is the time of its link.
+    /// `None` unless replication has written the tag. `file` is the time of its link.
     pub fn original_push(
         &self,
         (name, tag, digest): (&Name, &Tag, &Digest),
         file: SystemTime,
-    ) -> Option<SystemTime> {
+    ) -> Option<OriginalPush> {
         let record = self.get(name, &Key::Tag(tag.clone()));
         let record = record.fulfilled(Some(digest));
-        let written = SystemTime::from(record.written?);
-        let is_copy = record.digest() == Some(digest) && file <= written + TIME_STEP;
-        let pushed = roadstead_metadata_client::Timestamp(record.state.time);
-        is_copy.then(|| SystemTime::from(pushed.min(written.into())))
+        let (time, listed) = (Timestamp(record.state.time), record.listed.as_ref());
+        // Release 1.0.0 recorded no time for the link of a listed tag.
+        let written = record
+            .written
+            .or_else(|| listed.map(|_| time.plus(WRITE_TIME)))?;
+        let is_copy =
+            record.digest() == Some(digest) && file <= SystemTime::from(written) + TIME_STEP;
+        let time = time.min(written).into();
+        is_copy.then(|| match listed {
+            None => OriginalPush::At(time),
+            Some(listed) => OriginalPush::Between(listed.after.map(SystemTime::from), time),
+        })
+    }
+
+    /// The time by which a tag is shown and sorted, given that of its link. `None` if it may be of any age.
+    pub fn push_time(
+        &self,
+        tag: (&Name, &Tag, &Digest),
+        file: Option<SystemTime>,
+    ) -> Option<SystemTime> {
+        match self.original_push(tag, file?) {
+            None => file,
+            Some(OriginalPush::At(time)) => Some(time),
+            Some(OriginalPush::Between(earliest, latest)) => earliest.map(|_| latest),
+        }
     }
 
     /// Reads what the leader has written. Callers that wait at the same time share one reading.
@@ -136,7 +165,9 @@ impl Records {
             }
             let began = Instant::now();
             if !records.read_new().await? && records.load().await?.is_some() {
-                return Err(unreadable("files are damaged or missing"));
+                return Err(unreadable(
+                    "files are damaged or missing; at a site that no longer replicates, restore them from a backup, or remove the directory and with it the push times of copied tags",
+                ));
             }
             *last = Some(began);
             Ok(())

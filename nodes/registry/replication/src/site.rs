@@ -32,6 +32,7 @@ impl Replication {
     /// `None` without the section `replication`. Call it before serving: pushes and deletions are noted from here on.
     pub fn new(
         content: &Arc<Content>,
+        records: Records,
         peers: Vec<Arc<Peer>>,
         tokens: &AccessTokenCache,
         notifier: Option<Notifier>,
@@ -43,7 +44,6 @@ impl Replication {
                 tracing::warn!(peer = %peer.name, "replication: {warning}");
             }
         }
-        let records = Records::new(Arc::clone(&backend.store));
         let (notes, copier) = (Notes::observing(backend), Copier::new(content, notifier));
         let deletions = Deletions {
             records: records.clone(),

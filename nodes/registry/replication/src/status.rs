@@ -15,6 +15,7 @@ use roadstead_storage_driver::{Driver, JsonRecord, StoreError};
 use serde::{Deserialize, Serialize};
 
 use crate::record::ImageKey;
+use crate::wanted;
 
 /// Far more than the full lists of a hundred peers.
 const LIMIT: usize = 32 << 20;
@@ -128,13 +129,19 @@ pub struct Conflict {
 }
 
 impl SiteStatus {
-    /// The saved status of exactly the configured peers.
+    /// The saved status of exactly the configured peers. A digest that was read through counts before the leader knows of it.
     pub async fn load(
         settings: &ReplicationSettings,
         store: &dyn Driver,
     ) -> Result<Self, StoreError> {
         let saved = RECORD.load_lenient(store).await?.unwrap_or_default();
-        Ok(saved.of(&settings.site, settings.peers.iter().map(|it| &it.name)))
+        let mut status = saved.of(&settings.site, settings.peers.iter().map(|it| &it.name));
+        for (peer, settings) in status.peers.iter_mut().zip(&settings.peers) {
+            if peer.backlog == 0 && !settings.pull.is_empty() {
+                peer.backlog = wanted::paths(store, &peer.name).await?.len() as u64;
+            }
+        }
+        Ok(status)
     }
 
     fn of(self, site: &str, names: impl Iterator<Item = impl AsRef<str>>) -> Self {

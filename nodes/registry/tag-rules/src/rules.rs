@@ -22,6 +22,8 @@ pub struct TaggedImage {
     /// The time of a replicated tag's file.
     pub replicated: Option<SystemTime>,
     pub time: PushTime,
+    /// The earliest time at which it may have been pushed, if the time is [`PushTime::Before`].
+    pub pushed_after: Option<SystemTime>,
     /// An operator has restored the tag.
     pub restored_until: Option<SystemTime>,
     /// The last pull of its manifest, or of a manifest in it.
@@ -30,7 +32,7 @@ pub struct TaggedImage {
     pub marked_until: Option<SystemTime>,
 }
 
-/// When a tag was pushed. Only a tag with the time of its file has a rank among the newest.
+/// When a tag was pushed. Only a tag with the time of its file, or with an earliest time, counts as newer than another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PushTime {
     OfFile,
@@ -48,6 +50,7 @@ impl TaggedImage {
             pushed,
             replicated: None,
             time: PushTime::OfFile,
+            pushed_after: None,
             restored_until: None,
             pulled: None,
             marked_until: None,
@@ -169,10 +172,9 @@ impl<'a> RankedRule<'a> {
                 let last = pushed.entry(&image.digest).or_insert(own);
                 // An unknown time may be the latest.
                 *last = last.zip(own).map(|(one, other)| one.max(other));
-                if image.time == PushTime::OfFile {
-                    let last = certain.entry(&image.digest).or_default();
-                    *last = own.max(*last);
-                }
+                let exact = own.filter(|_| image.time == PushTime::OfFile);
+                let last = certain.entry(&image.digest).or_default();
+                *last = exact.or(image.pushed_after).max(*last);
             }
         }
         let mut certain: Vec<SystemTime> = certain.into_values().flatten().collect();

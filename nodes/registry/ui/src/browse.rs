@@ -24,6 +24,7 @@ use roadstead_content::{
     Backend, Content, RegistryError, RepositorySubjects, UsageCounter, UsageReport, UsageTracker,
 };
 use roadstead_oci::{Digest, Name};
+use roadstead_replication::Records;
 use roadstead_storage_driver::{StorePath, layout};
 use roadstead_tag_rules::is_attachment;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -76,10 +77,10 @@ pub struct Browser {
 }
 
 impl Browser {
-    pub fn new(content: &Arc<Content>) -> Self {
+    pub fn new(content: &Arc<Content>, records: &Records) -> Self {
         let backend = content.backend.clone();
         Self {
-            times: TagTimes::new(content),
+            times: TagTimes::new(content, records),
             summaries: ImageSummaries::default(),
             subjects: Recent::new("signatures and other referrers", REPOSITORIES),
             untagged: Recent::new("untagged images", REPOSITORIES),

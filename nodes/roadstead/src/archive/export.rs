@@ -3,11 +3,12 @@
 use std::collections::HashSet;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
 use clap::Args;
 use roadstead_archive::{ExportOptions, Layout, export};
-use roadstead_replication::followed_deletions;
+use roadstead_replication::{Records, followed_deletions};
 
 use super::CommonArguments;
 use super::output::{Action, Printer};
@@ -61,12 +62,14 @@ fn write_layout(
     };
     process::block_on(async {
         let content = Box::pin(storage::content_to_read(&config)).await?;
-        match Box::pin(followed_deletions(&content.backend)).await {
+        let records = Records::new(Arc::clone(&content.backend.store));
+        match Box::pin(followed_deletions(&content.backend, &records)).await {
             Ok(deleted) => options.deleted = deleted,
             Err(error) => crate::log::warn(&format!(
-                "could not read the records of replication, so the export may have signatures that a peer has deleted: {error}"
+                "could not read the records of replication, so the export may have signatures that a peer has deleted, and tags in the order of their copies: {error}"
             )),
         }
-        Ok(Box::pin(export(&content, path, &options, printer)).await?)
+        let push_time = move |tag: (&_, &_, &_), file| records.push_time(tag, file);
+        Ok(Box::pin(export(&content, path, &options, &push_time, printer)).await?)
     })
 }

@@ -14,7 +14,7 @@ use roadstead_content::{
 use roadstead_garbage::{ManifestKey, ManifestUse, MirrorScope, PullTimes, StoreCopy, store_time};
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Tag};
-use roadstead_replication::Records;
+use roadstead_replication::{OriginalPush, Records};
 use roadstead_storage_driver::{Driver, ScanContent, ScannedEntry, StorePath, layout};
 use roadstead_tag_rules::{
     Decision, DecisionTime, KeepReason, PushTime, RemoveReason, RetentionRules, TaggedImage,
@@ -37,8 +37,7 @@ pub struct RetentionPlanner {
     reader: ManifestReader,
     scope: Arc<RuledRepositories>,
     leftovers: Arc<LeftoverSettings>,
-    /// `None` without replication.
-    pub(super) records: Option<Records>,
+    pub(super) records: Records,
 }
 
 /// The repositories that a rule names. Mirrors have rules of their own.
@@ -140,10 +139,7 @@ impl RetentionPlanner {
         let scope = Arc::new(scope);
         let reader = ManifestReader::uncached(Arc::clone(&store));
         Some(Self {
-            records: config
-                .replication
-                .as_ref()
-                .map(|_| Records::new(Arc::clone(&store))),
+            records: Records::new(Arc::clone(&store)),
             store,
             reader,
             scope,
@@ -182,9 +178,7 @@ impl RetentionPlanner {
 
     /// Begins after the repository of this name.
     pub async fn walk_after(&self, last: &str) -> Result<RepositoryWalk, RegistryError> {
-        if let Some(records) = &self.records {
-            records.refresh().await?;
-        }
+        self.records.refresh().await?;
         Ok(RepositoryWalk {
             planner: self.clone(),
             names: RepositoryNames::new(None, last),
@@ -214,7 +208,12 @@ fn date_replicated(records: &Records, name: &Name, images: &mut [TaggedImage]) {
         if let (Some(file), PushTime::OfFile, None) = (image.pushed, image.time, image.subject())
             && let Some(pushed) = records.original_push((name, &image.tag, &image.digest), file)
         {
-            (image.pushed, image.replicated) = (Some(pushed), Some(file));
+            let (OriginalPush::At(latest) | OriginalPush::Between(_, latest)) = pushed;
+            (image.pushed, image.replicated) = (Some(latest), Some(file));
+            if let OriginalPush::Between(earliest, _) = pushed {
+                (image.time, image.pushed_after) =
+                    (PushTime::Before(latest), earliest.min(Some(latest)));
+            }
         }
     }
 }
@@ -248,9 +247,7 @@ impl RepositoryWalk {
         images.sort_unstable_by(|one, other| one.tag.cmp(&other.tag));
         let now = self.pulls.time.now + self.pulls.read.elapsed();
         let obsolete_records = apply_restorations(&**store, &name, &mut images, now.into()).await?;
-        if let Some(records) = &self.planner.records {
-            date_replicated(records, &name, &mut images);
-        }
+        date_replicated(&self.planner.records, &name, &mut images);
         let mut doubts = RepositoryDoubts::default();
         if scope.rules.has_newest(&name) {
             let tags = (&name, images.as_mut_slice());

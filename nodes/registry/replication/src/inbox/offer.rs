@@ -1,5 +1,6 @@
 //! A state of a peer, and what this site does about it.
 
+use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Algorithm, Digest, Name};
 use roadstead_tag_rules::subject_of;
 
@@ -25,6 +26,8 @@ pub(crate) enum Offered {
     Reverted(Digest),
     /// A listed manifest that belongs to the image with this digest.
     Referrer(Digest),
+    /// A client has read the image with this digest through. The manifest is its own or belongs to it, and has no link here.
+    Wanted(Digest),
     /// A complete listing lacks the tag, and the peer confirms that it is gone.
     Unlisted {
         /// The listing has signs of a restored backup.
@@ -37,8 +40,8 @@ impl Offer {
         match (&self.change, &self.key) {
             (Offered::Recorded(record), _) => record.digest(),
             (Offered::Listed(digest) | Offered::Reverted(digest), _)
-            | (Offered::Referrer(_), Key::Manifest(digest)) => Some(digest),
-            (Offered::Referrer(_) | Offered::Unlisted { .. }, _) => None,
+            | (Offered::Referrer(_) | Offered::Wanted(_), Key::Manifest(digest)) => Some(digest),
+            (Offered::Referrer(_) | Offered::Wanted(_) | Offered::Unlisted { .. }, _) => None,
         }
     }
 
@@ -47,7 +50,7 @@ impl Offer {
         let subject = match (&self.key, &self.change) {
             (Key::Tag(tag), _) => subject_of(tag),
             (_, Offered::Recorded(record)) => record.subject.clone(),
-            (_, Offered::Referrer(subject)) => Some(subject.clone()),
+            (_, Offered::Referrer(subject) | Offered::Wanted(subject)) => Some(subject.clone()),
             _ => None,
         };
         subject.filter(|it| self.digest().is_some_and(|own| own != it))
@@ -106,6 +109,9 @@ impl Offer {
         // A registry without versions changes only what it has brought: a push or a deletion at this site wins.
         match target {
             Target::Lost => Decision::Take(next),
+            Target::Image(_) | Target::Removed if matches!(self.change, Offered::Wanted(_)) => {
+                Decision::Take(local.state.with(next.target))
+            }
             _ if self.key.tag().is_none() => Decision::Keep,
             Target::Image(own) if own == digest => {
                 let has_no_origin =
@@ -132,8 +138,17 @@ impl Offer {
         }
     }
 
-    /// The record in which this site has taken the offer.
-    pub(crate) fn taken(&self, local: &Record, state: State, peer: &Peer) -> Record {
+    /// The record in which this site has taken the offer. All that the peer had at the time `after` was offered earlier.
+    pub(crate) fn taken(
+        &self,
+        local: &Record,
+        state: State,
+        peer: &Peer,
+        after: Option<Timestamp>,
+    ) -> Record {
+        // A tag that this site has lost, or has already, is offered without a new push.
+        let is_new = *local == Record::blank()
+            || (local.state.target != Target::Lost && local.digest() != self.digest());
         let listed = match &self.change {
             Offered::Recorded(record) => record.listed.clone(),
             Offered::Listed(digest) | Offered::Reverted(digest) if self.key.tag().is_some() => {
@@ -141,10 +156,14 @@ impl Offer {
                     peer: peer.name.clone(),
                     digest: digest.clone(),
                     place: Some(self.place(peer)),
+                    after: after.filter(|_| is_new),
                 })
             }
             Offered::Unlisted { .. } => local.listed.clone(),
-            Offered::Listed(_) | Offered::Reverted(_) | Offered::Referrer(_) => None,
+            Offered::Listed(_)
+            | Offered::Reverted(_)
+            | Offered::Referrer(_)
+            | Offered::Wanted(_) => None,
         };
         Record {
             subject: self.subject().filter(|_| self.key.tag().is_none()),

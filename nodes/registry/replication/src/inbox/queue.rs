@@ -42,6 +42,8 @@ pub(crate) struct Work {
     pub(crate) offer: Arc<Offer>,
     /// It is copied only if this manifest is here.
     pub(crate) needs: Option<Digest>,
+    /// The peer did not have it at this time.
+    pub(crate) after: Option<Timestamp>,
 }
 
 #[derive(Debug)]
@@ -137,6 +139,17 @@ impl Queue {
         self.items.get(image).map(|it| &*it.offer)
     }
 
+    /// Whether an offer is in the backlog.
+    pub(crate) fn is_copying(&self, image: &ImageKey) -> bool {
+        let item = self.items.get(image);
+        item.is_some_and(|it| {
+            !matches!(
+                it.stage,
+                Stage::Parked | Stage::Conflicting | Stage::Deleting
+            )
+        })
+    }
+
     pub(crate) fn remove(&mut self, image: &ImageKey) {
         if let Some(item) = self.items.remove(image) {
             self.release_tags(image, &item.offer, true);
@@ -223,6 +236,7 @@ impl Queue {
                     image,
                     offer,
                     needs,
+                    after: item.after,
                 });
             }
         }
@@ -277,6 +291,7 @@ impl Queue {
             image: image.clone(),
             offer: Arc::clone(&item.offer),
             needs: None,
+            after: item.after,
         });
         work.collect()
     }

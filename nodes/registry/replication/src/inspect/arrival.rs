@@ -5,7 +5,6 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use roadstead_mirror::ImageName;
 use roadstead_oci::{Digest, Name, Reference, Tag};
 use roadstead_storage_driver::Driver;
@@ -118,12 +117,9 @@ async fn compare(
         },
     )
     .await?;
-    let (listed, related) = (listing.repository(selection).await?, Mutex::new(Vec::new()));
-    let found = |image: ListedImage| related.lock().push(image);
-    let visited = listed.visit_related(&resolved, &found).await;
-    visited.map_err(|error| format!("could not list the referrers: {error}"))?;
+    let listed = listing.repository(selection).await?;
     let records = Records::new(Arc::clone(store));
-    for attached in related.into_inner() {
+    for attached in listed.attachments(&resolved.digest).await? {
         let key = attached.key();
         let Err(difference) = require(&stored, attached).await else {
             continue;

@@ -14,7 +14,7 @@ use roadstead_storage_driver::FileVersion;
 use super::{AT_ONCE, Keeper, Step, report_loss, signatures};
 use crate::copy::CopiedImage;
 use crate::inbox::{Inbox, Stage, Work};
-use crate::record::{ImageKey, Key, Record, now};
+use crate::record::{ImageKey, Key, Record, WRITE_TIME, now};
 use crate::status::Conflict;
 use crate::version::{Decision, State, Target};
 
@@ -117,7 +117,7 @@ impl Keeper {
         for ((work, write, _), link) in writes.iter().zip(&links) {
             if link.as_ref() == Some(&write.image.digest) {
                 let mut record = write.record.clone();
-                record.written = record.written.map(|_| time);
+                record.written = Some(time);
                 step.set(&work.image, record);
             }
         }
@@ -202,9 +202,8 @@ impl Step<'_> {
         let (keeper, offer) = (self.keeper, &work.offer);
         let decision = inbox.decide(&work.image, offer, &record);
         let taken = |state| Record {
-            // A listing has no push times.
-            written: offer.state().map(|_| time),
-            ..offer.taken(&record, state, &inbox.peer)
+            written: Some(time),
+            ..offer.taken(&record, state, &inbox.peer, work.after)
         };
         if work.needs_image(&decision) && image.is_none() {
             return Ok(Plan::Finish(Some(Stage::Queued)));
@@ -247,6 +246,8 @@ impl Step<'_> {
         if loser.is_some() {
             self.add_loser(&work.image, &mut next, &record.state, time);
         }
+        // Holds if this node ends before it records the time of the link.
+        next.written = Some(time.plus(WRITE_TIME));
         self.intend(&work.image, &next);
         Ok(Plan::Write(Box::new(LinkWrite {
             image,

@@ -63,7 +63,7 @@ impl Keeper {
         while let Some(name) = listed.next(&*backend.store, &filter).await? {
             names.insert(name);
         }
-        let repositories = stream::iter(names).map(|name| self.differences(name));
+        let repositories = stream::iter(names.clone()).map(|name| self.differences(name));
         let mut repositories = repositories.buffer_unordered(REPOSITORIES_AT_ONCE);
         let (mut found, mut result) = (Vec::new(), Ok(()));
         while let Some(differences) = repositories.next().await {
@@ -76,6 +76,7 @@ impl Keeper {
             }
         }
         self.record_differences(&found).await?;
+        self.record_images_in_use(names).await?;
         result?;
         let mut step = self.step().await;
         step.head.is_compared = true;

@@ -83,7 +83,7 @@ impl Keeper {
                 step.keep_restorable(&work.image, &record.state, time);
                 let next = Record {
                     written: Some(time),
-                    ..work.offer.taken(&record, state, &inbox.peer)
+                    ..work.offer.taken(&record, state, &inbox.peer, work.after)
                 };
                 if let Some(tag) = work.image.1.tag() {
                     step.intend(&work.image, &next);

@@ -50,7 +50,7 @@ impl Keeper {
     }
 
     async fn record_changes(&self, files: &[NoteFile]) -> Result<(), RegistryError> {
-        let noted = by_image(files);
+        let mut noted = by_image(files);
         let mut step = self.step().await;
         let links = self.read_links(&noted.keys().collect::<Vec<_>>()).await?;
         let mut losses = Vec::new();
@@ -79,7 +79,10 @@ impl Keeper {
         {
             inbox.reconsider(image);
         }
-        Ok(())
+        drop(step);
+        noted.retain(|_, actions| actions.iter().any(|it| *it.0 == Action::Removed));
+        let names = noted.into_keys().map(|it| it.0).collect();
+        Box::pin(self.record_images_in_use(names)).await
     }
 }
 

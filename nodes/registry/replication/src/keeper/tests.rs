@@ -39,7 +39,8 @@ async fn site(store: &Arc<dyn Driver>, keys: &str) -> Arc<Replication> {
         .await
         .unwrap();
     let logins = Logins::new(Arc::clone(&content.backend.metadata), store, true);
-    Replication::new(&content, peers, &logins.access_tokens, None).unwrap()
+    let records = Records::new(Arc::clone(&content.backend.store));
+    Replication::new(&content, records, peers, &logins.access_tokens, None).unwrap()
 }
 
 /// A new process on this store, after its first steps.
@@ -422,6 +423,10 @@ fn the_log_the_notes_and_the_feed_have_frozen_formats() {
     }
     assert_eq!(file.encode(), golden);
     assert_eq!(LogFile::decode(golden.trim_end().as_bytes()), None);
+
+    let golden = include_str!("../../tests/golden/replication-listed-2.json");
+    let listed: crate::record::Listed = serde_json::from_str(golden).unwrap();
+    assert_eq!(serde_json::to_string(&listed).unwrap(), golden.trim_end());
 
     let golden = include_str!("../../tests/golden/replication-notes-1.json");
     let notes: Vec<Note> = serde_json::from_str(golden).unwrap();

@@ -119,6 +119,10 @@ impl Browser {
         let manifest = PageManifest::parse(&bytes);
         drop(bytes);
         image.pushed = self.backend.store.modified(&link).await?;
+        if let Reference::Tag(tag) = reference {
+            let records = self.times.records().await;
+            image.pushed = records.push_time((name, tag, &image.digest), image.pushed);
+        }
         self.content.pulls.reload().await;
         let summary = self.summary(name, &image.digest).await?;
         image.pulled = self.last_pull(&summary);

@@ -13,6 +13,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use roadstead_content::{Content, RegistryError, revisions};
 use roadstead_oci::{Digest, Name};
+use roadstead_replication::Records;
 use roadstead_storage_driver::{Optional as _, ScanContent, layout};
 use roadstead_tag_rules::subject_of;
 use tokio::sync::Semaphore;
@@ -72,6 +73,7 @@ type TagLists = Vec<(Name, Arc<TagList>)>;
 #[derive(Clone)]
 pub(super) struct TagTimes {
     content: Arc<Content>,
+    records: Records,
     pub(super) own_images: Arc<OwnImages>,
     /// A view waits for the times of up to so many tags.
     pub(super) few: usize,
@@ -98,10 +100,11 @@ impl TagList {
 }
 
 impl TagTimes {
-    pub(super) fn new(content: &Arc<Content>) -> Self {
+    pub(super) fn new(content: &Arc<Content>, records: &Records) -> Self {
         let backend = &content.backend;
         Self {
             content: Arc::clone(content),
+            records: records.clone(),
             own_images: Arc::new(OwnImages::new(content)),
             few: if backend.is_on_bucket() {
                 SMALL_IN_BUCKET
@@ -179,6 +182,14 @@ impl TagTimes {
         }
     }
 
+    /// The push times of replicated tags. If they cannot be read, views show those of the last reading, or of the files.
+    pub(super) async fn records(&self) -> &Records {
+        if let Err(error) = self.records.refresh().await {
+            tracing::warn!(%error, "the web UI could not read when replicated tags were pushed");
+        }
+        &self.records
+    }
+
     /// All tags as they are now, in no order.
     pub(super) async fn scan(&self, name: &Name) -> Result<Vec<ListedTag>, RegistryError> {
         let last = self.last(name).filter(|_| self.is_on_bucket);
@@ -195,10 +206,13 @@ impl TagTimes {
             .store
             .scan(&directory, layout::CURRENT_LINK, read)
             .await?;
+        let records = self.records().await;
         let tags = scanned.into_iter().filter_map(|entry| {
             let file = entry.file?;
             let digest = layout::link_target(&file.content?)?;
-            Some((file.modified, entry.name.parse().ok()?, digest))
+            let tag = entry.name.parse().ok()?;
+            let pushed = records.push_time((name, &tag, &digest), file.modified);
+            Some((pushed, tag, digest))
         });
         Ok(tags.collect())
     }

@@ -125,6 +125,8 @@ pub const REPLICATION_LOG: StorePath = StorePath::literal("/roadstead/replicatio
 pub const REPLICATION_NOTES: StorePath = StorePath::literal("/roadstead/replication/notes");
 /// The results of those commands.
 pub const REPLICATION_ANSWERS: StorePath = StorePath::literal("/roadstead/replication/answers");
+/// Digests that were read through from a peer, until their images are stored.
+pub const REPLICATION_WANTED: StorePath = StorePath::literal("/roadstead/replication/wanted");
 /// Blobs that clients have deleted, and that are not read through from a peer.
 pub const DELETED_BLOBS: StorePath = StorePath::literal("/roadstead/replication/deleted-blobs");
 /// The lag, failures and conflicts of each peer.

@@ -1,0 +1,172 @@
+//! Offers the images that clients have read through by digest, until they are stored with their signatures and referrers.
+
+use std::collections::{HashMap, HashSet};
+use std::error::Error;
+use std::time::Duration;
+
+use roadstead_content::RegistryError;
+use roadstead_oci::{Digest, Reference};
+use roadstead_storage_driver::StorePath;
+use tokio::time::{Instant, sleep};
+
+use crate::inbox::{Inbox, Offer, Offered};
+use crate::keeper::Keeper;
+use crate::listing::{ListedImage, ListedRepository, Listing};
+use crate::record::ImageKey;
+use crate::rules::Selection;
+use crate::status::SourceKind;
+use crate::version::Target;
+use crate::wanted;
+
+/// Each look lists one directory of the storage.
+const INTERVAL: Duration = Duration::from_secs(2);
+
+/// A failed look-up at the peer is repeated after this time.
+const RETRY_PAUSE: Duration = Duration::from_secs(10);
+
+/// The reason why a wanted digest is not examined again yet.
+enum Wait {
+    Copies(Vec<ImageKey>),
+    Retry(Instant),
+}
+
+/// Never returns.
+pub(super) async fn follow(keeper: &Keeper, inbox: &Inbox) {
+    let mut waits = HashMap::new();
+    loop {
+        sleep(INTERVAL).await;
+        waits.retain(|_, wait| match wait {
+            Wait::Copies(images) => images.iter().any(|it| inbox.queue.lock().is_copying(it)),
+            Wait::Retry(at) => Instant::now() < *at,
+        });
+        if let Err(error) = Box::pin(examine(keeper, inbox, &mut waits)).await {
+            tracing::warn!(%error, "replication: could not read or remove the digests that were read through, and keeps trying");
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+}
+
+async fn examine(
+    keeper: &Keeper,
+    inbox: &Inbox,
+    waits: &mut HashMap<StorePath, Wait>,
+) -> Result<(), RegistryError> {
+    let (peer, store) = (&inbox.peer, &keeper.backend().store);
+    let mut paths = wanted::paths(&**store, &peer.name).await?;
+    paths.retain(|it| !waits.contains_key(it));
+    let mut settled: HashSet<StorePath> = paths.iter().cloned().collect();
+    let listing = Listing::new(peer, store);
+    for (name, digests) in wanted::read(&**store, paths).await? {
+        let Some(selection) = peer.rules.of_local(&name) else {
+            continue;
+        };
+        let listed = listing.repository(&selection).await;
+        for (path, digest) in digests {
+            let copy = WantedCopy {
+                keeper,
+                inbox,
+                listing: &listing,
+                selection: &selection,
+            };
+            let wait = match Box::pin(copy.offer_all(&listed, &digest)).await {
+                Ok(missing) if missing.is_empty() => continue,
+                Ok(missing) => Wait::Copies(missing),
+                Err(error) => {
+                    tracing::warn!(peer = %peer.name, repository = %name, %digest, %error, "replication: could not look up an image that was read through, and keeps trying");
+                    Wait::Retry(Instant::now() + RETRY_PAUSE)
+                }
+            };
+            settled.remove(&path);
+            waits.insert(path, wait);
+        }
+    }
+    for path in settled {
+        store.remove_if_exists(&path).await?;
+    }
+    Ok(())
+}
+
+struct WantedCopy<'a> {
+    keeper: &'a Keeper,
+    inbox: &'a Inbox,
+    listing: &'a Listing<'a>,
+    selection: &'a Selection<'a>,
+}
+
+impl WantedCopy<'_> {
+    /// Offers the image, or its attachments once it is here. Returns what is missing.
+    async fn offer_all(
+        &self,
+        listed: &Result<ListedRepository<'_>, String>,
+        digest: &Digest,
+    ) -> Result<Vec<ImageKey>, Box<dyn Error + Send + Sync>> {
+        if let Some(missing) = self.offer(ListedImage::untagged(digest)).await? {
+            return Ok(vec![missing]);
+        }
+        let (name, mut missing) = (&self.selection.local, Vec::new());
+        if self
+            .keeper
+            .backend()
+            .linked_manifest(name, digest)
+            .await?
+            .is_some()
+        {
+            let listed = listed.as_ref().map_err(String::clone)?;
+            for attached in listed.attachments(digest).await? {
+                missing.extend(self.offer(attached).await?);
+            }
+        }
+        Ok(missing)
+    }
+
+    /// `None` if it is stored, was deleted here, or is gone at the peer.
+    async fn offer(&self, listed: ListedImage) -> Result<Option<ImageKey>, RegistryError> {
+        let (inbox, Selection { local, remote, .. }) = (self.inbox, self.selection);
+        let key = listed.key();
+        if self
+            .keeper
+            .backend()
+            .read_link(&key.link(local))
+            .await?
+            .is_some()
+        {
+            return Ok(None);
+        }
+        let reference = Reference::Digest(listed.digest.clone());
+        // The copy reports a failure of the peer.
+        if let Ok(None) = self.listing.resolve(remote, &reference).await {
+            tracing::warn!(peer = %inbox.peer.name, image = %key.in_repository(local), "replication: an image that was read through is gone at the peer, and is not copied");
+            return Ok(None);
+        }
+        // A client may just have deleted the link.
+        Box::pin(self.keeper.record_notes()).await?;
+        let source = inbox
+            .site
+            .status
+            .peer(&inbox.peer.name)
+            .unwrap_or_default()
+            .source;
+        let change = match (inbox.site.records.get(local, &key).state.target, listed.tag) {
+            (Target::Deleted, _) => return Ok(None),
+            (_, None) => Offered::Wanted(listed.image),
+            // A feed has every tag, with its version.
+            (Target::Lost, Some(_))
+                if source != SourceKind::Feed && listed.digest != listed.image =>
+            {
+                Offered::Listed(listed.digest)
+            }
+            (_, Some(_)) => return Ok(None),
+        };
+        let image = (local.clone(), key.clone());
+        if !inbox.queue.lock().is_copying(&image) {
+            let remote = remote.clone();
+            inbox.queue.lock().remove(&image);
+            inbox.offer(Offer {
+                remote,
+                key,
+                change,
+            });
+        }
+        Ok(Some(image))
+    }
+}

@@ -1,0 +1,110 @@
+//! The digests that clients have read through, until their images are stored. No listing or feed need show such an image.
+//!
+//! ```text
+//! /roadstead/replication/wanted/<peer>/<SHA-256 of the content>      <repository at this site>@<digest>
+//! ```
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use parking_lot::Mutex;
+use roadstead_oci::{Algorithm, Digest, Name};
+use roadstead_storage_driver::layout::own::REPLICATION_WANTED;
+use roadstead_storage_driver::{Driver, Put, StoreError, StorePath};
+use tokio::time::{sleep, timeout};
+
+/// Bytes of a file: more than the longest name and digest.
+const LIMIT: usize = 4096;
+
+/// Files that are read at a time.
+const AT_ONCE: usize = 16;
+
+/// A pull works while the storage takes no writes: its client waits this long, and so many digests wait in memory.
+const SAVED_WITHIN: Duration = Duration::from_secs(5);
+const MOST_UNSAVED: usize = 10_000;
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+
+/// Saves wanted digests. Cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct WantedDigests {
+    unsaved: Arc<Mutex<HashSet<StorePath>>>,
+}
+
+impl WantedDigests {
+    pub(crate) async fn add(&self, store: &Arc<dyn Driver>, file: Put) {
+        if let Ok(Ok(())) = timeout(SAVED_WITHIN, save(&**store, &file)).await {
+            return;
+        }
+        let image = String::from_utf8_lossy(file.content.trim_ascii());
+        tracing::warn!(%image, "replication: could not queue the copy of an image that was read through; pull it again when the storage takes writes");
+        let mut unsaved = self.unsaved.lock();
+        if unsaved.len() < MOST_UNSAVED && unsaved.insert(file.path.clone()) {
+            let (unsaved, store) = (Arc::clone(&self.unsaved), Arc::clone(store));
+            tokio::spawn(async move {
+                while save(&*store, &file).await.is_err() {
+                    sleep(RETRY_PAUSE).await;
+                }
+                unsaved.lock().remove(&file.path);
+            });
+        }
+    }
+}
+
+/// Many clients pull one image at a time, and some buckets limit the writes to one object.
+async fn save(store: &dyn Driver, file: &Put) -> Result<(), StoreError> {
+    match store.stat_optional(&file.path).await? {
+        Some(_) => Ok(()),
+        None => store.put_one(&file.path, file.content.clone()).await,
+    }
+}
+
+pub(crate) fn file(peer: &str, name: &Name, digest: &Digest) -> Result<Put, StoreError> {
+    let content = format!("{name}@{digest}\n");
+    let hash = Digest::of(Algorithm::Sha256, content.as_bytes());
+    Ok(Put {
+        path: REPLICATION_WANTED.join(peer)?.join(hash.hex())?,
+        content: content.into(),
+    })
+}
+
+pub(crate) async fn paths(store: &dyn Driver, peer: &str) -> Result<Vec<StorePath>, StoreError> {
+    store.list_paths(&REPLICATION_WANTED.join(peer)?).await
+}
+
+/// The digests in these files, by repository. Files that are gone or damaged are left out.
+pub(crate) async fn read(
+    store: &dyn Driver,
+    paths: Vec<StorePath>,
+) -> Result<BTreeMap<Name, Vec<(StorePath, Digest)>>, StoreError> {
+    let files = stream::iter(paths).map(|path| async move {
+        let content = store.get_lenient(&path, LIMIT).await?;
+        Ok::<_, StoreError>((path, content.unwrap_or_default()))
+    });
+    let (mut files, mut all) = (files.buffered(AT_ONCE), BTreeMap::<_, Vec<_>>::new());
+    while let Some((path, content)) = files.try_next().await? {
+        if let Some((name, digest)) = String::from_utf8_lossy(&content).trim().split_once('@')
+            && let (Ok(name), Ok(digest)) = (name.parse(), digest.parse())
+        {
+            all.entry(name).or_default().push((path, digest));
+        }
+    }
+    Ok(all)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_file_has_a_frozen_format() {
+        let digest = Digest::of(Algorithm::Sha256, b"");
+        let Put { path, content } = file("old", &"team/app".parse().unwrap(), &digest).unwrap();
+        let golden = include_str!("../tests/golden/replication-wanted-1.txt");
+        assert_eq!(
+            format!("{path}\n{}", String::from_utf8_lossy(&content)),
+            golden
+        );
+    }
+}
