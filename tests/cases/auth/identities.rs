@@ -113,6 +113,41 @@ fn a_rule_applies_only_to_tokens_that_its_own_keys_verify() {
 }
 
 #[test]
+fn extra_header_fields_and_claims_of_an_identity_token_are_ignored() {
+    let (signer, stranger, home) = (Signer::es256("k"), Signer::es256("k"), scratch());
+    let keys = home.path().join("keys.json");
+    std::fs::write(&keys, signer.jwks().to_string()).expect("a file");
+    let access = json!({"identities": [cluster_rule(&keys.display().to_string(), "dev")]});
+    let guarded = guarded(&[], &format!("access: {access}\n"));
+    let pull = |signer: &Signer, name: &str, value: &Value| {
+        let mut header = signer.header();
+        let mut claims =
+            json!({"iss": KUBERNETES, "aud": "registry", "sub": "builds:job", "exp": now() + 3600});
+        (header[name], claims[name]) = (value.clone(), value.clone());
+        let token = signer.sign(&header, &claims);
+        status(
+            &guarded.registry.url(),
+            &token,
+            "GET",
+            "/v2/dev/a/tags/list",
+        )
+    };
+    let deep = (0..150).fold(json!(1), |inner, _| json!([inner]));
+    for value in [
+        json!(["AQID"]),
+        json!({"kid": "b"}),
+        json!("a"),
+        json!(3),
+        deep,
+    ] {
+        for name in ["x5c", "jwk", "access", "other"] {
+            assert_eq!(pull(&signer, name, &value), 404, "{name}: {value}");
+        }
+    }
+    assert_eq!(pull(&stranger, "jwk", &stranger.jwks()["keys"][0]), 401);
+}
+
+#[test]
 fn known_keys_outlast_a_reload_and_unknown_ones_are_an_outage() {
     let signer = Signer::es256("k");
     let token = job_token(&signer);

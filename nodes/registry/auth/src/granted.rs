@@ -11,7 +11,7 @@ use roadstead_oci::Name;
 use crate::access::{RequiredAccess, Resource};
 use crate::rules::{RuleBook, RuleVisibility, Subject};
 pub(crate) use limited::LimitedPermissions;
-pub(crate) use token_access::{GrantedAccess, TokenAccess};
+pub(crate) use token_access::TokenAccess;
 
 /// The user of a request, and their permissions.
 #[derive(Debug, Clone)]

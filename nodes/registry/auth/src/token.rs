@@ -27,7 +27,7 @@ pub(crate) use issuer::{IssuerClient, authority_hint, discovery_url, other_issue
 use crate::basic::after_scheme;
 use crate::challenge;
 use crate::error::{AuthBuildError, TokenMistake};
-use crate::granted::{Granted, Permissions};
+use crate::granted::{Granted, Permissions, TokenAccess};
 use crate::request::{AuthRequest, AuthUnavailable, ChallengeReason, Denied};
 use crate::watched::{WatchedFile, WatchedFileError};
 use algorithm::{ALGORITHMS, SignatureAlgorithm};
@@ -179,7 +179,7 @@ impl TokenVerifier {
                 return Err(TokenRefusal::Signature);
             }
         }
-        let claims = Claims::parse(compact.claims)?;
+        let claims = Claims::<TokenAccess>::parse(compact.claims)?;
         let verified = claims.verify(&self.issuer, &self.service, as_of);
         verified.map_err(|mistake| TokenRefusal::naming_claim(mistake, &compact))
     }

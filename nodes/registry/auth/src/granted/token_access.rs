@@ -6,7 +6,7 @@ use serde::Deserialize;
 use crate::access::Resource;
 
 /// The access that a token grants.
-#[derive(Debug)]
+#[derive(Debug, Default, Deserialize)]
 pub(crate) struct TokenAccess(pub(crate) Vec<GrantedAccess>);
 
 #[derive(Debug, Deserialize)]

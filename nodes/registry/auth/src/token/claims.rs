@@ -1,11 +1,15 @@
 //! The claims of a token.
 
+use std::collections::BTreeMap;
 use std::time::SystemTime;
 
 use serde::Deserialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use serde_json::value::RawValue;
+use serde_json::{Map, Value};
 
 use super::header::object;
-use crate::granted::{GrantedAccess, TokenAccess};
+use crate::granted::TokenAccess;
 
 /// Largest difference between the clocks of the token server and this machine, in seconds. As in the CNCF registry.
 const LEEWAY: f64 = 60.0;
@@ -27,14 +31,26 @@ pub(crate) enum ClaimsMistake {
 
 /// A duplicate claim is an error: two parsers could read it differently.
 #[derive(Deserialize)]
-pub(crate) struct Claims {
+pub(crate) struct Claims<Access> {
     iss: String,
     sub: Option<String>,
     aud: AudienceClaim,
     /// Seconds since 1970, which may have fractions (RFC 7519 section 2).
     exp: f64,
     nbf: Option<f64>,
-    access: Option<Vec<GrantedAccess>>,
+    access: Option<Access>,
+}
+
+/// Only a token server grants rights by the claim `access`. Other issuers may use the name for anything.
+pub(super) type IssuerClaims = Claims<IgnoredAny>;
+
+/// All claims, for rules. One that cannot be represented, such as the number `1e999`, is null and matches no rule.
+pub(super) fn all_claims(json: &[u8]) -> Result<Map<String, Value>, ClaimsMistake> {
+    let claims: BTreeMap<String, &RawValue> =
+        serde_json::from_slice(json).map_err(|_other| ClaimsMistake::Malformed)?;
+    let value = |raw: &RawValue| serde_json::from_str(raw.get()).unwrap_or(Value::Null);
+    let claims = claims.into_iter();
+    Ok(claims.map(|(name, raw)| (name, value(raw))).collect())
 }
 
 #[derive(Deserialize)]
@@ -45,12 +61,12 @@ enum AudienceClaim {
 }
 
 /// Verified claims.
-pub(crate) struct Verified {
+pub(crate) struct Verified<Access = TokenAccess> {
     pub(crate) user: Option<String>,
-    pub(crate) access: TokenAccess,
+    pub(crate) access: Access,
 }
 
-impl Claims {
+impl<Access: DeserializeOwned + Default> Claims<Access> {
     pub(crate) fn parse(encoded: &str) -> Result<Self, ClaimsMistake> {
         let json = object(encoded).map_err(|_other| ClaimsMistake::Malformed)?;
         serde_json::from_slice(&json).map_err(|_other| ClaimsMistake::Malformed)
@@ -61,7 +77,7 @@ impl Claims {
         issuer: &str,
         service: &str,
         now: SystemTime,
-    ) -> Result<Verified, ClaimsMistake> {
+    ) -> Result<Verified<Access>, ClaimsMistake> {
         if self.iss != issuer {
             return Err(ClaimsMistake::Issuer);
         }
@@ -82,7 +98,7 @@ impl Claims {
         Ok(Verified {
             // For anonymous pulls, token servers issue tokens without a subject.
             user: self.sub.filter(|user| !user.is_empty()),
-            access: TokenAccess(self.access.unwrap_or_default()),
+            access: self.access.unwrap_or_default(),
         })
     }
 }
@@ -108,7 +124,7 @@ mod tests {
 
     fn check(json: &str, now: u64) -> Result<Verified, ClaimsMistake> {
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(now);
-        Claims::parse(&URL_SAFE_NO_PAD.encode(json))?.verify("auth", "reg", now)
+        Claims::<TokenAccess>::parse(&URL_SAFE_NO_PAD.encode(json))?.verify("auth", "reg", now)
     }
 
     fn mistake(json: &str, now: u64) -> ClaimsMistake {
@@ -194,6 +210,12 @@ mod tests {
                 .access
                 .allows(&Resource::Catalog, AccessAction::Catalog)
         );
+    }
+
+    #[test]
+    fn a_claim_that_cannot_be_represented_leaves_the_others() {
+        let all = all_claims(br#"{"a":1e999,"b":"\ud800","c":"x"}"#).unwrap();
+        assert!(all["a"].is_null() && all["b"].is_null() && all["c"] == "x");
     }
 
     #[test]

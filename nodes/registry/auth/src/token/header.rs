@@ -3,7 +3,8 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use serde::Deserialize;
-use serde::de::IgnoredAny;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use serde_json::value::RawValue;
 
 use super::algorithm::SignatureAlgorithm;
 
@@ -84,12 +85,23 @@ pub(crate) enum KeySource {
 
 /// The fields of the header. A duplicate is an error: two parsers could read it differently.
 #[derive(Deserialize)]
-struct HeaderFields {
+struct HeaderFields<Chain, Key> {
     alg: String,
     kid: Option<String>,
-    x5c: Option<Vec<String>>,
-    jwk: Option<KeyFields>,
+    x5c: Option<Chain>,
+    jwk: Option<Key>,
     crit: Option<IgnoredAny>,
+}
+
+impl<Chain: DeserializeOwned, Key: DeserializeOwned> HeaderFields<Chain, Key> {
+    fn parse(encoded: &str) -> Result<Self, Malformed> {
+        let json = object(encoded)?;
+        let fields: Self = serde_json::from_slice(&json).map_err(|_other| Malformed::Header)?;
+        if fields.crit.is_some() {
+            return Err(Malformed::Critical);
+        }
+        Ok(fields)
+    }
 }
 
 /// The fields of a key in the header that can lead to a trusted one: its id, or a certificate chain.
@@ -100,13 +112,24 @@ struct KeyFields {
 }
 
 impl Header {
+    /// The header of an issuer that publishes its keys. Only the key's id counts, so other fields may have any content.
+    pub(crate) fn of_issuer(encoded: &str) -> Result<Self, Malformed> {
+        let fields = HeaderFields::<IgnoredAny, Box<RawValue>>::parse(encoded)?;
+        let of_key = || {
+            serde_json::from_str::<KeyFields>(fields.jwk?.get())
+                .ok()?
+                .kid
+        };
+        let id = fields.kid.or_else(of_key).filter(|id| !id.is_empty());
+        Ok(Self {
+            algorithm: fields.alg.parse().ok(),
+            origin: id.map_or(KeySource::Nothing, KeySource::Id),
+        })
+    }
+
+    /// The header of a token server, whose certificate chain precedes the key's id.
     pub(crate) fn parse(encoded: &str) -> Result<Self, Malformed> {
-        let json = object(encoded)?;
-        let fields: HeaderFields =
-            serde_json::from_slice(&json).map_err(|_other| Malformed::Header)?;
-        if fields.crit.is_some() {
-            return Err(Malformed::Critical);
-        }
+        let fields = HeaderFields::<Vec<String>, KeyFields>::parse(encoded)?;
         let named = |id: Option<String>| id.filter(|id| !id.is_empty()).map(KeySource::Id);
         let origin = match (fields.x5c, fields.jwk) {
             (Some(chain), _) if !chain.is_empty() => decoded(&chain)?,

@@ -5,9 +5,8 @@ use std::time::SystemTime;
 use roadstead_http_client::ServerUrl;
 use serde_json::{Map, Value};
 
-use super::claims::{Claims, ClaimsMistake};
+use super::claims::{ClaimsMistake, IssuerClaims, all_claims};
 use super::header::{Compact, object};
-use super::identity_rules::parsed;
 use super::issuer::IssuerClient;
 use super::remote_key_set::RemoteKeySet;
 use super::{KeySetSource, TokenRefusal};
@@ -45,11 +44,11 @@ impl IdTokenVerifier {
     ) -> Result<Map<String, Value>, TokenRefusal> {
         let compact = Compact::parse(token.as_bytes())?;
         self.keys.check_signature(&compact).await?;
-        let claims: Map<String, Value> = parsed(&object(compact.claims)?)?;
+        let claims = all_claims(&object(compact.claims)?)?;
         let [google, short] = GOOGLE;
         let is_short = self.issuer == google && claims.get("iss").is_some_and(|it| it == short);
         let issuer = if is_short { short } else { &self.issuer };
-        let verified = Claims::parse(compact.claims)?.verify(issuer, &self.client_id, now);
+        let verified = IssuerClaims::parse(compact.claims)?.verify(issuer, &self.client_id, now);
         let verified = verified.map_err(|mistake| TokenRefusal::naming_claim(mistake, &compact))?;
         if verified.user.is_none() {
             return Err(ClaimsMistake::Malformed.into());

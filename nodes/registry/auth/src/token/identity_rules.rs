@@ -15,7 +15,7 @@ use zeroize::Zeroizing;
 
 use super::algorithm::SignatureAlgorithm;
 use super::claim_values::{claim_texts, find_claim, quoted, quoted_list};
-use super::claims::{Claims, ClaimsMistake};
+use super::claims::{ClaimsMistake, IssuerClaims, all_claims};
 use super::header::{Compact, Header, KeySource, object};
 use super::issuer::{IssuerClient, discovery_url};
 use super::key::VerificationKey;
@@ -126,7 +126,7 @@ impl IdentityRules {
     /// Whether a password is to be verified as an identity token.
     pub(crate) fn accept(&self, password: &str) -> bool {
         let parts = Compact::parse(password.as_bytes());
-        !self.rules.is_empty() && parts.is_ok_and(|parts| Header::parse(parts.header).is_ok())
+        !self.rules.is_empty() && parts.is_ok_and(|parts| Header::of_issuer(parts.header).is_ok())
     }
 
     /// Verifies a token, and finds the rules that apply to it. The error says why there are none, for the log.
@@ -143,7 +143,7 @@ impl IdentityRules {
             return Err(TokenRefusal::Issuer(quoted(&named.iss)));
         }
         let signers = verifying(&candidates, &compact).await?;
-        let all: Map<String, Value> = parsed(&claims)?;
+        let all = all_claims(&claims)?;
         let audiences = claim_texts(all.get("aud"));
         let mut rules: Vec<_> = self.rules.iter().enumerate().collect();
         rules.retain(|(_, rule)| {
@@ -156,7 +156,7 @@ impl IdentityRules {
         else {
             return Err(TokenRefusal::Audience(quoted_list(audiences.iter())));
         };
-        Claims::parse(compact.claims)?.verify(&rule.keys.issuer, &rule.audience, as_of)?;
+        IssuerClaims::parse(compact.claims)?.verify(&rule.keys.issuer, &rule.audience, as_of)?;
         let about: TimeAndSubject = parsed(&claims)?;
         let host = named.iss.split("//").last().unwrap_or_default();
         let host = host.split('/').next().unwrap_or_default();
@@ -261,7 +261,7 @@ impl IdentityMatcher {
 impl KeySetSource {
     /// Verifies a signature with the published key that the token names.
     pub(super) async fn check_signature(&self, token: &Compact<'_>) -> Result<(), TokenRefusal> {
-        let header = Header::parse(token.header)?;
+        let header = Header::of_issuer(token.header)?;
         let algorithm = header.algorithm.ok_or(TokenRefusal::Algorithm)?;
         // A published key set has no secret keys.
         if matches!(
@@ -296,7 +296,7 @@ impl KeySetSource {
     }
 }
 
-pub(super) fn parsed<'a, T: Deserialize<'a>>(claims: &'a [u8]) -> Result<T, TokenRefusal> {
+fn parsed<'a, T: Deserialize<'a>>(claims: &'a [u8]) -> Result<T, TokenRefusal> {
     let parsed = serde_json::from_slice(claims);
     parsed.map_err(|_other| ClaimsMistake::Malformed.into())
 }
