@@ -7,6 +7,7 @@ mod catalog;
 mod identities;
 mod issuers;
 mod lasting_tokens;
+mod leaked_tokens;
 mod rules;
 mod token_owners;
 mod tokens;

@@ -81,14 +81,6 @@ impl OidcSettings {
         matches!(self.user_claim.as_str(), "email" | "upn")
     }
 
-    /// Whether two names, as in access rules, mean the same user. Only ASCII letters are folded: the Kelvin sign is no `k`.
-    pub fn is_same_user(&self, one: &str, other: &str) -> bool {
-        let are_addresses = self.names_are_addresses()
-            && one.starts_with(OIDC_PREFIX)
-            && other.starts_with(OIDC_PREFIX);
-        one == other || are_addresses && one.eq_ignore_ascii_case(other)
-    }
-
     /// `None` without the section, and after a mistake.
     pub(crate) fn read(reader: &mut SettingReader<'_>) -> Option<Self> {
         if reader.is_blank("ui.oidc") {

@@ -58,7 +58,7 @@ pub(crate) fn run() -> Result<ExitCode> {
         Ok(matches) => matches,
         Err(error) => {
             let failed = error.use_stderr();
-            let _closed = error.print();
+            let _closed = output::masked_usage(error).print();
             return Ok(if failed {
                 ExitCode::FAILURE
             } else {

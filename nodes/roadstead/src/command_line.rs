@@ -243,7 +243,8 @@ fn usage_line(command: &Command) -> String {
 pub(crate) fn run() -> ExitCode {
     let mut parser = parser();
     let matches = parser.try_get_matches_from_mut(std::env::args_os());
-    let matches = matches.unwrap_or_else(|error| hints::add(error).exit());
+    let matches =
+        matches.unwrap_or_else(|error| crate::output::masked_usage(hints::add(error)).exit());
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let command = arguments.command.unwrap_or(RoadsteadCommand::Serve);
     // For these, 1 is a finding.

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::SystemTime;
 
 use anyhow::{Error, Result};
-use roadstead_util::error_chain;
+use roadstead_util::{error_chain, mask_tokens};
 use serde::Serialize;
 use serde_json::json;
 use time::OffsetDateTime;
@@ -53,14 +53,23 @@ impl Write for Stdout {
 
 /// Prints a line on standard output.
 pub(crate) fn line(text: impl Display) -> io::Result<()> {
-    stdout().write_all(format!("{text}\n").as_bytes())
+    stdout().write_all(mask_tokens(&format!("{text}\n")).as_bytes())
 }
 
 /// Prints a line on standard error. A closed one is ignored.
 pub(crate) fn note(text: impl Display) {
     // One write, so that the output of a pipeline's next program cannot split the line.
-    let text = format!("{text}\n");
+    let text = mask_tokens(&format!("{text}\n")).into_owned();
     let _closed = progress::above(|| io::stderr().write_all(text.as_bytes()));
+}
+
+/// The parser prints its errors itself, and repeats arguments in them.
+pub(crate) fn masked_usage(error: clap::Error) -> clap::Error {
+    let text = error.to_string();
+    match mask_tokens(&text) {
+        masked if masked == text => error,
+        masked => clap::Error::raw(error.kind(), masked.trim_start_matches("error: ")),
+    }
 }
 
 /// A time in a JSON document, in whole seconds. `None` outside of the years 1970 to 9999.

@@ -14,9 +14,10 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, Result, bail};
 use clap::Subcommand;
-use roadstead_auth::{AccountSource, HtpasswdFile};
+use roadstead_auth::{AccessTokenSecret, AccountSource, HtpasswdFile, access_token_id};
 use roadstead_config::{AuthSettings, Config, OIDC_PREFIX, parse_period};
-use roadstead_logins::{EndedSessions, NewAccessToken, TokenFiles, TokenList};
+use roadstead_logins::{EndedSessions, NewAccessToken, TokenFiles, TokenList, TokenOwner};
+use roadstead_metadata_client::AccessTokenId;
 use roadstead_util::system_clock;
 use serde_json::json;
 
@@ -57,7 +58,7 @@ pub(crate) enum TokenCommand {
     ///
     /// The old token works until it expires or is revoked, so that its clients can be changed one by one.
     Renew {
-        /// The name of the token, or its id.
+        /// The name of the token, its id, or its secret.
         token: String,
         /// The owner of the token, if several tokens have this name.
         #[arg(long, value_name = "USER")]
@@ -74,7 +75,7 @@ pub(crate) enum TokenCommand {
     },
     /// Revoke a token. All nodes refuse it within a second.
     Revoke {
-        /// The name of the token, or its id.
+        /// The name of the token, its id, or its secret.
         token: String,
         /// The owner of the token, if several tokens have this name.
         #[arg(long, value_name = "USER")]
@@ -209,6 +210,19 @@ fn report_logout(config: &Config, user: &str, output: &Output) -> Result<()> {
     }
 }
 
+/// Replaces a secret by the id of its token, so that nothing repeats it.
+fn name_or_id(token: &str) -> String {
+    match AccessTokenSecret::parse(token.trim()) {
+        Some(secret) => AccessTokenId(access_token_id(&secret.hash())).to_string(),
+        None => token.to_owned(),
+    }
+}
+
+fn token_owner<'a>(config: &'a Config, name: Option<&'a str>) -> Option<TokenOwner<'a>> {
+    let oidc = config.ui.oidc.as_ref();
+    name.map(|name| TokenOwner { name, oidc })
+}
+
 async fn revoke(
     config: &Config,
     tokens: &TokenLog,
@@ -217,10 +231,12 @@ async fn revoke(
     now: SystemTime,
     output: &Output,
 ) -> Result<()> {
+    let (token, owner) = (&name_or_id(token), token_owner(config, owner));
     let revoked = tokens.admin.revoke(token, owner, &operator(), now).await?;
     let id = revoked.id.to_string();
     let fields = json!({"revoked": id, "stored": revoked.is_stored});
-    output.report(format!("token {token} ({id}) is revoked"), &fields)?;
+    let name = if *token == id { &revoked.name } else { token };
+    output.report(format!("token {name} ({id}) is revoked"), &fields)?;
     if tokens.detached.is_some() {
         warn(
             "a running registry finds the revocation in the storage within 30 s, in read-only mode within 2 s",
@@ -270,6 +286,7 @@ async fn renew(
     output: &Output,
 ) -> Result<()> {
     let all = checked_list(config, &tokens).await?;
+    let (token, owner) = (&name_or_id(token), token_owner(config, owner));
     let new = match all.renewable(token, owner).as_slice() {
         [old] => NewAccessToken::like(&old.token, expires, operator()),
         [] => bail!("there is no token {token:?} to renew; after a revocation, create a new one"),
@@ -362,7 +379,7 @@ async fn list(
     now: SystemTime,
 ) -> Result<()> {
     let all = checked_list(config, tokens).await?;
-    let rows = list::rows(&all, owner.as_deref(), now);
+    let rows = list::rows(&all, token_owner(config, owner.as_deref()), now);
     let text = if json {
         list::json(&rows).to_string()
     } else {

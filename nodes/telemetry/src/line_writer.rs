@@ -89,7 +89,8 @@ impl LineWriter {
     fn write(&self, mut out: impl Write, report: fn(&WriteProblem)) {
         let (mut reported, mut is_refused) = (0, false);
         while let Some((batch, lines)) = self.queue.next(BATCH) {
-            let written = out.write_all(batch.as_bytes()).and_then(|()| out.flush());
+            let masked = roadstead_util::mask_tokens(&batch);
+            let written = out.write_all(masked.as_bytes()).and_then(|()| out.flush());
             if batch.len() < BATCH {
                 pause();
             }

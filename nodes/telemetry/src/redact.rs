@@ -1,16 +1,14 @@
-//! Masks secrets in request targets before they are logged.
+//! Masks secrets in request targets by their place. Tokens are also masked by their shape, at each output.
 
 use std::borrow::Cow;
 
 use percent_encoding::percent_decode_str;
+use roadstead_util::MASK;
 
 use crate::byte_set::ByteSet;
 
 /// A secret needs `=`, `@` or the `%` of their encodings. The targets of pulls have none, and are not searched.
 static HARMLESS: ByteSet = ByteSet::printable_except(b"=@%");
-
-/// Replaces a secret.
-const MASK: &str = "REDACTED";
 
 /// A parameter holds a secret if its name contains one of these, ignoring case and punctuation.
 const SECRET_PARTS: &[&str] = &[

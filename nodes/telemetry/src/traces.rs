@@ -3,6 +3,8 @@
 //! The exporter's own thread sends spans in batches, by OTLP over HTTP. Its queue holds 2048 spans. Spans that exceed
 //! the queue, or that the collector does not accept, are lost: traces are samples, and no request waits for them.
 
+mod masking;
+
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -103,7 +105,7 @@ impl Traces {
             .build()?;
         Ok(Self(
             SdkTracerProvider::builder()
-                .with_batch_exporter(exporter)
+                .with_batch_exporter(masking::MaskingExporter(exporter))
                 .with_resource(resource(collector, identity))
                 .build(),
         ))

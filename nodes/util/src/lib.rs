@@ -1,10 +1,11 @@
-//! Small mechanisms that several crates need, one of each. Nothing here knows the registry.
+//! Small mechanisms that several crates need, one of each.
 
 mod backoff;
 mod buffers;
 mod bytes;
 mod clock;
 mod error_chain;
+mod masking;
 mod plural;
 mod private_file;
 mod single_flight;
@@ -18,6 +19,7 @@ pub use clock::{
     Clock, TimeSource, from_unix_seconds, millis, since_epoch, system_clock, unix_seconds,
 };
 pub use error_chain::error_chain;
+pub use masking::{MASK, mask_tokens};
 pub use plural::counted;
 pub use private_file::open_private;
 pub use single_flight::{Flight, SingleFlight};

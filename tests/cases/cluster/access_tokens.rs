@@ -40,7 +40,7 @@ fn tokens_are_valid_and_revoked_at_all_nodes_and_outlast_the_metadata_service() 
     for secret in [&kept, &revoked] {
         assert_eq!(statuses(&cluster, secret), [404, 404], "valid at once");
     }
-    token(&config, &["revoke", "revoked"]).ok();
+    token(&config, &["revoke", &revoked]).ok();
     wait_until("both nodes refuse the revoked token", DEADLINE, || {
         statuses(&cluster, &revoked) == [401, 401]
     });

@@ -17,6 +17,7 @@ pub use overlap::scope_warnings;
 use prefixes::Prefixes;
 use subject::RuleSubjects;
 pub(crate) use subject::Subject;
+pub use subject::is_same_user;
 
 const EVERY_REPOSITORY: &str = "**";
 

@@ -167,7 +167,8 @@ impl Event {
         let formatter = PrettyFormatter::with_indent(INDENT);
         let mut serializer = serde_json::Serializer::with_formatter(&mut json, formatter);
         Envelope { events: [self] }.serialize(&mut serializer)?;
-        Ok(escape(&json).into())
+        let json = String::from_utf8_lossy(&json);
+        Ok(escape(roadstead_util::mask_tokens(&json).as_bytes()).into())
     }
 }
 

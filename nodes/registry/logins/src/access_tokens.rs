@@ -45,7 +45,7 @@ pub use admin::{
     RevokedAccessToken,
 };
 pub use files::TokenFiles;
-pub use list::TokenList;
+pub use list::{TokenList, TokenOwner};
 use owners::{OwnerWatch, Ownership};
 pub use sites::TakenTokens;
 use uses::TokenUses;

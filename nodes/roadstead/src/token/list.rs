@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use roadstead_logins::TokenList;
+use roadstead_logins::{TokenList, TokenOwner};
 use roadstead_metadata_client::{AccessTokenId, AccessTokenRecord, Timestamp};
 use serde_json::{Value, json};
 use time::OffsetDateTime;
@@ -29,13 +29,13 @@ pub(super) struct ListedToken<'a> {
 /// By owner and name.
 pub(super) fn rows<'a>(
     all: &'a TokenList,
-    owner: Option<&str>,
+    owner: Option<TokenOwner<'_>>,
     now: SystemTime,
 ) -> Vec<ListedToken<'a>> {
     let review = all.to_review(now.into());
     let wanted = all
         .iter()
-        .filter(|(_, record)| owner.is_none() || record.token.owner.as_deref() == owner);
+        .filter(|(_, record)| owner.is_none_or(|owner| owner.owns(record)));
     let rows = wanted.map(|(id, record)| ListedToken {
         id,
         record,

@@ -2,6 +2,8 @@
 
 use std::fmt::Write as _;
 
+use roadstead_util::mask_tokens;
+
 use crate::log::line::LogLine;
 
 /// The maximum length of a subject: messages have no limit.
@@ -20,7 +22,7 @@ impl MailMessage {
     /// `host` is the mail server, which the CNCF registry puts into the subject.
     pub(super) fn about(line: &LogLine<'_>, host: &str) -> Self {
         let level = line.severity.name();
-        let mut subject = format!("[{level}] {host}: {}", line.message);
+        let mut subject = format!("[{level}] {host}: {}", mask_tokens(line.message));
         cut(&mut subject, LONGEST_SUBJECT);
         // A line end would start another header.
         let subject = subject.replace(char::is_control, " ");
@@ -30,6 +32,7 @@ impl MailMessage {
             let _infallible = write!(body, "\n\t{name}: {value}\n\t");
         }
         body.push_str("\n\t");
+        let mut body = mask_tokens(&body).into_owned();
         cut(&mut body, LONGEST_BODY);
         Self { subject, body }
     }

@@ -131,6 +131,25 @@ fn an_address_is_one_user_whatever_its_capitals() {
 }
 
 #[test]
+fn token_commands_match_an_owner_as_rules_do() {
+    let site = Site::with(Keycloak, &rules("oidc:Kim@example.com", "oidc:/shop"), "");
+    let secret = site.log_in("KIM").create_token(&[]);
+    let run = |words: &[&str], owner: &str| {
+        let run = command().arg("token").args(words);
+        run.args(["--owner", owner, "--config"])
+            .arg(site.registry.config())
+    };
+    let list = run(&["list"], "oidc:kim@example.com").ok().text();
+    let row = list.lines().find(|row| row.contains("oidc:KIM@"));
+    let name = row
+        .and_then(|row| row.split_whitespace().nth(1))
+        .expect(&list);
+    run(&["revoke", name], "oidc:\u{212a}im@example.com").fails();
+    run(&["revoke", name], "oidc:kim@example.com").ok();
+    site.wait_until_refused(&secret);
+}
+
+#[test]
 fn other_names_are_exact_and_the_log_says_what_differs() {
     let site = Site::with(
         Authentik,

@@ -137,7 +137,7 @@ async fn end_lost_groups(api: &Api, user: &OidcUser) {
     }
     let tokens = &api.registry.logins.access_tokens;
     let oidc = api.registry.config().ui.oidc.as_ref();
-    let is_owner = |owner: &str| oidc.is_some_and(|oidc| oidc.is_same_user(owner, name));
+    let is_owner = |owner: &str| roadstead_auth::is_same_user(oidc, owner, name);
     if let Err(error) = tokens.revoke_outside(is_owner, &user.groups).await {
         tracing::warn!(user = name, %error, "could not compare the user's access tokens with their groups; the next login does");
     }

@@ -265,9 +265,11 @@ impl<'a> TokenPage<'a> {
     /// The provider may have written the owner's address with other capitals.
     fn owns(&self, record: &AccessTokenRecord) -> bool {
         let oidc = self.api.registry.config().ui.oidc.as_ref();
-        record.token.owner.as_deref().is_some_and(|owner| {
-            owner == self.user || oidc.is_some_and(|oidc| oidc.is_same_user(owner, self.user))
-        })
+        record
+            .token
+            .owner
+            .as_deref()
+            .is_some_and(|owner| roadstead_auth::is_same_user(oidc, owner, self.user))
     }
 
     /// Valid tokens come first, and among them the visitor's own and the newest.

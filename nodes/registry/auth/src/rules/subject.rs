@@ -1,14 +1,31 @@
 //! The client to which rules are applied.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use roadstead_config::OIDC_PREFIX;
+use roadstead_config::{OIDC_PREFIX, OidcSettings};
 
 /// All users with a password.
 const EVERY_USER: &str = "*";
 
 /// All users of the OIDC provider. They are apart from the others, since a provider may be open to the public.
 const EVERY_OIDC_USER: &str = "oidc:*";
+
+/// The form in which the names of users are compared. Only ASCII letters are folded: the Kelvin sign is no `k`.
+fn compared(name: &str, are_addresses: bool) -> Cow<'_, str> {
+    if are_addresses && name.starts_with(OIDC_PREFIX) {
+        name.to_ascii_lowercase().into()
+    } else {
+        name.into()
+    }
+}
+
+/// Whether two names mean the same user, as in access rules. Without the provider's settings, as in the configuration
+/// of a member, their default applies: its users are named by addresses.
+pub fn is_same_user(oidc: Option<&OidcSettings>, one: &str, other: &str) -> bool {
+    let are_addresses = oidc.is_none_or(OidcSettings::names_are_addresses);
+    compared(one, are_addresses) == compared(other, are_addresses)
+}
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Subject<'a> {
@@ -31,17 +48,18 @@ pub(super) struct RuleSubjects {
     pub(super) users: BTreeSet<String>,
     /// Groups of the OIDC provider. The members of other groups are among the users.
     pub(super) groups: BTreeSet<String>,
-    /// The users of the provider in small letters, if capitals do not count in their names.
-    addresses: BTreeSet<String>,
+    /// Whether the provider names its users by addresses.
+    are_addresses: bool,
 }
 
 impl RuleSubjects {
     pub(super) fn ignore_capitals_of_addresses(&mut self) {
-        let of_provider = self
+        let users = self
             .users
             .iter()
-            .filter(|name| name.starts_with(OIDC_PREFIX));
-        self.addresses = of_provider.map(|name| name.to_ascii_lowercase()).collect();
+            .map(|name| compared(name, true).into_owned());
+        self.users = users.collect();
+        self.are_addresses = true;
     }
 
     pub(super) fn include(&self, subject: Subject<'_>) -> bool {
@@ -50,12 +68,11 @@ impl RuleSubjects {
         };
         let is_named = if name.starts_with(OIDC_PREFIX) {
             self.users.contains(EVERY_OIDC_USER)
-                || !self.addresses.is_empty() && self.addresses.contains(&name.to_ascii_lowercase())
         } else {
             self.users.contains(EVERY_USER)
         };
         is_named
-            || self.users.contains(name)
+            || self.users.contains(&*compared(name, self.are_addresses))
             || subject
                 .groups
                 .iter()

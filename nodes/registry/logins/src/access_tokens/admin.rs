@@ -16,7 +16,7 @@ use roadstead_storage_driver::StoreError;
 use tokio::time::timeout;
 
 use super::files::TokenFiles;
-use super::list::TokenList;
+use super::list::{TokenList, TokenOwner};
 use super::receipt;
 use super::renewal::first_name;
 
@@ -92,6 +92,7 @@ pub struct CreatedAccessToken {
 #[derive(Debug)]
 pub struct RevokedAccessToken {
     pub id: AccessTokenId,
+    pub name: String,
     /// If not, only the log has the revocation until a registry copies it to the storage.
     pub is_stored: bool,
 }
@@ -319,17 +320,14 @@ impl AccessTokenAdmin {
     pub async fn revoke(
         &self,
         token: &str,
-        owner: Option<&str>,
+        owner: Option<TokenOwner<'_>>,
         by: &str,
         now: SystemTime,
     ) -> Result<RevokedAccessToken, AccessTokenError> {
         let tokens = self.list().await?;
-        let is_theirs = |record: &AccessTokenRecord| {
-            owner.is_none_or(|owner| record.token.owner.as_deref() == Some(owner))
-        };
         let valid = tokens
             .valid(now.into())
-            .filter(|(_, record)| is_theirs(record));
+            .filter(|(_, record)| owner.is_none_or(|owner| owner.owns(record)));
         let valid: Vec<_> = valid.collect();
         let with_id = valid.iter().find(|(id, _)| id.to_string() == token);
         let named: Vec<AccessTokenId> = if let Some((id, _)) = with_id {
@@ -350,7 +348,12 @@ impl AccessTokenAdmin {
             }
         };
         let is_stored = self.revoke_ids(&[id], by, now).await?;
-        Ok(RevokedAccessToken { id, is_stored })
+        let name = tokens.get(id).map_or(token, |it| &it.token.name).to_owned();
+        Ok(RevokedAccessToken {
+            id,
+            name,
+            is_stored,
+        })
     }
 }
 

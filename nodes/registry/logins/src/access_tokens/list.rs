@@ -4,13 +4,28 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use roadstead_auth::UserAccounts;
+use roadstead_auth::{UserAccounts, is_same_user};
+use roadstead_config::OidcSettings;
 use roadstead_metadata_client::{
     AccessTokenId, AccessTokenRecord, AccessTokens, Revocation, Timestamp,
 };
 
 use super::files::{StoredTokens, TokenEntry};
 use super::{owners, receipt};
+
+/// The user whose tokens a command selects.
+#[derive(Debug, Clone, Copy)]
+pub struct TokenOwner<'a> {
+    pub name: &'a str,
+    pub oidc: Option<&'a OidcSettings>,
+}
+
+impl TokenOwner<'_> {
+    pub fn owns(self, record: &AccessTokenRecord) -> bool {
+        let owner = record.token.owner.as_deref();
+        owner.is_some_and(|owner| is_same_user(self.oidc, owner, self.name))
+    }
+}
 
 /// All access tokens, also those that ended within the last 30 days.
 #[derive(Debug, Clone, Default)]

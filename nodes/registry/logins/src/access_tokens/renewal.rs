@@ -9,7 +9,7 @@ use std::time::SystemTime;
 use roadstead_metadata_client::{AccessTokenId, AccessTokenRecord, StoredAccessToken, Timestamp};
 
 use super::admin::NewAccessToken;
-use super::list::TokenList;
+use super::list::{TokenList, TokenOwner};
 
 /// No user can type it in the name of a token.
 const SEPARATOR: char = '~';
@@ -74,11 +74,11 @@ impl TokenList {
     }
 
     /// The newest token with this name or id that was not revoked, for each owner.
-    pub fn renewable(&self, token: &str, owner: Option<&str>) -> Vec<&AccessTokenRecord> {
+    pub fn renewable(&self, token: &str, owner: Option<TokenOwner<'_>>) -> Vec<&AccessTokenRecord> {
         let named = self.iter().filter(|(id, record)| {
             let stored = &record.token;
             (stored.name == token || first_name(&stored.name) == token || id.to_string() == token)
-                && owner.is_none_or(|owner| stored.owner.as_deref() == Some(owner))
+                && owner.is_none_or(|owner| owner.owns(record))
                 && record.revoked.is_none()
                 && !self.is_orphaned(*id)
         });

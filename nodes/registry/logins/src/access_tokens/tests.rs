@@ -200,7 +200,15 @@ async fn a_name_that_several_owners_use_needs_an_owner_or_an_id() {
     assert!(matches!(ambiguous, Err(AccessTokenError::Ambiguous { .. })));
     assert_eq!(
         admin
-            .revoke("laptop", Some("ann"), "x", now)
+            .revoke(
+                "laptop",
+                Some(TokenOwner {
+                    name: "ann",
+                    oidc: None
+                }),
+                "x",
+                now
+            )
             .await
             .unwrap()
             .id,

@@ -15,13 +15,12 @@ const DAY_MILLISECONDS: u64 = 86_400_000;
 impl TokenPage<'_> {
     pub(super) async fn revoke(&self, form: &Form) -> PageResult {
         let (id, tokens) = (form.field("revoke"), self.tokens().await?);
-        let (record, row) = self.find(&tokens, id, TokenRow::can_be_revoked)?;
+        let (_, row) = self.find(&tokens, id, TokenRow::can_be_revoked)?;
         if form.field("sure").is_empty() {
             return Ok(self.question(row, None, None));
         }
         let admin = self.api.registry.logins.access_tokens.admin();
-        let owner = record.token.owner.as_deref();
-        admin.revoke(id, owner, self.user, self.frame.now).await?;
+        admin.revoke(id, None, self.user, self.frame.now).await?;
         Ok(redirect(self.frame, &PagePath::Tokens.to_string()))
     }
 
