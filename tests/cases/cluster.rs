@@ -6,6 +6,7 @@ mod alone;
 mod balanced;
 mod bucket;
 mod changes;
+mod clocks;
 mod cold;
 mod copies;
 mod deleted;

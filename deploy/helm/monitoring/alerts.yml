@@ -239,6 +239,14 @@ groups:
           summary: "{{ $labels.instance }} has no lease, so it refuses pushes"
           description: It cannot reach the metadata service. Pulls continue.
 
+      - alert: RoadsteadClockWrong
+        expr: abs(roadstead_clock_offset_seconds) >= 10
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The clock of {{ $labels.instance }} differs from the cluster's time by {{ $value | humanizeDuration }}
+          description: Logins work while most clocks are right. Set all clocks by NTP.
+
       - alert: RoadsteadPushesRefused
         expr: sum by (namespace, job) (rate(roadstead_metadata_proposal_seconds_count{outcome="unavailable"}[5m])) > 0
         for: 1m

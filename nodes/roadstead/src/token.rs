@@ -18,7 +18,6 @@ use roadstead_auth::{AccessTokenSecret, AccountSource, HtpasswdFile, access_toke
 use roadstead_config::{AuthSettings, Config, OIDC_PREFIX, parse_period};
 use roadstead_logins::{EndedSessions, NewAccessToken, TokenFiles, TokenList, TokenOwner};
 use roadstead_metadata_client::AccessTokenId;
-use roadstead_util::system_clock;
 use serde_json::json;
 
 use crate::log::warn;
@@ -131,9 +130,10 @@ pub(crate) fn run(
 
 async fn execute(config: &Config, command: TokenCommand, output: &Output) -> Result<()> {
     let writes = !matches!(command, TokenCommand::List { .. });
-    let (store, now) = (store::open(config, writes).await, system_clock()());
+    let clock = log::clock(config).await;
+    let (store, now) = (store::open(config, writes).await, clock());
     let files = match &store {
-        Ok(store) => Ok(TokenFiles::new(Arc::clone(store), system_clock())),
+        Ok(store) => Ok(TokenFiles::new(Arc::clone(store), Arc::clone(&clock))),
         Err(error) => Err(format!("{error:#}")),
     };
     let revokes = matches!(command, TokenCommand::Revoke { .. });
@@ -181,7 +181,7 @@ async fn execute(config: &Config, command: TokenCommand, output: &Output) -> Res
             output.report("the tokens count as reviewed", &json!({"reviewed": true}))?;
         }
         TokenCommand::Logout { user } => {
-            let sessions = EndedSessions::new(store.context(NEEDS_STORAGE)?, true, system_clock());
+            let sessions = EndedSessions::new(store.context(NEEDS_STORAGE)?, true, clock);
             sessions.end_all(&user).await?;
             report_logout(config, &user, output)?;
         }

@@ -10,6 +10,8 @@ pub(crate) mod listeners;
 pub(crate) mod notifications;
 pub(crate) mod side_server;
 
+use std::sync::Arc;
+
 use anyhow::{Context as _, Result};
 use http::{HeaderName, HeaderValue};
 use roadstead_api::{Health, HttpOptions, Registry, RequestTelemetry};
@@ -25,12 +27,13 @@ pub(crate) async fn http_options(
     config: &Config,
     (health, readiness): (Health, Readiness),
     registry: &Registry,
-    telemetry: RequestTelemetry,
+    mut telemetry: RequestTelemetry,
     notifier: Option<Notifier>,
     commands: Dispatcher,
 ) -> Result<HttpOptions> {
     let options = auth::options(config, registry);
-    let authenticator = Authenticator::build(options);
+    telemetry.clock = registry.content.backend.metadata.clock();
+    let authenticator = Authenticator::build_at(options, Arc::clone(&telemetry.clock));
     Ok(HttpOptions {
         authenticator: authenticator.await.context("auth")?,
         headers: headers(config)?,

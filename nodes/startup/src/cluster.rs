@@ -62,7 +62,7 @@ pub struct StartingNode {
     /// Receives the claim, for its renewal.
     pub claim: Option<oneshot::Receiver<Claim>>,
     pub cold_start: ColdStart,
-    remote: Arc<RemoteMetadata>,
+    pub remote: Arc<RemoteMetadata>,
 }
 
 /// A node before it joins.
@@ -163,6 +163,7 @@ impl StartingNode {
                 is_draining: lease.is_draining(),
                 retries: stats.retries,
                 leader_changes: stats.leader_changes,
+                clock_offset: remote.clock_offset(),
             }
         })
     }

@@ -28,7 +28,7 @@ pub(crate) struct Cluster {
     /// The `storage` lines that replace the directory.
     storage: Option<String>,
     /// Variables of the nodes.
-    variables: Vec<(String, String)>,
+    pub(super) variables: Vec<(String, String)>,
     /// The program of new nodes.
     pub(super) program: PathBuf,
     home: TempDir,

@@ -30,6 +30,8 @@ pub(crate) struct Group {
     pub(crate) home: TempDir,
     pub(crate) peers: BTreeMap<u64, String>,
     pub(crate) running: BTreeMap<u64, Process>,
+    /// Variables of new members.
+    pub(crate) variables: Vec<(String, String)>,
     starts: usize,
     /// Whether each member has a debug address.
     has_debug: bool,
@@ -46,6 +48,7 @@ impl Group {
             home: scratch(),
             peers,
             running: BTreeMap::new(),
+            variables: Vec::new(),
             starts: 0,
             has_debug: false,
             has_tls: false,
@@ -95,6 +98,7 @@ impl Group {
         let mut command = Command::new(built("roadstead"));
         command
             .env_clear()
+            .envs(self.variables.clone())
             .arg("metadata")
             .args(arguments)
             .arg(config);

@@ -178,6 +178,17 @@ tests:
           - {labels: '{alertname="RoadsteadNodeUnhealthy", namespace="n"}', value: 1}
           - {labels: '{alertname="RoadsteadGatewayRefuses", namespace="n"}', value: 1}
 
+  - name: a node with a wrong clock
+    interval: 15s
+    input_series:
+      - {series: 'roadstead_clock_offset_seconds{job="r", instance="behind"}', values: '-400x40'}
+      - {series: 'roadstead_clock_offset_seconds{job="r", instance="right"}', values: '3x40'}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="RoadsteadClockWrong", instance="behind"}', value: 1}
+
   - name: a member with a bad disk
     interval: 15s
     input_series:

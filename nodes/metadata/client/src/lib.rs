@@ -32,6 +32,7 @@ pub use roadstead_machine::{
     MAX_GC_OBJECTS, Node, NodeId, Nodes, Outcome, RecordId, Revocation, SINGLE_NODE_EPOCH, Segment,
     SessionId, SessionOrigin, SessionStatus, StoredAccessToken, Timestamp,
 };
+use roadstead_util::{Clock, system_clock};
 use tokio_util::sync::CancellationToken;
 
 pub use address::{AddressHolder, HasEnded};
@@ -45,7 +46,8 @@ pub use lease_keeper::{
 pub use local::{LocalMetadata, LogLocation, LogOpenError, read_state};
 pub use metered::{MeteredMetadata, ProposalMeter, ProposalSample};
 pub use remote::{
-    AdminError, BUDGET, CLUSTER, LEADER, LastKnown, RemoteMetadata, RemoteOptions, RemoteStats,
+    AdminError, BUDGET, CLOCKS_APART, CLUSTER, LEADER, LastKnown, RemoteMetadata, RemoteOptions,
+    RemoteStats, wrong_clocks,
 };
 pub use roadstead_machine::{
     AUTH_ALLOWED_FOR, MAX_ACCESS_TOKEN_TEXT, MAX_ACCESS_TOKENS, NO_AUTH, SecretId, is_weaker_auth,
@@ -143,6 +145,11 @@ pub trait Metadata: Send + Sync + fmt::Debug {
     /// Has all nodes drop tags: see [`relay_tags`].
     async fn drop_tags(&self, _tags: DropTagsRequest) -> Result<(), Unavailable> {
         Err(Unavailable::because("it relays no tags"))
+    }
+
+    /// The time of day by which tokens are issued and checked. The nodes of a cluster agree on it.
+    fn clock(&self) -> Clock {
+        system_clock()
     }
 
     /// The current time of the log.

@@ -9,6 +9,7 @@ use roadstead_machine::{
     AccessTokens, CollectionStamp, CollectionState, Command, InvalidationUpdate, NodeId, Outcome,
     Segment, SessionId, SessionStatus, Timestamp,
 };
+use roadstead_util::Clock;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -160,6 +161,10 @@ impl Metadata for MeteredMetadata {
 
     async fn drop_tags(&self, tags: DropTagsRequest) -> Result<(), Unavailable> {
         self.metadata.drop_tags(tags).await
+    }
+
+    fn clock(&self) -> Clock {
+        self.metadata.clock()
     }
 
     async fn now(&self) -> Result<Timestamp, Unavailable> {

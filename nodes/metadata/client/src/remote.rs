@@ -1,6 +1,7 @@
 //! The client of a raft group: finds the leader, retries within a budget, and keeps connections.
 
 mod calls;
+mod cluster_clock;
 mod group_client;
 mod last_known;
 mod leader_clock;
@@ -19,9 +20,11 @@ use roadstead_machine::{
     decode_nodes, decode_outcome, decode_session_status, encode_command,
 };
 use roadstead_proto::metadata::v1 as wire;
-use roadstead_util::random_bytes;
+use roadstead_util::{Clock, random_bytes};
 use tokio_util::sync::CancellationToken;
 
+use self::cluster_clock::ClusterClock;
+pub use self::cluster_clock::{CLOCKS_APART, wrong_clocks};
 pub use self::group_client::CLUSTER;
 use self::group_client::{GroupClient, MemberClient};
 pub use self::last_known::LastKnown;
@@ -63,6 +66,7 @@ pub struct RemoteStats {
 pub struct RemoteMetadata {
     group: GroupClient,
     clock: LeaderClock,
+    cluster_clock: Arc<ClusterClock>,
     deferred: DeferredProposals,
     budget: Duration,
 }
@@ -88,6 +92,7 @@ impl RemoteMetadata {
     ) -> Result<Self, InvalidAddress> {
         Ok(Self {
             group: GroupClient::new(members, connector)?,
+            cluster_clock: Arc::new(ClusterClock::new(Arc::clone(&elapsed))),
             clock: LeaderClock::new(elapsed),
             deferred: DeferredProposals::default(),
             budget,
@@ -366,6 +371,11 @@ impl Metadata for RemoteMetadata {
             async move { member.drop_tags(tags).await.map(drop) }
         };
         self.group.call(self.budget, ask).await
+    }
+
+    fn clock(&self) -> Clock {
+        let clock = Arc::clone(&self.cluster_clock);
+        Arc::new(move || clock.now())
     }
 
     async fn now(&self) -> Result<Timestamp, Unavailable> {

@@ -74,6 +74,7 @@ pub(crate) fn status(
         clock: Some(clock.0),
         secret: None,
         degraded_nodes: Vec::new(),
+        node_clocks: Vec::new(),
         changes: Some(changes(machine, machine.present(clock))),
     })
 }

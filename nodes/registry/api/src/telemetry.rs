@@ -11,7 +11,8 @@ pub struct RequestTelemetry {
     /// `None` if metrics are not served.
     pub metrics: Option<Metrics>,
     pub access_log: Option<AccessLog>,
-    clock: Clock,
+    /// Also dates the forms of the web UI, and checks the receipts of gateways.
+    pub clock: Clock,
 }
 
 impl std::fmt::Debug for RequestTelemetry {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use roadstead_auth::AccountSource;
 use roadstead_metadata_client::Metadata;
 use roadstead_storage_driver::Driver;
-use roadstead_util::system_clock;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -21,13 +20,15 @@ pub struct Logins {
 impl Logins {
     /// `writes`: whether this process may change the storage.
     pub fn new(log: Arc<dyn Metadata>, store: &Arc<dyn Driver>, writes: bool) -> Self {
+        let clock = log.clock();
         Self {
-            access_tokens: AccessTokenCache::new(log, Arc::clone(store), writes, system_clock()),
-            ended_sessions: Arc::new(EndedSessions::new(
+            access_tokens: AccessTokenCache::new(
+                log,
                 Arc::clone(store),
                 writes,
-                system_clock(),
-            )),
+                Arc::clone(&clock),
+            ),
+            ended_sessions: Arc::new(EndedSessions::new(Arc::clone(store), writes, clock)),
         }
     }
 

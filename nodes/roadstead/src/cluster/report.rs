@@ -1,6 +1,6 @@
 //! The output of `roadstead cluster status`, as text and as JSON.
 
-use roadstead_metadata_client::{AdminError, Certificate, StatusResponse};
+use roadstead_metadata_client::{AdminError, Certificate, StatusResponse, wrong_clocks};
 use serde_json::{Value, json};
 
 use super::changes;
@@ -153,6 +153,8 @@ fn problems(view: &ClusterReport) -> Vec<String> {
              leader's clock: set all by NTP"
         ));
     }
+    let clocks = wrong_clocks(&view.answers);
+    problems.extend(clocks.iter().map(|it| format!("the {it}")));
     for certificate in view.certificates() {
         let Certificate { names, failure, .. } = certificate;
         if !failure.is_empty() {
@@ -231,6 +233,7 @@ pub(super) fn json(view: &ClusterReport) -> String {
             "lease": node.epoch,
             "state": view.state(node),
             "degraded": view.is_degraded(node),
+            "clock_offset_seconds": view.clock_offset(node),
             "joined_seconds": view.joined_for(node),
             "version": node.version,
         })
@@ -242,7 +245,6 @@ pub(super) fn json(view: &ClusterReport) -> String {
             "failure": Some(&certificate.failure).filter(|failure| !failure.is_empty()),
         })
     });
-    let certificates: Vec<Value> = certificates.collect();
     let answers = view
         .answers
         .iter()
@@ -252,7 +254,7 @@ pub(super) fn json(view: &ClusterReport) -> String {
         "quorum": view.has_quorum,
         "group": group,
         "nodes": nodes.collect::<Vec<_>>(),
-        "certificates": certificates,
+        "certificates": certificates.collect::<Vec<_>>(),
         "changes": view.changes().map(changes::json),
         "mirrors": view.mirrors(),
         "retention_problems": view.retention,

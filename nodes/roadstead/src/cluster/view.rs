@@ -3,15 +3,13 @@
 use std::collections::BTreeMap;
 
 use roadstead_metadata_client::{
-    AdminError, Certificate, Member, Node, Nodes, SettingChanges, StatusResponse, decode_nodes,
+    AdminError, CLOCKS_APART, Certificate, Member, Node, Nodes, SettingChanges, StatusResponse,
+    decode_nodes,
 };
 use roadstead_mirror::MirrorSpaceStatus;
 
 /// The answers of the members, by address.
 pub(super) type MemberAnswers = Vec<(String, Result<StatusResponse, AdminError>)>;
-
-/// Smaller differences of clocks, in seconds, are not reported: members answer up to two seconds apart.
-const CLOCKS_APART: u64 = 10;
 
 /// The state of a cluster.
 pub(super) struct ClusterReport {
@@ -178,6 +176,12 @@ impl ClusterReport {
         let ((last, ahead), (first, behind)) = (clocks().max()?, clocks().min()?);
         let apart = (last - first) / 1000;
         (apart >= CLOCKS_APART).then_some((ahead, behind, apart))
+    }
+
+    /// Seconds by which the node's clock is ahead of the cluster's time, if it has told a member.
+    pub(super) fn clock_offset(&self, node: &Node) -> Option<i64> {
+        let mut clocks = self.statuses().flat_map(|status| &status.node_clocks);
+        Some(clocks.find(|it| it.address == node.address)?.offset)
     }
 
     pub(super) fn cluster(&self) -> Option<&str> {

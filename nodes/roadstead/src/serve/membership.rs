@@ -58,7 +58,10 @@ impl ClusterMembership {
             drain: drain.clone(),
             ended: membership.ended.clone(),
         };
+        let clocks = node.remote.follow_clocks(task.address.clone());
         membership.tasks.push(tokio::spawn(task.run(node.claiming)));
+        let ended = membership.ended.clone();
+        tokio::spawn(ended.run_until_cancelled_owned(clocks.await));
         tokio::select! {
             biased;
             () = drain.cancelled() => membership.has_failed_to_start = true,

@@ -10,7 +10,7 @@ use roadstead_config::{AuthSettings, Config, OIDC_PREFIX};
 use roadstead_jobs::SocketKind;
 use roadstead_logins::{AccessTokenAdmin, AccessTokenLog, TokenFiles};
 use roadstead_metadata_client::{BUDGET, LocalMetadata, LogLocation, Metadata};
-use roadstead_util::system_clock;
+use roadstead_util::{Clock, system_clock};
 
 use super::socket::SocketLog;
 use crate::log::warn;
@@ -31,6 +31,17 @@ pub(crate) const UNREAD: &str = "could not read sessions.redb, so only the acces
 
 const NEEDS_USERS: &str =
     "access tokens need auth.htpasswd, which identifies users; the file may be empty";
+
+/// The clock by which the registry checks tokens and sessions.
+pub(super) async fn clock(config: &Config) -> Clock {
+    match metadata::is_cluster(config).then(|| metadata::client(config, BUDGET)) {
+        Some(Ok(remote)) => {
+            remote.compare_clocks(None).await;
+            remote.clock()
+        }
+        _ => system_clock(),
+    }
+}
 
 /// Opens the log. `files` has the reason if this process cannot use the storage.
 pub(super) async fn open(

@@ -12,6 +12,7 @@ use roadstead_metadata_client::{
     RemoteMetadata, Renewal, Segment, SessionId, SessionStatus, SigningSecrets, Timestamp,
     Unavailable,
 };
+use roadstead_util::Clock;
 use tokio_util::sync::CancellationToken;
 
 #[derive(Debug)]
@@ -119,6 +120,10 @@ impl Metadata for MetadataGate {
 
     async fn drop_tags(&self, tags: DropTagsRequest) -> Result<(), Unavailable> {
         self.remote()?.drop_tags(tags).await
+    }
+
+    fn clock(&self) -> Clock {
+        self.remote.clock()
     }
 
     async fn now(&self) -> Result<Timestamp, Unavailable> {

@@ -115,8 +115,8 @@ impl RecordWriter {
     /// Returns whether there is a new token. Most changes are reports of uses.
     fn replace_tokens(&mut self, tokens: &AccessTokens) -> bool {
         self.tokens_read = Some(tokens.version());
-        let now = roadstead_util::system_clock()().into();
-        let valid = tokens.iter().filter(|(_, record)| record.is_valid(now));
+        // Also expired ones: this machine's clock may be wrong, and a node checks the expiry at each use.
+        let valid = tokens.iter().filter(|(_, record)| record.revoked.is_none());
         let bytes: Vec<u8> = valid.flat_map(|(_, record)| record.token.hash).collect();
         let is_changed = bytes != self.tokens.bytes;
         if is_changed {

@@ -40,6 +40,8 @@ pub struct LeaseStatus {
     pub retries: u64,
     /// Observed changes of the leader, since the start.
     pub leader_changes: u64,
+    /// Seconds by which the machine's clock is ahead of the cluster's time.
+    pub clock_offset: i64,
 }
 
 /// `None` for a single-node registry, which does not export these metrics.
@@ -100,6 +102,9 @@ impl Collector for LeaseCollector {
             let renewed = ConstGauge::new(renewed.as_secs_f64());
             write(out, "roadstead_lease_age_seconds", help, &renewed)?;
         }
+        let help = "Seconds by which this node's clock is ahead of the cluster's time";
+        let offset = ConstGauge::new(lease.clock_offset);
+        write(out, "roadstead_clock_offset_seconds", help, &offset)?;
         let help = "Retried calls to the metadata service";
         let retries = ConstCounter::new(lease.retries);
         write(out, "roadstead_metadata_retries", help, &retries)?;

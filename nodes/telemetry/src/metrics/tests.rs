@@ -67,6 +67,7 @@ fn all_observed() -> Metrics {
         is_draining: false,
         retries: 2,
         leader_changes: 1,
+        clock_offset: -400,
     });
     metrics.certificate_expires("/certs/a.pem", UNIX_EPOCH + Duration::from_secs(4));
     metrics.watch_access_log(&AccessLog::to_standard_output().unwrap());

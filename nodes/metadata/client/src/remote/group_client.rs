@@ -121,11 +121,16 @@ impl GroupClient {
 
     /// A client of each member that is configured or was reported, for calls that need no leader.
     pub(super) fn each_member(&self) -> Vec<MemberClient> {
+        let connections = self.each_connection().into_iter();
+        connections.map(|it| self.member_client(it)).collect()
+    }
+
+    pub(super) fn each_connection(&self) -> Vec<MemberConnection> {
         let mut all = self.state.lock().members.clone();
         all.retain(|addr| !self.configured.contains(addr));
         let connections = all.iter().chain(&self.configured);
         let connections = connections.filter_map(|addr| self.connection(addr).ok());
-        connections.map(|it| self.member_client(it)).collect()
+        connections.collect()
     }
 
     /// Calls the leader, and retries until it answers or the budget is spent.
@@ -179,7 +184,7 @@ impl GroupClient {
             .connection(addr)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         let mut cluster = ClusterClient::new(connection);
-        match timeout(within, cluster.status(wire::StatusRequest {})).await {
+        match timeout(within, cluster.status(wire::StatusRequest::default())).await {
             Ok(answer) => answer.map(tonic::Response::into_inner),
             Err(_elapsed) => Err(Status::deadline_exceeded("no answer")),
         }

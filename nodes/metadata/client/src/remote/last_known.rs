@@ -15,7 +15,7 @@ use super::group_client::MemberClient;
 use crate::{ClusterView, SealedRecords, Unavailable};
 
 /// Time for a member's answer, with a new connection on a busy machine.
-const ANSWER_WITHIN: Duration = Duration::from_secs(3);
+pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 
 /// After the first answer, members that hang delay the result by this time at most.
 const OTHERS_WITHIN: Duration = Duration::from_millis(250);
@@ -71,16 +71,11 @@ impl RemoteMetadata {
         request: wire::LastKnownRequest,
     ) -> Vec<wire::LastKnownResponse> {
         let ask = |mut member: MemberClient| async move { member.last_known(request).await };
-        let mut asked: FuturesUnordered<_> =
-            self.group.each_member().into_iter().map(ask).collect();
-        let (mut answers, mut deadline) = (Vec::new(), Instant::now() + ANSWER_WITHIN);
-        while let Ok(Some(answer)) = timeout_at(deadline, asked.next()).await {
-            if let Ok(answer) = answer {
-                answers.push(answer.into_inner());
-                deadline = deadline.min(Instant::now() + OTHERS_WITHIN);
-            }
-        }
+        let answers = prompt_answers(self.group.each_member().into_iter().map(ask).collect()).await;
         answers
+            .into_iter()
+            .map(tonic::Response::into_inner)
+            .collect()
     }
 
     /// Tells each member that answers that a node of this cluster serves pulls at `address`.
@@ -120,4 +115,18 @@ impl RemoteMetadata {
         let unknown = || Unavailable::because("the ACME records have an unknown format");
         SealedRecords::decode(&whole).map(Some).ok_or_else(unknown)
     }
+}
+
+/// The answers of the members that neither fail nor hang.
+pub(super) async fn prompt_answers<T>(
+    mut asked: FuturesUnordered<impl Future<Output = Result<T, tonic::Status>>>,
+) -> Vec<T> {
+    let (mut answers, mut deadline) = (Vec::new(), Instant::now() + ANSWER_WITHIN);
+    while let Ok(Some(answer)) = timeout_at(deadline, asked.next()).await {
+        if let Ok(answer) = answer {
+            answers.push(answer);
+            deadline = deadline.min(Instant::now() + OTHERS_WITHIN);
+        }
+    }
+    answers
 }

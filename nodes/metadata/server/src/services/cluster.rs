@@ -35,6 +35,7 @@ impl Cluster for ClusterService {
         Ok(Response::new(wire::StatusResponse {
             secret: SecretUse::status(&request),
             degraded_nodes: self.last_known.degraded_nodes(),
+            node_clocks: self.last_known.exchange_clocks(request.into_inner().node),
             ..status(&self.raft, &self.store, &self.contacts, self.started, clock)
         }))
     }

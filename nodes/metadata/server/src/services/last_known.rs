@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use roadstead_machine::{FormatError, MAX_NODES, Machine, encode_nodes};
 use roadstead_metadata_client::SealedRecords;
 use roadstead_proto::metadata::v1 as wire;
+use roadstead_util::millis;
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -36,6 +37,8 @@ pub(crate) struct LastKnownState {
     replayed: Arc<tokio::sync::Mutex<Option<Arc<Replayed>>>>,
     /// By address: the node's last call, and its time.
     announced: Arc<Mutex<BTreeMap<String, (wire::AnnounceRequest, Instant)>>>,
+    /// By address: the node's last reported clock, and when it arrived.
+    clocks: Arc<Mutex<BTreeMap<String, (wire::NodeClock, Instant)>>>,
 }
 
 impl LastKnownState {
@@ -44,6 +47,7 @@ impl LastKnownState {
             store,
             replayed: Arc::default(),
             announced: Arc::default(),
+            clocks: Arc::default(),
         }
     }
 
@@ -58,6 +62,23 @@ impl LastKnownState {
         }
         announced.insert(node.address.clone(), (node, Instant::now()));
         Ok(())
+    }
+
+    /// Notes the clock of the calling node, and returns those of all nodes.
+    pub(super) fn exchange_clocks(&self, caller: Option<wire::NodeClock>) -> Vec<wire::NodeClock> {
+        let mut clocks = self.clocks.lock();
+        clocks.retain(|_, (_, at)| at.elapsed() < ANNOUNCED_FOR);
+        if let Some(node) = caller
+            && node.address.len() <= TEXT_BYTES
+            && clocks.len() <= MAX_NODES
+        {
+            clocks.insert(node.address.clone(), (node, Instant::now()));
+        }
+        let advanced = clocks.values().map(|(node, at)| wire::NodeClock {
+            clock: node.clock.saturating_add(millis(at.elapsed())),
+            ..node.clone()
+        });
+        advanced.collect()
     }
 
     /// The addresses of the nodes whose storage fails.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use roadstead_metadata_client::{
     ClusterView, CollectionRun, CollectionState, MemberAnswer, StatusResponse, Timestamp,
+    wrong_clocks,
 };
 use roadstead_storage_driver::StoreError;
 use roadstead_ui::{
@@ -45,6 +46,8 @@ pub(super) async fn status(api: &Api, frame: &Frame) -> String {
             Vec::from_iter((!is_degraded).then(|| unread.to_owned())),
         )
     });
+    let clocks = wrong_clocks(&members);
+    problems.extend(clocks.iter().map(|it| format!("The {it}")));
     let reports = reports(api, &view, published);
     let shared: BTreeSet<&String> = reports.iter().flat_map(|(_, it)| &it.problems).collect();
     problems.extend(shared.into_iter().cloned());

@@ -8,8 +8,8 @@ use async_trait::async_trait;
 use roadstead_auth::{AccessTokenSecret, access_token_id};
 use roadstead_config::AccessAction;
 use roadstead_metadata_client::{
-    AccessTokenCommand, AccessTokenId, AccessTokenOutcome, AccessTokenRecord, AccessTokens,
-    Command, Metadata, Outcome, Revocation, StoredAccessToken, Unavailable,
+    AccessTokenCommand, AccessTokenId, AccessTokenOutcome, AccessTokens, Command, Metadata,
+    Outcome, Revocation, StoredAccessToken, Unavailable,
 };
 use roadstead_oci::is_name_pattern;
 use roadstead_storage_driver::StoreError;
@@ -197,8 +197,10 @@ impl AccessTokenAdmin {
             creator: new.creator,
         };
         // The log may not have all tokens of the storage yet.
-        let (known, now) = (self.list().await?, roadstead_util::system_clock()());
-        match known.next_name(&token, now.into()) {
+        let known = self.list().await?;
+        let now = self.files.as_ref().map(TokenFiles::now);
+        let now = now.unwrap_or_else(|| roadstead_util::system_clock()().into());
+        match known.next_name(&token, now) {
             Some(next) if is_renewal => token.name = next,
             Some(_) => return Err(AccessTokenError::NameTaken),
             None => {}

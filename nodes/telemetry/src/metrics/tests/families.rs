@@ -84,6 +84,7 @@ pub(super) const FAMILIES: &[(&str, &str, &str)] = &[
     ),
     ("roadstead_certificate_failures_total", "counter", ""),
     ("roadstead_certificate_issued_total", "counter", ""),
+    ("roadstead_clock_offset_seconds", "gauge", ""),
     ("roadstead_collection_cancelled_total", "counter", ""),
     ("roadstead_collection_condemned_total", "counter", ""),
     ("roadstead_collection_failures_total", "counter", ""),

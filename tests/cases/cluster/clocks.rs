@@ -1,0 +1,172 @@
+//! Logins at a cluster in which one machine has a wrong clock.
+
+use std::path::Path;
+
+use roadstead_tests::tokens::{claims, now};
+use roadstead_tests::tools::curl;
+use roadstead_tests::{Run, Seaweed, Signer, TokenServer, scratch, wait_until};
+use serde_json::json;
+use tempfile::TempDir;
+
+use super::figures::debug_of;
+use super::nodes::{Cluster, DEADLINE, Node};
+use crate::auth::access_tokens::{status, token};
+use crate::metadata::group::Group;
+use crate::page::session_cookie;
+
+const HTTP: &str =
+    "http:\n  addr: 127.0.0.1:0\n  debug: {addr: '127.0.0.1:0', prometheus: {enabled: true}}\n";
+const TAGS: &str = "/v2/a/tags/list";
+
+/// The clock of the processes that have its variables.
+struct WrongClock(TempDir);
+
+impl WrongClock {
+    fn new(offset: i64) -> Self {
+        let clock = Self(scratch());
+        clock.step_to(offset);
+        clock
+    }
+
+    fn step_to(&self, offset: i64) {
+        let next = self.0.path().join("next");
+        std::fs::write(&next, format!("{offset:+}\n")).expect("a file");
+        std::fs::rename(next, self.0.path().join("offset")).expect("a file");
+    }
+
+    fn variables(&self) -> Vec<(String, String)> {
+        let file = self.0.path().join("offset").display().to_string();
+        let variables = [
+            ("LD_PRELOAD", "/usr/$LIB/faketime/libfaketimeMT.so.1"),
+            ("FAKETIME_TIMESTAMP_FILE", &file),
+            ("FAKETIME_CACHE_DURATION", "1"),
+            ("FAKETIME_DONT_FAKE_MONOTONIC", "1"),
+            ("NO_FAKE_STAT", "1"),
+        ];
+        variables
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .into()
+    }
+
+    fn run(&self, command: Run) -> String {
+        let variables = self.variables().into_iter();
+        let command = variables.fold(command, |run, (name, value)| run.env(&name, value));
+        command.ok().text()
+    }
+}
+
+fn settings(home: &Path, signer: &Signer) -> String {
+    let (users, keys) = (home.join("htpasswd"), home.join("keys.json"));
+    let hash = bcrypt::hash("secret", 4).expect("a hash");
+    std::fs::write(&users, format!("ann:{hash}\n")).expect("a file");
+    std::fs::write(&keys, signer.jwks().to_string()).expect("a file");
+    let auth = json!({"htpasswd": {"realm": "r", "path": users}});
+    let access = json!({
+        "rules": [{"repositories": ["public"], "anonymous": true, "actions": ["pull"]},
+            {"repositories": ["**"], "users": ["ann"], "actions": ["*"]}],
+        "identities": [{"issuer": "https://ci.example", "jwks": keys, "audience": "r",
+            "claims": {"sub": "job"}, "repositories": ["a"], "actions": ["pull"]}],
+    });
+    format!("{HTTP}auth: {auth}\naccess: {access}\n")
+}
+
+fn with_bearer(node: &Node, token: &str) -> u16 {
+    let call = node.client().call("GET", TAGS);
+    call.header("authorization", &format!("Bearer {token}"))
+        .send()
+        .status
+}
+
+fn wait_for_offset(node: &Node, offset: i64) {
+    wait_until("the metric has the clock's offset", DEADLINE, || {
+        let text = debug_of(&node.log()).map(|it| it.get("/metrics").text());
+        let text = text.unwrap_or_default();
+        (offset - 2..=offset + 2)
+            .any(|it| text.contains(&format!("roadstead_clock_offset_seconds {it}\n")))
+    });
+}
+
+fn assert_logins_work(nodes: [&Node; 2], signer: &Signer, secret: &str) {
+    let identity = |expires: u64| {
+        signer.token(&json!({"iss": "https://ci.example", "aud": "r", "sub": "job", "nbf": expires - 300, "exp": expires}))
+    };
+    for [issuer, node] in [nodes, [nodes[1], nodes[0]]] {
+        let issued = curl(&["-u", "ann:secret", &format!("{}/auth/token", issuer.url())]);
+        let issued = issued.answer.json();
+        assert_eq!(
+            with_bearer(node, issued["token"].as_str().expect("a token")),
+            404
+        );
+        let cookie = session_cookie(issuer.client(), "ann", "secret");
+        let page = node.client().call("GET", "/ui/").header("cookie", &cookie);
+        assert!(page.send().text().contains("/ui/-/logout"), "no session");
+        assert_eq!(status(&node.url(), secret, "GET", TAGS), 404);
+        assert_eq!(with_bearer(node, &identity(now() + 300)), 404);
+        assert_eq!(with_bearer(node, &identity(now() - 100)), 401);
+    }
+}
+
+#[test]
+fn logins_work_while_the_leaders_machine_has_a_wrong_clock() {
+    let (clock, signer, home) = (WrongClock::new(-86_400), Signer::es256("k"), scratch());
+    let keys = settings(home.path(), &signer);
+    let mut group = Group::new([1]);
+    group.variables = clock.variables();
+    group.start_all();
+    let mut cluster = Cluster::around(group, 0);
+    for variables in [Vec::new(), Vec::new(), clock.variables()] {
+        cluster.variables = variables;
+        cluster.add_with(&keys, None);
+    }
+    let create = ["create", "a", "--owner", "ann", "--expires", "1h"];
+    let secret = clock.run(token(&cluster.node_with(&keys, None), &create));
+    let (right, wrong) = (cluster.node(1), cluster.node(2));
+    assert_logins_work([right, wrong], &signer, &secret);
+
+    wait_for_offset(wrong, -86_400);
+    wait_for_offset(cluster.node(0), 0);
+    let cookie = session_cookie(right.client(), "ann", "secret");
+    let named = format!("clock of node {} is 86", wrong.addr());
+    wait_until("only the wrong node is named", DEADLINE, || {
+        let page = right.client().call("GET", "/ui/-/status");
+        let page = page.header("cookie", &cookie).send().text();
+        let texts = [
+            page,
+            cluster.command(&["status"]).output().text(),
+            wrong.log(),
+        ];
+        texts
+            .iter()
+            .all(|it| it.contains(&named) && it.matches("clock of node").count() == 1)
+    });
+
+    cluster.stop_metadata();
+    clock.step_to(86_400);
+    let (right, wrong) = (cluster.node(1), cluster.node(2));
+    wait_for_offset(wrong, 86_400);
+    assert_logins_work([right, wrong], &signer, &secret);
+}
+
+#[test]
+fn a_node_with_a_wrong_clock_checks_a_token_servers_tokens_by_the_clusters_time() {
+    let (clock, signer, seaweed) = (WrongClock::new(400), Signer::es256("k"), Seaweed::start());
+    let tokens = [now(), now() - 400].map(|issued| {
+        let mut claims = claims(issued);
+        claims["access"] = json!([{"type": "repository", "name": "a", "actions": ["pull"]}]);
+        signer.token(&claims)
+    });
+    let server = TokenServer::start(signer);
+    let auth = server.yaml(&format!("jwks: {}", server.jwks_url()));
+    let mut cluster = Cluster::start(0);
+    cluster.share(&seaweed, "clocks");
+    cluster.variables.extend(clock.variables());
+    cluster.add_with(&format!("{HTTP}{auth}"), None);
+    let node = cluster.node(0);
+    let statuses = || tokens.each_ref().map(|token| with_bearer(node, token));
+    assert_eq!(statuses(), [404, 401]);
+    for offset in [-400, 0] {
+        clock.step_to(offset);
+        wait_for_offset(node, offset);
+        assert_eq!(statuses(), [404, 401], "{offset}");
+    }
+}
