@@ -7,6 +7,7 @@ mod permissions;
 mod servers;
 mod start;
 mod storage;
+mod verdict;
 
 use std::path::Path;
 use std::time::Duration;
@@ -144,7 +145,9 @@ fn a_silent_server_fails_its_check_at_the_time_limit_and_only_with_connect() {
     );
     assert_eq!(text.matches("remedy: ").count(), 2, "{text}");
     let warnings = text.lines().filter(|it| it.starts_with("warning")).count();
-    let summary = format!("0 ok, {warnings} with a warning, 2 failed, 0 skipped");
+    let summary = format!(
+        "0 ok, {warnings} with a warning, 2 failed, 0 skipped; no login, no TLS, deletion off"
+    );
     assert!(text.ends_with(&summary), "{text}");
 }
 

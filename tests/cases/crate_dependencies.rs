@@ -46,7 +46,7 @@ const ALLOWED: &str = "
     jobs: archive config content events garbage metadata-client mirror oci replication storage-driver tag-rules telemetry verify
     ui: content garbage oci replication storage-driver tag-rules
     api: admission auth config content events http-server jobs last-known logins metadata-client mirror oci replication sharing storage-driver telemetry ui
-    wiring: cache clouds config listen metadata-client objects pem s3 storage-driver
+    wiring: acme cache clouds config listen metadata-client objects pem s3 storage-driver
     startup: acme auth config content metadata-client objects pem storage-driver telemetry wiring
     check: auth cache config gateway http-client metadata-client objects pem redirects replication storage-driver telemetry upstream wiring
     roadstead: acme api archive auth cache check config content disk-cache events garbage gateway http-client http-server jobs last-known listen logins metadata-client metadata-server mirror objects oci pem redirects replication sharing startup storage-driver tag-rules telemetry verify wiring

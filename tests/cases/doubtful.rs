@@ -51,8 +51,11 @@ fn the_check_names_the_line_and_the_remedy() {
             "retention.rules (line 3): is repeated",
         ),
         (
-            format!("retention: {{undo: , {RULES}}}"),
-            "retention.undo (line 3): is empty",
+            format!(
+                "retention: {{{}}}",
+                RULES.replace("always", "newest: , always")
+            ),
+            "keep.newest (line 3): is empty",
         ),
         (
             format!("retention: {{undo: 1209600, {RULES}}}"),
@@ -196,4 +199,41 @@ fn a_node_with_doubtful_settings_cancels_the_open_collection() {
         .node(0)
         .repository("app")
         .assert_serves(&digest, &image);
+}
+
+/// `nightly.*` is meant with its dot; `v.*`, `release.*` and `te.*` are meant as regular expressions.
+const DOTTED: &str = "retention: {interval: 0, undo: , inuse: 604800000000000, rules: [
+  {repositories: [team/**], tags: ['nightly.*', 'v.*'], keep: {always: true}},
+  {repositories: ['te.*'], tags: [stable], keep: {always: true}}]}
+immutable: [{repositories: [team/**], tags: ['release.*']}]
+";
+
+fn assert_keeps_both_readings(client: &Client, config: &Path) {
+    let kept = ["nightly.1", "release-2", "release.1", "stable", "v1"];
+    let (ruled, other) = (client.repository("team/app"), client.repository("test/app"));
+    for (tag, seed) in kept.into_iter().chain(["old"]).zip(1..) {
+        ruled.push(tag, &Image::new(seed).build());
+    }
+    other.push("old", &Image::new(1).build());
+    roadstead(&["retention", "run", "--config"], config).ok();
+    assert_eq!(ruled.tags(), kept);
+    assert_eq!(other.tags(), ["old"]);
+    let checked = roadstead(&["check"], config).ok().text();
+    for words in ["nightly.**", "is empty", "counts nanoseconds"] {
+        assert!(checked.contains(words), "{checked}");
+    }
+}
+
+#[test]
+fn retention_with_ambiguous_patterns_removes_what_neither_reading_keeps() {
+    let registry = Registry::roadstead(Options::default().yaml(DOTTED));
+    assert_keeps_both_readings(&registry.client(), &registry.config());
+}
+
+#[test]
+fn a_node_with_ambiguous_patterns_removes_what_neither_reading_keeps() {
+    let mut cluster = Cluster::start(0);
+    let keys = format!("http:\n  addr: 127.0.0.1:0\n{DOTTED}");
+    cluster.add_with(&keys, None);
+    assert_keeps_both_readings(&cluster.node(0).client(), &cluster.node_with(&keys, None));
 }

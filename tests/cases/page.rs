@@ -14,6 +14,7 @@ mod logout;
 mod oidc;
 mod providers;
 mod proxies;
+mod reload;
 mod search;
 mod tokens;
 

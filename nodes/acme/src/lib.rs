@@ -114,6 +114,11 @@ pub enum CertificateEvent {
 }
 
 impl ExternalAccountBinding {
+    /// Fails if the key cannot be decoded.
+    pub fn validate(&self) -> Result<(), AcmeError> {
+        self.key().map(drop)
+    }
+
     /// The key that signs the binding.
     pub(crate) fn key(&self) -> Result<ExternalAccountKey, AcmeError> {
         let key = URL_SAFE_NO_PAD.decode(self.key.trim_end_matches('='));

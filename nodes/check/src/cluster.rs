@@ -126,18 +126,13 @@ async fn nodes(
     };
     let (nodes, mut findings) = discover(settings, view).await;
     if nodes.is_empty() && findings.is_empty() {
-        return vec![match (is_cluster(config), view) {
-            (true, Some(_)) => Finding::warning(
+        return vec![match view {
+            Some(_) => Finding::warning(
                 NODES,
                 "no node has joined the cluster",
                 "start one with `roadstead registry`",
             ),
-            (true, None) => Finding::skipped(NODES, "the members cannot list them"),
-            (false, _) => Finding::failed(
-                NODES,
-                "the configuration names none",
-                "write gateway.upstreams, or cluster.metadata",
-            ),
+            None => Finding::skipped(NODES, "the members cannot list them"),
         }];
     }
     let is_open = view.is_some_and(|view| view.authentication.as_deref() == Some(NO_AUTH));

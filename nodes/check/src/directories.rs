@@ -32,18 +32,12 @@ fn all(config: &Config) -> Vec<Finding> {
     ] {
         if let Some(CertificateSource::LetsEncrypt(acme)) = tls.map(|it| &it.identity)
             && !roadstead_wiring::metadata::is_cluster(config)
+            && let Some(path) = &acme.cache
         {
             let name = format!("{setting}: ACME cache");
-            findings.push(match &acme.cache {
-                // The file of the CNCF registry is replaced in its directory.
-                Some(path) if path.is_file() => writable(&name, path.parent().unwrap_or(path)),
-                Some(path) => writable(&name, path),
-                None => Finding::failed(
-                    name,
-                    "letsencrypt.cachefile is missing",
-                    "write a directory, as in /var/lib/roadstead/acme",
-                ),
-            });
+            // The file of the CNCF registry is replaced in its directory.
+            let directory = path.parent().filter(|_| path.is_file());
+            findings.push(writable(&name, directory.unwrap_or(path)));
         }
     }
     findings

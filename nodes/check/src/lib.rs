@@ -7,12 +7,14 @@ mod certificates;
 mod cluster;
 mod directories;
 mod finding;
+mod in_force;
 mod logins;
 mod peers;
 mod report;
 mod secrets;
 mod servers;
 mod storage;
+mod verdict;
 
 use std::time::Duration;
 
@@ -21,8 +23,10 @@ use futures::future::{LocalBoxFuture, join_all};
 use roadstead_config::Config;
 
 pub use finding::Finding;
+pub use in_force::InForce;
 pub use report::Report;
 pub use storage::PushTrial;
+pub use verdict::Role;
 
 /// Runs all checks side by side. Each waits up to `limit` for an answer.
 pub async fn run(config: &Config, limit: Duration) -> Vec<Finding> {

@@ -145,13 +145,12 @@ fn groups(access: &mut SettingReader<'_>) -> BTreeMap<String, Vec<String>> {
 impl AccessRule {
     fn read(rule: &mut SettingReader<'_>, known: &BTreeMap<String, Vec<String>>) -> Self {
         let read = Self {
-            repositories: texts(rule, "repositories", scalar::text),
+            repositories: patterns::of_access_rule(rule),
             users: subjects(rule, "users", user),
             groups: subjects(rule, "groups", |text| group(text, known)),
             anonymous: rule.flag("anonymous"),
             actions: actions(rule),
         };
-        patterns::check_repositories(rule, "repositories");
         let names = |key| rule.is_set(key);
         let has_users = names("users") || names("groups") || names("anonymous");
         let (has_repositories, has_actions) = (names("repositories"), names("actions"));
@@ -216,9 +215,8 @@ impl IdentityRule {
         let name = "write the claim aud of the tokens, for example the host name of this registry";
         let audience = rule.required("audience", name, scalar::text);
         let claims = claims(rule);
-        let repositories = texts(rule, "repositories", scalar::text);
-        patterns::check_repositories(rule, "repositories");
-        if repositories.is_empty() {
+        let repositories = patterns::of_access_rule(rule);
+        if !rule.is_set("repositories") {
             rule.missing("repositories", WRITE_GLOBS);
         }
         let actions = actions(rule);

@@ -1,11 +1,12 @@
 //! Doubtful settings of the sections that remove content, or protect it from removal.
 //!
 //! Ignoring such a setting could remove more than the operator meant, and refusing it would keep a registry from
-//! starting after an upgrade. So the configuration is usable, and the section removes nothing. `guards` finds those of `auth`
-//! and `access`.
+//! starting after an upgrade. So the configuration is usable, and the section removes nothing. `guards` finds those of `access`,
+//! and `protections` a login or TLS that is not in force.
 
 mod guards;
 mod keys;
+pub(crate) mod protections;
 
 use std::collections::HashSet;
 use std::fmt;
@@ -33,6 +34,8 @@ pub(crate) enum StrictSection {
     Mirrors,
     Auth,
     Access,
+    /// Another protection, by its label in the metric.
+    Protection(&'static str),
 }
 
 impl StrictSection {
@@ -55,6 +58,7 @@ impl StrictSection {
             Self::Mirrors => "mirrors",
             Self::Auth => "auth",
             Self::Access => "access",
+            Self::Protection(label) => label,
         }
     }
 
@@ -119,6 +123,9 @@ impl fmt::Display for Doubt {
             (StrictSection::Mirrors, None) => f.write_str("the mirrors remove nothing"),
             (StrictSection::Auth, _) => f.write_str("authentication is off"),
             (StrictSection::Access, _) => f.write_str("clients may have too many rights"),
+            (StrictSection::Protection(label), _) => {
+                write!(f, "{label} is not in force as written")
+            }
         }?;
         write!(f, " because of a doubtful setting: {}", self.mistake)
     }
@@ -141,10 +148,18 @@ impl Doubts {
         StrictSection::DELETING
             .into_iter()
             .chain(guards)
+            .chain(["tls", "oidc", "readonly"].map(StrictSection::Protection))
             .map(|section| {
                 let doubts = self.0.iter().filter(|it| it.section == section);
                 (section.key(), doubts.count())
             })
+    }
+
+    /// Those of `access`, which a reload may change.
+    pub fn of_access(&self) -> impl Iterator<Item = &Doubt> {
+        self.0
+            .iter()
+            .filter(|it| it.section == StrictSection::Access)
     }
 
     /// The reason why retention must remove nothing.

@@ -12,7 +12,7 @@ mod value;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use crate::doubt;
+use crate::doubt::{self, protections};
 use crate::mistake::{Findings, Mistake, Mistakes, ValueOrigin, Warning};
 use crate::node::{ConfigNode, MAX_DEPTH, NodeValue};
 use crate::schema::{self, PathStep, UnknownPath, UnknownPathReason};
@@ -30,7 +30,7 @@ const VERSION_VARIABLE: &str = "REGISTRY_VERSION";
 /// square.
 const MAX_NAME: usize = 1024;
 
-/// The `REGISTRY_*` variables of this process. No other code reads them.
+/// The `REGISTRY_*` variables of this process, and those that were meant as such. No other code reads them.
 ///
 /// A variable that is not UTF-8 is a mistake: no setting could hold it.
 pub fn registry_variables() -> Result<Vec<(String, String)>, Mistakes> {
@@ -164,6 +164,8 @@ fn in_utf8(
     let (mut variables, mut mistakes, warnings) = (Vec::new(), Vec::new(), Vec::new());
     for (name, value) in all {
         if !name.as_encoded_bytes().starts_with(PREFIX.as_bytes()) {
+            let texts = name.into_string().ok().zip(value.into_string().ok());
+            variables.extend(texts.filter(|(name, _)| protections::is_for_registry(name)));
             continue;
         }
         match (name.into_string(), value.into_string()) {
@@ -188,17 +190,27 @@ pub(crate) fn apply(
     findings: &mut Findings,
 ) {
     let mut variables = Vec::from_iter(variables);
-    variables.retain(|(name, value)| {
-        name.starts_with(PREFIX) && name != PATH_VARIABLE && !is_client_login(name, value)
-    });
+    variables.retain(|(name, value)| name != PATH_VARIABLE && !is_client_login(name, value));
     variables.sort();
     for (name, value) in variables {
-        if name == VERSION_VARIABLE {
+        if !name.starts_with(PREFIX) {
+            note_ignored(&name, &value, findings);
+        } else if name == VERSION_VARIABLE {
             let origin = ValueOrigin::Variable(name.clone());
             findings.warning(&name, &origin, "ignored: only the file states its version");
         } else if let Err(mistake) = overlay(root, &name, &value, findings) {
             findings.mistakes.push(mistake);
         }
+    }
+}
+
+/// Looks for a protection in a variable that sets nothing.
+fn note_ignored(variable: &str, value: &str, findings: &mut Findings) {
+    let words = protections::words(variable);
+    if protections::is_for_registry(variable) && !words.iter().any(|it| is_service_link(it)) {
+        let value = ConfigNode::scalar(value, ValueOrigin::Variable(variable.to_owned()));
+        let path = words[1..].join(".");
+        protections::ignored((variable, &path), &value, "is not a setting", findings);
     }
 }
 
@@ -232,7 +244,10 @@ fn overlay(
     let target = match schema::follow(&key) {
         Ok(target) if target.steps.len() < MAX_DEPTH => target,
         Ok(_) => return Err(Mistake::of_variable(variable, "the name is too long")),
-        Err(unknown) => return report_unknown(variable, &key, &unknown, findings),
+        Err(unknown) => {
+            note_ignored(variable, value, findings);
+            return report_unknown(variable, &key, &unknown, findings);
+        }
     };
 
     let reader = ValueReader {

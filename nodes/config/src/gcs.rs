@@ -69,7 +69,7 @@ impl GcsSettings {
             root: storage::root_prefix(gcs),
             chunk: gcs.read_or("chunksize", chunk, CHUNK),
             at_once: LEAST_AT_ONCE.max(gcs.read_or("maxconcurrency", scalar::count, AT_ONCE)),
-            user_agent: gcs.text("useragent"),
+            user_agent: gcs.read("useragent", crate::headers::header_value),
             credentials: credentials(gcs),
         }
     }

@@ -41,7 +41,7 @@ fn header_name(text: &str) -> Result<String, InvalidValue> {
 }
 
 /// RFC 9110, section 5.5: a control character could start another header.
-fn header_value(text: &str) -> Result<String, InvalidValue> {
+pub(crate) fn header_value(text: &str) -> Result<String, InvalidValue> {
     if text.chars().any(|c| c.is_control() && c != '\t') {
         return Err(InvalidValue::new(
             "is not the value of a header: it holds a control character",

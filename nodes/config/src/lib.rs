@@ -30,7 +30,6 @@ mod mirror;
 mod mistake;
 mod notifications;
 mod oidc;
-mod pasted;
 mod patterns;
 mod quota;
 mod reader;
@@ -44,13 +43,12 @@ mod storage;
 mod tls;
 mod trusted_proxies;
 mod ui;
-mod url;
 mod validation;
 mod verify;
 
 use std::path::PathBuf;
 
-use roadstead_yaml::{address, node, scalar, suggest};
+use roadstead_yaml::{address, node, pasted, scalar, suggest, url};
 
 pub use access::{AccessAction, AccessRule, AccessSettings, IdentityRule};
 pub use address::{HostPort, HostPortError, ListenAddr};
@@ -88,6 +86,7 @@ pub use mistake::{Mistake, Mistakes, ValueOrigin, Warning, without_password};
 pub use node::MAX_BYTES;
 pub use notifications::{Endpoint, EventAction, NotificationSettings};
 pub use oidc::{IssuerConnection, OIDC_PREFIX, OidcClientAuth, OidcSettings};
+pub use patterns::as_expressions;
 pub use quota::QuotaSettings;
 pub use redis::{
     RedisCredentials, RedisIdentity, RedisServers, RedisSettings, RedisTimeouts, RedisTls,
@@ -252,7 +251,9 @@ impl Config {
         complete: impl FnOnce(&mut ConfigNode),
     ) -> Result<LoadedConfig, Mistakes> {
         let mut findings = Findings::default();
-        let text = &*pasted::repaired(text, &mut findings);
+        let text = &*pasted::repaired(text, |line, warning| {
+            findings.warning("configuration", &ValueOrigin::Line(line), warning);
+        });
         let document = node::parse(text, &ValueOrigin::Line).map_err(|fault| {
             let reason = format!("{}{}", fault.reason, pasted::hint(text, &fault));
             Mistake::new("configuration", ValueOrigin::Line(fault.line), reason)
@@ -313,6 +314,7 @@ impl Config {
     ) -> (Self, Findings) {
         schema::expand_single_words(&mut tree);
         schema::complete_lists(&mut tree);
+        doubt::protections::written("", &tree, &mut findings);
         environment::apply(&mut tree, env, &mut findings);
         schema::complete_lists(&mut tree);
         schema::check(&tree, &mut findings);

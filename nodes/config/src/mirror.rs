@@ -184,6 +184,7 @@ impl MirrorSettings {
             reader.warning("repositories", text);
         }
         let pinned = with_and_without(prefix.as_ref(), reader.list("pinned", scalar::text));
+        let pinned = patterns::as_expressions(&pinned);
         patterns::check_repositories(reader, "repositories");
         patterns::check_repositories(reader, "pinned");
         let max_size = byte_limit(reader, "maxsize");

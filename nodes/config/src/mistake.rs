@@ -230,6 +230,8 @@ pub(crate) struct Findings {
     pub(crate) doubts: Vec<Doubt>,
     /// Access rules outside `access`: mistakes, if the configuration has no others.
     pub(crate) lost_access: Vec<Mistake>,
+    /// Settings that were meant as a protection, with its key. The reason is empty if they stand at that key.
+    pub(crate) protections: Vec<(String, Mistake)>,
     /// Keys that are no settings, and not meant as such: they define anchors.
     pub(crate) anchor_holders: HashSet<String>,
 }
@@ -288,8 +290,8 @@ pub fn without_password(value: &str) -> Cow<'_, str> {
     format!("{scheme}{user}{location}{query}").into()
 }
 
-/// Writes a key or a variable, shortened if it is very long. If the space after a colon is missing, the value is part
-/// of the key, and may be a secret.
+/// Writes a key or a variable, shortened if it is very long, and quoted if it has spaces or quotes. If the space after a
+/// colon is missing, the value is part of the key, and may be a secret.
 fn write_name(f: &mut Printable<'_, '_>, name: &str) -> fmt::Result {
     if let Some((name, _value)) = name.split_once(':') {
         write_name(f, name)?;
@@ -297,6 +299,9 @@ fn write_name(f: &mut Printable<'_, '_>, name: &str) -> fmt::Result {
     }
     match name.char_indices().nth(SHOWN_NAME_CHARS) {
         Some((end, _)) => write!(f, "{}...", name.split_at(end).0),
+        None if name.contains(|c: char| c.is_whitespace() || "\"'".contains(c)) => {
+            write!(f, "\"{name}\"")
+        }
         None => f.write_str(name),
     }
 }

@@ -1,6 +1,6 @@
 //! Patterns for repositories and tags, and those that cannot mean what their author meant.
 
-use roadstead_oci::{Name, Tag};
+use roadstead_oci::{Name, Tag, is_name_pattern};
 
 use crate::access::texts;
 
@@ -42,6 +42,29 @@ pub(crate) fn of_pull_rule(rule: &mut SettingReader<'_>) -> (Vec<String>, Vec<St
     (repositories, read("tags", PatternKind::Tags))
 }
 
+/// `repositories` of a rule in `access`.
+pub(crate) fn of_access_rule(rule: &mut SettingReader<'_>) -> Vec<String> {
+    let texts = texts(
+        rule,
+        "repositories",
+        |text| match PatternKind::Repositories.flaw(text) {
+            Some(reason) if !is_name_pattern(text) => Err(InvalidValue::new(reason)),
+            _ => Ok(text.to_owned()),
+        },
+    );
+    if texts.len() == rule.items("repositories").len() {
+        check_repositories(rule, "repositories");
+    }
+    texts
+}
+
+/// The patterns as an author of regular expressions means them: `v.*` is `v**`. They match all that they match as they are
+/// written. Code that removes content keeps what either reading keeps.
+pub fn as_expressions(patterns: &[String]) -> Vec<String> {
+    let widened = |it: &String| without_expressions(it, "**");
+    patterns.iter().map(widened).collect()
+}
+
 /// Reports the doubtful ones in another list of patterns for repositories.
 pub(crate) fn check_repositories(reader: &mut SettingReader<'_>, key: &str) {
     check(reader, key, PatternKind::Repositories);
@@ -66,8 +89,16 @@ fn required(
 
 fn check(reader: &mut SettingReader<'_>, key: &str, kind: PatternKind) {
     for found in reader.texts(key) {
-        if let Some(reason) = kind.flaw(found.text) {
-            reader.doubt(&found, reason);
+        // Names have a dot after a word, as in `nightly.1`, but hardly after another separator.
+        let is_expression = ["-.*", "_.*", "..*"]
+            .iter()
+            .any(|it| found.text.contains(it));
+        match kind.flaw(found.text) {
+            Some(reason) if is_expression || !kind.can_match(found.text) => {
+                reader.doubt(&found, reason);
+            }
+            Some(reason) => reader.warning(key, format!("{:?} {reason}", found.text)),
+            None => {}
         }
     }
 }

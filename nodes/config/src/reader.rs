@@ -211,7 +211,8 @@ impl<'a> SettingReader<'a> {
         let Some(reason) = scalar::missing_unit(found.text) else {
             return self.parse(&found, parse);
         };
-        if StrictSection::of(&found.key).is_some() {
+        let removes = StrictSection::of(&found.key).is_some() && key != "freshness";
+        if removes && !scalar::means_nanoseconds(found.text) {
             self.doubt(&found, reason);
             return None;
         }

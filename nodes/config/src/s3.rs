@@ -165,7 +165,7 @@ impl S3Settings {
                 fips: flag(s3, "usefipsendpoint", false),
             },
             redirect_endpoint: s3.read("redirectendpoint", redirect_endpoint),
-            user_agent: s3.text("useragent"),
+            user_agent: s3.read("useragent", crate::headers::header_value),
             region,
             endpoint,
             bucket,

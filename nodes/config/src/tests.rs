@@ -2,6 +2,7 @@
 
 mod golden;
 mod panics;
+mod pasted;
 pub(crate) mod recipe;
 mod samples;
 
@@ -161,7 +162,7 @@ fn control_characters_in_keys_are_escaped() {
     let text = "version: 0.1\nstorage: inmemory\n\"\\e[31mred\\n\\u202e\\\"'\": 1\n";
     let loaded = Config::load(text, []).unwrap();
     let reported: Vec<String> = loaded.warnings.iter().map(ToString::to_string).collect();
-    let key = r#"\u{1b}[31mred\n\u{202e}"' (line 3): "#;
+    let key = r#""\u{1b}[31mred\n\u{202e}"'" (line 3): "#;
     assert!(
         reported.iter().any(|line| line.starts_with(key)),
         "{reported:?}"

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::Result;
-use roadstead_check::{Finding, Report};
-use roadstead_config::{Config, DriverKind, LoadedConfig, parse_period};
+use anyhow::{Context as _, Result, anyhow};
+use roadstead_check::{Finding, InForce, Report, Role};
+use roadstead_config::{Config, LoadedConfig, parse_period};
 use tokio::runtime::Runtime;
 
 use crate::configuration::load_to_check;
@@ -39,7 +39,12 @@ pub(crate) fn run(
     output: &Output,
 ) -> Result<ExitCode> {
     let mut out = output::stdout();
-    let report = match (load_to_check(path), output.is_json) {
+    let mut in_force = Vec::new();
+    let judged =
+        load_to_check(path).and_then(|(loaded, name)| judge(loaded, &mut in_force).context(name));
+    let clauses = InForce::clauses(&in_force);
+    let summary = |config: &Config| summary(config) + &clauses;
+    let report = match (judged, output.is_json) {
         (Err(error), false) => return Err(error),
         (Err(error), true) => {
             let causes = crate::log::causes(&error);
@@ -69,11 +74,30 @@ pub(crate) fn run(
         }
     };
     if output.is_json {
-        writeln!(out, "{:#}", report.to_json())?;
+        let mut document = report.to_json();
+        document["in_force"] = in_force.iter().map(InForce::to_json).collect();
+        writeln!(out, "{document:#}")?;
     } else {
-        write!(out, "\n{report}")?;
+        writeln!(out, "\n{}{clauses}", report.to_string().trim_end())?;
     }
     Ok(ExitCode::from(u8::from(report.has_failed())))
+}
+
+/// Fails where a start fails, and for doubtful settings. Adds the protections of servers that would start.
+fn judge(loaded: LoadedConfig, in_force: &mut Vec<InForce>) -> Result<LoadedConfig> {
+    let (config, roles) = (&loaded.config, Role::all_of(&loaded.config));
+    if let Err(error) = Role::all_accept(config) {
+        // An unknown key is often the cause of a missing one.
+        let mut lines = vec![crate::log::causes(&error)];
+        lines.extend(loaded.warnings.iter().map(|it| format!("warning: {it}")));
+        return Err(anyhow!(lines.join("\n")));
+    }
+    in_force.extend(roles.iter().map(|role| InForce::of(config, *role)));
+    let clauses = InForce::clauses(in_force);
+    let certain = loaded.without_doubts();
+    certain.map_err(|doubts| {
+        anyhow!("{doubts}\na server would start, and log this as an error{clauses}")
+    })
 }
 
 fn connect(config: &Config, limit: Duration, mut findings: Vec<Finding>) -> Result<Report> {
@@ -92,17 +116,19 @@ fn warnings(loaded: &LoadedConfig) -> Vec<String> {
 }
 
 fn summary(config: &Config) -> String {
-    match (&config.storage.driver, &config.metadata) {
-        (DriverKind::Unnamed, Some(member)) => format!(
+    match (
+        Role::all_of(config).first(),
+        &config.metadata,
+        &config.gateway,
+    ) {
+        (Some(Role::Member), Some(member), _) => format!(
             "the configuration is valid: member {} of the metadata service on {}; a registry would need storage",
             member.id, member.addr
         ),
-        (DriverKind::Unnamed | DriverKind::InMemory, None)
-            if let Some(gateway) = &config.gateway =>
-        {
+        (Some(Role::Gateway), _, Some(gateway)) => {
             format!("the configuration is valid: a gateway on {}", gateway.addr)
         }
-        (DriverKind::Unnamed, None) => {
+        (None, ..) => {
             "the configuration is valid for `roadstead cluster` only, since it has no storage"
                 .to_owned()
         }

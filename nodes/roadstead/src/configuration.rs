@@ -53,14 +53,15 @@ fn warn_of_defaults(config: &Config, path: Option<&Path>, prefix: &str) -> Resul
     Ok(())
 }
 
-/// As [`load`], for `roadstead check`: a file for a gateway need not have `storage`, and doubtful settings are mistakes.
-pub(crate) fn load_to_check(argument: Option<PathBuf>) -> Result<LoadedConfig> {
+/// As [`load`], for `roadstead check`: a file for a gateway need not have `storage`, and the text names it in errors.
+pub(crate) fn load_to_check(argument: Option<PathBuf>) -> Result<(LoadedConfig, String)> {
     let (loaded, path) = read_with(argument, Config::load_to_check)?;
     warn_of_defaults(&loaded.config, path.as_deref(), ANY_SETTING)?;
-    loaded.without_doubts().with_context(|| match path {
+    let name = match path {
         Some(path) => format!("the configuration {}", path.display()),
         None => "the configuration".to_owned(),
-    })
+    };
+    Ok((loaded, name))
 }
 
 /// As [`load`], for a gateway: the file need not have `storage`.
@@ -107,10 +108,9 @@ pub(crate) fn read_text(path: &Path) -> Result<String> {
 }
 
 /// The configuration that a process would have that starts now with this text in its file.
-pub(crate) fn load_text(path: &Path, text: &str) -> Result<Config> {
+pub(crate) fn load_text(path: &Path, text: &str) -> Result<LoadedConfig> {
     let loaded = Config::load(text, registry_variables()?);
-    let loaded = loaded.with_context(|| format!("the configuration {}", path.display()))?;
-    Ok(loaded.config)
+    loaded.with_context(|| format!("the configuration {}", path.display()))
 }
 
 /// Compares a configuration file of an image with the original.

@@ -4,8 +4,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use roadstead_acme::CopySource;
+use roadstead_check::Role;
 use roadstead_config::{CertificateSource, Config, GatewaySettings};
 use roadstead_gateway::{
     ClusterNodes, ConfiguredNodes, Gateway, GatewayOptions, GatewayTelemetry, NodeDiscovery,
@@ -38,16 +39,8 @@ const CONNECTIONS: usize = 6500;
 
 pub(crate) fn run(path: Option<PathBuf>) -> Result<ExitCode> {
     let loaded = configuration::load_for_gateway(path)?;
-    process::run_server(loaded, |config, _instance, log| {
+    process::run_server(loaded, Role::Gateway, |config, _instance, log| {
         let settings = config.gateway.clone().unwrap_or_default();
-        ensure!(
-            metadata::is_cluster(&config) || !settings.upstreams.is_empty(),
-            "gateway.upstreams is missing from the configuration; write for example [node-a:5000, node-b:5000], or cluster.metadata"
-        );
-        ensure!(
-            metadata::is_cluster(&config) || settings.fallback.is_empty(),
-            "gateway.fallback has no effect without cluster.metadata; write these nodes in gateway.upstreams"
-        );
         process::block_on(serve(&config, &settings, log))
     })
 }

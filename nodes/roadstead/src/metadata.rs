@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{Context as _, Result};
+use roadstead_check::Role;
 use roadstead_config::{HostPort, ListenAddr, MetadataMember};
 use roadstead_listen::BindError;
 use roadstead_metadata_client::read_state;
@@ -19,7 +20,8 @@ use tokio::net::TcpListener;
 use crate::{configuration, debug, process, signals};
 
 pub(crate) fn run(import: Option<PathBuf>, path: Option<PathBuf>) -> Result<ExitCode> {
-    process::run_server(configuration::load(path)?, |config, _instance, log| {
+    let loaded = configuration::load(path)?;
+    process::run_server(loaded, Role::Member, |config, _instance, log| {
         let identity = identity(config.cluster.as_ref())?;
         let member = config.metadata.context(
             "metadata is missing from the configuration; write id, dir and peers (see docs/configuration.md)",

@@ -1,6 +1,7 @@
 //! The log and the runtime of a subcommand.
 
 use anyhow::Result;
+use roadstead_check::Role;
 use roadstead_config::{Config, LoadedConfig};
 use roadstead_telemetry::log::LogHandle;
 use tokio::runtime::Runtime;
@@ -28,16 +29,26 @@ pub(crate) fn run_command<T>(
 
 /// Runs a server with a log, and mails the error that ends it. It gets a unique name for this process.
 pub(crate) fn run_server<T>(
-    LoadedConfig { config, warnings }: LoadedConfig,
+    loaded: LoadedConfig,
+    role: Role,
     server: impl FnOnce(Config, String, LogHandle) -> Result<T>,
 ) -> Result<T> {
     let instance = Uuid::new_v4().to_string();
-    let logging = log::start(&config.log, &config.log.hooks, &instance)?;
-    for warning in warnings {
-        tracing::warn!("{warning}");
-    }
+    let logging = log::start(&loaded.config.log, &loaded.config.log.hooks, &instance)?;
+    log_findings(&loaded);
     open_files::raise();
-    let ended = server(config, instance, logging.lines.clone());
+    let verdict = role.accepts(&loaded.config);
+    let ended = verdict.and_then(|()| server(loaded.config, instance, logging.lines.clone()));
     logging.finish(ended.as_ref().err());
     ended
+}
+
+/// Logs the warnings and the doubtful settings, at a start and at a reload.
+pub(crate) fn log_findings(loaded: &LoadedConfig) {
+    for warning in &loaded.warnings {
+        tracing::warn!("{warning}");
+    }
+    for doubt in loaded.config.doubts.all() {
+        tracing::error!(section = doubt.section(), "{doubt}");
+    }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
 use roadstead_api::{ApiService, Health, Registry};
+use roadstead_check::Role;
 use roadstead_config::{Config, DriverKind, systemd_variables};
 use roadstead_content::{Backend, Content};
 use roadstead_http_server::{self as http_server, DrainOutcome};
@@ -57,11 +58,20 @@ pub(crate) enum ServerRole {
     Node,
 }
 
+impl From<ServerRole> for Role {
+    fn from(role: ServerRole) -> Self {
+        match role {
+            ServerRole::Alone => Self::Registry,
+            ServerRole::Node => Self::Node,
+        }
+    }
+}
+
 pub(crate) fn run(path: Option<PathBuf>, role: ServerRole) -> Result<ExitCode> {
     // This changes the environment, so it precedes the first thread.
     let inherited = SystemdSockets::take(&systemd_variables())?;
     let (loaded, file) = configuration::load_with_path(path)?;
-    process::run_server(loaded, |config, instance, log| {
+    process::run_server(loaded, role.into(), |config, instance, log| {
         let process = ServerProcess {
             instance,
             inherited,
@@ -73,9 +83,6 @@ pub(crate) fn run(path: Option<PathBuf>, role: ServerRole) -> Result<ExitCode> {
 }
 
 fn run_logged(config: Config, process: ServerProcess, log: LogHandle) -> Result<ExitCode> {
-    for doubt in config.doubts.all() {
-        tracing::error!(section = doubt.section(), "{doubt}");
-    }
     let disk_threads = match config.storage.driver {
         DriverKind::Filesystem { max_threads, .. } => max_threads,
         _ => DISK_THREADS,
@@ -142,7 +149,7 @@ async fn serve_from(
     process: ServerProcess,
     (tls, redirects): (Option<ServerTls>, Redirects),
     telemetry: &Telemetry,
-    signals: Signals,
+    mut signals: Signals,
 ) -> Result<DrainOutcome> {
     let (drain, role, metrics) = (signals.drain.clone(), process.role, &telemetry.metrics);
     let backend = open_backend(&store, config, role, telemetry, redirects).await?;
@@ -170,8 +177,8 @@ async fn serve_from(
     let jobs = registry.jobs(metrics, notifier.clone(), &drain);
     let commands = jobs.dispatcher.clone();
     let api = wiring::http_options(config, ready, &registry, requests, notifier, commands).await?;
-    let rules = api.authenticator.access_rules();
-    access_reload::start(process.file.as_deref(), config, rules, &drain)?;
+    let watched = process.file.as_ref().zip(api.authenticator.access_rules());
+    access_reload::start(watched, config, role, metrics, &mut signals)?;
     logins::start(role, &registry, &api, membership.cold.as_ref(), &drain).await;
     // Scripts send commands as soon as the log says that the registry listens.
     let socket = open_socket(config, role);

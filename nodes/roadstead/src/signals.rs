@@ -19,6 +19,8 @@ pub(crate) struct Signals {
     at_once: CancellationToken,
     /// SIGHUP. Also caught by processes that reload nothing: otherwise it would end them.
     pub(crate) hangup: Signal,
+    /// Another task reloads the access rules on SIGHUP.
+    pub(crate) reloads_rules: bool,
 }
 
 impl Signals {
@@ -29,6 +31,9 @@ impl Signals {
 
     /// For a process that reloads nothing.
     pub(crate) fn ignore_hangups(mut self, reason: &'static str) {
+        if self.reloads_rules {
+            return;
+        }
         tokio::spawn(async move {
             while let Some(Some(())) = self.drain.run_until_cancelled(self.hangup.recv()).await {
                 tracing::info!("SIGHUP ignored: {reason}");
@@ -69,6 +74,7 @@ pub(crate) fn listen(log: LogHandle) -> Result<Signals> {
         drain,
         at_once,
         hangup,
+        reloads_rules: false,
     })
 }
 

@@ -184,11 +184,7 @@ pub(crate) struct SharedStorage {
 pub(crate) async fn shared(config: &Config) -> Result<SharedStorage> {
     let (mut lock, mut start) = (None, None);
     let driver: Arc<dyn Driver> = match &config.storage.driver {
-        DriverKind::InMemory => {
-            bail!(
-                "storage.inmemory: the nodes of a cluster share their storage; write filesystem, s3, azure or gcs"
-            )
-        }
+        DriverKind::InMemory => bail!(bucket::NOT_SHARED),
         DriverKind::Filesystem { root, .. } => {
             let driver = FilesystemDriver::open(root)?;
             lock = Some(RootLock::shared(root)?);

@@ -59,6 +59,12 @@ pub enum MailError {
     Thread(#[source] std::io::Error),
 }
 
+/// Fails for an address that no mail can have.
+pub fn validate(hook: &MailHook) -> Result<(), MailError> {
+    let mut addresses = hook.to.iter().chain([&hook.from]);
+    addresses.try_for_each(|it| sender::mailbox(it).map(drop))
+}
+
 /// Connects to the mail server of a hook and logs in, and sends no mail. Blocks.
 pub fn try_server(hook: &MailHook) -> Result<(), String> {
     let sender = SmtpSender::new(hook).map_err(|error| error.to_string())?;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use anyhow::{Result, bail};
 use roadstead_clouds::{
     check_deletions, check_signatures, connect_azure, connect_azure_unchecked, connect_gcs,
-    connect_gcs_unchecked, require_fences,
+    connect_gcs_unchecked, require_fences, validate_azure, validate_gcs,
 };
 use roadstead_config::{
     Config, DriverKind, aws_ca_bundle, azure_variables, google_variables, without_password,
@@ -19,6 +19,19 @@ use roadstead_storage_driver::claim::ClaimError;
 /// The error of commands that need storage, if the file names none.
 pub const NO_DRIVER: &str =
     "storage is missing from the configuration; name a driver, for example storage: filesystem";
+
+/// The error of a node whose storage is its own memory.
+pub const NOT_SHARED: &str = "storage.inmemory: the nodes of a cluster share their storage; write filesystem, s3, azure or gcs";
+
+/// Fails if no storage can be opened with these settings. Reads no file, and sends no request.
+pub fn validate(driver: &DriverKind) -> Result<()> {
+    match driver {
+        DriverKind::Unnamed => bail!(NO_DRIVER),
+        DriverKind::Azure(settings) => Ok(validate_azure(settings)?),
+        DriverKind::Gcs(settings) => Ok(validate_gcs(settings)?),
+        DriverKind::S3(_) | DriverKind::Filesystem { .. } | DriverKind::InMemory => Ok(()),
+    }
+}
 
 /// The processes that write to a store at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -24,11 +24,15 @@ pub fn client(config: &Config, budget: Duration) -> Result<RemoteMetadata> {
 }
 
 /// The credentials of a process of the cluster. They are mandatory.
-pub fn identity(cluster: Option<&ClusterSettings>) -> Result<ClusterIdentity> {
-    let credentials = cluster.and_then(|cluster| cluster.credentials.as_ref()).context(
+pub fn credentials(cluster: Option<&ClusterSettings>) -> Result<&ClusterCredentials> {
+    cluster.and_then(|cluster| cluster.credentials.as_ref()).context(
         "cluster.secret is missing from the configuration; write the same for all processes (openssl rand -base64 32), or cluster.tls",
-    )?;
-    match credentials {
+    )
+}
+
+/// The keys of these credentials. Reads their files.
+pub fn identity(cluster: Option<&ClusterSettings>) -> Result<ClusterIdentity> {
+    match credentials(cluster)? {
         ClusterCredentials::Secret(secret) => {
             let previous = cluster.and_then(|cluster| cluster.previous_secret.as_ref());
             let previous = previous.map(|previous| previous.expose().as_bytes());
@@ -45,7 +49,7 @@ pub fn identity(cluster: Option<&ClusterSettings>) -> Result<ClusterIdentity> {
 }
 
 /// The members of the metadata service: `cluster.metadata`, else the peers of the configured member.
-fn members(config: &Config) -> Result<Vec<String>> {
+pub fn members(config: &Config) -> Result<Vec<String>> {
     let named = config
         .cluster
         .as_ref()

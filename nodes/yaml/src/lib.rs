@@ -3,8 +3,10 @@
 
 pub mod address;
 pub mod node;
+pub mod pasted;
 pub mod scalar;
 pub mod suggest;
+pub mod url;
 
 /// Where a value was set.
 #[derive(Clone, Debug, PartialEq, Eq)]

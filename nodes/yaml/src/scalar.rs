@@ -226,6 +226,18 @@ fn without_unit(text: &str, number: i64) -> InvalidValue {
     invalid.tolerated("the default is used")
 }
 
+/// Whether a number without a unit is a round or a long period in nanoseconds. Hours or days that are written in seconds,
+/// milliseconds or microseconds are neither.
+pub fn means_nanoseconds(text: &str) -> bool {
+    const SECOND: i64 = 1_000_000_000;
+
+    integer(text).is_ok_and(|number| match number / SECOND {
+        ..300 => number % SECOND == 0,
+        300..86_400 => number % (60 * SECOND) == 0,
+        _ => true,
+    })
+}
+
 /// The remedy, if a period that may last for days is a number without a unit.
 pub fn missing_unit(text: &str) -> Option<String> {
     let number = integer(text).ok().filter(|number| *number > 0)?;

@@ -13,7 +13,12 @@ fn a_mirror_with_a_doubtful_setting_keeps_its_images_while_others_expire() {
     let hub = hub(&image);
     let settings = mirrors(&[
         ("doubtful", &hub.url(), "ttl: 1s\npined: ['library/*']"),
-        ("proper", &hub.url(), "ttl: 1s"),
+        ("pinning", &hub.url(), "ttl: 1s\npinned: ['lib.*']"),
+        (
+            "proper",
+            &hub.url(),
+            "ttl: 1000000000\nmaxsize:\npinned: ['base.*']",
+        ),
     ]);
     let registry = Registry::roadstead(Options::default().yaml(&settings));
     let is_cached = |mirror: &str| {
@@ -26,7 +31,7 @@ fn a_mirror_with_a_doubtful_setting_keeps_its_images_while_others_expire() {
             .is_file()
     };
     let deadline = Duration::from_mins(2);
-    for mirror in ["doubtful", "proper"] {
+    for mirror in ["doubtful", "pinning", "proper"] {
         registry
             .repository(&format!("{mirror}/library/alpine"))
             .assert_serves("3", &image);
@@ -44,5 +49,5 @@ fn a_mirror_with_a_doubtful_setting_keeps_its_images_while_others_expire() {
             "{output}"
         );
     }
-    assert!(is_cached("doubtful"));
+    assert!(is_cached("doubtful") && is_cached("pinning"));
 }

@@ -1,24 +1,23 @@
-//! Finds `auth` and `access` under a wrong name or indentation. Without them the registry allows everything.
+//! Finds access rules under a wrong name or indentation. Without them every user may do everything.
 //!
 //! They are known by their content: files of the CNCF registry have similar names, such as `accesslog`.
 
-use super::{Doubt, StrictSection, is_within};
+use super::{Doubt, StrictSection, is_within, protections};
 use crate::mistake::{Findings, Mistake, ValueOrigin};
 use crate::node::ConfigNode;
 use crate::{AuthSettings, Config, suggest};
 
-const CONTROLLERS: [&str; 3] = ["htpasswd", "token", "silly"];
 const LISTS: [&str; 2] = ["rules", "identities"];
 
-const NO_LOGIN: &str = "every client may do everything without a login";
+const FAULT: &str = "is not a setting";
 const NO_RULES: &str = "every user could do everything";
 
-fn resembles(name: &str, section: &str) -> bool {
+pub(super) fn resembles(name: &str, section: &str) -> bool {
     suggest::nearest(name, [section]).is_some()
 }
 
 /// Unlike [`resembles`], not for longer words such as `authors`.
-fn is_mistyped(name: &str, section: &str) -> bool {
+pub(super) fn is_mistyped(name: &str, section: &str) -> bool {
     resembles(name, section) && name.len() <= section.len() + 1
 }
 
@@ -37,12 +36,6 @@ fn holds_rule(node: &ConfigNode) -> bool {
     has_any(node, &["actions"]) && has_any(node, &subjects) || below.any(holds_rule)
 }
 
-fn holds_controller(name: &str, node: &ConfigNode) -> bool {
-    let mut entries = node.entries().iter();
-    CONTROLLERS.contains(&name.to_lowercase().as_str()) && has_any(node, &["realm", "path"])
-        || entries.any(|(name, value)| holds_controller(name, value))
-}
-
 fn lost_access(
     key: &str,
     origin: ValueOrigin,
@@ -51,18 +44,6 @@ fn lost_access(
 ) {
     let reason = format!("{fault}, so {NO_RULES}; {remedy}");
     findings.lost_access.push(Mistake::new(key, origin, reason));
-}
-
-fn lost_auth(
-    key: &str,
-    origin: ValueOrigin,
-    (fault, remedy): (&str, &str),
-    findings: &mut Findings,
-) {
-    let mistake = Mistake::new(key, origin, format!("{fault}, so {NO_LOGIN}; {remedy}"));
-    findings
-        .doubts
-        .push(Doubt::new(StrictSection::Auth, mistake));
 }
 
 /// Reports a key in `access` that is not read as it is written.
@@ -81,8 +62,6 @@ pub(super) fn in_access(
 
 /// Looks at a key of the file that the format does not have.
 pub(super) fn unknown_key((key, name, value): (&str, &str, &ConfigNode), findings: &mut Findings) {
-    const FAULT: &str = "is not a setting";
-
     let origin = value.origin.clone();
     let is_top_map = key == name && !value.entries().is_empty();
     if is_within(key, "access") {
@@ -97,27 +76,19 @@ pub(super) fn unknown_key((key, name, value): (&str, &str, &ConfigNode), finding
         let remedy = "write the rules below access, which has no indentation";
         lost_access(key, origin.clone(), (FAULT, remedy), findings);
     }
-    if holds_controller(name, value) || is_top_map && is_mistyped(name, "auth") {
-        let remedy = "write htpasswd or token below auth, which has no indentation";
-        lost_auth(key, origin, (FAULT, remedy), findings);
+    protections::ignored((key, key), value, FAULT, findings);
+    if is_top_map && is_mistyped(name, "auth") {
+        let mistake = Mistake::new(key, origin, FAULT);
+        findings.protections.push(("auth".to_owned(), mistake));
     }
 }
 
 /// Looks at a variable that names no key. Other programs have variables such as `REGISTRY_ACCESS_TOKEN`.
 pub(super) fn unknown_variable(variable: &str, parts: &[String], findings: &mut Findings) {
-    const FAULT: &str = "is not a setting";
-
     let (key, origin) = (parts.join("."), ValueOrigin::Variable(variable.to_owned()));
     let parts: Vec<&str> = parts.iter().map(String::as_str).collect();
     let is_list = |name: &str| LISTS.iter().any(|list| is_mistyped(name, list));
     let has_rules = |pair: &[&str]| matches!(pair, [outer, list] if resembles(outer, "access") && is_list(list));
-    let is_auth = match parts[..] {
-        ["htpasswd", "path" | "realm"] => true,
-        [outer, name, _, ..] => {
-            outer != "auth" && resembles(outer, "auth") && CONTROLLERS.contains(&name)
-        }
-        _ => false,
-    };
     if matches!(parts[..], ["access", list, _, ..] if LISTS.contains(&list)) {
         in_access(
             &key,
@@ -130,9 +101,6 @@ pub(super) fn unknown_variable(variable: &str, parts: &[String], findings: &mut 
     {
         let remedy = "begin the name with REGISTRY_ACCESS_RULES or REGISTRY_ACCESS_IDENTITIES";
         lost_access(&key, origin, (FAULT, remedy), findings);
-    } else if is_auth {
-        let remedy = "begin the name with REGISTRY_AUTH_";
-        lost_auth(&key, origin, (FAULT, remedy), findings);
     }
 }
 
@@ -142,24 +110,32 @@ pub(super) fn ignored_line(line: &str, number: usize, findings: &mut Findings) {
         "is in a second document, which is not read",
         "remove the --- above it",
     );
-    match line.split_once(':') {
-        Some(("access", _)) => lost_access("access", ValueOrigin::Line(number), texts, findings),
-        Some(("auth", _)) => lost_auth("auth", ValueOrigin::Line(number), texts, findings),
-        _ => {}
-    }
+    let (name, origin) = (
+        line.split(':').next().unwrap_or_default(),
+        ValueOrigin::Line(number),
+    );
+    let key = match (name, name.trim()) {
+        ("access", _) => return lost_access(name, origin, texts, findings),
+        ("auth", _) => "auth",
+        (_, "tls") => "http.tls",
+        (_, "clientcas") => "http.tls.clientcas",
+        _ => return,
+    };
+    let mistake = Mistake::new(key, origin, texts.0);
+    findings.protections.push((key.to_owned(), mistake));
 }
 
-/// Keeps the findings about sections that the configuration lacks in the end. Lost rules are a mistake. A lost `auth`
-/// is only doubtful, since the CNCF registry starts with such a file.
+/// Keeps the findings about sections that the configuration lacks in the end. Lost rules are a mistake. Other lost
+/// protections are only doubtful, since the CNCF registry starts with such a file.
 pub(crate) fn settle_guards(root: &ConfigNode, config: &Config, findings: &mut Findings) {
     if config.access.is_none() {
         findings.mistakes.append(&mut findings.lost_access);
     }
-    if config.auth != AuthSettings::None {
-        findings
-            .doubts
-            .retain(|it| it.section != StrictSection::Auth);
+    // An incomplete section is a mistake already.
+    if findings.mistakes.is_empty() {
+        protections::written("", root, findings);
     }
+    protections::settle(root, findings);
     if let Some(empty) = root.get("access").filter(|it| it.is_blank())
         && matches!(config.auth, AuthSettings::Htpasswd { .. })
     {
@@ -173,6 +149,7 @@ pub(crate) fn settle_guards(root: &ConfigNode, config: &Config, findings: &mut F
 
 #[cfg(test)]
 mod tests {
+    use super::protections::NO_LOGIN;
     use crate::{Config, LoadedConfig, Mistakes};
 
     const LOGIN: &str = "{htpasswd: {realm: r, path: /p}}";
@@ -210,12 +187,12 @@ mod tests {
         let identity = "issuer: 'https://a.example', audience: a, claims: {a: b}, repositories: [a], actions: [pull]";
         let with = |more| format!("auth: LOGIN\naccess: {{identities: [{{{identity}, {more}}}]}}");
         for (yaml, variable, consequence) in [
-            ("Auth: LOGIN", "", super::NO_LOGIN),
-            ("authentication: LOGIN", "", super::NO_LOGIN),
-            ("http: {auth: LOGIN}", "", super::NO_LOGIN),
-            ("auth:\nhtpasswd: {realm: r, path: /p}", "", super::NO_LOGIN),
-            ("---\nauth: LOGIN", "", super::NO_LOGIN),
-            ("", "REGISTRY_AUHT_HTPASSWD_PATH", super::NO_LOGIN),
+            ("Auth: LOGIN", "", NO_LOGIN),
+            ("authentication: LOGIN", "", NO_LOGIN),
+            ("http: {auth: LOGIN}", "", NO_LOGIN),
+            ("auth:\nhtpasswd: {realm: r, path: /p}", "", NO_LOGIN),
+            ("---\nauth: LOGIN", "", NO_LOGIN),
+            ("", "REGISTRY_AUHT_HTPASSWD_PATH", NO_LOGIN),
             ("auth: LOGIN\naccess:", "", "every user may do everything"),
             (with("ref: main").as_str(), "", "may allow more"),
             (with("claims: {c: d}").as_str(), "", "may allow more"),

@@ -1,7 +1,7 @@
 //! Finds the unknown, repeated and empty keys that concern a section which removes content: in the section, and where a
 //! wrong indentation or spelling has put them.
 
-use super::{Doubt, StrictSection, guards, is_within};
+use super::{Doubt, StrictSection, guards, is_within, protections};
 use crate::mistake::{Findings, Mistake, ValueOrigin};
 use crate::node::{ConfigNode, NodeValue, RepeatedKey};
 use crate::schema;
@@ -30,7 +30,7 @@ impl StrictSection {
             Self::Immutable => &["immut"],
             Self::Gc => &["garbage"],
             Self::UploadPurging => &["upload", "purg"],
-            Self::Proxy | Self::Mirrors | Self::Auth | Self::Access => &[],
+            Self::Proxy | Self::Mirrors | Self::Auth | Self::Access | Self::Protection(_) => &[],
         };
         let (own_parent, own_name) = self.parent_and_name();
         let name = name.to_lowercase();
@@ -51,7 +51,11 @@ impl StrictSection {
             Self::Retention => &["undo", "inuse", "ignorepulls", "keep"],
             Self::Gc => &["grace", "untagged"],
             Self::Proxy | Self::Mirrors => &["pinned", "remoteurl"],
-            Self::Immutable | Self::UploadPurging | Self::Auth | Self::Access => &[],
+            Self::Immutable
+            | Self::UploadPurging
+            | Self::Auth
+            | Self::Access
+            | Self::Protection(_) => &[],
         };
         let is_above = parent.is_empty() || is_within(self.key(), parent);
         distinct.contains(&name)
@@ -77,10 +81,8 @@ pub(crate) fn unknown_key(
         let is_present = section.find(root).is_some();
         let is_misspelt = (is_section || is_present) && section.is_misspelt(parent, name, nearest);
         let (reason, meant) = if is_section && section.is_named(name) {
-            let reason = format!(
-                "is misplaced; indent it so that its path is {}",
-                section.key()
-            );
+            let above = section.key().split(name).next().unwrap_or_default();
+            let reason = format!("is misplaced; indent it so that its path is {above}{name}");
             (reason, None)
         } else if is_within(key, section.key()) || is_misspelt {
             (remedy(section, name).to_owned(), nearest)
@@ -158,6 +160,7 @@ pub(crate) fn unknown_variable(
 
 /// Looks at a key that a map has twice. `key` is its path.
 pub(crate) fn repeated_key(key: &str, repeated: &RepeatedKey, findings: &mut Findings) {
+    protections::written(key, &repeated.earlier, findings);
     if is_within(key, "access.identities") {
         let texts = (
             "is repeated",
@@ -205,7 +208,11 @@ pub(crate) fn ignored_sections(text: &str, from: usize, findings: &mut Findings)
 /// Looks for keys without a value, as an unset variable of a template leaves them. An empty section counts as absent.
 pub(crate) fn empty_keys(root: &ConfigNode, findings: &mut Findings) {
     for section in StrictSection::DELETING {
-        if let Some(node) = section.find(root) {
+        // Templates write `proxy` with empty values where no cache is wanted.
+        if let Some(node) = section
+            .find(root)
+            .filter(|it| section != StrictSection::Proxy || it.is_set())
+        {
             empty_below(section, section.key(), node, findings);
         }
     }
@@ -221,7 +228,11 @@ fn empty_below(section: StrictSection, key: &str, node: &ConfigNode, findings: &
         let name = key.rsplit('.').next().and_then(|it| it.split('[').next());
         let matters = !matches!(section, StrictSection::Proxy | StrictSection::Mirrors)
             || matches!(name, Some("ttl" | "maxsize" | "pinned"));
-        if matters && value.is_blank() {
+        // These name images to keep, and their default keeps none.
+        let protects = key.contains("].keep.") || key.ends_with(']') || name == Some("deletable");
+        if matters && value.is_blank() && !protects {
+            findings.warning(&key, &value.origin, "is empty; the default is used");
+        } else if matters && value.is_blank() {
             let mistake = Mistake::new(&key, value.origin.clone(), EMPTY);
             findings.doubts.push(Doubt::new(section, mistake));
         }

@@ -90,6 +90,12 @@ fn proper_settings_switch_nothing_off() {
         ),
         format!("{ALL}proxy: {{remoteurl: '', ttl: ''}}\n"),
         ALL.replace("storage:\n", "storage: filesystem\nstorage:\n"),
+        ALL.replace("[v*]", "[nightly.*]")
+            .replace("v1.*", "release.*"),
+        ALL.replace("30d", "604800000000000"),
+        ALL.replace(" 30d", "")
+            .replace(" false", "")
+            .replace("3d", "~"),
         ALL.replace("undo: 2w", "undo: 0\n  ignorepulls: []"),
     ] {
         let loaded = load(&text, &[]).without_doubts();
@@ -263,7 +269,7 @@ fn a_repeated_key_switches_its_section_off() {
 }
 
 #[test]
-fn an_empty_key_switches_its_section_off() {
+fn an_empty_key_for_images_to_keep_switches_its_section_off() {
     assert_doubts(&[
         (
             " 7 days",
@@ -271,15 +277,6 @@ fn an_empty_key_switches_its_section_off() {
             "retention",
             "keep.pushedwithin (line 30): is empty",
         ),
-        ("2w", "''", "retention", "retention.undo"),
-        ("3d", "~", "gc", "gc.grace"),
-        (
-            "enabled: true",
-            "enabled:",
-            "purge",
-            "uploadpurging.enabled",
-        ),
-        (" 30d", "", "a.example", "a.example.ttl"),
         ("[library/*]", "['']", "a.example", "pinned[0]"),
     ]);
 }
@@ -297,6 +294,8 @@ fn a_number_without_its_unit_switches_its_section_off() {
         ("3d", "30", "gc", "30d or 30h"),
         ("age: 2d", "age: 6048000", "purge", "write 70d"),
         ("30d", "2592000", "a.example", "write 30d"),
+        ("30d", "2592000000", "a.example", "has no unit"),
+        ("30d", "2592000000000", "a.example", "has no unit"),
         ("50GB", "51200", "a.example", "51200MB"),
     ]);
 }
@@ -310,7 +309,7 @@ fn a_pattern_that_matches_nothing_switches_its_section_off() {
             "retention",
             "tags[0] (line 27): \".*\" matches no tag",
         ),
-        ("[v*]", "[v.*]", "retention", "write \"v*\""),
+        ("[v*]", "[v-.*]", "retention", "write \"v-*\""),
         ("[team/**]", "[team/]", "retention", "write \"team/**\""),
         (
             "[base/**]",
@@ -331,7 +330,7 @@ fn a_pattern_that_matches_nothing_switches_its_section_off() {
 fn variables_are_doubted_like_keys() {
     for (name, value, off) in [
         ("RETENTION_DRYRUN", "true", "retention"),
-        ("RETENTION_UNDO", "", "retention"),
+        ("RETENTION_UNDO", "", ""),
         ("RETENTION_RULES_0_KEEP_PUSHED_WITHIN", "1h", "retention"),
         (
             "RETENTION_RULES_0_KEEP",

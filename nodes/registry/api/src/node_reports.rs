@@ -59,7 +59,11 @@ impl NodeReport {
             Some((prefix.unwrap_or_default(), works?))
         });
         let gateways = api.gateways.states();
-        let doubts = api.registry.config().doubts.all().iter().map(|doubt| {
+        let rules = api.options.authenticator.access_rules();
+        let is_corrected = rules.is_some_and(|it| it.is_corrected());
+        let doubts = api.registry.config().doubts.all().iter();
+        let doubts = doubts.filter(|it| !(is_corrected && it.section() == "access"));
+        let doubts = doubts.map(|doubt| {
             let section = doubt.section();
             format!("The section {section} of the configuration has a doubtful setting, which roadstead check names")
         });

@@ -18,6 +18,7 @@ struct CurrentRules {
     identities: Arc<IdentityRules>,
     /// Whether the users of the OIDC provider are named by addresses. A reload does not change it.
     has_addresses: bool,
+    is_corrected: bool,
 }
 
 impl CurrentRules {
@@ -32,6 +33,7 @@ impl CurrentRules {
                 &earlier.identities,
             )?),
             has_addresses,
+            is_corrected: earlier.is_corrected,
         })
     }
 }
@@ -58,6 +60,16 @@ impl AccessRules {
         let new = CurrentRules::build(settings, &earlier)?;
         *self.0.write() = new;
         Ok(())
+    }
+
+    /// Notes that a reload has found no doubtful setting in the rules.
+    pub fn mark_corrected(&self) {
+        self.0.write().is_corrected = true;
+    }
+
+    /// Whether the doubts of the start about these rules have ended.
+    pub fn is_corrected(&self) -> bool {
+        self.0.read().is_corrected
     }
 
     /// The rules for one request, which must not change in the middle of it.

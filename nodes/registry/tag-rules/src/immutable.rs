@@ -22,7 +22,16 @@ fn is_among(rules: &[ImagePatterns], name: &Name, tag: &Tag) -> bool {
 
 impl ImmutableTags {
     pub fn new(rules: &[ImmutableRule]) -> Self {
-        let patterns = |rule: &ImmutableRule| ImagePatterns::new(&rule.repositories, &rule.tags);
+        Self::with(rules, ImagePatterns::new)
+    }
+
+    /// For retention, which also spares the tags that a pattern such as `v.*` matches as a regular expression.
+    pub fn widened(rules: &[ImmutableRule]) -> Self {
+        Self::with(rules, ImagePatterns::widened)
+    }
+
+    fn with(rules: &[ImmutableRule], compile: fn(&[String], &[String]) -> ImagePatterns) -> Self {
+        let patterns = |rule: &ImmutableRule| compile(&rule.repositories, &rule.tags);
         let undeletable = rules.iter().filter(|rule| !rule.deletable);
         Self {
             all: rules.iter().map(patterns).collect(),

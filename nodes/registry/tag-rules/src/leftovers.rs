@@ -17,9 +17,10 @@ impl LeftoverRules {
     pub fn new(rules: &[RetentionRule]) -> Self {
         let mut all = Self::default();
         for rule in rules {
-            let with_tags = |tags: &[String]| ImagePatterns::new(&rule.repositories, tags);
+            let with_tags = |tags: &[String]| ImagePatterns::widened(&rule.repositories, tags);
             if rule.remove_untagged {
-                all.removing_untagged.push(with_tags(&[]));
+                all.removing_untagged
+                    .push(ImagePatterns::new(&rule.repositories, &[]));
             }
             if rule.keep.always {
                 let named: Vec<String> =

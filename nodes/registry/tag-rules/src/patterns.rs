@@ -1,5 +1,6 @@
 //! Patterns for images: some repositories, and some of their tags.
 
+use roadstead_config::as_expressions;
 use roadstead_oci::{GlobKind, Globs, Name, Tag};
 
 /// The repositories and tags of a rule. Patterns are anchored: `v2*` does not match `rev2`.
@@ -15,6 +16,11 @@ impl ImagePatterns {
             repositories: Globs::new(GlobKind::Repository, repositories),
             tags: Globs::new(GlobKind::Tag, tags),
         }
+    }
+
+    /// Also matches the images that an author of regular expressions means by `v.*`.
+    pub(crate) fn widened(repositories: &[String], tags: &[String]) -> Self {
+        Self::new(&as_expressions(repositories), &as_expressions(tags))
     }
 
     pub fn has_repository(&self, name: &Name) -> bool {

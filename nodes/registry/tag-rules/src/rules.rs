@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::time::{Duration, SystemTime};
 
-use roadstead_config::{KeepSettings, RetentionRule};
+use roadstead_config::{KeepSettings, RetentionRule, as_expressions};
 use roadstead_oci::{Digest, Name, Tag};
 
 use crate::patterns::ImagePatterns;
@@ -110,6 +110,8 @@ struct Rule {
     number: usize,
     images: ImagePatterns,
     keep: KeepSettings,
+    /// The second reading of a rule with a pattern such as `v.*`. It keeps tags, and names no repository for removals.
+    is_widened: bool,
 }
 
 /// A rule with the ranks of a repository's images: 1 for the one that was pushed last. Tags of the same image share a
@@ -121,16 +123,28 @@ struct RankedRule<'a> {
 
 impl RetentionRules {
     pub fn new(rules: &[RetentionRule]) -> Self {
-        let rules = rules.iter().zip(1..).map(|(rule, number)| Rule {
-            number,
-            images: ImagePatterns::new(&rule.repositories, &rule.tags),
-            keep: rule.keep,
-        });
-        Self(rules.collect())
+        let mut all = Vec::new();
+        for (rule, number) in rules.iter().zip(1..) {
+            let (names, tags, keep) = (&rule.repositories, &rule.tags, rule.keep);
+            let mut add = |images, is_widened| {
+                all.push(Rule {
+                    number,
+                    images,
+                    keep,
+                    is_widened,
+                });
+            };
+            add(ImagePatterns::new(names, tags), false);
+            if as_expressions(names) != *names || as_expressions(tags) != *tags {
+                add(ImagePatterns::widened(names, tags), true);
+            }
+        }
+        Self(all)
     }
 
     pub fn has_repository(&self, name: &Name) -> bool {
-        self.0.iter().any(|rule| rule.images.has_repository(name))
+        let mut written = self.0.iter().filter(|rule| !rule.is_widened);
+        written.any(|rule| rule.images.has_repository(name))
     }
 
     /// Whether the order of pushes matters in this repository.
@@ -155,7 +169,8 @@ impl RetentionRules {
         let rules = rules.filter(|rule| rule.images.has_repository(repository));
         let rules: Vec<_> = rules.map(|rule| RankedRule::new(rule, images)).collect();
         let decide = |image| decide(&rules, image, time);
-        (!rules.is_empty()).then(|| images.iter().map(decide).collect())
+        self.has_repository(repository)
+            .then(|| images.iter().map(decide).collect())
     }
 }
 
@@ -251,6 +266,7 @@ fn decide(rules: &[RankedRule<'_>], image: &TaggedImage, time: DecisionTime) -> 
     for rule in rules.iter().filter(|it| it.rule.images.has_tag(&image.tag)) {
         match rule.judge(image, age, time) {
             Ok(reason) => return Decision::Keep(reason),
+            Err(_) if rule.rule.is_widened => {}
             Err(rule) => unmet.push(rule),
         }
     }

@@ -1,19 +1,23 @@
 //! Applies changes of the section `access` in the configuration file without a restart.
 //!
 //! Editors and copies may write a file in several steps. So a change is applied when two reads in a row return the same
-//! text, and on SIGHUP at once. If the new rules cannot be used, the previous ones stay in effect.
+//! text, and on SIGHUP at once. If the new rules cannot be used, or have more doubtful settings, the previous ones
+//! stay in effect. A doubt that is in effect already does not stop a reload, which may withdraw a right.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use roadstead_auth::AccessRules;
+use roadstead_check::Role;
 use roadstead_config::{AccessSettings, Config};
+use roadstead_telemetry::metrics::Metrics;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
-use tokio_util::sync::CancellationToken;
 
+use super::ServerRole;
 use super::certificates::RELOAD_EVERY;
-use crate::configuration;
+use crate::signals::Signals;
+use crate::{configuration, process};
 
 /// The text of the file, or the error of reading it.
 type FileRead = Result<String, String>;
@@ -24,6 +28,10 @@ struct AccessReload {
     rules: AccessRules,
     /// The configuration in effect.
     current: Config,
+    /// The number of doubtful settings in its access rules.
+    doubts: usize,
+    role: Role,
+    metrics: Metrics,
     /// The last read that was applied or refused.
     tried: Option<FileRead>,
     /// The last read, if it returned something else.
@@ -32,33 +40,33 @@ struct AccessReload {
 
 /// Watches the file until the drain. Without access rules, or without a file that can be read again, it does nothing.
 pub(super) fn start(
-    file: Option<&Path>,
+    watched: Option<(&PathBuf, AccessRules)>,
     config: &Config,
-    rules: Option<AccessRules>,
-    drain: &CancellationToken,
+    role: ServerRole,
+    metrics: &Metrics,
+    signals: &mut Signals,
 ) -> Result<()> {
-    let file = file.filter(|file| file.is_file());
-    let (Some(file), Some(rules)) = (file, rules) else {
+    let Some((file, rules)) = watched.filter(|(file, _)| file.is_file()) else {
         return Ok(());
     };
     let hangup = signal(SignalKind::hangup()).context("SIGHUP")?;
-    let reload = AccessReload::new(file.to_owned(), rules, config.clone());
-    let drain = drain.clone();
+    signals.reloads_rules = true;
+    let reload = AccessReload {
+        file: file.clone(),
+        rules,
+        current: config.clone(),
+        doubts: config.doubts.of_access().count(),
+        role: role.into(),
+        metrics: metrics.clone(),
+        tried: None,
+        unsettled: None,
+    };
+    let drain = signals.drain.clone();
     tokio::spawn(async move { drain.run_until_cancelled(reload.watch(hangup)).await });
     Ok(())
 }
 
 impl AccessReload {
-    fn new(file: PathBuf, rules: AccessRules, current: Config) -> Self {
-        Self {
-            file,
-            rules,
-            current,
-            tried: None,
-            unsettled: None,
-        }
-    }
-
     async fn watch(mut self, mut hangup: Signal) {
         let mut ticks = interval_at(Instant::now() + RELOAD_EVERY, RELOAD_EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -67,6 +75,9 @@ impl AccessReload {
                 _ = ticks.tick() => false,
                 Some(()) = hangup.recv() => true,
             };
+            if is_signalled {
+                tracing::info!("SIGHUP: reading the access rules again");
+            }
             let file = self.file.clone();
             let read = tokio::task::spawn_blocking(move || configuration::read_text(&file));
             let Ok(read) = read.await else { return };
@@ -98,7 +109,14 @@ impl AccessReload {
     }
 
     fn apply(&mut self, text: &str) -> Result<()> {
-        let mut new = configuration::load_text(&self.file, text)?;
+        let loaded = configuration::load_text(&self.file, text)?;
+        let mut new = loaded.config.clone();
+        self.role.accepts(&new)?;
+        let doubts: Vec<String> = new.doubts.of_access().map(ToString::to_string).collect();
+        if doubts.len() > self.doubts {
+            bail!("with the new ones, {}", doubts.join("; also "));
+        }
+        new.doubts.clone_from(&self.current.doubts);
         let access = std::mem::replace(&mut new.access, self.current.access.clone());
         if new != self.current {
             tracing::warn!(
@@ -108,7 +126,13 @@ impl AccessReload {
         }
         if access != self.current.access {
             self.replace(access)?;
+            process::log_findings(&loaded);
         }
+        self.doubts = doubts.len();
+        if doubts.is_empty() {
+            self.rules.mark_corrected();
+        }
+        self.metrics.doubtful_settings("access", self.doubts);
         Ok(())
     }
 

@@ -6,17 +6,17 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Context as _, Result};
 use roadstead_acme::{
     Acme, AcmeOptions, AcmeStorage, CertificateEvent, ChallengeMethod, ChallengeResponses,
-    CopySource, ExternalAccountBinding,
+    CopySource,
 };
 use roadstead_config::{
-    CertificateSource, Challenge, ClusterCredentials, ClusterSettings, LetsEncryptSettings,
-    TlsSettings,
+    CertificateSource, Challenge, ClusterSettings, LetsEncryptSettings, TlsSettings,
 };
 use roadstead_http_server::{self as http_server, Router};
 use roadstead_listen::ServerTls;
 use roadstead_metadata_client::Metadata;
 use roadstead_telemetry::metrics::{GatewayMetrics, Metrics};
 use roadstead_util::system_clock;
+use roadstead_wiring::acme::{cache, external_account, secret};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -72,20 +72,11 @@ fn storage(
     cluster: Option<Cluster<'_>>,
 ) -> Result<AcmeStorage> {
     let Some(cluster) = cluster else {
-        return settings.cache.clone().map(AcmeStorage::Path).with_context(|| {
-            format!("{setting}.cachefile is missing from the configuration; write a directory, as in /var/lib/roadstead/acme")
-        });
+        return cache(setting, settings).map(AcmeStorage::Path);
     };
-    let configured = settings.encryption_key.as_ref();
-    let secret = configured.or(match &cluster.settings.credentials {
-        Some(ClusterCredentials::Secret(secret)) => Some(secret),
-        Some(ClusterCredentials::Tls(_)) | None => None,
-    });
-    let secret = secret.with_context(|| {
-        format!("{setting}.encryptionkey is missing from the configuration; write the same for all processes (openssl rand -base64 32)")
-    })?;
+    let secret = secret(setting, settings, cluster.settings)?;
     let previous = cluster.settings.previous_secret.as_ref();
-    let previous = previous.filter(|_| configured.is_none());
+    let previous = previous.filter(|_| settings.encryption_key.is_none());
     Ok(AcmeStorage::Cluster {
         metadata: cluster.metadata,
         secret: secret.expose().as_bytes().to_vec(),
@@ -139,14 +130,6 @@ pub(crate) async fn start(
     }
     let renewing = tokio::spawn(acme.run(drain.clone()));
     Ok(Some(CertificateRenewal { answers, renewing }))
-}
-
-fn external_account(settings: &LetsEncryptSettings) -> Option<ExternalAccountBinding> {
-    let configured = settings.external_account.as_ref()?;
-    Some(ExternalAccountBinding {
-        key_id: configured.key_id.clone(),
-        key: configured.key.expose().to_owned(),
-    })
 }
 
 fn router(answers: ChallengeResponses) -> Router {

@@ -19,7 +19,7 @@ use crate::call::{Call, bearer, no_credentials, value};
 use crate::client::{Answer, RequestTimeout, StoreClient, refusal};
 use crate::signing::SigningRight;
 
-pub use connect::{connect_azure, connect_azure_unchecked};
+pub use connect::{connect_azure, connect_azure_unchecked, validate_azure};
 
 /// The version of the service that the requests are written for.
 const VERSION: &str = "2023-11-03";

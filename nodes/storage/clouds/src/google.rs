@@ -22,7 +22,7 @@ use crate::call::{Call, bearer, no_credentials};
 use crate::client::{Answer, RequestTimeout, StoreClient};
 use crate::signing::SigningRight;
 
-pub use connect::{connect_gcs, connect_gcs_unchecked};
+pub use connect::{connect_gcs, connect_gcs_unchecked, validate_gcs};
 pub use login::LoginFault;
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");

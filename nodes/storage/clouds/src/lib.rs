@@ -11,7 +11,7 @@ mod google;
 mod signing;
 mod start;
 
-pub use azure::{connect_azure, connect_azure_unchecked};
+pub use azure::{connect_azure, connect_azure_unchecked, validate_azure};
 pub use connect::CloudConnectError;
-pub use google::{LoginFault, connect_gcs, connect_gcs_unchecked};
+pub use google::{LoginFault, connect_gcs, connect_gcs_unchecked, validate_gcs};
 pub use start::{check_deletions, check_signatures, require_fences};

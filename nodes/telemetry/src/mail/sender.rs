@@ -129,7 +129,7 @@ impl SmtpSender {
     }
 }
 
-fn mailbox(address: &str) -> Result<Mailbox, MailError> {
+pub(super) fn mailbox(address: &str) -> Result<Mailbox, MailError> {
     let parsed = address.parse();
     let email = parsed.map_err(|error| MailError::Address(address.to_owned(), error))?;
     Ok(Mailbox { name: None, email })

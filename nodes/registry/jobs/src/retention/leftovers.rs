@@ -60,7 +60,7 @@ impl LeftoverSettings {
         let rules = config.retention.as_ref().map_or(&[][..], |it| &it.rules);
         Self {
             rules: LeftoverRules::new(rules),
-            immutable: ImmutableTags::new(&config.immutable),
+            immutable: ImmutableTags::widened(&config.immutable),
             window: config.gc.window,
         }
     }

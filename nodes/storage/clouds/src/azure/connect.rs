@@ -49,6 +49,7 @@ pub async fn connect_azure(
     settings: &AzureSettings,
     variables: &AzureVariables,
 ) -> Result<ObjectDriver, CloudConnectError> {
+    validate_azure(settings)?;
     let mut service = connect(settings, variables)?;
     service.bucket.keys = keys(&service, &settings.root).await?;
     Ok(ObjectDriver::new(Arc::new(service)))
@@ -66,6 +67,23 @@ pub fn connect_azure_unchecked(
         _ => ObjectKeys::new(&settings.root),
     };
     Ok(ObjectDriver::new(Arc::new(service)))
+}
+
+/// Fails for settings with which no container can be used. Sends no request.
+pub fn validate_azure(settings: &AzureSettings) -> Result<(), CloudConnectError> {
+    if let AzureCredentials::SharedKey(key) = &settings.credentials {
+        account_key(key.expose().trim())?;
+    }
+    if super::is_altered(&settings.root) {
+        return Err(CloudConnectError::AzureRoot);
+    }
+    Ok(())
+}
+
+fn account_key(text: &str) -> Result<Vec<u8>, CloudConnectError> {
+    let bytes = BASE64_STANDARD.decode(text).ok();
+    let bytes = bytes.filter(|bytes| !bytes.is_empty());
+    bytes.ok_or(CloudConnectError::AccountKey)
 }
 
 fn connect(
@@ -94,9 +112,7 @@ fn connect(
     let (credentials, signer) = match &settings.credentials {
         AzureCredentials::SharedKey(key) => {
             let key = key.expose().trim();
-            let bytes = BASE64_STANDARD.decode(key).ok();
-            let bytes = bytes.filter(|bytes| !bytes.is_empty());
-            let bytes = bytes.ok_or(CloudConnectError::AccountKey)?;
+            let bytes = account_key(key)?;
             let key =
                 AzureAccessKey::try_new(key).map_err(|_no_base64| CloudConnectError::AccountKey)?;
             let key = StaticCredentialProvider::new(AzureCredential::AccessKey(key));
@@ -194,9 +210,6 @@ fn sovereign_authority(service_url: &str) -> Option<&'static str> {
 /// The names of objects. Release 2 of the reference began them with a slash, and release 3 does not find them. A container
 /// keeps its names.
 async fn keys(service: &AzureService, root: &str) -> Result<ObjectKeys, CloudConnectError> {
-    if super::is_altered(root) {
-        return Err(CloudConnectError::AzureRoot);
-    }
     let keys = ObjectKeys::new(root);
     let docker = format!("{}docker/", keys.directory(&StorePath::root()));
     let has_images = has_objects(service, &docker, explain).await?;

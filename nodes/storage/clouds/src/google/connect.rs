@@ -168,6 +168,14 @@ fn tokens(
     )))
 }
 
+/// Fails for an unusable key in the settings. Reads no file.
+pub fn validate_gcs(settings: &GcsSettings) -> Result<(), CloudConnectError> {
+    if matches!(settings.credentials, GcsCredentials::Key(_)) {
+        find_login(&settings.credentials, &GoogleVariables::default())?;
+    }
+    Ok(())
+}
+
 /// The login that the configuration or the environment names, or that of `gcloud`. Without one, the library asks the machine.
 fn find_login(
     credentials: &GcsCredentials,

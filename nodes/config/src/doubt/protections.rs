@@ -1,0 +1,181 @@
+//! Finds a login, TLS or another protection that was written and is not in force.
+//!
+//! Keys and variables that the format does not have are known by their words, so that spaces, quotes, capitals and the
+//! indentation do not matter. Each names the key that it means, and is doubtful if that key has no value in the end.
+
+use super::guards::{is_mistyped, resembles};
+use super::{Doubt, StrictSection};
+use crate::mistake::{Findings, Mistake, ValueOrigin};
+use crate::node::ConfigNode;
+use crate::schema;
+
+const CONTROLLERS: [&str; 3] = ["htpasswd", "token", "silly"];
+const READ_ONLY: &str = "storage.maintenance.readonly.enabled";
+
+/// Sections whose certificates are for connections to other servers. GitLab's files have `database`.
+const CLIENTS: [&str; 5] = ["database", "redis", "proxy", "mirrors", "replication"];
+
+pub(super) const NO_LOGIN: &str = "every client may do everything without a login";
+
+pub(crate) fn words(name: &str) -> Vec<String> {
+    let words = name.split(|c: char| !c.is_ascii_alphanumeric());
+    let words = words.filter(|it| !it.is_empty() && *it != "export");
+    words.map(str::to_ascii_lowercase).collect()
+}
+
+/// Whether a variable is for this program, even with a space, a quote or a typing error in its beginning.
+pub(crate) fn is_for_registry(variable: &str) -> bool {
+    matches!(&words(variable)[..], [first, _, ..] if first.len() > 5 && is_mistyped(first, "registry"))
+}
+
+/// Other programs have names such as `REGISTRY_OAUTH_TOKEN` and `REGISTRY_TOKEN_PATH`.
+fn is_login(words: &[&str], value: &str) -> bool {
+    (0..words.len()).any(|at| match words[at..] {
+        ["token" | "silly", "realm" | "rootcertbundle"] => true,
+        [name, "realm" | "path" | "file"] if is_mistyped(name, "htpasswd") => true,
+        [outer, name, _, ..] => resembles(outer, "auth") && CONTROLLERS.contains(&name),
+        [name] => {
+            at == 0 && resembles(name, "auth") && CONTROLLERS.iter().any(|it| value.contains(it))
+        }
+        _ => false,
+    })
+}
+
+/// The key of the protection that a single value with this path is for.
+fn meant_key(path: &str, value: &str) -> Option<String> {
+    let words = words(path);
+    let words: Vec<&str> = words.iter().map(String::as_str).collect();
+    let (first, joined) = (*words.first()?, words.concat());
+    let has = |stems: &[&str]| stems.iter().any(|stem| joined.contains(stem));
+    let is_tls = has(&["tls", "tsl", "ssl"]) || words.contains(&"https");
+    let is_certificate = has(&["cert", "crt"]);
+    let is_authority = |it: &&str| matches!(*it, "ca" | "cas" | "cafile" | "cacert" | "rootcas");
+    let names_authority = words.iter().any(is_authority);
+    let server = if resembles(first, "gateway") {
+        "gateway"
+    } else {
+        "http"
+    };
+    let in_server = is_mistyped(first, server);
+    let key = match words[..] {
+        _ if is_login(&words, value) => "auth",
+        ["access", "rules" | "identities", ..] => "access",
+        [.., "oidc" | "odic" | "openid" | "sso", "clientid"] => "ui.oidc",
+        _ if has(&["readonly"]) && has(&["mainten", "onlyenable"]) => READ_ONLY,
+        ["redis", "tsl" | "ssl", ..] => "redis.tls",
+        _ if CLIENTS.contains(&first) => return None,
+        ["cluster" | "metadata", ..] if is_certificate => "cluster.tls",
+        _ if is_tls && has(&["upstream"]) => "gateway.upstreamtls",
+        _ if has(&["clientca"]) => ".tls.clientcas",
+        _ if is_tls && in_server && (names_authority || has(&["cli"])) => ".tls.clientcas",
+        _ if has(&["minimumtls", "tlsmin"]) => ".tls.minimumtls",
+        _ if has(&["letsencrypt"]) || is_tls && is_certificate && !names_authority => ".tls",
+        ["certificate"] | ["http" | "gateway", "certificate" | "cert" | "tls"] => ".tls",
+        _ => return None,
+    };
+    let parent = if key.starts_with('.') { server } else { "" };
+    Some(format!("{parent}{key}"))
+}
+
+/// Calls `found` for each value in `node` that is for a protection, with that protection's key.
+fn search(path: &str, node: &ConfigNode, found: &mut dyn FnMut(String, &str, &ConfigNode)) {
+    let switch = node.get("enabled");
+    let is_off = switch
+        .unwrap_or(node)
+        .text()
+        .is_some_and(|it| matches!(crate::scalar::boolean(it), Ok(false)));
+    // GitLab's files have a switch for TLS at the debug address.
+    if is_off || switch.is_some() && path == "http.debug.tls" {
+        return;
+    }
+    for (name, value) in node.entries() {
+        search(&schema::join(path, name), value, found);
+    }
+    if (node.is_blank() || node.is_set() && node.entries().is_empty())
+        && let Some(key) = meant_key(path, node.text().unwrap_or_default())
+    {
+        found(key, path, node);
+    }
+}
+
+/// Notes the protections in a value that is not read. `name` is its key or variable, and `fault` says why.
+pub(crate) fn ignored(
+    (name, path): (&str, &str),
+    value: &ConfigNode,
+    fault: &str,
+    findings: &mut Findings,
+) {
+    search(path, value, &mut |key, _, _| {
+        let mistake = Mistake::new(name, value.origin.clone(), fault);
+        findings.protections.push((key, mistake));
+    });
+}
+
+/// Notes the protections at their proper keys, which may be empty, or be replaced later. An empty section says nothing.
+pub(crate) fn written(path: &str, node: &ConfigNode, findings: &mut Findings) {
+    search(path, node, &mut |key, path, value| {
+        let is_file = schema::is_file(path) || path.ends_with("clientcas");
+        if super::is_within(path, &key) && key != READ_ONLY && (value.is_set() || is_file) {
+            let mistake = Mistake::new(path, value.origin.clone(), "");
+            findings.protections.push((key, mistake));
+        }
+    });
+}
+
+/// Makes a doubt of the first note about each protection that is not in force.
+pub(super) fn settle(root: &ConfigNode, findings: &mut Findings) {
+    let find = |key: &str| key.split('.').try_fold(root, ConfigNode::get);
+    let has_value = |it: &ConfigNode| {
+        it.is_set() && (it.items().is_empty() || it.items().iter().any(ConfigNode::is_set))
+    };
+    let is_gateway = find("gateway").is_some()
+        && find("storage.inmemory").is_some_and(|it| it.origin == ValueOrigin::BuiltIn);
+    let mut seen = std::collections::HashSet::new();
+    for (mut key, mut mistake) in std::mem::take(&mut findings.protections) {
+        let is_proper = mistake.reason.is_empty();
+        if is_proper {
+            mistake.reason = why_lost(root, &mistake);
+        }
+        if is_gateway && key.starts_with("http.") {
+            key = key.replacen("http", "gateway", 1);
+            "has no effect on a gateway".clone_into(&mut mistake.reason);
+        }
+        let is_waived =
+            is_proper && matches!(&*key, "auth" | "access") && find("auth.none").is_some();
+        if is_waived || find(&key).is_some_and(has_value) || !seen.insert(key.clone()) {
+            continue;
+        }
+        let tls = StrictSection::Protection("tls");
+        let (section, consequence) = match key.rsplit('.').next() {
+            Some("auth") => (StrictSection::Auth, NO_LOGIN),
+            Some("access") => (StrictSection::Access, "every user may do everything"),
+            Some("oidc") => (StrictSection::Protection("oidc"), "single sign-on is off"),
+            Some("enabled") => (StrictSection::Protection("readonly"), "clients may write"),
+            Some("clientcas") => (tls, "clients need no certificate"),
+            Some("minimumtls") => (tls, "TLS 1.2 is accepted"),
+            _ => (tls, "connections do not use this TLS"),
+        };
+        let variable = schema::environment_name(&words(&key));
+        mistake.reason = format!(
+            "{}, so {consequence}; set {key} ({variable}), or remove this",
+            mistake.reason
+        );
+        findings.doubts.push(Doubt::new(section, mistake));
+    }
+}
+
+fn why_lost(root: &ConfigNode, written: &Mistake) -> String {
+    let steps = written.key.split('.').scan(root, |node, name| {
+        *node = node.get(name)?;
+        Some(*node)
+    });
+    match steps
+        .last()
+        .map(|it| &it.origin)
+        .filter(|it| **it != written.origin)
+    {
+        Some(ValueOrigin::Variable(name)) => format!("is removed by the variable {name:?}"),
+        Some(ValueOrigin::Line(line)) => format!("is removed by the key on line {line}"),
+        Some(ValueOrigin::BuiltIn) | None => "is empty".to_owned(),
+    }
+}
