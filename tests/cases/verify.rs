@@ -2,6 +2,7 @@
 
 mod command;
 mod healing;
+mod ownership;
 mod serving;
 
 use std::path::{Path, PathBuf};

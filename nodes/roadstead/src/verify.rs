@@ -12,6 +12,7 @@ use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use roadstead_config::{Config, DriverKind};
 use roadstead_content::mirror_scope;
+use roadstead_oci::Name;
 use roadstead_replication::offer_repairs;
 use roadstead_storage_driver::Driver;
 use roadstead_verify::{
@@ -39,6 +40,9 @@ pub(crate) struct VerifyArguments {
     /// Rewrite links that can be derived, and fetch damaged content from mirrored registries and from peers. Deletes nothing.
     #[arg(long)]
     repair: bool,
+    /// With --repair: also give this repository the content that only its manifests name, which may be private to another one. May be repeated.
+    #[arg(long, requires = "repair", value_name = "REPOSITORY")]
+    trust: Vec<Name>,
 }
 
 pub(crate) fn run(
@@ -87,7 +91,8 @@ async fn verify_and_repair(
             mirror_scope(config),
             may_write,
             interrupted.clone(),
-        );
+        )
+        .trusting(options.trust.clone());
         let printer = HashProgressPrinter::new(config.verify.bytes);
         match verifier.run(content, &|it| printer.print(it)).await {
             Err(VerifyError::Interrupted) if content.is_some() && may_write => {

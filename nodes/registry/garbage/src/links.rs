@@ -61,6 +61,8 @@ fn fingerprint(name: &str, file: &ScannedFile) -> u64 {
 #[derive(Debug, Default)]
 pub(crate) struct LinkListing {
     pub(crate) links: Vec<RepositoryLink>,
+    /// Manifests whose directory has no link, sorted.
+    pub(crate) emptied: Vec<Digest>,
     /// Targets of links whose names are of unsupported algorithms. Manifests may reference the content by those names.
     pub(crate) unsupported_targets: Vec<Digest>,
     pub(crate) known: KnownLinks,
@@ -160,6 +162,7 @@ impl<'a> LinkReader<'a> {
 
     fn finish(mut self) -> LinkListing {
         self.fingerprints.sort_unstable();
+        self.listing.emptied.sort_unstable();
         self.listing.known = KnownLinks(self.fingerprints.into());
         let links = &mut self.listing.links;
         links.sort_unstable_by(|one, other| one.name.cmp(&other.name));
@@ -267,6 +270,7 @@ impl<'a> LinkReader<'a> {
             }),
             read => {
                 read?;
+                self.listing.emptied.push(digest);
             }
         }
         Ok(())

@@ -24,9 +24,12 @@ pub struct StoredRepository {
     pub name: String,
     /// Each with the digest in its file, if that holds one.
     pub tags: Vec<(String, Option<Digest>)>,
-    /// Sorted by name, as are the layers.
+    /// Sorted by name, as are the following lists.
     pub manifests: Vec<StoredLink>,
     pub layers: Vec<StoredLink>,
+    /// Links of which only the directory is left.
+    pub former_manifests: Vec<Digest>,
+    pub former_layers: Vec<Digest>,
 }
 
 impl StoredRepository {
@@ -47,16 +50,33 @@ impl StoredRepository {
             Some((tag.name, content.as_deref().and_then(layout::link_target)))
         });
         let tags = tags.collect();
+        let links = Self::read_without_tags(store, directory).await?;
+        Ok(Self { tags, ..links })
+    }
+
+    /// In a bucket, each tag would cost a request.
+    pub async fn read_without_tags(
+        store: &dyn Driver,
+        directory: &StorePath,
+    ) -> Result<Self, CollectError> {
         let none = KnownLinks::default();
-        let manifests = links::revisions(store, &below(directory, REVISIONS)?, &none).await?;
+        let mut manifests = links::revisions(store, &below(directory, REVISIONS)?, &none).await?;
         let layers = links::layers(store, &below(directory, LAYERS)?, &none).await?;
         Ok(Self {
             name: repository_name(directory).to_owned(),
-            tags,
+            tags: Vec::new(),
+            former_manifests: std::mem::take(&mut manifests.emptied),
+            former_layers: former(&layers),
             manifests: existing(manifests),
             layers: existing(layers),
         })
     }
+}
+
+fn former(listing: &LinkListing) -> Vec<Digest> {
+    let links = listing.links.iter();
+    let gone = links.filter(|link| link.target == LinkTarget::Missing);
+    gone.map(|link| link.name.clone()).collect()
 }
 
 fn existing(listing: LinkListing) -> Vec<StoredLink> {

@@ -84,6 +84,17 @@ impl fmt::Display for Repair {
     }
 }
 
+/// Whether content belongs to the repository in which a manifest references it. A manifest can name any digest.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Ownership {
+    /// A link, its directory or a tag shows it, or the operator trusts the repository.
+    Known,
+    /// No repair gives it to the repository.
+    Unknown,
+    /// As `Unknown`, and this other repository has it.
+    Other(String),
+}
+
 /// One piece of damage in one repository.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
@@ -94,6 +105,7 @@ pub struct Finding {
     pub digest: Option<Digest>,
     /// The images that cannot be pulled: `team/app:v1`, or `team/app@sha256:…` for one without a tag.
     pub images: Vec<String>,
+    pub ownership: Ownership,
     pub repair: Option<Repair>,
 }
 
@@ -101,9 +113,12 @@ impl Finding {
     /// Gives damaged or missing content the repair from a peer, if it has no other repair and a peer may have its repository.
     pub fn offer_copy(&mut self, has_peer: impl FnOnce(&Name) -> bool) {
         let name: Option<Name> = self.repository.as_ref().and_then(|it| it.parse().ok());
-        let (None, Some(repository), Some(digest)) =
-            (&self.repair, name.filter(has_peer), self.digest.clone())
-        else {
+        let (None, Ownership::Known, Some(repository), Some(digest)) = (
+            &self.repair,
+            &self.ownership,
+            name.filter(has_peer),
+            self.digest.clone(),
+        ) else {
             return;
         };
         self.repair = match self.kind {
@@ -130,6 +145,10 @@ impl Finding {
             (Some(_), _) => "run `roadstead verify --repair`, or push the image again",
             (None, _) if self.repository.is_none() => {
                 "no image needs it; `roadstead garbage-collect` removes it"
+            }
+            (None, _) if self.ownership != Ownership::Known => {
+                "push the image again, or delete it by its digest. Only if all users of this repository may read that content: \
+                 `roadstead verify --repair --trust REPOSITORY` takes it from the storage or a peer, if one has it"
             }
             (None, DamageKind::BrokenTag) => "push the image again, or delete the tag",
             (None, _) => {
@@ -169,6 +188,12 @@ impl fmt::Display for Finding {
                 write!(f, "the link to blob {digest} is missing or damaged")
             }
             DamageKind::BrokenTag => f.write_str("the link of a tag is damaged"),
+        }?;
+        let unknown = "; the repository is not known to have had it";
+        match &self.ownership {
+            Ownership::Known => Ok(()),
+            Ownership::Unknown => f.write_str(unknown),
+            Ownership::Other(owner) => write!(f, "{unknown}, and it belongs to {owner}"),
         }
     }
 }

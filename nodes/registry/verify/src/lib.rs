@@ -16,7 +16,7 @@ mod tags;
 mod verifier;
 
 pub use files::{HashProgress, ScheduledRun};
-pub use finding::{DamageKind, Finding, Repair};
+pub use finding::{DamageKind, Finding, Ownership, Repair};
 pub use records::{ContentState, DamageRecords, KNOWN_WITHIN, REFRESH_INTERVAL};
 pub use tags::intended_target;
 pub use verifier::{ContentCheck, StoreVerifier, VerifyError, VerifyReport};

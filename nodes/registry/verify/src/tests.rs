@@ -122,6 +122,17 @@ async fn the_loss_of_most_content_stops_the_check() {
         json!({"schemaVersion": 2, "config": descriptor(b"config"), "layers": layers}),
     )
     .await;
+    let never_pushed = verify(&store, &Config::default(), MirrorScope::None).await;
+    assert_eq!(never_pushed.unwrap().findings.len(), 201);
+
+    for layer in (0..200_u8).map(|n| digest(&[n])) {
+        put(
+            &*store,
+            layout::layer_link(&app(), &layer),
+            layer.to_string(),
+        )
+        .await;
+    }
     let missing = verify(&store, &Config::default(), MirrorScope::None).await;
     assert!(
         matches!(missing, Err(VerifyError::NotMounted(_))),

@@ -3,7 +3,7 @@
 mod hashing;
 mod structure;
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,14 +11,14 @@ use futures::{StreamExt as _, stream};
 use parking_lot::Mutex;
 use roadstead_config::{Config, DriverKind, ValidationSettings};
 use roadstead_garbage::{CollectError, MirrorScope, StoredRepository};
-use roadstead_oci::Digest;
+use roadstead_oci::{Digest, Name};
 use roadstead_storage_driver::{
     Driver, Optional as _, RateBudget, RateLimit, RateLimitedDriver, StoreError, StorePath, layout,
 };
 use tokio_util::sync::CancellationToken;
 
 use crate::files::{self, HashProgress};
-use crate::finding::{DamageKind, Finding};
+use crate::finding::{DamageKind, Finding, Ownership};
 use crate::records::{ContentState, DamageRecords};
 use crate::sizes::BlobSizes;
 use hashing::HashPass;
@@ -97,6 +97,7 @@ pub struct StoreVerifier {
     mirrors: MirrorScope,
     /// What a push may leave out is not missing.
     validation: ValidationSettings,
+    trusted: Vec<Name>,
     cancelled: CancellationToken,
     /// Whether the store may consist of several disks.
     has_disks: bool,
@@ -135,11 +136,18 @@ impl StoreVerifier {
             may_write,
             mirrors,
             validation: config.validation.clone(),
+            trusted: Vec::new(),
             cancelled,
             has_disks: matches!(config.storage.driver, DriverKind::Filesystem { .. }),
             budget: RateBudget::new(config.verify.bytes),
             found: Mutex::default(),
         }
+    }
+
+    /// The operator states that these repositories have had all that their manifests reference.
+    #[must_use]
+    pub fn trusting(self, trusted: Vec<Name>) -> Self {
+        Self { trusted, ..self }
     }
 
     /// Checks the structure, after the content if that is wanted. `progress` is called before the first blob is hashed,
@@ -177,6 +185,7 @@ impl StoreVerifier {
                 repository: None,
                 digest: Some(digest),
                 images: Vec::new(),
+                ownership: Ownership::Known,
                 repair: None,
             }));
         report.unchecked = unchecked.into_iter().collect();
@@ -226,10 +235,12 @@ impl StoreVerifier {
                 report.manifests += checked.manifests;
                 for finding in checked.findings {
                     images += finding.images.len();
-                    if matches!(
-                        finding.kind,
-                        DamageKind::MissingBlob | DamageKind::MissingManifest
-                    ) {
+                    if finding.ownership == Ownership::Known
+                        && matches!(
+                            finding.kind,
+                            DamageKind::MissingBlob | DamageKind::MissingManifest
+                        )
+                    {
                         missing.insert(finding.digest.clone());
                     }
                     report.findings.push(finding);
@@ -242,7 +253,37 @@ impl StoreVerifier {
                 }
             }
         }
+        Box::pin(self.name_owners(&directories, &mut report.findings)).await;
         Ok(())
+    }
+
+    /// Shows the operator whose content a link would open.
+    async fn name_owners(&self, directories: &[StorePath], findings: &mut [Finding]) {
+        let mut wanted: HashMap<Digest, Vec<&mut Finding>> = HashMap::new();
+        for finding in findings {
+            if let (
+                DamageKind::BrokenBlobLink | DamageKind::BrokenManifestLink,
+                Ownership::Unknown,
+                Some(digest),
+            ) = (finding.kind, &finding.ownership, finding.digest.clone())
+            {
+                wanted.entry(digest).or_default().push(finding);
+            }
+        }
+        for directory in directories {
+            if wanted.is_empty() {
+                return;
+            }
+            // The check has reported the repositories that cannot be read.
+            let Ok(stored) = StoredRepository::read_without_tags(&*self.store, directory).await
+            else {
+                continue;
+            };
+            let links = stored.manifests.iter().chain(&stored.layers);
+            for finding in links.filter_map(|link| wanted.remove(&link.name)).flatten() {
+                finding.ownership = Ownership::Other(stored.name.clone());
+            }
+        }
     }
 
     /// Deleted repositories leave their directories; a disk that is not mounted leaves none.

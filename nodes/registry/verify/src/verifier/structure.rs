@@ -9,7 +9,7 @@ use roadstead_oci::{Child, Digest, Manifest, Name, References, Tag};
 use roadstead_storage_driver::{StoreError, StorePath, layout};
 
 use super::{StoreVerifier, VerifyError};
-use crate::finding::{DamageKind, Finding, Repair};
+use crate::finding::{DamageKind, Finding, Ownership, Repair};
 use crate::records::ContentState;
 use crate::sizes::BlobSizes;
 use crate::tags::intended_target;
@@ -64,7 +64,9 @@ pub(super) struct RepositoryCheck<'a> {
     /// Manifests to read, and those among them that are needed and have no link.
     pending: Vec<Digest>,
     unlinked: HashSet<Digest>,
-    /// Blobs that were found missing.
+    /// Blobs that are needed, and that the repository is not known to have had.
+    unknown_blobs: HashSet<Digest>,
+    /// Its own blobs that were found missing.
     missing: HashSet<Digest>,
     /// Each with the manifests that it makes useless.
     damage: BTreeMap<(DamageKind, Digest), Vec<Digest>>,
@@ -94,6 +96,7 @@ impl<'a> RepositoryCheck<'a> {
                 .map(|link| link.name.clone())
                 .collect(),
             unlinked: HashSet::new(),
+            unknown_blobs: HashSet::new(),
             missing: HashSet::new(),
             damage: BTreeMap::new(),
             findings: Vec::new(),
@@ -163,6 +166,7 @@ impl<'a> RepositoryCheck<'a> {
                     repository: Some(self.stored.name.clone()),
                     digest: None,
                     images: vec![format!("{}:{tag}", self.stored.name)],
+                    ownership: Ownership::Known,
                     repair,
                 });
             }
@@ -257,6 +261,11 @@ impl<'a> RepositoryCheck<'a> {
         if link == LinkState::Absent && !is_needed {
             return Ok(());
         }
+        let is_known =
+            link != LinkState::Absent || self.stored.former_layers.binary_search(digest).is_ok();
+        if !is_known {
+            self.unknown_blobs.insert(digest.clone());
+        }
         let stored_as = link.content().unwrap_or(digest);
         let state = if self.missing.contains(stored_as) {
             ContentState::Missing
@@ -269,7 +278,7 @@ impl<'a> RepositoryCheck<'a> {
             ContentState::Damaged => self.add(DamageKind::DamagedBlob, stored_as, parent),
             ContentState::Missing if self.is_mirror => {}
             ContentState::Missing => {
-                self.missing.insert(stored_as.clone());
+                self.missing.extend(is_known.then(|| stored_as.clone()));
                 self.add(DamageKind::MissingBlob, stored_as, parent);
             }
             ContentState::Sound if link.content().is_none() => {
@@ -293,15 +302,40 @@ impl<'a> RepositoryCheck<'a> {
     fn into_findings(mut self) -> Vec<Finding> {
         let mut findings = std::mem::take(&mut self.findings);
         for ((kind, digest), manifests) in std::mem::take(&mut self.damage) {
+            let ownership = self.ownership(kind, &digest);
+            let repair = self.repair(kind, digest.clone());
             findings.push(Finding {
                 kind,
                 repository: Some(self.stored.name.clone()),
                 images: self.images(manifests),
-                repair: self.repair(kind, digest.clone()),
+                repair: repair.filter(|_| ownership == Ownership::Known),
+                ownership,
                 digest: Some(digest),
             });
         }
         findings
+    }
+
+    fn ownership(&self, kind: DamageKind, digest: &Digest) -> Ownership {
+        let is_known = match kind {
+            DamageKind::DamagedBlob | DamageKind::MissingBlob | DamageKind::BrokenBlobLink => {
+                !self.unknown_blobs.contains(digest)
+            }
+            DamageKind::DamagedManifest
+            | DamageKind::MissingManifest
+            | DamageKind::BrokenManifestLink
+            | DamageKind::BrokenTag => {
+                !self.unlinked.contains(digest)
+                    || self.tags.contains_key(digest)
+                    || self.stored.former_manifests.binary_search(digest).is_ok()
+            }
+        };
+        let is_trusted = |name| self.verifier.trusted.contains(name);
+        if is_known || self.name.as_ref().is_some_and(is_trusted) {
+            Ownership::Known
+        } else {
+            Ownership::Unknown
+        }
     }
 
     /// The images that contain one of these manifests.
