@@ -43,6 +43,7 @@ tags: {maxtags: 200}
 validation:
   disabled: true
   manifests:
+    layers: all
     urls:
       allow: ['^https?://([^/]+\.)*example\.com/']
       deny: ['^https?://www\.example\.com/']

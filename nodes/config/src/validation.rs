@@ -8,8 +8,10 @@ use crate::scalar::{self, InvalidValue};
 /// Settings under `validation`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ValidationSettings {
-    /// `disabled`: no validation. Default: false. The old `enabled: true` takes precedence.
+    /// `disabled`: any URLs, and indexes without their manifests. Default: false. The old `enabled: true` takes precedence.
     pub disabled: bool,
+    /// `manifests.layers` is `none`. Default: as `disabled`.
+    pub allows_missing_layers: bool,
     /// `manifests.urls`: URLs that layers may have.
     pub manifest_urls: ManifestUrls,
     /// `manifests.indexes`: manifests of an index that must exist.
@@ -73,8 +75,18 @@ impl ValidationSettings {
     pub(crate) fn read(reader: &mut SettingReader<'_>) -> Self {
         let enabled = reader.flag("validation.enabled");
         let disabled = reader.flag("validation.disabled") && !enabled;
+        let layers = reader.choice(
+            "validation.manifests.layers",
+            &[("all", false), ("none", true)],
+        );
+        if disabled && layers.is_none() {
+            let text = "also admits images with missing layers, which cannot be pulled; to refuse them as the CNCF registry \
+                        does, set validation.manifests.layers: all";
+            reader.warning("validation.disabled", text);
+        }
         Self {
             disabled,
+            allows_missing_layers: layers.unwrap_or(disabled),
             manifest_urls: ManifestUrls {
                 allow: url_patterns(reader, "validation.manifests.urls.allow", disabled),
                 deny: url_patterns(reader, "validation.manifests.urls.deny", disabled),

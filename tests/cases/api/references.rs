@@ -1,5 +1,6 @@
 //! References of a manifest: which content must exist before the push.
 
+use roadstead_tests::registry::command;
 use roadstead_tests::{Document, Registry, Repository};
 use serde_json::{Value, json};
 
@@ -119,6 +120,44 @@ fn layers_must_exist_even_if_sparse_indexes_are_allowed() {
     refused(pushed, 400, "MANIFEST_BLOB_UNKNOWN");
     let all = configured("validation: {disabled: true}");
     accepted(&all, "layers", &manifest);
+}
+
+#[test]
+fn disabled_validation_warns_of_missing_layers_and_verify_names_their_images() {
+    let mut registry = configured("validation: {disabled: true}");
+    let manifest = layered(
+        &registry.repository("layers"),
+        &[descriptor(LAYER, b"absent")],
+    );
+    accepted(&registry, "layers", &manifest);
+    registry.stop();
+    let verified = command()
+        .arg("verify")
+        .arg(registry.config())
+        .output()
+        .printed();
+    assert!(verified.contains("affects: layers:t"), "{verified}");
+    let checked = command().arg("check").arg(registry.config()).ok();
+    for text in [registry.log(), checked.printed()] {
+        assert!(text.contains("validation.manifests.layers: all"), "{text}");
+    }
+}
+
+#[test]
+fn disabled_validation_with_required_layers_admits_only_urls_and_sparse_indexes() {
+    let registry = configured("validation: {disabled: true, manifests: {layers: all}}");
+    let repository = registry.repository("layers");
+    let elsewhere = layered(&repository, &[foreign("https://example.com/layer")]);
+    accepted(&registry, "layers", &sparse());
+    accepted(&registry, "layers", &elsewhere);
+    let lacking = layered(&repository, &[descriptor(LAYER, b"absent")]);
+    refused(
+        repository.push_manifest("t", &lacking),
+        400,
+        "MANIFEST_BLOB_UNKNOWN",
+    );
+    assert_eq!(repository.manifest("t").body, elsewhere.bytes);
+    assert!(!registry.log().contains("missing layers"));
 }
 
 /// A child must be a manifest or a blob of the repository.

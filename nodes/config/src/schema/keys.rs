@@ -161,7 +161,7 @@ pub(super) const KEYS: &[KeyRow] = &[
     used("health.tcp[].{addr,timeout,interval,threshold}"),
     used("catalog.maxentries"),
     used("tags.maxtags"),
-    used("validation.{enabled,disabled}"),
+    used("validation.{enabled,disabled,manifests.layers}"),
     used("validation.manifests.urls.{allow[],deny[]}").text(),
     used("validation.manifests.indexes.{platforms,platformlist[].architecture,platformlist[].os}"),
     not_yet("compatibility.schema1.signingkeyfile").file(),

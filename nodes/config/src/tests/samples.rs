@@ -242,6 +242,7 @@ fn every_validation() -> ValidationSettings {
     };
     ValidationSettings {
         disabled: true,
+        allows_missing_layers: false,
         manifest_urls: ManifestUrls {
             allow: vec![pattern(r"^https?://([^/]+\.)*example\.com/")],
             deny: vec![pattern(r"^https?://www\.example\.com/")],

@@ -22,9 +22,18 @@ fn mistakes(yaml: &str) -> String {
 #[test]
 fn enabled_overrides_disabled() {
     assert!(!validation("disabled: false").disabled);
-    assert!(validation("disabled: true").disabled);
+    assert!(load("disabled: true").config.validation.disabled);
     assert!(!validation("{enabled: true, disabled: true}").disabled);
     assert!(!validation("enabled: false").disabled);
+}
+
+#[test]
+fn disabled_allows_missing_layers_with_a_warning_unless_layers_is_set() {
+    let LoadedConfig { config, warnings } = load("disabled: true");
+    assert!(config.validation.allows_missing_layers);
+    assert_eq!(warnings.len(), 1);
+    assert!(!validation("{disabled: true, manifests: {layers: all}}").allows_missing_layers);
+    assert!(validation("{disabled: true, manifests: {layers: none}}").allows_missing_layers);
 }
 
 #[test]

@@ -103,13 +103,8 @@ async fn content_that_is_absent_on_purpose_is_no_damage() {
         []
     );
     config.validation.disabled = true;
-    assert_eq!(
-        verify(&store, &config, MirrorScope::None)
-            .await
-            .unwrap()
-            .findings,
-        []
-    );
+    let lenient = verify(&store, &config, MirrorScope::None).await.unwrap();
+    assert_eq!(lenient.findings, strict.findings[1..]);
 }
 
 #[tokio::test]

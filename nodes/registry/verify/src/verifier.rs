@@ -95,7 +95,7 @@ pub struct StoreVerifier {
     store: Arc<dyn Driver>,
     may_write: bool,
     mirrors: MirrorScope,
-    /// What a push may leave out is not missing.
+    /// Platforms that a push may leave out are not missing.
     validation: ValidationSettings,
     trusted: Vec<Name>,
     cancelled: CancellationToken,

@@ -27,9 +27,6 @@ impl Manifests {
         is_written: bool,
     ) -> Result<Vec<GcObject>, RegistryError> {
         let rules = &self.backend.config.validation;
-        if rules.disabled {
-            return Ok(Vec::new());
-        }
         let mut children = manifest.children();
         children.sort_unstable_by_key(|child| &child.descriptor().digest);
         children.dedup_by(|one, other| one.is_same_as(other));
@@ -81,16 +78,13 @@ impl Manifests {
         rules: &ValidationSettings,
     ) -> Result<ChildLookup, RegistryError> {
         let found = match child {
-            Child::Blob(blob) => self.backend.settle_blob(name, &blob.digest).await?,
-            Child::Foreign(layer) if layer.urls.as_ref().is_none_or(Vec::is_empty) => {
-                self.backend.settle_blob(name, &layer.digest).await?
-            }
-            Child::Foreign(layer) => {
+            Child::Foreign(layer) if layer.urls.as_ref().is_some_and(|it| !it.is_empty()) => {
                 check_urls(layer, rules)?;
                 return Ok(ChildLookup::NotAsked);
             }
-            Child::Manifest(manifest) if !must_be_present(manifest, rules) => {
-                return Ok(ChildLookup::NotAsked);
+            _ if !must_be_present(child, rules) => return Ok(ChildLookup::NotAsked),
+            Child::Blob(blob) | Child::Foreign(blob) => {
+                self.backend.settle_blob(name, &blob.digest).await?
             }
             Child::Manifest(manifest) => {
                 match self.backend.settle_manifest(name, &manifest.digest).await? {
@@ -120,8 +114,12 @@ enum ChildLookup {
     NotAsked,
 }
 
-fn must_be_present(child: &Descriptor, rules: &ValidationSettings) -> bool {
+fn must_be_present(child: Child<'_>, rules: &ValidationSettings) -> bool {
+    let Child::Manifest(child) = child else {
+        return !rules.allows_missing_layers;
+    };
     match &rules.indexes {
+        _ if rules.disabled => false,
         RequiredPlatforms::All => true,
         RequiredPlatforms::None => false,
         RequiredPlatforms::List(listed) => child.platform.as_ref().is_some_and(|platform| {
@@ -143,7 +141,7 @@ fn check_urls(layer: &Descriptor, rules: &ValidationSettings) -> Result<(), Regi
             (lower.starts_with("http://") || lower.starts_with("https://")) && !url.contains('#');
         let allowed = allow.is_empty() || allow.iter().any(|pattern| pattern.is_match(url));
         let denied = deny.iter().any(|pattern| pattern.is_match(url));
-        if unruled || !is_web || !allowed || denied {
+        if !rules.disabled && (unruled || !is_web || !allowed || denied) {
             let digest = &layer.digest;
             return Err(RegistryError::ManifestRefused(format!(
                 "layer {digest} has a URL that validation.manifests.urls does not allow"

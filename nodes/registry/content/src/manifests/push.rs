@@ -243,7 +243,7 @@ impl Manifests {
         let mut admission = self.backend.register_write(pushed.objects());
         for attempt in 0..ADMISSION_ATTEMPTS {
             let gone = self.backend.admit(&mut admission).await?;
-            self.refuse_missing(manifest, &gone)?;
+            Self::refuse_missing(manifest, &gone)?;
             if !gone.is_empty() {
                 self.backend.admit_upload(&mut admission).await?;
                 continue;
@@ -283,10 +283,7 @@ impl Manifests {
 
     /// References that the garbage collection is removing count as missing. The manifest itself may be pushed again
     /// after its removal.
-    fn refuse_missing(&self, manifest: &Manifest, gone: &[GcObject]) -> Result<(), RegistryError> {
-        if self.backend.config.validation.disabled {
-            return Ok(());
-        }
+    fn refuse_missing(manifest: &Manifest, gone: &[GcObject]) -> Result<(), RegistryError> {
         let children = manifest.children();
         let children = children.iter().map(|child| &child.descriptor().digest);
         let gone: BTreeSet<&Digest> = gone.iter().map(object_digest).collect();

@@ -222,7 +222,7 @@ impl<'a> RepositoryCheck<'a> {
             return Ok(());
         };
         let validation = &self.verifier.validation;
-        let needs_layers = !validation.disabled && !self.is_mirror;
+        let needs_platforms = !validation.disabled && validation.indexes == RequiredPlatforms::All;
         for child in manifest.children() {
             let (digest, size) = (&child.descriptor().digest, Some(child.descriptor().size));
             let is_foreign = child
@@ -239,11 +239,11 @@ impl<'a> RepositoryCheck<'a> {
                     .entry(digest.clone())
                     .or_default()
                     .push(parent.clone());
-                if needs_layers && validation.indexes == RequiredPlatforms::All {
+                if needs_platforms && !self.is_mirror {
                     self.need_manifest(digest);
                 }
             } else {
-                self.check_blob(parent, digest, size, needs_layers && !is_foreign)
+                self.check_blob(parent, digest, size, !self.is_mirror && !is_foreign)
                     .await?;
             }
         }

@@ -34,8 +34,12 @@ fn digest(content: &str) -> Digest {
 }
 
 impl TestRegistry {
-    /// A registry with a cache of descriptors.
     async fn new() -> Self {
+        Box::pin(Self::configured(Config::default())).await
+    }
+
+    /// A registry with a cache of descriptors.
+    async fn configured(config: Config) -> Self {
         let metadata = Arc::new(LocalMetadata::open(LogLocation::Memory, system_clock()).unwrap());
         let service = Arc::<LocalMetadata>::clone(&metadata);
         let options = CacheOptions {
@@ -43,12 +47,7 @@ impl TestRegistry {
             ..CacheOptions::default()
         };
         let cache = Cache::build(options, CacheObserver::default()).await;
-        let backend = Backend::open(
-            Arc::new(MemoryDriver::new()),
-            service,
-            Config::default(),
-            cache,
-        );
+        let backend = Backend::open(Arc::new(MemoryDriver::new()), service, config, cache);
         let registry = Content::new(backend.await.unwrap());
         registry.backend.collection.begin_alone().await.unwrap();
         Self {
@@ -284,6 +283,19 @@ async fn an_object_being_removed_counts_as_missing_and_can_be_pushed_afterwards(
     let (pushed, ()) = tokio::join!(test.push("blob"), finishing);
     pushed.unwrap();
     test.put("blob").await.unwrap();
+}
+
+#[tokio::test]
+async fn disabled_validation_admits_no_layer_that_is_being_removed() {
+    let yaml = "version: 0.1\nstorage: inmemory\nvalidation: {disabled: true}";
+    let config = Config::load(yaml, []).unwrap().config;
+    let test = Box::pin(TestRegistry::configured(config)).await;
+    test.follow();
+    test.push("blob").await.unwrap();
+    let version = test.condemn("blob").await;
+    test.reap("blob", version).await;
+    let refused = test.put("blob").await;
+    assert!(matches!(refused, Err(RegistryError::ReferencesUnknown(_))));
 }
 
 /// The client disconnects, so that no request vetoes the removal.
