@@ -19,6 +19,7 @@ mod signatures;
 mod space;
 mod streaming;
 mod tags;
+mod visibility;
 
 use std::fmt::Write as _;
 use std::time::Duration;

@@ -41,6 +41,7 @@ mod stale;
 mod state;
 mod telemetry;
 mod uploads;
+mod visibility;
 mod web_ui;
 
 pub use debug::{

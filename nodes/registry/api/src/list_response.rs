@@ -9,7 +9,7 @@ use axum::body::Body;
 use bytes::Bytes;
 use http::{Response, header};
 use parking_lot::Mutex;
-use roadstead_auth::VisibleRepositories;
+use roadstead_auth::ListedRepositories;
 use roadstead_content::{MemoryBudget, Page, RegistryError, SMALL};
 use roadstead_oci::Name;
 use roadstead_sharing::{SharedCalls, SharedReads};
@@ -34,8 +34,8 @@ pub(crate) struct ListKey {
     mirrored: Option<Name>,
     /// A peer gets no read-through, and must not wait for a list that waits for it.
     is_from_peer: bool,
-    /// For the catalog: the repositories that the client may see, and those that it sees by its login.
-    shown: Option<Arc<[VisibleRepositories; 2]>>,
+    /// For the catalog: the repositories that the client may see.
+    shown: Option<Arc<ListedRepositories>>,
 }
 
 impl ListKey {
@@ -52,9 +52,7 @@ impl ListKey {
 
     pub(crate) fn of_catalog(request: &ApiRequest) -> Self {
         Self {
-            shown: request
-                .shown()
-                .map(|shown| Arc::new([shown, request.shown_by_login()])),
+            shown: request.granted.as_ref().map(|it| Arc::new(it.listed())),
             ..Self::of_repository(request)
         }
     }

@@ -5,18 +5,18 @@ use std::sync::Arc;
 use axum::body::Body;
 use http::{Response, header};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use roadstead_content::{Page, RepositoryFilter};
+use roadstead_content::RepositoryFilter;
 use roadstead_oci::{ErrorCode, Name, Tag};
 use serde::Serialize;
 use serde_json::json;
 
 use crate::error::{ErrorResponse, HandlerResult, valid_name};
 use crate::list_response::ListKey;
-use crate::mirror::VisibleContent;
 use crate::request::ApiRequest;
 use crate::responses::set;
 use crate::route::RawName;
 use crate::state::Api;
+use crate::visibility::Viewer;
 
 /// Default length of a page, as in the CNCF registry.
 const CATALOG_PAGE: usize = 100;
@@ -46,9 +46,9 @@ struct TagsDocument<'a> {
 }
 
 /// The visible repositories, except those for which the function holds.
-struct Without<'a, F>(VisibleContent<'a>, F);
+struct Without<F>(Viewer, F);
 
-impl<F: Fn(&Name) -> bool + Send + Sync> RepositoryFilter for Without<'_, F> {
+impl<F: Fn(&Name) -> bool + Send + Sync> RepositoryFilter for Without<F> {
     fn has(&self, name: &Name) -> bool {
         self.0.has(name) && !(self.1)(name)
     }
@@ -64,20 +64,13 @@ pub(crate) async fn catalog(api: &Api, request: &ApiRequest) -> HandlerResult {
     let limit = number(request)?.unwrap_or(CATALOG_PAGE).min(maximum);
     let last = request.query.get("last").unwrap_or_default().to_owned();
     let (registry, lists) = (Arc::clone(&api.registry), Arc::clone(&api.lists));
-    let (shown, by_login) = (request.shown(), request.shown_by_login());
-    let is_from_peer = request.is_from_peer();
+    let (viewer, is_from_peer) = (Viewer::of(api, request), request.is_from_peer());
     let make = Box::pin(async move {
-        let page = match shown {
-            Some(shown) => {
-                let shown = VisibleContent::new(&registry, by_login, shown);
-                // The caches of mirrors are not replicated, so a peer must not miss them.
-                let mirrored = &registry.content.backend.mirrored;
-                let is_hidden = |name: &Name| is_from_peer && mirrored.contains(name);
-                let shown = Without(shown, is_hidden);
-                registry.content.catalog.list(&last, limit, &shown).await?
-            }
-            None => Page::default(),
-        };
+        // The caches of mirrors are not replicated, so a peer must not miss them.
+        let mirrored = &registry.content.backend.mirrored;
+        let is_hidden = |name: &Name| is_from_peer && mirrored.contains(name);
+        let shown = Without(viewer, is_hidden);
+        let page = registry.content.catalog.list(&last, limit, &shown).await?;
         let repositories = &page.items;
         lists.json(&CatalogDocument { repositories }, &page, Name::to_string)
     });

@@ -5,19 +5,19 @@
 
 use axum::body::Body;
 use http::{HeaderName, Method, Response, StatusCode};
-use roadstead_auth::VisibleRepositories;
-use roadstead_content::{Missing, RepositoryFilter};
-use roadstead_mirror::{Mirrors, RepositoryRoute, RequestedContent};
+use roadstead_auth::Restriction;
+use roadstead_content::Missing;
+use roadstead_mirror::{RepositoryRoute, RequestedContent};
 use roadstead_oci::{Digest, ErrorCode, Name, Reference};
 
 use crate::authorize::login_needed;
 use crate::error::ErrorResponse;
-use crate::registry::Registry;
 use crate::request::{ApiRequest, MirrorRequest};
 use crate::responses::set;
 use crate::route::{ApiEndpoint, PathMatch};
 use crate::stale::{has_store_failed, never_missing};
 use crate::state::Api;
+use crate::visibility::restriction;
 
 /// Echoes `ns`, so that the client knows that its registry was meant.
 const OCI_NAMESPACE: HeaderName = HeaderName::from_static("oci-namespace");
@@ -113,20 +113,14 @@ pub(crate) async fn refuse(
         return Some(ErrorResponse::new(ErrorCode::NameUnknown, why));
     }
     let content = requested_content(endpoint)?;
-    if !repository.is_allowed() {
-        let name = &repository.name;
+    let (known, name) = (&api.registry.last_known, &repository.name);
+    if hidden_by(api, request, name)? == Restriction::Excluded {
         return Some(content.unknown(name, Missing::NotMirrored).into());
     }
-    if request.may_pull_by_login(&repository.name) {
-        return None;
-    }
-    let (known, name) = (&api.registry.last_known, &repository.name);
     let was_public = || has_store_failed(api) && known.was_public(name);
     let ticket = known.ticket();
     let is_public = repository.is_public(&content, was_public).await;
-    if let Ok(is_public) = is_public
-        && api.registry.mirrors.has_secrets_in(Some(name))
-    {
+    if let Ok(is_public) = is_public {
         known.found_public(ticket, name, is_public);
     }
     match is_public {
@@ -145,13 +139,20 @@ fn refuse_left(api: &Api, request: &ApiRequest, endpoint: &ApiEndpoint) -> Optio
     else {
         return None;
     };
-    let is_closed = request.is_read()
-        && api.registry.mirrors.has_secrets_in(Some(name))
-        && !request.may_pull_by_login(name);
-    if !is_closed {
+    if !request.is_read() || hidden_by(api, request, name).is_none() {
         return None;
     }
     Some(closed(api, request, name, &requested_content(endpoint)?))
+}
+
+/// The restriction that hides the repository of an authorized pull from its client.
+fn hidden_by(api: &Api, request: &ApiRequest, name: &Name) -> Option<Restriction> {
+    let mirrored = request.mirrored.as_ref().map(|it| &it.repository);
+    let found = restriction(&api.registry.mirrors, Some(name), mirrored);
+    let granted = request.granted.as_ref();
+    let may_read =
+        found == Restriction::None || granted.is_some_and(|it| it.may_read(Some(name), found));
+    (!may_read).then_some(found)
 }
 
 /// The response for private content to a client that counts as anonymous.
@@ -188,48 +189,5 @@ fn requested_content(endpoint: &ApiEndpoint) -> Option<RequestedContent> {
         }
         ApiEndpoint::Tags { .. } => Some(RequestedContent::Tags),
         _without_content => None,
-    }
-}
-
-/// Whether a client may mount blobs of this repository, or of all. A mount does not ask the mirrored registry, which
-/// decides what clients without a login may pull.
-pub(crate) fn may_mount(api: &Api, request: &ApiRequest, from: Option<&Name>) -> bool {
-    let mirrors = &api.registry.mirrors;
-    let has_login =
-        request.user().is_some() && from.is_none_or(|from| request.may_pull_by_login(from));
-    has_login || !mirrors.has_secrets_in(from)
-}
-
-/// The repositories that a client may see in the catalog.
-pub(crate) struct VisibleContent<'a> {
-    allowed: VisibleRepositories,
-    /// Of a mirror with private content, the client sees only these.
-    by_login: VisibleRepositories,
-    mirrors: &'a Mirrors,
-}
-
-impl<'a> VisibleContent<'a> {
-    pub(crate) fn new(
-        registry: &'a Registry,
-        by_login: VisibleRepositories,
-        allowed: VisibleRepositories,
-    ) -> Self {
-        let mirrors = &registry.mirrors;
-        Self {
-            allowed,
-            by_login,
-            mirrors,
-        }
-    }
-}
-
-impl RepositoryFilter for VisibleContent<'_> {
-    fn has(&self, name: &Name) -> bool {
-        self.allowed.has(name)
-            && (!self.mirrors.has_secrets_in(Some(name)) || self.by_login.has(name))
-    }
-
-    fn may_have(&self, beginning: &str) -> bool {
-        self.allowed.may_have(beginning)
     }
 }

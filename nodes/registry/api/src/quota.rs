@@ -14,6 +14,7 @@ use tokio::time::timeout;
 use crate::error::ErrorResponse;
 use crate::request::ApiRequest;
 use crate::state::Api;
+use crate::visibility::Viewer;
 
 /// Repositories, and tags of the largest one, in the message.
 const NAMED: usize = 3;
@@ -38,9 +39,10 @@ pub(crate) async fn explained<T>(
     api.registry.metrics.quota_refused(&refusal.prefix);
     let mut message = refusal.to_string();
     message.push_str(". Delete images by digest, or ask for a higher quota");
+    let viewer = Viewer::of(api, request);
     let visible = refusal.report.largest_first().into_iter();
     let largest: Vec<_> = visible
-        .filter(|(name, _)| request.may_pull(Some(name)))
+        .filter(|(name, _)| viewer.may_read(Some(name)))
         .take(NAMED)
         .collect();
     if let Some((name, _)) = largest.first() {

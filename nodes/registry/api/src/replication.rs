@@ -14,6 +14,7 @@ use crate::error::{ErrorResponse, HandlerResult};
 use crate::request::ApiRequest;
 use crate::responses;
 use crate::state::Api;
+use crate::visibility::Viewer;
 
 /// A waiting request delays a shutdown by this much.
 const STOP_CHECK: Duration = Duration::from_millis(100);
@@ -36,7 +37,8 @@ fn has_feed(api: &Api) -> bool {
 
 async fn changes(api: &Api, request: &ApiRequest, replication: &Replication) -> HandlerResult {
     let after = request.query.get("after").unwrap_or_default();
-    let may_pull = |name: &Name| request.may_pull(Some(name));
+    let viewer = Viewer::of(api, request);
+    let may_pull = |name: &Name| viewer.may_read(Some(name));
     let is_stopping = || api.options.readiness.is_stopping();
     let page = replication.feed(after, &may_pull, &is_stopping).await;
     Ok(responses::json(&page.map_err(RegistryError::from)?))

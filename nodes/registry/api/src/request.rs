@@ -13,14 +13,13 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderName, Method, Uri, Version, header};
 use percent_encoding::percent_decode_str;
 use roadstead_admission::{Client, Ticket};
-use roadstead_auth::{Granted, RequiredAccess, VisibleRepositories};
+use roadstead_auth::Granted;
 use roadstead_config::Config;
 use roadstead_http_server::body::{Body as Incoming, BodyError};
 use roadstead_http_server::{
     ClientOrigin, ConnectionInfo, ReceiptKey, ReceiptRequest, RequestHandle,
 };
 use roadstead_mirror::MirroredRepository;
-use roadstead_oci::Name;
 use uuid::{Builder, Uuid};
 
 use crate::query::Query;
@@ -191,31 +190,6 @@ impl ApiRequest {
             (_, None) => Ok(()),
         };
         text
-    }
-
-    /// The repositories that the catalog shows to the client.
-    pub(crate) fn shown(&self) -> Option<VisibleRepositories> {
-        self.granted.as_ref().map(Granted::shown)
-    }
-
-    /// Those of them that it sees by its login.
-    pub(crate) fn shown_by_login(&self) -> VisibleRepositories {
-        let shown = self.granted.as_ref().map(Granted::shown_by_login);
-        shown.unwrap_or_default()
-    }
-
-    /// Whether the client's login allows to pull from this repository. Otherwise a mirror treats it as anonymous.
-    pub(crate) fn may_pull_by_login(&self, name: &Name) -> bool {
-        let granted = self.granted.as_ref();
-        granted.is_some_and(|granted| granted.may_pull_by_login(name))
-    }
-
-    /// Whether the client may pull from this repository; without a name, from all.
-    pub(crate) fn may_pull(&self, name: Option<&Name>) -> bool {
-        self.granted.as_ref().is_some_and(|granted| match name {
-            Some(name) => granted.may(&RequiredAccess::pull(name)),
-            None => granted.may_everything(),
-        })
     }
 
     /// Whether a browser asks if a page of another origin may send a request. Such a request never has credentials

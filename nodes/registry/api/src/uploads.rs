@@ -11,7 +11,8 @@ use crate::request::ApiRequest;
 use crate::responses::{CONTENT_DIGEST, with_headers};
 use crate::route::RawName;
 use crate::state::Api;
-use crate::{location, mirror, quota};
+use crate::visibility::Viewer;
+use crate::{location, quota};
 
 const UPLOAD_UUID: HeaderName = HeaderName::from_static("docker-upload-uuid");
 
@@ -31,8 +32,7 @@ pub(crate) async fn open(
             .map(|from| valid_name(&from.parse().map_err(|_malformed| from.to_owned())).cloned());
         let from = from.transpose()?;
         // A client must not learn by a mount what a repository contains that it may not pull from.
-        if request.may_pull(from.as_ref())
-            && mirror::may_mount(api, request, from.as_ref())
+        if Viewer::of(api, request).may_read(from.as_ref())
             && api
                 .registry
                 .content

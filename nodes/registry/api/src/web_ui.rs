@@ -30,6 +30,7 @@ use crate::request::ApiRequest;
 use crate::responses;
 use crate::responses::set;
 use crate::state::Api;
+use crate::visibility::Viewer;
 use session::NoVisitor;
 
 const NO_SNIFF: HeaderName = HeaderName::from_static("x-content-type-options");
@@ -149,6 +150,7 @@ async fn visit(
         return Box::pin(images::download(api, &request, name, digest)).await;
     }
     let permit = api.registry.browser.begin_view().await?;
+    let viewer = || Viewer::of(api, &request);
     let html = match path {
         PagePath::Repositories(namespace) => {
             content::repositories(api, &request, frame, namespace.as_ref()).await?
@@ -160,9 +162,13 @@ async fn visit(
         PagePath::WithoutSlash | PagePath::Delete => {
             return Err(PageError::Elsewhere("/".to_owned()));
         }
-        PagePath::Replication if frame.shows_status => replication::replication(api, frame).await,
-        PagePath::Status if frame.shows_status => Box::pin(status::status(api, frame)).await,
-        PagePath::Usage if frame.shows_status => usage::usage(api, frame).await,
+        PagePath::Replication if frame.shows_status => {
+            replication::replication(api, &viewer(), frame).await
+        }
+        PagePath::Status if frame.shows_status => {
+            Box::pin(status::status(api, &viewer(), frame)).await
+        }
+        PagePath::Usage if frame.shows_status => usage::usage(api, viewer(), frame).await,
         PagePath::Retention if frame.shows_status => {
             retention::preview(api, &request, frame).await?
         }

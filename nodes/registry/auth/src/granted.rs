@@ -2,6 +2,7 @@
 
 mod limited;
 mod token_access;
+mod visibility;
 
 use std::sync::Arc;
 
@@ -12,6 +13,7 @@ use crate::access::{RequiredAccess, Resource};
 use crate::rules::{RuleBook, RuleVisibility, Subject};
 pub(crate) use limited::LimitedPermissions;
 pub(crate) use token_access::TokenAccess;
+pub use visibility::{ListedRepositories, Restriction};
 
 /// The user of a request, and their permissions.
 #[derive(Debug, Clone)]
@@ -94,8 +96,18 @@ impl Granted {
         self.token.as_deref()
     }
 
-    /// Whether this access is allowed, too: to the source of a mount, a subject, a page of the catalog.
-    pub fn may(&self, wanted: &RequiredAccess) -> bool {
+    /// Whether the client may push to this repository.
+    pub fn may_push(&self, name: &Name) -> bool {
+        self.may(&RequiredAccess::push(name))
+    }
+
+    /// Whether the client may delete in this repository.
+    pub fn may_delete(&self, name: &Name) -> bool {
+        self.may(&RequiredAccess::delete(name))
+    }
+
+    /// By the permissions alone. Other crates ask [`may_read`](Self::may_read).
+    pub(crate) fn may(&self, wanted: &RequiredAccess) -> bool {
         wanted
             .pairs()
             .all(|(resource, action)| self.allows(resource, action))
@@ -103,7 +115,7 @@ impl Granted {
 
     /// The repositories in the catalog. Rules show those that may be pulled, or for which they allow [`AccessAction::Catalog`]; a
     /// token that allows the catalog shows all of it, as in the CNCF registry.
-    pub fn shown(&self) -> VisibleRepositories {
+    pub(crate) fn shown(&self) -> VisibleRepositories {
         let mut visible = VisibleRepositories::default();
         match &self.permissions {
             Permissions::Everything => visible.all = true,
@@ -117,7 +129,7 @@ impl Granted {
     }
 
     /// The part of [`shown`](Self::shown) that the client sees by its login, and not only as every anonymous client.
-    pub fn shown_by_login(&self) -> VisibleRepositories {
+    pub(crate) fn shown_by_login(&self) -> VisibleRepositories {
         match &self.permissions {
             _ if self.user.is_none() => VisibleRepositories::default(),
             Permissions::Everything | Permissions::Token(_) => self.shown(),
@@ -130,7 +142,7 @@ impl Granted {
     }
 
     /// Whether the client may pull from this repository by its login, and not only as every anonymous client.
-    pub fn may_pull_by_login(&self, name: &Name) -> bool {
+    pub(crate) fn may_pull_by_login(&self, name: &Name) -> bool {
         match &self.permissions {
             _ if self.user.is_none() => false,
             Permissions::Everything | Permissions::Token(_) => {
@@ -142,12 +154,13 @@ impl Granted {
     }
 
     /// Whether the catalog shows this repository. For many of them, see [`shown`](Self::shown).
-    pub fn lists(&self, name: &Name) -> bool {
+    #[cfg(test)]
+    pub(crate) fn lists(&self, name: &Name) -> bool {
         self.shown().has(name)
     }
 
     /// Whether all actions are allowed in all repositories: a mount without a named source needs that.
-    pub fn may_everything(&self) -> bool {
+    pub(crate) fn may_everything(&self) -> bool {
         matches!(self.permissions, Permissions::Everything)
     }
 
@@ -181,7 +194,7 @@ impl Granted {
 
 /// The repositories that the catalog shows to a user.
 #[derive(Debug, Default, PartialEq, Eq, Hash)]
-pub struct VisibleRepositories {
+pub(crate) struct VisibleRepositories {
     all: bool,
     /// Those that the rules show to the user; with a limited credential, to every client.
     by_rules: Option<RuleVisibility>,
@@ -193,12 +206,12 @@ pub struct VisibleRepositories {
 
 impl VisibleRepositories {
     /// Whether the catalog shows this repository.
-    pub fn has(&self, name: &Name) -> bool {
+    pub(crate) fn has(&self, name: &Name) -> bool {
         self.any(|shown| shown.has(name))
     }
 
     /// Whether a repository with this prefix can be visible. Other prefixes need not be listed.
-    pub fn may_have(&self, prefix: &str) -> bool {
+    pub(crate) fn may_have(&self, prefix: &str) -> bool {
         self.any(|shown| shown.may_have(prefix))
     }
 

@@ -32,7 +32,7 @@ pub use access_token::{
 };
 pub use authenticator::Authenticator;
 pub use error::{AuthBuildError, TokenMistake};
-pub use granted::{Granted, VisibleRepositories};
+pub use granted::{Granted, ListedRepositories, Restriction};
 pub use htpasswd::{
     AccountSource, EditError, FileMistakes, GuessLimits, HtpasswdFile, LineMistake, PASSWORD_BYTES,
     PasswordError, UserAccounts, VerifyLimits,

@@ -6,7 +6,6 @@
 use std::collections::VecDeque;
 
 use futures::future::{BoxFuture, FutureExt as _};
-use roadstead_auth::VisibleRepositories;
 use roadstead_oci::Name;
 use roadstead_storage_driver::{DirectoryEntry, Driver, Optional as _, StorePath, layout};
 
@@ -130,16 +129,6 @@ pub trait RepositoryFilter: Send + Sync {
 
     /// Whether a repository whose name begins like this may pass.
     fn may_have(&self, beginning: &str) -> bool;
-}
-
-impl RepositoryFilter for VisibleRepositories {
-    fn has(&self, name: &Name) -> bool {
-        self.has(name)
-    }
-
-    fn may_have(&self, beginning: &str) -> bool {
-        self.may_have(beginning)
-    }
 }
 
 struct CatalogWalk<'a, 't> {

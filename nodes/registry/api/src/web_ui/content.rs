@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use roadstead_auth::RequiredAccess;
 use roadstead_content::SpaceUsage;
 use roadstead_mirror::RepositoryRoute;
 use roadstead_oci::Name;
@@ -12,9 +11,9 @@ use roadstead_ui::{
 };
 
 use super::PageError;
-use crate::mirror::VisibleContent;
 use crate::request::ApiRequest;
 use crate::state::Api;
+use crate::visibility::Viewer;
 
 /// A list waits this long for new sizes, and then shows the last ones.
 const SIZES_WITHIN: Duration = Duration::from_millis(20);
@@ -26,12 +25,12 @@ pub(super) async fn repositories(
     frame: &Frame,
     namespace: Option<&Name>,
 ) -> Result<String, PageError> {
-    let shown = visible(api, request)?;
+    let shown = Viewer::of(api, request);
     let browser = &api.registry.browser;
     let search = request.query.get("q").unwrap_or_default().replace('+', " ");
     let search = search.trim();
     let after = request.query.get("after").unwrap_or_default();
-    let may_pull = |name: &Name| check_pull(api, request, name).is_ok();
+    let may_pull = |name: &Name| shown.may_read(Some(name));
     let query = SearchQuery::parse(search, &frame.host);
     let mut found = SearchResult::default();
     let level = if search.is_empty() {
@@ -86,7 +85,7 @@ fn may_push_example(api: &Api, request: &ApiRequest) -> bool {
     let (Ok(name), Some(granted)) = ("alpine".parse::<Name>(), &request.granted) else {
         return false;
     };
-    granted.may(&RequiredAccess::push(&name))
+    granted.may_push(&name)
         && matches!(
             api.registry.mirrors.route(&name, None),
             RepositoryRoute::Own
@@ -102,30 +101,10 @@ fn sum(usage: &SpaceUsage) -> NamespaceSum {
     }
 }
 
-/// The repositories that the visitor may see.
-pub(super) fn visible<'a>(
-    api: &'a Api,
-    request: &ApiRequest,
-) -> Result<VisibleContent<'a>, PageError> {
-    let shown = request.shown().ok_or(PageError::LoginNeeded)?;
-    Ok(VisibleContent::new(
-        &api.registry,
-        request.shown_by_login(),
-        shown,
-    ))
-}
-
 /// As for pulls: without access, a repository looks as if it did not exist. A mirror shows what it has stored, without
 /// asking the other registry, so anonymous visitors see nothing of one that needs a login.
 pub(super) fn check_pull(api: &Api, request: &ApiRequest, name: &Name) -> Result<(), PageError> {
-    let mirrors = &api.registry.mirrors;
-    let is_mirrored = match mirrors.route(name, None) {
-        RepositoryRoute::Mirrored(repository) => repository.is_allowed(),
-        RepositoryRoute::Own => true,
-        RepositoryRoute::UnknownNamespace => false,
-    };
-    let is_known = request.may_pull_by_login(name) || !mirrors.has_secrets_in(Some(name));
-    if is_mirrored && is_known && request.may_pull(Some(name)) {
+    if Viewer::of(api, request).may_read(Some(name)) {
         return Ok(());
     }
     if request.user().is_none() && api.options.authenticator.sessions().is_some() {
@@ -137,7 +116,7 @@ pub(super) fn check_pull(api: &Api, request: &ApiRequest, name: &Name) -> Result
 /// Whether the page offers to delete. The deletion itself is checked again.
 pub(super) fn may_delete(api: &Api, request: &ApiRequest, name: &Name) -> bool {
     let is_granted = request.granted.as_ref();
-    let is_granted = is_granted.is_some_and(|granted| granted.may(&RequiredAccess::delete(name)));
+    let is_granted = is_granted.is_some_and(|granted| granted.may_delete(name));
     let is_whole_mirror = match api.registry.mirrors.route(name, None) {
         RepositoryRoute::Mirrored(repository) => repository.is_proxy(),
         RepositoryRoute::Own | RepositoryRoute::UnknownNamespace => false,

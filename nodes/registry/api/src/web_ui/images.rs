@@ -8,11 +8,12 @@ use roadstead_ui::{
     TagQuery, file_name, render,
 };
 
-use super::content::{check_pull, may_delete, visible};
+use super::content::{check_pull, may_delete};
 use super::{NO_SNIFF, PageError, PageResult};
 use crate::request::ApiRequest;
 use crate::responses::set;
 use crate::state::Api;
+use crate::visibility::Viewer;
 
 /// The images of a repository.
 pub(super) async fn repository(
@@ -32,7 +33,7 @@ pub(super) async fn repository(
         from: parameter("from").parse().unwrap_or_default(),
         after: request.query.get("after"),
     };
-    let (shown, allowed) = (visible(api, request)?, check_pull(api, request, name));
+    let (shown, allowed) = (Viewer::of(api, request), check_pull(api, request, name));
     let is_allowed = allowed.is_ok();
     // At the same time: each takes a bucket several requests.
     let reading = async {

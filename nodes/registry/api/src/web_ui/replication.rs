@@ -6,16 +6,18 @@ use roadstead_replication::{SiteReport, SiteStatus};
 use roadstead_ui::{Frame, ReplicationView, render};
 
 use crate::state::Api;
+use crate::visibility::Viewer;
 
 /// A storage that hangs must not hold the page.
 const WITHIN: Duration = Duration::from_secs(3);
 
 /// `None` without the section `replication`.
-pub(super) async fn report(api: &Api) -> Option<Result<SiteReport, String>> {
+pub(super) async fn report(api: &Api, viewer: &Viewer) -> Option<Result<SiteReport, String>> {
     let settings = api.registry.config().replication.as_ref()?;
     let loading = SiteStatus::load(settings, &*api.registry.content.backend.store);
     Some(match tokio::time::timeout(WITHIN, loading).await {
-        Ok(Ok(status)) => {
+        Ok(Ok(mut status)) => {
+            hide_images(&mut status, viewer);
             let now = api.options.telemetry.now().into();
             Ok(SiteReport::new(settings, &status, now))
         }
@@ -27,6 +29,21 @@ pub(super) async fn report(api: &Api) -> Option<Result<SiteReport, String>> {
     })
 }
 
-pub(super) async fn replication(api: &Api, frame: &Frame) -> String {
-    render(&ReplicationView::new(frame, report(api).await))
+fn hide_images(status: &mut SiteStatus, viewer: &Viewer) {
+    let is_shown = |image: &str| {
+        let name = image
+            .split([':', '@'])
+            .next()
+            .and_then(|it| it.parse().ok());
+        name.is_none_or(|name| viewer.may_read(Some(&name)))
+    };
+    for peer in &mut status.peers {
+        peer.conflicts.retain(|it| is_shown(&it.image()));
+        peer.failures.retain(|it| is_shown(&it.image));
+        peer.held_images.retain(|it| is_shown(it));
+    }
+}
+
+pub(super) async fn replication(api: &Api, viewer: &Viewer, frame: &Frame) -> String {
+    render(&ReplicationView::new(frame, report(api, viewer).await))
 }

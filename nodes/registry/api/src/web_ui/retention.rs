@@ -9,7 +9,10 @@ use http::StatusCode;
 use roadstead_config::RetentionRule;
 use roadstead_content::RegistryError;
 use roadstead_http_server::body::Body as Incoming;
-use roadstead_jobs::{AdminError, Requester, Retention, RetentionCommand, StopReason};
+use roadstead_jobs::{
+    AdminError, Requester, Retention, RetentionCommand, RetentionPlanner, StopReason, TagCount,
+    TagSelection,
+};
 use roadstead_metadata_client::Unavailable;
 use roadstead_ui::{
     Frame, ROWS, RestorableRow, RetentionQuestion, RetentionSchedule, RetentionView, RuleRow,
@@ -18,12 +21,14 @@ use roadstead_ui::{
 use tokio::time::timeout;
 use tracing::Instrument as _;
 
+use super::content::check_pull;
 use super::deletion::ANSWER_WITHIN;
 use super::form::Form;
 use super::{PageError, PageResult, html_response, message, redirect};
 use crate::error;
 use crate::request::ApiRequest;
 use crate::state::Api;
+use crate::visibility::Viewer;
 
 /// The preview is shown without the metadata service, too.
 const COMPARED_WITHIN: Duration = Duration::from_secs(1);
@@ -38,6 +43,8 @@ pub(super) async fn preview(
     let filter = request.query.get("removed").unwrap_or_default().trim();
     let settings = api.registry.config().retention.as_ref();
     let mut removed = retention.restorable().await?;
+    let viewer = Viewer::of(api, request);
+    removed.retain(|it| viewer.may_read(Some(&it.repository)));
     removed.retain(|it| format!("{}:{}", it.repository, it.tag).contains(filter));
     let rows = removed.iter().take(ROWS).map(|it| RestorableRow {
         image: format!("{}:{}", it.repository, it.tag),
@@ -71,8 +78,10 @@ pub(super) async fn preview(
         all_restorable: removed.len(),
     };
     if let Some(planner) = &retention.planner {
+        let audience = viewer.audience();
+        let planner = &planner.showing(move |name| viewer.may_read(Some(name)));
         let count = Box::pin(decisions::outlook(planner.clone()));
-        view.outlook = api.outlook.get(frame.now, count).await;
+        view.outlook = api.outlook.get(audience, frame.now, count).await;
         if let Some(from) = request.query.get("from").and_then(|it| it.parse().ok()) {
             let removes = request.query.get("list") == Some("going");
             let after = request.query.get("after").unwrap_or_default();
@@ -115,7 +124,8 @@ pub(super) async fn answer(
         return Ok(error::no_lease());
     }
     let retention = api.registry.retention.clone();
-    if let Ok(tag) = form.field("restore").parse() {
+    if let Ok(tag) = form.field("restore").parse::<TagSelection>() {
+        check_pull(api, request, &tag.repository)?;
         api.options.commands.restore(vec![tag]).await?;
         forget_counts(api);
         return Ok(redirect(frame, &format!("/{}", form.field("restore"))));
@@ -129,7 +139,8 @@ pub(super) async fn answer(
     }
     check_settings(&retention, form.field("settings")).await?;
     let planner = retention.planner.as_ref().filter(|_| may_run(api));
-    let counted = planner.ok_or_else(PageError::not_found)?.count().await?;
+    let planner = planner.ok_or_else(PageError::not_found)?;
+    let counted = Box::pin(count(planner, Viewer::of(api, request))).await?;
     let (all, to_remove) = (counted.all, counted.to_remove);
     // The visitor is asked again if more tags would go than the page named.
     if !form
@@ -164,6 +175,17 @@ pub(super) async fn answer(
     };
     forget_counts(api);
     Ok(message(frame, StatusCode::OK, "Retention", &text))
+}
+
+/// The numbers are of all repositories, since a run is. The warnings name only those that the visitor may see.
+async fn count(planner: &RetentionPlanner, viewer: Viewer) -> Result<TagCount, RegistryError> {
+    let mut counted = planner.count().await?;
+    if viewer.audience().is_some() {
+        let shown = planner.showing(move |name| viewer.may_read(Some(name)));
+        let shown = shown.count().await?;
+        (counted.warnings, counted.unmatched) = (shown.warnings, shown.unmatched);
+    }
+    Ok(counted)
 }
 
 fn forget_counts(api: &Api) {

@@ -15,6 +15,7 @@ use tokio::time::timeout;
 
 use crate::node_reports::{self, NodeReport, NodeReports};
 use crate::state::Api;
+use crate::visibility::Viewer;
 
 /// Without a quorum, the metadata service takes longer to answer than a visitor waits.
 const WITHIN: Duration = Duration::from_secs(3);
@@ -22,7 +23,7 @@ const WITHIN: Duration = Duration::from_secs(3);
 /// The report of each node, by its address. A single registry has no address here.
 type Reports = Vec<(String, NodeReport)>;
 
-pub(super) async fn status(api: &Api, frame: &Frame) -> String {
+pub(super) async fn status(api: &Api, viewer: &Viewer, frame: &Frame) -> String {
     let backend = &api.registry.content.backend;
     let metadata = &*backend.metadata;
     let (uploads, collection, view, now, members, stored, replication) = tokio::join!(
@@ -32,7 +33,7 @@ pub(super) async fn status(api: &Api, frame: &Frame) -> String {
         answer(metadata.now()),
         timeout(WITHIN, metadata.members()),
         answer(Box::pin(stored_state(api))),
-        Box::pin(super::replication::report(api)),
+        Box::pin(super::replication::report(api, viewer)),
     );
     let (now, view) = (now.unwrap_or(Timestamp(0)), view.unwrap_or_default());
     let interval = api.registry.config().gc.interval;

@@ -36,6 +36,8 @@ pub struct RetentionPlanner {
     store: Arc<dyn Driver>,
     reader: ManifestReader,
     scope: Arc<RuledRepositories>,
+    /// Walks skip the other repositories.
+    is_shown: Arc<dyn Fn(&Name) -> bool + Send + Sync>,
     leftovers: Arc<LeftoverSettings>,
     pub(super) records: Records,
 }
@@ -47,9 +49,9 @@ struct RuledRepositories {
     mirrors: MirrorScope,
 }
 
-impl RepositoryFilter for RuledRepositories {
+impl RepositoryFilter for RetentionPlanner {
     fn has(&self, name: &Name) -> bool {
-        self.rules.has_repository(name) && !self.mirrors.contains(name)
+        self.has_rules_for(name) && (self.is_shown)(name)
     }
 
     fn may_have(&self, _beginning: &str) -> bool {
@@ -143,13 +145,23 @@ impl RetentionPlanner {
             store,
             reader,
             scope,
+            is_shown: Arc::new(|_| true),
             leftovers: Arc::new(LeftoverSettings::new(config)),
         })
     }
 
+    /// For a preview whose reader may see only these repositories.
+    #[must_use]
+    pub fn showing(&self, is_shown: impl Fn(&Name) -> bool + Send + Sync + 'static) -> Self {
+        Self {
+            is_shown: Arc::new(is_shown),
+            ..self.clone()
+        }
+    }
+
     /// Whether a rule names the repository.
     pub fn has_rules_for(&self, name: &Name) -> bool {
-        self.scope.has(name)
+        self.scope.rules.has_repository(name) && !self.scope.mirrors.contains(name)
     }
 
     /// The images of a repository from which the next run removes tags, with these tags. With `untagged`, the untagged
@@ -220,8 +232,8 @@ fn date_replicated(records: &Records, name: &Name, images: &mut [TaggedImage]) {
 
 impl RepositoryWalk {
     pub async fn next(&mut self) -> Result<Option<RepositoryDecisions>, RegistryError> {
-        let RetentionPlanner { store, scope, .. } = &self.planner;
-        let Some(name) = self.names.next(&**store, &**scope).await? else {
+        let store = &self.planner.store;
+        let Some(name) = self.names.next(&**store, &self.planner).await? else {
             return Ok(None);
         };
         if self.pulls.read.elapsed() > PULLS_VALID {

@@ -13,9 +13,12 @@ use crate::views::Count;
 /// A directory delivers so many tags or manifests in some ten milliseconds.
 const FEW: usize = 1000;
 
+/// Results that are kept: a registry has few administrators.
+const AUDIENCES: usize = 16;
+
 #[derive(Debug)]
 pub struct LatestCount<T> {
-    counts: Recent<(), Count<T>>,
+    counts: Recent<Option<String>, Count<T>>,
     is_large: AtomicBool,
 }
 
@@ -23,14 +26,16 @@ impl<T: Send + Sync + 'static> LatestCount<T> {
     /// `what` is for the log.
     pub fn new(what: &'static str) -> Self {
         Self {
-            counts: Recent::new(what, 1),
+            counts: Recent::new(what, AUDIENCES),
             is_large: AtomicBool::new(false),
         }
     }
 
     /// `count` gives a value, and the number of objects that it has read. `None` until a count has succeeded.
+    /// Only visitors of the same `audience` share a result.
     pub async fn get(
         &self,
+        audience: Option<String>,
         now: SystemTime,
         count: impl Future<Output = Result<(T, usize), RegistryError>> + Send + 'static,
     ) -> Option<Arc<Count<T>>> {
@@ -48,14 +53,14 @@ impl<T: Send + Sync + 'static> LatestCount<T> {
         } else {
             Freshness::Now
         };
-        let latest = self.counts.get((), freshness, read).await.0?;
+        let latest = self.counts.get(audience, freshness, read).await.0?;
         self.is_large.store(latest.objects > FEW, Ordering::Relaxed);
         Some(latest)
     }
 
     /// To be called after a change that the next visitor expects to see.
     pub fn forget(&self) {
-        self.counts.forget(&());
+        self.counts.clear();
     }
 }
 
@@ -75,7 +80,7 @@ mod tests {
                 sleep(Duration::from_secs(1)).await;
                 Ok((value, objects))
             };
-            let shown = latest.get(SystemTime::UNIX_EPOCH, count).await;
+            let shown = latest.get(None, SystemTime::UNIX_EPOCH, count).await;
             shown.unwrap().value
         };
         assert_eq!(view(1, FEW).await, 1);

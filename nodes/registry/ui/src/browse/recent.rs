@@ -68,6 +68,10 @@ impl<K: Hash + Eq, T: Send + Sync + 'static> Recent<K, T> {
         self.entries.lock().pop(key);
     }
 
+    pub(super) fn clear(&self) {
+        self.entries.lock().clear();
+    }
+
     /// The last result, and whether it is recent enough to be shown without a remark.
     pub(super) async fn get(
         &self,

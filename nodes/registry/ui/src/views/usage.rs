@@ -58,8 +58,14 @@ fn share(part: u64, whole: u64, of: u64) -> u64 {
 }
 
 impl SpaceSummary {
-    pub fn of(usage: &UsageReport, untagged: &UntaggedReport, rows: usize) -> Self {
-        let largest = usage.largest_first().into_iter().take(rows);
+    pub fn of(
+        usage: &UsageReport,
+        untagged: &UntaggedReport,
+        rows: usize,
+        is_shown: impl Fn(&Name) -> bool,
+    ) -> Self {
+        let largest = usage.largest_first().into_iter();
+        let largest = largest.filter(|(name, _)| is_shown(name)).take(rows);
         let largest = largest.map(|(name, own)| {
             let others = untagged.repositories.get(name).copied().unwrap_or_default();
             (name.clone(), Space::of(own.bytes, others))
