@@ -6,5 +6,6 @@ mod pulls;
 mod quotas;
 pub(crate) mod runs;
 mod settings;
+mod signature_repository;
 mod times;
-mod untagged;
+pub(crate) mod untagged;

@@ -32,6 +32,7 @@ pub(crate) async fn objects(config: &Config) -> Result<Value> {
         let (state, left) = match image.state {
             UntaggedState::Restorable(left) => ("restorable", Some(left)),
             UntaggedState::InUse(left) => ("inuse", Some(left)),
+            UntaggedState::Attached => ("attached", None),
             UntaggedState::Released => ("released", None),
             UntaggedState::Unused => ("unused", None),
         };

@@ -5,11 +5,11 @@ use roadstead_tests::{Content, Family, Image, Options, Registry, scratch, wait_u
 
 use super::runs::{DEADLINE, GC, has_any, retention};
 
-pub(super) fn image(seed: u64) -> Content {
+pub(crate) fn image(seed: u64) -> Content {
     Image::new(seed).layers(1).layer_size(1000).build()
 }
 
-pub(super) fn referrer(seed: u64, subject: &Content) -> Content {
+pub(crate) fn referrer(seed: u64, subject: &Content) -> Content {
     Image::new(seed)
         .layers(1)
         .layer_size(100)
@@ -17,7 +17,7 @@ pub(super) fn referrer(seed: u64, subject: &Content) -> Content {
         .build()
 }
 
-pub(super) fn digest(content: &Content) -> String {
+pub(crate) fn digest(content: &Content) -> String {
     content.root().digest.to_string()
 }
 
@@ -25,7 +25,7 @@ fn bytes(content: &Content) -> usize {
     content.documents().map(|it| it.bytes.len()).sum()
 }
 
-pub(super) fn collect(registry: &Registry, flags: &[&str]) -> String {
+pub(crate) fn collect(registry: &Registry, flags: &[&str]) -> String {
     let command = command().arg("garbage-collect").args(flags);
     command
         .arg(registry.config())

@@ -83,7 +83,7 @@ async fn untagged(api: &Api, largest: &[(&Name, &SpaceUsage)]) -> Result<String,
             return Err(RegistryError::Busy("the repository has too many manifests"));
         }
         let graph = RepositoryGraph::read_whole(store, reader, name).await?;
-        let mut images = untagged_images(&graph, &holds.states(name, &graph));
+        let mut images = untagged_images(&graph, &holds.states(store, name, &graph).await?);
         images.retain(|it| matches!(it.state, UntaggedState::Unused | UntaggedState::Released));
         if images.is_empty() || graph.is_damaged {
             continue;

@@ -29,7 +29,7 @@ impl Inventory {
         repositories: &mut [Repository],
     ) -> Result<Vec<DamagedEntry>, CollectError> {
         let mut damaged = Vec::new();
-        for repository in repositories {
+        for repository in &mut *repositories {
             let linked: HashSet<DigestId> = repository.revisions.iter().map(|it| it.name).collect();
             let tags = self.tags(&repository.path);
             for (tag, digest) in tags.iter() {
@@ -46,8 +46,8 @@ impl Inventory {
                 }
             }
             self.read_implied(store, repository, &linked).await?;
-            self.keep_neighbours(repository);
         }
+        self.keep_neighbours(repositories);
         Ok(damaged)
     }
 
@@ -72,20 +72,21 @@ impl Inventory {
         }
     }
 
-    /// The children and the referrers of implied manifests count as tagged.
-    fn keep_neighbours(&self, repository: &mut Repository) {
-        let implied = &repository.implied.all;
-        if implied.is_empty() {
-            return;
-        }
-        let refs = implied.iter().filter_map(|id| self.manifests.get(id));
-        let children = refs.flat_map(ManifestRefs::manifests);
-        repository.tagged.extend(children);
-        for revision in &repository.revisions {
-            let refs = self.manifests.get(&revision.content);
-            let mut subjects = refs.map_or(&[][..], ManifestRefs::subjects).iter();
-            if subjects.any(|id| implied.contains(id) && !self.is_damaged(*id)) {
-                repository.tagged.push(revision.name);
+    /// The children of implied manifests count as tagged, and so do their referrers in any repository.
+    fn keep_neighbours(&self, repositories: &mut [Repository]) {
+        let all = repositories.iter().flat_map(|it| &it.implied.all).copied();
+        let stored: HashSet<DigestId> = all.filter(|id| !self.is_damaged(*id)).collect();
+        for repository in repositories {
+            let implied = repository.implied.all.iter();
+            let refs = implied.filter_map(|id| self.manifests.get(id));
+            let children = refs.flat_map(ManifestRefs::manifests);
+            repository.tagged.extend(children);
+            for revision in &repository.revisions {
+                let refs = self.manifests.get(&revision.content);
+                let mut subjects = refs.map_or(&[][..], ManifestRefs::subjects).iter();
+                if subjects.any(|id| stored.contains(id)) {
+                    repository.tagged.push(revision.name);
+                }
             }
         }
     }

@@ -338,7 +338,7 @@ async fn read_repository(
 }
 
 /// The links below a directory that stands in place of `_manifests` or `revisions`. They keep their manifests.
-async fn misnamed_revisions(
+pub(crate) async fn misnamed_revisions(
     store: &dyn Driver,
     repository: &StorePath,
     found: &StorePath,

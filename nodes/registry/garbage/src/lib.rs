@@ -21,6 +21,7 @@ mod mirrored;
 mod node_files;
 mod offline;
 mod plan;
+mod present;
 mod pull_times;
 mod reachable;
 mod references;
@@ -43,6 +44,7 @@ pub use mirrored::{CachedContent, CachedLink, CachedManifest, CachedRepository, 
 pub use node_files::{is_superseded, new_node_file};
 pub use offline::{CollectOptions, CollectSummary, collect};
 pub use plan::MarkPolicy;
+pub use present::PresentManifests;
 pub use pull_times::{ManifestKey, ManifestUse, PullFormat, PullTimes};
 pub use refusal::{CollectError, CollectRefusal, DamagedEntry};
 pub use remove::{TagIndexEntries, remove_objects};

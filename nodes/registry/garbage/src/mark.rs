@@ -38,7 +38,7 @@ pub struct UnneededObject {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GarbageReason {
-    /// No tag and no index references the manifest, and its subject is not in the repository.
+    /// No tag and no index references the manifest, and its subject is in no repository.
     Untagged,
     /// No manifest of the repository references the blob.
     UnreferencedInRepository,

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use roadstead_oci::Name;
 use roadstead_storage_driver::StorePath;
 
-use crate::digest_ids::DigestId;
+use crate::digest_ids::{DigestId, DigestSet};
 use crate::references::{ManifestRefs, RefsByManifest};
 use crate::refusal::CollectRefusal;
 
@@ -219,8 +219,11 @@ impl<'a> ManifestGraph<'a> {
 }
 
 fn all_but_tops(graphs: &[ManifestGraph<'_>], rules: &MarkRules) -> Vec<Vec<bool>> {
-    let mut needed_by_others = HashSet::new();
+    let (mut needed_by_others, mut present) = (HashSet::new(), DigestSet::default());
     for graph in graphs {
+        for revision in &graph.repository.revisions {
+            present.add(revision.name);
+        }
         let refs = graph.refs.iter().flatten();
         needed_by_others.extend(refs.flat_map(|refs| graph.missing_children(refs)));
     }
@@ -235,9 +238,7 @@ fn all_but_tops(graphs: &[ManifestGraph<'_>], rules: &MarkRules) -> Vec<Vec<bool
             graph.repository.stays_whole()
                 || referenced.contains(name)
                 || needed_by_others.contains(name)
-                || subjects
-                    .iter()
-                    .any(|subject| graph.index.contains_key(subject))
+                || subjects.iter().any(|subject| present.contains(*subject))
                 || graph.is_young(at, rules)
                 || graph.stays_untagged(at, rules)
         });
@@ -246,64 +247,46 @@ fn all_but_tops(graphs: &[ManifestGraph<'_>], rules: &MarkRules) -> Vec<Vec<bool
     graphs.iter().map(kept).collect()
 }
 
+/// Tagged manifests, their children, and the referrers of all of these in any repository.
 fn reachable(graphs: &[ManifestGraph<'_>], rules: &MarkRules) -> Vec<Vec<bool>> {
+    // A manifest is named by the index of its repository, and its index there.
+    let mut referrers: HashMap<DigestId, Vec<(usize, usize)>> = HashMap::new();
+    let (mut pending, mut reached) = (Vec::new(), Vec::new());
+    for (of, graph) in graphs.iter().enumerate() {
+        for (at, refs) in graph.refs.iter().enumerate() {
+            for subject in refs.map_or(&[][..], ManifestRefs::subjects) {
+                referrers.entry(*subject).or_default().push((of, at));
+            }
+            if graph.repository.is_mirror
+                || graph.repository.has_unreadable()
+                || graph.is_young(at, rules)
+                || graph.stays_untagged(at, rules)
+            {
+                pending.push((of, at));
+            }
+        }
+        reached.push(vec![false; graph.refs.len()]);
+    }
+    let find = |of: usize, id: DigestId| Some((of, *graphs[of].index.get(&id)?));
+    for (of, graph) in graphs.iter().enumerate() {
+        let tagged = graph.repository.tagged.iter();
+        pending.extend(tagged.filter_map(|id| find(of, *id)));
+    }
     let mut needed_by_others = HashSet::new();
-    loop {
-        let kept: Vec<Vec<bool>> = graphs
-            .iter()
-            .map(|graph| reachable_in(graph, &needed_by_others, rules))
-            .collect();
-        // A manifest that stays may need another repository's manifests, and those need more: until no new ones are
-        // found.
-        let before = needed_by_others.len();
-        for (graph, kept) in graphs.iter().zip(&kept) {
-            let staying = graph.refs.iter().zip(kept).filter(|(_, stays)| **stays);
-            let staying = staying.filter_map(|(refs, _)| *refs);
-            needed_by_others.extend(staying.flat_map(|refs| graph.missing_children(refs)));
-        }
-        if needed_by_others.len() == before {
-            return kept;
-        }
-    }
-}
-
-/// Tagged manifests, their children, and the referrers of all of these.
-fn reachable_in(
-    graph: &ManifestGraph<'_>,
-    needed_by_others: &HashSet<DigestId>,
-    rules: &MarkRules,
-) -> Vec<bool> {
-    let mut referrers: HashMap<DigestId, Vec<usize>> = HashMap::new();
-    for (at, refs) in graph.refs.iter().enumerate() {
-        for subject in refs.map_or(&[][..], ManifestRefs::subjects) {
-            referrers.entry(*subject).or_default().push(at);
-        }
-    }
-    let revisions = &graph.repository.revisions;
-    let tagged = graph.repository.tagged.iter();
-    let mut pending: Vec<usize> = tagged
-        .filter_map(|id| graph.index.get(id).copied())
-        .collect();
-    let other_roots = revisions.iter().enumerate().filter(|(at, it)| {
-        graph.repository.is_mirror
-            || graph.repository.has_unreadable()
-            || needed_by_others.contains(&it.name)
-            || graph.is_young(*at, rules)
-            || graph.stays_untagged(*at, rules)
-    });
-    pending.extend(other_roots.map(|(at, _)| at));
-    let mut reached = vec![false; revisions.len()];
-    while let Some(at) = pending.pop() {
-        if std::mem::replace(&mut reached[at], true) {
+    while let Some((of, at)) = pending.pop() {
+        if std::mem::replace(&mut reached[of][at], true) {
             continue;
         }
-        let children = graph.refs[at].map_or(&[][..], ManifestRefs::children);
-        pending.extend(
-            children
-                .iter()
-                .filter_map(|id| graph.index.get(id).copied()),
-        );
-        pending.extend(referrers.get(&revisions[at].name).into_iter().flatten());
+        let graph = &graphs[of];
+        let name = graph.repository.revisions[at].name;
+        pending.extend(referrers.remove(&name).unwrap_or_default());
+        let Some(refs) = graph.refs[at] else { continue };
+        pending.extend(refs.children().iter().filter_map(|id| find(of, *id)));
+        for id in graph.missing_children(refs) {
+            if needed_by_others.insert(id) {
+                pending.extend((0..graphs.len()).filter_map(|other| find(other, id)));
+            }
+        }
     }
     reached
 }

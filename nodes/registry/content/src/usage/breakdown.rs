@@ -68,10 +68,11 @@ impl UsageCounter {
         let mut names = RepositoryNames::new(None, "");
         while let Some(name) = names.next(&*self.store, &self.scope).await? {
             let graph = RepositoryGraph::read_whole(&*self.store, &self.reader, &name).await?;
-            let (states, mut own) = (holds.states(&name, &graph), KeptContent::default());
+            let states = holds.states(&*self.store, &name, &graph).await?;
+            let mut own = KeptContent::default();
             for digest in graph.pushed.keys() {
                 let kept = match states.get(digest) {
-                    None => KeptAs::Tagged,
+                    None | Some(UntaggedState::Attached) => KeptAs::Tagged,
                     Some(UntaggedState::Restorable(_)) => KeptAs::Restorable,
                     Some(UntaggedState::InUse(_)) => KeptAs::InUse,
                     Some(UntaggedState::Released | UntaggedState::Unused) => KeptAs::Untagged,
@@ -92,7 +93,7 @@ impl UsageCounter {
         let (mut names, mut all) = (RepositoryNames::new(None, ""), Vec::new());
         while let Some(name) = names.next(&*self.store, &self.scope).await? {
             let graph = RepositoryGraph::read_whole(&*self.store, &self.reader, &name).await?;
-            let images = untagged_images(&graph, &holds.states(&name, &graph));
+            let images = untagged_images(&graph, &holds.states(&*self.store, &name, &graph).await?);
             all.extend(images.into_iter().map(|image| (name.clone(), image)));
         }
         Ok(all)

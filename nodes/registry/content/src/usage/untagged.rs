@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::{Duration, SystemTime};
 
 use roadstead_garbage::{
-    ManifestKey, ManifestUse, PullTimes, RemovedTag, removed_tags, store_time,
+    ManifestKey, ManifestUse, PresentManifests, PullTimes, RemovedTag, removed_tags, store_time,
 };
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name};
@@ -20,6 +20,8 @@ use crate::manifest_graph::RepositoryGraph;
 pub enum UntaggedState {
     Restorable(Duration),
     InUse(Duration),
+    /// Its subject is in another repository.
+    Attached,
     /// Retention has released it to the garbage collection.
     Released,
     Unused,
@@ -40,6 +42,7 @@ impl fmt::Display for UntaggedState {
                 write!(f, "untagged, and restorable for another {}", Age(*left))
             }
             Self::InUse(left) => write!(f, "untagged, and in use for another {}", Age(*left)),
+            Self::Attached => f.write_str("attached to an image in another repository"),
             Self::Released => f.write_str("untagged, and left to the garbage collection"),
             Self::Unused => f.write_str("untagged"),
         }
@@ -50,6 +53,7 @@ impl fmt::Display for UntaggedState {
 #[derive(Debug)]
 pub struct ImageHolds {
     pub now: Timestamp,
+    pub present: PresentManifests,
     pulls: PullTimes,
     removed: HashMap<Name, Vec<RemovedTag>>,
 }
@@ -65,6 +69,7 @@ impl ImageHolds {
             removed.entry(tag.repository.clone()).or_default().push(tag);
         }
         Ok(Self {
+            present: PresentManifests::default(),
             pulls: PullTimes::load(store).await?,
             now: Timestamp::from(store_time(store).await?),
             removed,
@@ -91,7 +96,29 @@ impl ImageHolds {
     }
 
     /// Follows the garbage collection, which keeps the same manifests. Needs the whole graph.
-    pub fn states(&self, name: &Name, graph: &RepositoryGraph) -> UntaggedStates {
+    pub async fn states(
+        &self,
+        store: &dyn Driver,
+        name: &Name,
+        graph: &RepositoryGraph,
+    ) -> Result<UntaggedStates, RegistryError> {
+        let (mut states, mut elsewhere) = (self.own_states(name, graph), Vec::new());
+        for (referrer, subjects) in &graph.subjects {
+            for subject in subjects {
+                let is_detached = states.contains_key(referrer) && !graph.contains(subject);
+                if is_detached && self.present.contains(store, subject).await? {
+                    elsewhere.push(referrer.clone());
+                }
+            }
+        }
+        for digest in graph.below(elsewhere) {
+            let state = states.entry(digest);
+            state.and_modify(|it| *it = UntaggedState::Attached);
+        }
+        Ok(states)
+    }
+
+    fn own_states(&self, name: &Name, graph: &RepositoryGraph) -> UntaggedStates {
         let tagged = graph.below(graph.tagged.iter().cloned());
         let untagged = || graph.pushed.keys().filter(|it| !tagged.contains(it));
         if untagged().next().is_none() {

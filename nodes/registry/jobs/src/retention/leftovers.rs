@@ -1,7 +1,7 @@
 //! Decides about what the rules for tags leave: attachments whose image is gone, and images without a tag.
 
 use std::collections::HashSet;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use roadstead_config::Config;
@@ -35,7 +35,7 @@ pub(super) struct Leftovers {
     reader: ManifestReader,
     settings: Arc<LeftoverSettings>,
     holds: OnceCell<ImageHolds>,
-    presence: OnceCell<ImagePresence>,
+    presence: OnceLock<ImagePresence>,
 }
 
 /// An image without a tag.
@@ -73,7 +73,7 @@ impl Leftovers {
             reader: ManifestReader::uncached(Arc::clone(store)),
             settings: Arc::clone(settings),
             holds: OnceCell::new(),
-            presence: OnceCell::new(),
+            presence: OnceLock::new(),
         }
     }
 
@@ -86,10 +86,8 @@ impl Leftovers {
     /// Where an image is that this repository lacks.
     async fn locate(&self, name: &Name, image: &Digest) -> Result<Presence, RegistryError> {
         let (store, holds) = (&*self.store, self.holds().await?);
-        let presence = self
-            .presence
-            .get_or_try_init(|| ImagePresence::read(store, holds));
-        Ok(presence.await?.of(store, holds, name, image).await?)
+        let presence = self.presence.get_or_init(|| ImagePresence::new(holds));
+        Ok(presence.of(store, holds, name, image).await?)
     }
 
     /// Whether the rest of a push from this time may still come: the image of a signature, the index of a platform.
@@ -199,7 +197,8 @@ impl Leftovers {
         }
         graph.read_tagged(&self.reader).await?;
         let mut decided = Vec::new();
-        for image in untagged_images(&graph, &self.holds().await?.states(name, &graph)) {
+        let states = self.holds().await?.states(&*self.store, name, &graph);
+        for image in untagged_images(&graph, &states.await?) {
             let removal = self.reason_to_remove(name, &graph, &image).await?;
             if wants_all || removal.is_some() {
                 let manifests = graph.below([image.digest.clone()]).into_iter().collect();

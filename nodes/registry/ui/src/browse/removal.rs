@@ -129,7 +129,7 @@ impl Browser {
         let tagged: Vec<Digest> = graph.tagged.iter().cloned().collect();
         graph.add(reader, &tagged).await?;
         let holds = ImageHolds::read(store).await?;
-        let states = holds.states(name, &graph);
+        let states = holds.states(store, name, &graph).await?;
         let restorable = self.restorable(name, &holds).await?;
         let mut tags = self.times.scan(name).await?;
         // Those that were pushed meanwhile are left to `is_undisturbed`.

@@ -184,7 +184,8 @@ impl Browser {
         let read = async move {
             let store = &*content.backend.store;
             let graph = RepositoryGraph::read_whole(store, &content.manifests.reader, &of).await?;
-            let states = ImageHolds::read(store).await?.states(&of, &graph);
+            let holds = ImageHolds::read(store).await?;
+            let states = holds.states(store, &of, &graph).await?;
             let images = untagged_images(&graph, &states).into_iter().rev();
             let images = images.map(|it| ListedImage {
                 digest: it.digest,

@@ -119,6 +119,7 @@ pub(super) fn hold(state: Option<UntaggedState>) -> Option<String> {
             format::duration(left)
         )),
         UntaggedState::InUse(_) => Some("in use: pulled by digest".to_owned()),
+        attached @ UntaggedState::Attached => Some(attached.to_string()),
         UntaggedState::Released => Some("goes with the next garbage collection".to_owned()),
         UntaggedState::Unused => None,
     }
