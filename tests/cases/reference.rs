@@ -2,6 +2,7 @@
 
 mod collect;
 mod layout;
+mod referrer_tags;
 mod starts;
 mod stock;
 mod switch;

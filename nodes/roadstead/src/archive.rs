@@ -3,6 +3,7 @@
 pub(crate) mod export;
 pub(crate) mod import;
 mod output;
+pub(crate) mod tag_referrers;
 
 use std::path::{Path, PathBuf};
 

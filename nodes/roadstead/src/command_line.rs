@@ -124,6 +124,17 @@ enum RoadsteadCommand {
     /// tagged only when it is complete, and a repeated import continues where it ended.
     #[command(args = [config(), json()])]
     Import(archive::import::ImportArguments),
+    /// Write the tags by which clients find signatures in the CNCF registry.
+    ///
+    /// Run it before you switch back. That registry has no referrers API, so clients look for signatures, SBOMs and other
+    /// referrers in an index with the tag `sha256-DIGEST`. This command creates and updates these tags in all repositories
+    /// except those of mirrors. The registry or cluster may be running or stopped, and the command may be repeated.
+    #[command(args = [config(), json()])]
+    TagReferrers {
+        /// List the tags, without changing the registry.
+        #[arg(short, long)]
+        dry_run: bool,
+    },
     /// List, prefetch, pin and evict the images of a pull-through cache.
     ///
     /// Images have the names under which this registry serves them, without its address: with `mirrors`, they begin
@@ -297,6 +308,7 @@ fn execute(command: RoadsteadCommand, path: Option<PathBuf>, output: &Output) ->
         C::Verify(arguments) => verify::run(&arguments, path, output),
         C::Export(arguments) => archive::export::run(&arguments, path, output),
         C::Import(arguments) => archive::import::run(&arguments, path, output),
+        C::TagReferrers { dry_run } => archive::tag_referrers::run(dry_run, path, output),
         C::Mirror { command } => mirror::run(command, path, output),
         C::Replication(arguments) => replication::run(arguments, path, output),
         C::Registry => serve::run(path, ServerRole::Node),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use roadstead_tests::registry::command;
 use roadstead_tests::site::EVERYTHING;
-use roadstead_tests::{Content, Image, Registry, Run, Site, tools, wait_for};
+use roadstead_tests::{Content, Image, Options, Registry, Run, Site, tools, wait_for};
 
 use super::workstation::{CHALLENGES, LOGIN, MIRRORED, Workstation};
 use crate::retention::runs::{has_any, retention};
@@ -147,6 +147,39 @@ fn signatures_that_two_sites_got_while_apart_are_verified_at_both() {
             .ok()
             .json();
         assert_eq!(verified.as_array().map(Vec::len), Some(2), "{verified}");
+    }
+    signer.here.assert_no_other_host_was_asked();
+}
+
+#[test]
+fn signatures_are_verified_after_each_switch_to_the_reference_and_back() {
+    let (Some(signer), Some(oras)) = (Signer::new(), tools::conda("oras")) else {
+        return;
+    };
+    let (format, name) = (FORMATS[0], "team/app:v1");
+    let oras = |args: &[&str]| signer.here.run(&oras, args).arg("--plain-http").ok();
+    let kind = "--artifact-type=text/review";
+    let mut registry = Registry::roadstead(Options::default());
+    signer.push(&registry.image(name), 76);
+    signer.sign_and_attest(format, &registry.image(name));
+    for round in 1..=2 {
+        let note = format!("--annotation=round={round}");
+        oras(&["attach", kind, &note, &registry.image(name), "review.json"]);
+        registry.stop();
+        command().arg("tag-referrers").arg(registry.config()).ok();
+        let mut reference = Registry::reference(registry.root());
+        let image = reference.image(name);
+        signer.assert_signed(format, &image, round);
+        let found = oras(&["discover", kind, "--format=json", &image]).json();
+        assert_eq!(
+            found["referrers"].as_array().map(Vec::len),
+            Some(round),
+            "{found}"
+        );
+        signer.sign(&["sign"], format, &image);
+        reference.stop();
+        registry.restart();
+        signer.assert_signed(format, &registry.image(name), round + 1);
     }
     signer.here.assert_no_other_host_was_asked();
 }

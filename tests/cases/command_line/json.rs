@@ -44,6 +44,7 @@ fn a_command_that_fails_prints_its_error() {
         ("mirror status", 1),
         ("cluster rotate-secret", 1),
         ("export layout", 1),
+        ("tag-referrers", 1),
         ("verify", 2),
         ("replication status", 2),
     ] {

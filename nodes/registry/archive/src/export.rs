@@ -11,7 +11,7 @@ use roadstead_config::RequiredPlatforms;
 use roadstead_content::{
     Content, RegistryError, RepositoryFilter, RepositoryNames, references, revisions,
 };
-use roadstead_oci::{Digest, Hasher, Name, Tag};
+use roadstead_oci::{Digest, Hasher, Name, References, Tag};
 use roadstead_storage_driver::{ScanContent, StoreError, layout};
 
 use crate::error::{ArchiveError, found, refusal, refuse};
@@ -174,17 +174,41 @@ impl StoreSource<'_> {
         let mut manifests = revisions(store, &name).await?;
         manifests.retain(|(it, _)| !self.options.deleted.contains(&(name.clone(), it.clone())));
         manifests.sort();
+        let is_linked = |digest: &Digest| manifests.binary_search_by(|it| it.0.cmp(digest)).is_ok();
         for manifests in manifests.chunks(AT_ONCE) {
             let reader = &self.content.manifests.reader;
             let read = try_join_all(manifests.iter().map(|(it, _)| references(reader, it))).await?;
             for ((digest, _), read) in manifests.iter().zip(read) {
-                repository.add_referrer(digest, read.unwrap_or_default().subjects);
+                let read = read.unwrap_or_default();
+                if Box::pin(self.lists_deleted_referrer(&read, &is_linked)).await? {
+                    repository.replace_list(digest, read.manifests.into_iter().filter(is_linked));
+                    continue;
+                }
+                repository.add_referrer(digest, read.subjects);
                 if self.options.untagged && selection.select(Some(&name), None) {
                     repository.add(Root::untagged(digest.clone()), true);
                 }
             }
         }
         Ok(repository)
+    }
+
+    /// No registry accepts such a list, so the other referrers in it travel without it.
+    async fn lists_deleted_referrer(
+        &self,
+        index: &References,
+        is_linked: &impl Fn(&Digest) -> bool,
+    ) -> Result<bool, RegistryError> {
+        if !index.subjects.is_empty() || index.manifests.iter().all(is_linked) {
+            return Ok(false);
+        }
+        for entry in &index.manifests {
+            let entry = references(&self.content.manifests.reader, entry).await?;
+            if entry.is_none_or(|it| it.subjects.is_empty()) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     fn lacks(&self, name: &Name, what: &str) -> String {

@@ -91,6 +91,14 @@ impl Image {
         self.attachments.iter().chain([&self.root])
     }
 
+    /// The tag and the index, if this is only a list of referrers that the repository already has.
+    pub(crate) fn as_referrers_list(&self) -> Option<(&Tag, &Part)> {
+        match (&self.parts[..], self.root.subject()) {
+            ([list], Some(_)) => Some((self.root.tag.as_ref()?, list)),
+            _ => None,
+        }
+    }
+
     pub(crate) fn manifests(&self) -> impl Iterator<Item = &Part> {
         self.parts.iter().filter(|it| it.kind == PartKind::Manifest)
     }
@@ -139,6 +147,17 @@ impl Repository {
         for subject in subjects {
             let root = Root::untagged(referrer.clone());
             self.attached.entry(subject).or_default().push(root);
+        }
+    }
+
+    /// Drops the tags that attach a list of referrers. If one was selected, these referrers are selected instead.
+    pub(crate) fn replace_list(&mut self, list: &Digest, referrers: impl Iterator<Item = Digest>) {
+        let is_list = |root: &Root| root.digest == *list && root.subject().is_some();
+        if self.selected.iter().any(is_list) {
+            self.selected.extend(referrers.map(Root::untagged));
+        }
+        for roots in self.attached.values_mut().chain([&mut self.selected]) {
+            roots.retain(|it| !is_list(it));
         }
     }
 

@@ -3,6 +3,7 @@
 pub(crate) mod batch;
 pub(crate) mod importer;
 pub(crate) mod names;
+pub(crate) mod referrer_tags;
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
@@ -303,32 +304,45 @@ where
             return Ok(());
         };
         self.tracker.set_waiting(true);
-        let (batch, images) = batch.finish(receiver.store(), self.overwrite).await?;
-        let (staged, mut lines) = ([batch.staging_key.clone()], Vec::new());
-        let delivered = receiver.deliver(batch, &mut lines).await;
-        if delivered.is_err() {
-            let _or_by_the_purge_of_uploads = receiver.store().discard(&staged).await;
-        }
+        let (answered, ended) = send(batch, receiver, self.overwrite).await?;
         self.tracker.set_waiting(false);
-        let replies = lines
-            .iter()
-            .filter_map(|it| serde_json::from_str::<ImageReply>(it).ok());
-        let mut replies: HashMap<_, _> = replies.map(|it| (it.image, it)).collect();
-        for (number, image) in images.into_iter().enumerate() {
-            let Some(reply) = replies.remove(&number) else {
-                let unanswered = || "the registry has not answered for all images".to_owned();
-                return Err(ArchiveError::Undelivered(
-                    delivered.err().unwrap_or_else(unanswered),
-                ));
-            };
+        for (image, reply) in answered {
             if reply.lacks_part && self.repeated.insert(image.root.name_in(&image.repository)) {
                 self.to_repeat.push_back(image);
             } else {
                 self.tracker.end(&image, reply.status);
             }
         }
-        Ok(())
+        ended
     }
+}
+
+/// The images for which the registry has answered, and an error unless these are all.
+async fn send(
+    batch: OpenBatch,
+    receiver: &mut impl Receiver,
+    overwrite: bool,
+) -> Result<(Vec<(Image, ImageReply)>, Result<(), ArchiveError>), ArchiveError> {
+    let (batch, images) = batch.finish(receiver.store(), overwrite).await?;
+    let (staged, mut lines) = ([batch.staging_key.clone()], Vec::new());
+    let delivered = receiver.deliver(batch, &mut lines).await;
+    if delivered.is_err() {
+        let _or_by_the_purge_of_uploads = receiver.store().discard(&staged).await;
+    }
+    let replies = lines
+        .iter()
+        .filter_map(|it| serde_json::from_str::<ImageReply>(it).ok());
+    let mut replies: HashMap<_, _> = replies.map(|it| (it.image, it)).collect();
+    let mut answered = Vec::new();
+    for (number, image) in images.into_iter().enumerate() {
+        let Some(reply) = replies.remove(&number) else {
+            let unanswered = || "the registry has not answered for all images".to_owned();
+            let why = delivered.err().unwrap_or_else(unanswered);
+            return Ok((answered, Err(ArchiveError::Undelivered(why))));
+        };
+        answered.push((image, reply));
+    }
+    Ok((answered, Ok(())))
 }
 
 fn lacks_blob<T>(name: &Name, digest: &Digest) -> Result<T, ArchiveError> {

@@ -79,7 +79,7 @@ fn read_layout(
     let (config, path, selection) = arguments.common.load(file)?;
     let layout = Layout::open(path)?;
     let options = arguments.options(selection);
-    let mut importing = async |receiver: Option<Registry>| {
+    let importing = async |receiver: Option<Registry>| {
         let content = Box::pin(storage::content_to_read(&config)).await?;
         // Without immutable tags, an import needs neither the peers nor their certificates.
         let peers = (!config.immutable.is_empty()).then(|| ReadThrough::for_command(&content));
@@ -98,13 +98,22 @@ fn read_layout(
         );
         anyhow::Ok(Box::pin(work).await?)
     };
-    if arguments.dry_run {
-        admin::check_storage(&config)?;
+    with_registry(&config, arguments.dry_run, importing)
+}
+
+/// Runs `importing` with the registry that stores its images, or in a dry run with none.
+pub(super) fn with_registry(
+    config: &Config,
+    dry_run: bool,
+    mut importing: impl AsyncFnMut(Option<Registry>) -> Result<()>,
+) -> Result<()> {
+    if dry_run {
+        admin::check_storage(config)?;
         return process::block_on(importing(None));
     }
-    check_writable(&config)?;
-    process::run_command(&config, async |instance| {
-        let executor = Box::pin(admin::executor(&config, instance)).await?;
+    check_writable(config)?;
+    process::run_command(config, async |instance| {
+        let executor = Box::pin(admin::executor(config, instance)).await?;
         let interrupted = verify::interruption()?;
         let mut importing = async |receiver| {
             let ended = interrupted
@@ -114,12 +123,12 @@ fn read_layout(
         };
         match executor {
             Executor::Server(server) => {
-                let store = storage::open_unclaimed(&config).await?;
+                let store = storage::open_unclaimed(config).await?;
                 importing(Registry::Running(server, store)).await
             }
             Executor::ThisProcess(storage) => {
                 let work = async {
-                    let content = Box::pin(storage.content(&config)).await?;
+                    let content = Box::pin(storage.content(config)).await?;
                     let importer = Importer {
                         content: Arc::clone(&content),
                         notifier: None,
@@ -139,7 +148,7 @@ fn read_layout(
 fn check_writable(config: &Config) -> Result<()> {
     ensure!(
         !config.storage.read_only,
-        "storage.maintenance.readonly: the registry is read-only; import when it accepts pushes"
+        "storage.maintenance.readonly: the registry is read-only; repeat the command when it accepts pushes"
     );
     let DriverKind::Filesystem { root, .. } = &config.storage.driver else {
         return admin::check_storage(config);
@@ -155,7 +164,7 @@ fn check_writable(config: &Config) -> Result<()> {
     Ok(())
 }
 
-enum Registry {
+pub(super) enum Registry {
     Running(AdminClient, Arc<dyn Driver>),
     Stopped(Importer),
 }

@@ -1,4 +1,4 @@
-//! The output of `roadstead export` and `roadstead import`: results on standard output, progress on a terminal.
+//! The output of `export`, `import` and `tag-referrers`: results on standard output, progress on a terminal.
 
 use std::process::ExitCode;
 
@@ -15,6 +15,14 @@ pub(super) enum Action {
     Export,
     Import,
     DryRun,
+    Tag,
+    TagDryRun,
+}
+
+impl Action {
+    fn is_tagging(self) -> bool {
+        matches!(self, Self::Tag | Self::TagDryRun)
+    }
 }
 
 pub(super) struct Printer {
@@ -52,8 +60,16 @@ impl Printer {
             Action::DryRun => {
                 format!("dry run: {done} to import, {unchanged} unchanged, {failed} failed")
             }
+            Action::Tag => format!("{done} tagged, {unchanged} unchanged, {failed} failed"),
+            Action::TagDryRun => {
+                format!("dry run: {done} to tag, {unchanged} unchanged, {failed} failed")
+            }
         };
-        let all = json!({"images": self.objects, "failed": failed, "bytes": copied});
+        let all = if self.action.is_tagging() {
+            json!({"tags": self.objects, "failed": failed})
+        } else {
+            json!({"images": self.objects, "failed": failed, "bytes": copied})
+        };
         output.finish(&all, ended)?;
         if !output.is_json {
             output::line(summary)?;
@@ -72,6 +88,7 @@ impl Observer for Printer {
         } = outcome;
         let (result, detail) = match &status {
             ImageStatus::Exported => ("exported", None),
+            ImageStatus::Imported if self.action.is_tagging() => ("tagged", None),
             ImageStatus::Imported => ("imported", None),
             ImageStatus::Replaced(previous) => ("replaced", Some(("previous", previous.as_str()))),
             ImageStatus::Unchanged => ("unchanged", None),
@@ -88,7 +105,8 @@ impl Observer for Printer {
         }
         let result = match (self.action, result) {
             (Action::DryRun, "imported") => "would import",
-            (Action::DryRun, "replaced") => "would replace",
+            (Action::TagDryRun, "tagged") => "would tag",
+            (Action::DryRun | Action::TagDryRun, "replaced") => "would replace",
             _ => result,
         };
         let attached = match attachments {
@@ -109,6 +127,9 @@ impl Observer for Printer {
     fn progress(&mut self, now: Progress) {
         let before = std::mem::replace(&mut self.progress, now);
         let text = || {
+            if self.action.is_tagging() {
+                return format!("{} tags", now.images);
+            }
             let percent = u128::from(now.bytes) * 100 / u128::from(now.all_bytes.max(1));
             format!(
                 "{} of {} images, {} of {} ({percent}%){}",

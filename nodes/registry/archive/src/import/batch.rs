@@ -52,7 +52,8 @@ pub(super) struct OpenBatch {
 
 impl OpenBatch {
     pub(super) fn is_full(&self) -> bool {
-        let parts: usize = self.images.iter().map(|it| it.parts.len()).sum();
+        let entries = |image: &Image| image.parts.len().max(image.attachments.len());
+        let parts: usize = self.images.iter().map(entries).sum();
         self.length >= FULL_BYTES || parts >= FULL_PARTS
     }
 

@@ -93,7 +93,7 @@ impl Importer {
 
     fn check_writable(&self) -> Result<(), ArchiveError> {
         if self.content.backend.is_read_only() {
-            return refuse("the registry is read-only; repeat the import when it accepts pushes");
+            return refuse("the registry is read-only; repeat the command when it accepts pushes");
         }
         Ok(())
     }
@@ -106,6 +106,10 @@ impl Importer {
     ) -> Result<ImageStatus, ArchiveError> {
         self.check_writable()?;
         let status = Box::pin(check(&self.content, image, batch.overwrite)).await?;
+        if let Some((tag, list)) = image.as_referrers_list().filter(|_| batch.overwrite) {
+            Box::pin(self.store_referrers_list(batch, &image.repository, tag, list)).await?;
+            return Ok(status);
+        }
         let sizes = image.parts.iter();
         let sizes = sizes.map(|it| (ContentId::of(&it.digest), it.size));
         let quotas = &self.content.quotas;
@@ -119,6 +123,27 @@ impl Importer {
             }
         }
         Ok(status)
+    }
+
+    async fn store_referrers_list(
+        &self,
+        batch: &ImportBatch,
+        name: &Name,
+        tag: &Tag,
+        list: &Part,
+    ) -> Result<(), RegistryError> {
+        let limit = self.content.backend.config.limits.manifest_size;
+        let place = list.staged.clone().unwrap_or_default();
+        let push = ManifestPush {
+            name,
+            reference: &Reference::Digest(list.digest.clone()),
+            tags: vec![tag.clone()],
+            content_type: None,
+            bytes: self.read(batch, &place, limit).await?.into(),
+        };
+        Box::pin(self.content.manifests.push_generated(push)).await?;
+        let reference = Reference::Tag(tag.clone());
+        self.announce(name, &reference, &list.digest).await
     }
 
     async fn store_blob(

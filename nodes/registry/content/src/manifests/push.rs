@@ -41,6 +41,8 @@ pub struct ManifestPush<'a> {
 enum ManifestSource {
     /// A client, which has pushed the references before.
     Client(Option<SocketAddr>),
+    /// This registry: like a client, without quotas.
+    Generated,
     /// A mirrored registry. References are fetched when a client asks for them.
     Upstream(TagMoves),
     /// The store, which has the manifest and its references.
@@ -59,6 +61,7 @@ struct ParsedPush<'a> {
     bytes: &'a Bytes,
     /// A push needs its references, a mirror fetches them later, and a restored manifest has kept them.
     kind: TagMove,
+    has_quota: bool,
 }
 
 impl ParsedPush<'_> {
@@ -102,6 +105,12 @@ impl Manifests {
         client: Option<SocketAddr>,
     ) -> Result<PushedManifest, RegistryError> {
         self.push_of(ManifestSource::Client(client), push).await
+    }
+
+    /// Stores a manifest that the registry has made from its content, also if a quota is used up.
+    pub async fn push_generated(&self, push: ManifestPush<'_>) -> Result<(), RegistryError> {
+        let source = ManifestSource::Generated;
+        self.push_of(source, push).await.map(drop)
     }
 
     /// Stores a manifest of a mirrored registry in the same way, whether its references are stored or not. `moves` began
@@ -173,6 +182,7 @@ impl Manifests {
         let manifest = Manifest::parse(&bytes, content_type)?;
         // Before the first admission, so that the ticket covers all attempts.
         let ticket = self.backend.cache.ticket();
+        let has_quota = matches!(source, ManifestSource::Client(_) | ManifestSource::Peer(_));
         let (kind, moves) = self.begin_moves(source, name, &tags);
         let pushed = ParsedPush {
             name,
@@ -181,6 +191,7 @@ impl Manifests {
             manifest: &manifest,
             bytes: &bytes,
             kind,
+            has_quota,
         };
         let stored = self.store_admitted(pushed, moves.of_kind(kind)).await;
         self.report_pushed(pushed, stored.as_ref().err()).await;
@@ -210,6 +221,7 @@ impl Manifests {
             ManifestSource::Client(client) => {
                 (TagMove::Push, self.tags.begin_moves(name, tags, client))
             }
+            ManifestSource::Generated => (TagMove::Push, self.tags.begin_moves(name, tags, None)),
             ManifestSource::Upstream(moves) => (TagMove::Mirror, moves),
             ManifestSource::Stored => (TagMove::Restore, self.tags.begin_moves(name, tags, None)),
             ManifestSource::Peer(seen) => (TagMove::Replica, TagMoves::of_replica(seen)),
@@ -266,7 +278,7 @@ impl Manifests {
                     Missing::NotInRepository,
                 ));
             }
-            let _space = if pushed.needs_references() {
+            let _space = if pushed.has_quota {
                 let (store, length) = (&*self.backend.store, pushed.bytes.len());
                 self.quotas
                     .reserve(store, name, digest, manifest, length)

@@ -46,7 +46,9 @@ impl Planner<'_> {
         self.parts.unlinked.extend(unlinked);
         let implied = repository.implied.all.iter();
         for id in implied.filter(|id| !repository.implied.tagged.contains(id)) {
-            let blobs = manifests.get(id).map_or(&[][..], ManifestRefs::blobs);
+            // Clients delete a referrer without updating the lists that name it.
+            let refs = manifests.get(id).filter(|it| it.subjects().is_empty());
+            let blobs = refs.map_or(&[][..], ManifestRefs::blobs);
             if blobs.iter().any(|blob| links.contains(blob)) {
                 let digest = self.inventory.digests.digest(*id);
                 let path = format!("{}/{}", repository.path, digest_path(REVISIONS, &digest));

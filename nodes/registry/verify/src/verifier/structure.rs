@@ -235,6 +235,9 @@ impl<'a> RepositoryCheck<'a> {
                 && (LinkState::of(&self.stored.manifests, digest) != LinkState::Absent
                     || LinkState::of(&self.stored.layers, digest) == LinkState::Absent);
             if is_manifest {
+                if self.is_deleted_referrer(child).await {
+                    continue;
+                }
                 self.indexes
                     .entry(digest.clone())
                     .or_default()
@@ -248,6 +251,18 @@ impl<'a> RepositoryCheck<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Clients delete a referrer without updating the lists that name it, and a repair must not bring a signature back.
+    async fn is_deleted_referrer(&self, entry: Child<'_>) -> bool {
+        let entry = entry.descriptor();
+        let link = LinkState::of(&self.stored.manifests, &entry.digest);
+        if link != LinkState::Absent || entry.platform.is_some() {
+            return false;
+        }
+        let path = layout::blob_data(&entry.digest);
+        let bytes = self.verifier.store.get(&path, READ_LIMIT).await;
+        bytes.is_ok_and(|it| !References::of(&it).subjects.is_empty())
     }
 
     async fn check_blob(
