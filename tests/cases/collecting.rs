@@ -6,7 +6,9 @@
 mod bucket;
 mod damaged;
 mod notifications;
+mod read_only;
 mod requested;
+mod scope;
 mod soak;
 mod writers;
 

@@ -83,7 +83,7 @@ const ONLY_IN: &str = "
     jsonwebtoken: auth
     ureq:
     rustls-native-certs: http-client
-    rustix: check disk-cache http-server listen metadata-client pem roadstead startup storage-driver telemetry
+    rustix: check disk-cache http-server jobs listen metadata-client pem roadstead startup storage-driver telemetry
     rustls: acme auth check gateway http-client listen metadata-client pem wiring
     tokio-rustls: gateway listen metadata-client
     hickory-resolver: gateway

@@ -98,13 +98,11 @@ async fn executor(config: &Config, instance: &str, is_dry_run: bool) -> Result<E
     if let Some(refusal) = config.doubts.collection().filter(|_| !is_dry_run) {
         bail!(refusal);
     }
-    if config.storage.read_only && !is_dry_run {
-        bail!(
-            "storage.maintenance.readonly: the storage is read-only; --dry-run lists content that could be removed"
-        );
-    }
-    admin::check_storage(config)?;
-    match admin::executor(config, instance).await {
+    // Read-only mode is for clients. A collection takes the lock or claim, which keeps a writing registry out.
+    let mut config = Box::new(config.clone());
+    config.storage.read_only &= is_dry_run;
+    admin::check_storage(&config)?;
+    match admin::executor(&config, instance).await {
         Err(error) if format!("{error:#}").contains(" is in use by ") => Err(error).context(
             "garbage-collect cannot use the storage while a registry serves it; stop the registry first",
         ),

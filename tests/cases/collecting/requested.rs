@@ -14,24 +14,24 @@ use crate::cluster::nodes::Cluster;
 use crate::operations::observed;
 
 /// A grace period of practically zero.
-const GC: &str = "gc: {grace: 0s, window: 1s, requests: 100000, bytes: 1000000000}\n";
+pub(super) const GC: &str = "gc: {grace: 0s, window: 1s, requests: 100000, bytes: 1000000000}\n";
 
 /// Long enough to cancel a run, or to kill its coordinator.
 const SLOW: &str = "gc: {grace: 0s, window: 20s}\n";
 
-fn collect(config: &Path, more: &[&str]) -> Run {
+pub(super) fn collect(config: &Path, more: &[&str]) -> Run {
     let command = command().arg("garbage-collect").args(more);
     command.arg(config).deadline(DEADLINE)
 }
 
 /// Another directory than the registry's, which stores files below its working directory.
-fn output_of(config: &Path, more: &[&str]) -> String {
+pub(super) fn output_of(config: &Path, more: &[&str]) -> String {
     let home = scratch();
     collect(config, more).dir(home.path()).ok().text()
 }
 
 /// An untagged image.
-fn lose(client: &Client, seed: u64) -> Content {
+pub(super) fn lose(client: &Client, seed: u64) -> Content {
     let repository = client.repository("asked");
     let lost = Image::new(seed).build();
     repository.push("lost", &lost);

@@ -9,6 +9,7 @@
 
 mod blobs;
 mod digest_ids;
+mod extent;
 mod fetched;
 mod holdings;
 mod implied;
@@ -37,6 +38,7 @@ use roadstead_storage_driver::{StorePath, layout};
 
 pub use blobs::BlobDirectory;
 pub use digest_ids::{DigestId, DigestIds};
+pub use extent::{MarkExtent, object_key};
 pub use fetched::FetchRecord;
 pub use holdings::{MirrorHoldings, UnmanagedContent};
 pub use mark::{GarbageReason, MarkResult, Marker, UnneededObject};

@@ -3,12 +3,14 @@
 //! A mark reads the store for a while, one part earlier and another later. That is safe: content that is referenced
 //! when a run settles stays referenced, is deleted, or is referenced again by a request that rescues it.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::time::SystemTime;
 
 use roadstead_machine::GcObject;
 use roadstead_storage_driver::Driver;
 
+use crate::extent::MarkExtent;
 use crate::inventory::Inventory;
 use crate::plan::{MarkPolicy, RemovalPlan};
 use crate::reachable::Depth;
@@ -18,6 +20,10 @@ use crate::refusal::{CollectError, DamagedEntry};
 pub struct MarkResult {
     /// Manifests, then links, then blobs. All of them may be removed at once.
     pub unneeded: Vec<UnneededObject>,
+    /// The result of a [survey](MarkExtent::Survey).
+    pub keys: BTreeSet<u64>,
+    /// A repository stays whole for a manifest that a client seems to be pushing.
+    pub has_met_push: bool,
     /// Whether more objects are unneeded than the limit.
     pub has_more: bool,
     /// Digests that are needed.
@@ -73,7 +79,22 @@ impl Marker {
         store: &dyn Driver,
         policy: &MarkPolicy<'_>,
     ) -> Result<MarkResult, CollectError> {
-        let plan = RemovalPlan::new(store, &mut self.inventory, policy, Depth::TopOnly).await?;
+        self.mark_in(store, policy, MarkExtent::All).await
+    }
+
+    pub async fn mark_in(
+        &mut self,
+        store: &dyn Driver,
+        policy: &MarkPolicy<'_>,
+        extent: MarkExtent<'_>,
+    ) -> Result<MarkResult, CollectError> {
+        let depth = match extent {
+            MarkExtent::All | MarkExtent::Within(_) => Depth::TopOnly,
+            MarkExtent::Survey { .. } => Depth::WholeTrees,
+        };
+        let plan = RemovalPlan::new(store, &mut self.inventory, policy, depth, extent).await?;
+        let mut unreadable = plan.repositories.iter().flat_map(|it| &it.unreadable);
+        let has_met_push = unreadable.any(|it| it.may_be_a_push(&policy.rules(Depth::TopOnly)));
         let kinds = [
             (&plan.revisions, GarbageReason::Untagged),
             (&plan.layers, GarbageReason::UnreferencedInRepository),
@@ -92,6 +113,8 @@ impl Marker {
         }
         Ok(MarkResult {
             unneeded,
+            keys: plan.keys,
+            has_met_push,
             has_more: plan.has_more,
             needed: plan.needed,
             read: plan.read,

@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 use futures::FutureExt as _;
 use roadstead_storage_driver::{Driver, StorePath, layout};
 
+use crate::extent::MarkExtent;
 use crate::inventory::Inventory;
 use crate::mirrored::MirrorScope;
 use crate::plan::{Candidate, MarkPolicy, RemovalPlan};
@@ -59,7 +60,14 @@ pub async fn collect(
         mirrors,
         may_be_empty: false,
     };
-    let plan = RemovalPlan::new(store, &mut inventory, &policy, Depth::WholeTrees).await?;
+    let plan = RemovalPlan::new(
+        store,
+        &mut inventory,
+        &policy,
+        Depth::WholeTrees,
+        MarkExtent::All,
+    )
+    .await?;
     let collection = OfflineCollection {
         store,
         options,

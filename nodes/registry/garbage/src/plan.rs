@@ -7,11 +7,12 @@ mod layers;
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
-use roadstead_machine::GcObject;
+use roadstead_machine::{GcObject, Timestamp};
 use roadstead_oci::Digest;
 use roadstead_storage_driver::Driver;
 
 use crate::digest_ids::DigestSet;
+use crate::extent::{MarkExtent, object_key};
 use crate::inventory::{Inventory, Scope};
 use crate::mirrored::MirrorScope;
 use crate::reachable::{self, Depth, MarkRules, Repository};
@@ -37,6 +38,17 @@ pub struct MarkPolicy<'a> {
     /// Without any repository, a mark usually refuses the store: they may lie on a disk that is not mounted. A bucket has
     /// no such disks, and none of its directories outlives its content.
     pub may_be_empty: bool,
+}
+
+impl MarkPolicy<'_> {
+    pub(crate) fn rules(&self, depth: Depth) -> MarkRules {
+        MarkRules {
+            depth,
+            untagged: self.untagged,
+            grace: self.grace,
+            now: self.now,
+        }
+    }
 }
 
 /// An object to remove.
@@ -65,6 +77,8 @@ pub(crate) struct RemovalPlan {
     pub(crate) revisions: Vec<Candidate>,
     pub(crate) layers: Vec<Candidate>,
     pub(crate) blobs: Vec<Candidate>,
+    /// In a survey, in place of the candidates.
+    pub(crate) keys: BTreeSet<u64>,
     /// Whether more objects could go than the policy's limit.
     pub(crate) has_more: bool,
     /// Digests that are needed.
@@ -80,13 +94,9 @@ impl RemovalPlan {
         inventory: &mut Inventory,
         policy: &MarkPolicy<'_>,
         depth: Depth,
+        extent: MarkExtent<'_>,
     ) -> Result<Self, CollectError> {
-        let rules = MarkRules {
-            depth,
-            untagged: policy.untagged,
-            grace: policy.grace,
-            now: policy.now,
-        };
+        let rules = policy.rules(depth);
         let listing = inventory.read_repositories(store, Scope::All(policy.mirrors));
         let (mut repositories, links_read) = listing.await?;
         if rules.untagged || removed_tags::are_listed(store).await? {
@@ -112,6 +122,7 @@ impl RemovalPlan {
             inventory,
             rules,
             policy,
+            extent,
             needed: DigestSet::default(),
             has_unneeded_links: false,
             parts: FoundParts::default(),
@@ -121,6 +132,7 @@ impl RemovalPlan {
                 revisions: Vec::new(),
                 layers: Vec::new(),
                 blobs: Vec::new(),
+                keys: BTreeSet::new(),
                 has_more: false,
                 needed: 0,
                 read: links_read + manifests_read,
@@ -159,6 +171,7 @@ struct Planner<'a> {
     inventory: &'a mut Inventory,
     rules: MarkRules,
     policy: &'a MarkPolicy<'a>,
+    extent: MarkExtent<'a>,
     needed: DigestSet,
     /// There is a link that no manifest needs.
     has_unneeded_links: bool,
@@ -175,10 +188,24 @@ impl Planner<'_> {
     /// Plans a removal, if the object is selected. Returns whether it was planned: the target of a link that stays is
     /// needed.
     fn try_remove(&mut self, candidate: Candidate) -> bool {
+        if let MarkExtent::Survey { until } = self.extent {
+            let modified = candidate.modified;
+            let object = self.plan.object(&candidate);
+            let object =
+                object.filter(|_| modified.is_none_or(|time| Timestamp::from(time) <= until));
+            let key = object.map(|object| object_key(&object, modified));
+            self.plan.keys.extend(key);
+            return key.is_some();
+        }
         if self.is_online() {
             let Some(object) = self.plan.object(&candidate) else {
                 return false;
             };
+            if let MarkExtent::Within(keys) = self.extent
+                && !keys.contains(&object_key(&object, candidate.modified))
+            {
+                return false;
+            }
             let only = self.policy.only;
             if only.is_some_and(|only| !only.contains(&object)) {
                 return false;

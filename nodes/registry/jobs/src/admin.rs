@@ -27,9 +27,9 @@ use crate::scheduler::StopReason;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AdminCommand {
-    /// A dry run begins beside the present collection; a collection waits for its end.
+    /// A dry run begins beside the present run; a collection waits for its end.
     Collect(CollectOptions),
-    /// Ends the present collection. Objects whose removal has begun are removed.
+    /// Ends the present run, and all requested collections. Objects whose removal has begun are removed.
     CancelCollection,
     Retention(RetentionCommand),
     Repair(Vec<Repair>),

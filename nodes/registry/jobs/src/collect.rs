@@ -7,10 +7,12 @@ mod coordinator;
 mod eviction;
 mod removal;
 mod report;
+mod requests;
 mod schedule;
+mod survey;
 mod unlinked;
 
-pub(crate) use collector::Collector;
+pub(crate) use collector::{Collector, PostedCommand};
 pub(crate) use coordinator::Coordinator;
 
 #[cfg(test)]

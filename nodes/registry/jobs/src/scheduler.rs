@@ -60,8 +60,6 @@ pub(crate) struct Schedule {
     pub(crate) retry_delay: Duration,
     /// After a failure, requests wait for this time, too.
     pub(crate) failure_pause: Duration,
-    /// A requested run counts like a scheduled one, whether it succeeds or fails.
-    pub(crate) counts_requests: bool,
     /// A run is not dropped at the drain: it watches [`Turn::stop`], and saves its position.
     pub(crate) stops_itself: bool,
 }
@@ -79,7 +77,6 @@ impl Schedule {
             standby_delay: minute,
             retry_delay: minute,
             failure_pause: Duration::ZERO,
-            counts_requests: false,
             stops_itself: false,
         }
     }
@@ -118,6 +115,11 @@ pub(crate) trait Job: Send {
     /// Called at every node before each check. Returns whether there is work that cannot wait until the job is due.
     fn poll(&mut self) -> impl Future<Output = bool> + Send {
         async { false }
+    }
+
+    /// Ends when the next check should not wait for its time.
+    fn woken(&mut self) -> impl Future<Output = ()> + Send {
+        std::future::pending()
     }
 
     fn run(&mut self, turn: Turn<'_, Self::Command>) -> impl Future<Output = NextRun> + Send;
@@ -188,6 +190,7 @@ impl Scheduler {
             let waiting = async {
                 let request = tokio::select! {
                     Some(request) = requests.recv() => Some(request),
+                    () = job.woken() => None,
                     () = sleep(CHECK_INTERVAL) => None,
                 };
                 (request, job.poll().await)
@@ -207,7 +210,7 @@ impl Scheduler {
                 .await;
             let mut has_failed = false;
             match &next {
-                _ if request.is_some() && !schedule.counts_requests => {}
+                _ if request.is_some() => {}
                 Ok(None) | Err(StopReason::NotLeading | StopReason::Stopping) => {}
                 Ok(Some(delay)) => (due, last_failure) = (schedule.due_after(*delay), None),
                 Err(StopReason::Cancelled) => due = schedule.due_after(Schedule::INTERVAL),

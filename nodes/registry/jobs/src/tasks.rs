@@ -30,7 +30,6 @@ const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 pub struct Jobs {
     pub dispatcher: Dispatcher,
-    collections: Requests<bool>,
     retentions: Requests<RetentionCommand>,
     metrics: Metrics,
     replication: Option<Arc<Replication>>,
@@ -45,7 +44,7 @@ impl Jobs {
         notifier: Option<Notifier>,
         drain: &CancellationToken,
     ) -> Self {
-        let ((collection_queue, collections), (retention_queue, retentions)) = (queue(), queue());
+        let (retention_queue, retentions) = queue();
         let dispatcher = Dispatcher {
             importer: Importer {
                 content: Arc::clone(content),
@@ -58,14 +57,12 @@ impl Jobs {
                 content: Arc::clone(content),
                 mirrors: mirrors.clone(),
             },
-            collections: collection_queue,
             retentions: retention_queue,
             preview: Arc::default(),
             drain: drain.clone(),
         };
         Self {
             dispatcher,
-            collections,
             retentions,
             metrics: metrics.clone(),
             replication: None,
@@ -106,14 +103,9 @@ impl Jobs {
         tasks.spawn(collector.clone().follow(served.clone()));
         let verification = Verification::load(backend.clone(), metrics.verify()).await;
         tasks.spawn(verification.clone().follow_damage(dispatcher.drain.clone()));
-        if !writes {
-            return Ok(RunningJobs { served, tasks });
-        }
-        let content = Arc::clone(&dispatcher.repairer.content);
-        tasks.spawn(account(content, metrics, served.clone()));
-        if may_write(backend) {
+        if writes && may_write(backend) {
             dispatcher.retention.record_copy().await;
-        } else {
+        } else if writes {
             tasks.spawn(record_copy_after_joining(dispatcher.clone()));
         }
 
@@ -122,8 +114,17 @@ impl Jobs {
             collection: backend.collection.clone(),
             drain: dispatcher.drain.clone(),
         };
-        let coordinator = Coordinator::new(collector.clone());
-        tasks.spawn(scheduler.clone().run(coordinator, self.collections));
+        // A read-only single registry leaves the storage to `garbage-collect`. A node keeps it, so it takes the request.
+        if writes || !backend.lease.is_unlimited() {
+            let coordinator = Coordinator::new(collector.clone());
+            tasks.spawn(scheduler.clone().run(coordinator, queue().1));
+            tasks.spawn(responder::serve_collect(dispatcher.clone(), interval));
+        }
+        if !writes {
+            return Ok(RunningJobs { served, tasks });
+        }
+        let content = Arc::clone(&dispatcher.repairer.content);
+        tasks.spawn(account(content, metrics, served.clone()));
         tasks.spawn(scheduler.clone().run(verification, queue().1));
         let retention = dispatcher.retention.clone();
         if let Some(replication) = self.replication {
@@ -145,7 +146,6 @@ impl Jobs {
         } else if collector.evictor.is_enabled() {
             tasks.spawn(responder::serve_mirror(dispatcher.clone()));
         }
-        tasks.spawn(responder::serve_collect(dispatcher, interval));
         Ok(RunningJobs { served, tasks })
     }
 }

@@ -14,7 +14,7 @@ use tracing::Instrument as _;
 
 use super::client::{AdminError, Response};
 use super::{AdminCommand, AdminReply, Requester, mailbox};
-use crate::collect::{Collector, Coordinator};
+use crate::collect::{Collector, Coordinator, PostedCommand};
 use crate::repair::Repairer;
 use crate::retention::{Retention, RetentionCommand, TagSelection};
 use crate::scheduler::{Output, Queue, StopReason};
@@ -32,7 +32,6 @@ pub struct Dispatcher {
     pub(crate) retention: Retention,
     pub(crate) repairer: Repairer,
     pub(crate) importer: Importer,
-    pub(crate) collections: Queue<bool>,
     pub(crate) retentions: Queue<RetentionCommand>,
     /// Held during a dry run of the collection: each reads the whole store.
     pub(crate) preview: Arc<Mutex<()>>,
@@ -46,6 +45,14 @@ impl Dispatcher {
 
     /// Carries out a command in the background, until its end or the drain.
     pub(super) fn start(&self, command: AdminCommand) -> mpsc::Receiver<AdminReply> {
+        self.start_posted(command, None)
+    }
+
+    pub(super) fn start_posted(
+        &self,
+        command: AdminCommand,
+        posted: Option<PostedCommand>,
+    ) -> mpsc::Receiver<AdminReply> {
         let (this, (replies, receiver)) = (self.clone(), mpsc::channel(REPLIES));
         let running = async move {
             let (output, mut lines) = mpsc::unbounded_channel();
@@ -54,7 +61,7 @@ impl Dispatcher {
                     let _reader_gone = replies.send(AdminReply::Line(line)).await;
                 }
             };
-            let executing = Box::pin(this.execute(command, output, &replies));
+            let executing = Box::pin(this.execute(command, posted, output, &replies));
             let (result, ()) = tokio::join!(executing, forwarding);
             if !matches!(result, Err(StopReason::Stopping)) {
                 let _reader_gone = replies.send(AdminReply::End(result)).await;
@@ -68,15 +75,19 @@ impl Dispatcher {
     async fn execute(
         &self,
         command: AdminCommand,
+        posted: Option<PostedCommand>,
         output: Output,
         replies: &Replies,
     ) -> Result<(), StopReason> {
         let metadata = &self.backend().metadata;
         let reply = match command {
-            AdminCommand::Collect(options) => return self.collect(options, output).await,
-            AdminCommand::CancelCollection => {
-                self.collector.cancel();
-                return Ok(());
+            AdminCommand::Collect(options) => return self.collect(options, posted, output).await,
+            AdminCommand::CancelCollection => return self.collector.cancel(None).await,
+            AdminCommand::Retention(_) | AdminCommand::Repair(_) | AdminCommand::Import(_)
+                if self.backend().config.storage.read_only =>
+            {
+                let refusal = "storage.maintenance.readonly: the storage is read-only";
+                return Err(StopReason::Other(refusal.to_owned()));
             }
             AdminCommand::Retention(command) => {
                 let settings = AdminReply::RetentionSettings(self.retention.fingerprint());
@@ -110,7 +121,12 @@ impl Dispatcher {
         Ok(())
     }
 
-    async fn collect(&self, options: CollectOptions, output: Output) -> Result<(), StopReason> {
+    async fn collect(
+        &self,
+        options: CollectOptions,
+        posted: Option<PostedCommand>,
+        output: Output,
+    ) -> Result<(), StopReason> {
         let untagged = options.delete_untagged;
         if options.dry_run {
             let Ok(_only_preview) = self.preview.try_lock() else {
@@ -122,8 +138,7 @@ impl Dispatcher {
         if let Some(refusal) = &self.collector.refusal {
             return Err(StopReason::Other(refusal.clone()));
         }
-        let if_full = "another collection is already waiting";
-        self.collections.submit(untagged, output, if_full).await
+        self.collector.collect(untagged, posted, output).await
     }
 
     async fn manage_mirrors(

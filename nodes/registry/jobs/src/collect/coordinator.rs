@@ -11,8 +11,8 @@ use std::time::{Duration, SystemTime};
 use roadstead_config::GcSettings;
 use roadstead_content::exists;
 use roadstead_garbage::{
-    CollectError, CollectRefusal, DamagedEntry, MarkPolicy, MarkResult, Marker, TagIndexEntries,
-    UnneededObject,
+    CollectError, CollectRefusal, DamagedEntry, MarkExtent, MarkPolicy, MarkResult, Marker,
+    TagIndexEntries, UnneededObject, object_key,
 };
 use roadstead_metadata_client::{
     CollectCommand, CollectOutcome, CollectionRun, CollectionStamp, CollectionState, GcObject,
@@ -22,7 +22,7 @@ use roadstead_mirror::EvictionSchedule;
 use roadstead_storage_driver::{
     Driver, FencingToken, RateLimit, RateLimitedDriver, StoreError, layout,
 };
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::collector::Collector;
@@ -43,6 +43,10 @@ pub(super) const CONDEMNED: usize = 30_000;
 
 /// Objects removed together. A push of one of them waits for all.
 pub(super) const REMOVED_TOGETHER: usize = 256;
+
+/// A push that a mark has met is complete within the pause. The limit is for one that was interrupted.
+const MARK_ATTEMPTS: usize = 4;
+const PUSH_PAUSE: Duration = Duration::from_millis(200);
 
 enum NextStep {
     Continue,
@@ -94,15 +98,16 @@ impl Coordinator {
         output: Output,
     ) -> Result<(), StopReason> {
         self.settings.untagged |= untagged;
-        self.report.copy_to(Some(output));
-        let marked = self.mark(None).await?;
+        self.report.copy_to(vec![output.downgrade()]);
+        let marked = self.mark(None, MarkExtent::All).await?;
         self.report.marked(&marked);
         Ok(())
     }
 
     /// Runs until there is nothing more to collect: a run may leave content unreferenced that the next one finds. If no
-    /// collection is due, only the open run is finished.
-    pub(super) async fn lead(&mut self, term: u64, is_due: bool) -> Result<(), StopReason> {
+    /// collection is due, only the open run and the requests are finished.
+    pub(super) async fn lead(&mut self, is_due: bool) -> Result<(), StopReason> {
+        let term = self.collector.take_lead().await?;
         let cancelled = self.cancelled.clone();
         loop {
             let next = if cancelled.is_cancelled() {
@@ -113,7 +118,8 @@ impl Coordinator {
             match next {
                 Ok(NextStep::Continue) => {}
                 Ok(NextStep::Wait(wait)) => {
-                    cancelled.run_until_cancelled(sleep(wait)).await;
+                    let requested = timeout(wait, self.collector.requested.notified());
+                    cancelled.run_until_cancelled(requested).await;
                 }
                 Ok(NextStep::Done) => return Ok(()),
                 Err(StopReason::Cancelled) => {
@@ -150,17 +156,25 @@ impl Coordinator {
             self.remove_reaped(&collection, run).await?;
             return Ok(NextStep::Continue);
         }
-        // The run may have begun with the doubtful settings.
-        if self.collector.refusal.is_some() && collection.run().is_some() {
+        let is_requested = !self.collector.requests(term).await?.open.is_empty();
+        // The run or the request may have begun with the doubtful settings.
+        if self.collector.refusal.is_some() && (is_requested || collection.run().is_some()) {
+            self.collector.cancel(None).await?;
             return Err(StopReason::Cancelled);
         }
+        self.survey(term).await?;
         if self.is_eviction_due() {
             Box::pin(self.evict(term)).await?;
             return Ok(NextStep::Continue);
         }
         let Some(run) = collection.run() else {
-            return if is_due {
-                self.condemn(&collection).await
+            let scope = self
+                .collector
+                .requests(term)
+                .await?
+                .next_scope(collection.version());
+            return if is_due || scope.is_some() {
+                self.condemn(&collection, scope).await
             } else {
                 Ok(NextStep::Done)
             };
@@ -184,7 +198,7 @@ impl Coordinator {
         Ok(())
     }
 
-    async fn wait(&self, time: Duration, stamp: CollectionStamp) -> Result<(), StopReason> {
+    async fn wait(&mut self, time: Duration, stamp: CollectionStamp) -> Result<(), StopReason> {
         let deadline = Instant::now() + time;
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
@@ -192,7 +206,8 @@ impl Coordinator {
                 return Ok(());
             }
             let pause = sleep(left.min(LEAD_CHECK_INTERVAL));
-            self.cancelled.run_until_cancelled(pause).await;
+            let pause = self.cancelled.clone().run_until_cancelled_owned(pause);
+            self.surveying_during(stamp.term, pause).await?;
             self.check_cancelled()?;
             if !self.collector.is_unchanged(stamp).await {
                 return Err(StopReason::NotLeading);
@@ -200,24 +215,49 @@ impl Coordinator {
         }
     }
 
-    async fn condemn(&mut self, collection: &CollectionState) -> Result<NextStep, StopReason> {
+    /// Begins a run: for the requests, if there is their `scope`.
+    async fn condemn(
+        &mut self,
+        collection: &CollectionState,
+        scope: Option<BTreeSet<u64>>,
+    ) -> Result<NextStep, StopReason> {
         self.store.prove_fences().await?;
         self.report.marking();
-        let marked = match self.mark(None).await {
-            // No client has pushed an image yet.
-            Err(StopReason::Collect(CollectError::Refused {
-                refusal: CollectRefusal::MissingDirectory,
-                ..
-            })) if !exists(&*self.store, &layout::blobs()).await? => MarkResult::default(),
-            marked => marked?,
-        };
+        if scope.is_none() {
+            // The option of a request never applies beyond its scope.
+            self.settings.untagged = self.collector.settings.untagged;
+        }
+        let extent = scope.as_ref().map_or(MarkExtent::All, MarkExtent::Within);
+        let marked = self.mark(None, extent).await?;
         self.report.marked(&marked);
         self.repair(&marked.damaged).await?;
-        if marked.unneeded.is_empty() {
-            self.report.nothing_to_collect();
+        let version = self
+            .propose_condemned(collection, &objects_of(&marked.unneeded))
+            .await?;
+        if scope.is_some() {
+            let keys = marked
+                .unneeded
+                .iter()
+                .map(|it| object_key(&it.object, it.modified));
+            let run = (version, keys.collect());
+            self.record_run(collection.term(), run, marked.has_more)
+                .await?;
+        } else if marked.unneeded.is_empty() {
             return Ok(NextStep::Done);
         }
-        let objects = objects_of(&marked.unneeded);
+        Ok(NextStep::Continue)
+    }
+
+    /// Returns the version of the collection afterwards.
+    async fn propose_condemned(
+        &mut self,
+        collection: &CollectionState,
+        objects: &[GcObject],
+    ) -> Result<u64, StopReason> {
+        if objects.is_empty() {
+            self.report.nothing_to_collect();
+            return Ok(collection.version());
+        }
         let wait = self.settings.window.max(self.settings.grace) + RESPONSE_TIME;
         let mut after = collection.version();
         for objects in objects.chunks(MAX_GC_OBJECTS) {
@@ -235,7 +275,7 @@ impl Coordinator {
             }
         }
         self.report.condemned(objects.len(), wait);
-        Ok(NextStep::Continue)
+        Ok(after)
     }
 
     /// Repairs torn links whose only possible content is known. Links that were repaired or deleted in between are left
@@ -265,7 +305,11 @@ impl Coordinator {
         Ok(())
     }
 
-    async fn mark(&mut self, only: Option<&BTreeSet<GcObject>>) -> Result<MarkResult, StopReason> {
+    pub(super) async fn mark(
+        &mut self,
+        only: Option<&BTreeSet<GcObject>>,
+        extent: MarkExtent<'_>,
+    ) -> Result<MarkResult, StopReason> {
         let evictor = self.collector.evictor.clone();
         let policy = MarkPolicy {
             untagged: self.settings.untagged,
@@ -276,14 +320,29 @@ impl Coordinator {
             mirrors: evictor.repositories(),
             may_be_empty: !evictor.is_directory(),
         };
-        self.mark_by(&policy).await
+        // A request would end without the garbage of a repository that this mark skips.
+        for _ in 1..MARK_ATTEMPTS {
+            match self.mark_by(&policy, extent).await {
+                Ok(marked) if marked.has_met_push => sleep(PUSH_PAUSE).await,
+                // No client has pushed an image yet.
+                Err(StopReason::Collect(CollectError::Refused {
+                    refusal: CollectRefusal::MissingDirectory,
+                    ..
+                })) if only.is_none() && !exists(&*self.store, &layout::blobs()).await? => {
+                    return Ok(MarkResult::default());
+                }
+                marked => return marked,
+            }
+        }
+        self.mark_by(&policy, extent).await
     }
 
     pub(super) async fn mark_by(
         &mut self,
         policy: &MarkPolicy<'_>,
+        extent: MarkExtent<'_>,
     ) -> Result<MarkResult, StopReason> {
-        let marking = Box::pin(self.marker.mark(&*self.store, policy));
+        let marking = Box::pin(self.marker.mark_in(&*self.store, policy, extent));
         if let Some(marked) = self.cancelled.run_until_cancelled(marking).await {
             return Ok(marked?);
         }
@@ -299,13 +358,16 @@ impl Coordinator {
         collection: &CollectionState,
         run: &CollectionRun,
     ) -> Result<NextStep, StopReason> {
-        self.collector.state.end_epochs().await?;
-        let marked = self.mark(Some(run.condemned())).await?;
+        let state = self.collector.state.clone();
+        self.surveying_during(collection.term(), state.end_epochs())
+            .await??;
+        let marked = self.mark(Some(run.condemned()), MarkExtent::All).await?;
         self.report.marked_again(run.condemned().len(), &marked);
         let objects = marked.unneeded.iter().map(|one| &one.object);
         // Before the first `Reap`, since pushes of its objects wait for the removal.
         let mut entries = TagIndexEntries::of_objects(&*self.store, objects).await?;
         for unneeded in marked.unneeded.chunks(REMOVED_TOGETHER) {
+            self.survey(collection.term()).await?;
             self.check_cancelled()?;
             let reap = CollectCommand::Reap {
                 term: collection.term(),

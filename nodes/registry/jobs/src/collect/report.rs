@@ -7,8 +7,7 @@ use roadstead_events::Notifier;
 use roadstead_garbage::{DamagedEntry, MarkResult, UnneededObject};
 use roadstead_metadata_client::GcObject;
 use roadstead_telemetry::metrics::{CollectionMetrics, Phase};
-
-use crate::scheduler::Output;
+use tokio::sync::mpsc::WeakUnboundedSender;
 
 /// Damaged entries logged in one mark.
 const LOGGED: usize = 20;
@@ -26,8 +25,8 @@ pub(super) struct CollectReport {
     freed: u64,
     /// The paths of the damaged entries in the last mark.
     damaged: HashSet<String>,
-    /// The output of the request that is being carried out.
-    output: Option<Output>,
+    /// Of the requests that are being carried out. Weak, since a command ends when its output is closed.
+    outputs: Vec<WeakUnboundedSender<String>>,
 }
 
 fn freed_by(objects: &[GcObject], unneeded: &[UnneededObject]) -> u64 {
@@ -45,16 +44,16 @@ impl CollectReport {
             removed: 0,
             freed: 0,
             damaged: HashSet::new(),
-            output: None,
+            outputs: Vec::new(),
         }
     }
 
-    pub(super) fn copy_to(&mut self, output: Option<Output>) {
-        self.output = output;
+    pub(super) fn copy_to(&mut self, outputs: Vec<WeakUnboundedSender<String>>) {
+        self.outputs = outputs;
     }
 
-    fn print(&self, line: impl FnOnce() -> String) {
-        if let Some(output) = &self.output {
+    fn print(&self, line: impl Fn() -> String) {
+        for output in self.outputs.iter().filter_map(WeakUnboundedSender::upgrade) {
             let _reader_gone = output.send(line());
         }
     }

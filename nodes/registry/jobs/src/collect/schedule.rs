@@ -1,11 +1,12 @@
 //! Garbage collection and eviction as one job: both need the lead that the metadata service grants.
 
+use std::convert::Infallible;
 use std::time::Duration;
 
-use roadstead_metadata_client::{CollectCommand, CollectOutcome};
 use tokio_util::sync::CancellationToken;
 
 use super::coordinator::Coordinator;
+use super::requests::RequestRecord;
 use crate::scheduler::{Job, NextRun, Schedule, StopReason, Turn};
 
 /// The first collection is due within this time, so that a process that is often restarted collects, too.
@@ -17,38 +18,46 @@ const FAILURE_PAUSE: Duration = Duration::from_secs(5);
 impl Job for Coordinator {
     const NAME: &str = "garbage collection";
 
-    /// Whether untagged manifests are removed, too, even if the configuration keeps them.
-    type Command = bool;
+    /// Requests outlive a turn, so they go to the `Collector`.
+    type Command = Infallible;
 
     fn schedule(&self) -> Schedule {
         Schedule {
             first_delay: FIRST_DELAY,
             standby_delay: Schedule::INTERVAL,
             failure_pause: FAILURE_PAUSE,
-            counts_requests: true,
-            ..Schedule::every(self.settings.interval)
+            ..Schedule::every(
+                self.settings
+                    .interval
+                    .filter(|_| !self.collector.is_read_only),
+            )
         }
     }
 
     /// An open run is finished, even if this node's configuration schedules none.
     async fn poll(&mut self) -> bool {
-        self.has_open_run() || self.is_eviction_due()
+        let is_requested = !self.collector.record.lock().await.open.is_empty();
+        is_requested
+            || (self.has_open_run() && !self.collector.is_read_only)
+            || self.is_eviction_due()
     }
 
-    async fn run(&mut self, turn: Turn<'_, bool>) -> NextRun {
-        let (untagged, output) = turn.request.unzip();
-        self.settings.untagged = self.collector.settings.untagged || untagged == Some(&true);
+    async fn woken(&mut self) {
+        self.collector.requested.notified().await;
+    }
+
+    async fn run(&mut self, turn: Turn<'_, Infallible>) -> NextRun {
         // A turn that continues a run also obeys a cancellation from before it.
         if !self.has_open_run() {
             self.forget_cancellation();
         }
         self.cancelled = self.collector.cancellation.lock().clone();
-        self.report.copy_to(output.cloned());
-        let collected = self.take_lead(turn.epoch, turn.is_due).await;
-        self.report.copy_to(None);
+        let collected = self.lead(turn.is_due).await;
         self.forget_cancellation();
-        if matches!(collected, Err(StopReason::NotLeading)) {
-            self.report.stopped_leading();
+        match &collected {
+            Ok(()) | Err(StopReason::Cancelled) => {}
+            Err(StopReason::NotLeading) => self.report.stopped_leading(),
+            Err(reason) => self.collector.fail(reason).await,
         }
         collected.map(|()| turn.is_due.then_some(Schedule::INTERVAL))
     }
@@ -56,6 +65,10 @@ impl Job for Coordinator {
     fn stand_by(&mut self) {
         self.schedule.postpone();
         self.forget_cancellation();
+        // Or at the next check. The leader answers the commands that wait here.
+        if let Ok(mut record) = self.collector.record.try_lock() {
+            *record = RequestRecord::default();
+        }
     }
 
     fn failed(&mut self) {
@@ -70,14 +83,5 @@ impl Coordinator {
 
     fn forget_cancellation(&self) {
         *self.collector.cancellation.lock() = CancellationToken::new();
-    }
-
-    /// Takes the lead, unless another node was faster, and collects.
-    async fn take_lead(&mut self, epoch: u64, is_due: bool) -> Result<(), StopReason> {
-        let begin = CollectCommand::Begin { epoch };
-        match self.collector.state.propose(begin).await? {
-            CollectOutcome::Began { term } => self.lead(term, is_due).await,
-            _busy_or_fenced => Err(StopReason::NotLeading),
-        }
     }
 }

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
-use roadstead_garbage::{MarkPolicy, TagIndexEntries, UnneededObject};
+use roadstead_garbage::{MarkExtent, MarkPolicy, TagIndexEntries, UnneededObject};
 use roadstead_metadata_client::{
     CollectCommand, CollectOutcome, CollectionState, GcObject, MAX_GC_OBJECTS,
 };
@@ -77,7 +77,7 @@ impl Coordinator {
             mirrors: evictor.repositories(),
             may_be_empty: !evictor.is_directory(),
         };
-        Ok(self.mark_by(&policy).await?.unneeded)
+        Ok(self.mark_by(&policy, MarkExtent::All).await?.unneeded)
     }
 
     async fn condemn_unlinked(&self, term: u64, objects: &[GcObject]) -> Result<(), StopReason> {

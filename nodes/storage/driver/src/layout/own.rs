@@ -51,6 +51,8 @@ pub const EVENTS: StorePath = StorePath::literal("/roadstead/events");
 
 // Garbage collection
 
+/// Requested collections, with the objects that they cover.
+pub const COLLECTION: StorePath = StorePath::literal("/roadstead/collection");
 /// The directory of the files below.
 pub const COLLECT: StorePath = StorePath::literal("/roadstead/collect");
 /// A command's request, until its response is complete.

@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use roadstead_config::DriverKind;
+use roadstead_metadata_client::Timestamp;
 use roadstead_storage_driver::layout::own::{
     COLLECT, COLLECT_CANCEL, COLLECT_REQUEST, COLLECT_RESPONSES, MIRROR_REPLIES, MIRROR_REQUESTS,
 };
@@ -21,6 +22,7 @@ use super::{IMPORT, MIRROR, Mailbox, PAGE_LIMIT, read_request};
 use crate::admin::codec::{self, ACCEPTED, COMMAND_LIMIT};
 use crate::admin::dispatcher::Dispatcher;
 use crate::admin::{AdminCommand, AdminReply, Requester};
+use crate::collect::PostedCommand;
 use crate::scheduler::StopReason;
 
 /// Interval of the check for commands. In a bucket, that of the check whether this node leads.
@@ -71,6 +73,7 @@ async fn check_collect(
     if !backend.collection.is_leader(&backend.lease).await {
         return Ok(false);
     }
+    dispatcher.collector.resume().await?;
     let is_rung = backend.doorbell.is_connected();
     // A single registry in a directory gets its imports at the socket.
     if is_rung || !backend.lease.is_unlimited() {
@@ -93,14 +96,16 @@ async fn take_collect(
     active: &mut Option<(Uuid, JoinHandle<()>)>,
 ) -> Result<(), StopReason> {
     let (backend, store) = (dispatcher.backend(), &*dispatcher.backend().store);
+    let request = read_request(store).await?;
     if store.get(&COLLECT_CANCEL, COMMAND_LIMIT).await.is_ok() {
+        let is_earlier =
+            store.modified(&COLLECT_REQUEST).await? <= store.modified(&COLLECT_CANCEL).await?;
+        let earlier = request.as_ref().filter(|_| is_earlier).map(|(it, _)| it.id);
         // If this node stops, the file stays for the next leader.
-        let mut replies = dispatcher.start(AdminCommand::CancelCollection);
-        if replies.recv().await.is_some() {
-            store.remove_if_exists(&COLLECT_CANCEL).await?;
-        }
+        dispatcher.collector.cancel(earlier).await?;
+        store.remove_if_exists(&COLLECT_CANCEL).await?;
     }
-    let Some((request, content)) = read_request(store).await? else {
+    let Some((request, content)) = request else {
         return Ok(());
     };
     if matches!(active, Some((id, writing)) if *id == request.id && !writing.is_finished()) {
@@ -108,19 +113,23 @@ async fn take_collect(
     }
     let id = request.id;
     let first_page = first_page(store, &id.to_string()).await?;
-    if first_page == 0 {
-        let written = store.stat(&COLLECT_REQUEST).await?.modified;
-        let now = backend.metadata.now().await?;
-        if is_older(written, now.into(), COLLECT_LIFETIME) {
-            return Ok(remove_request(store, &content).await?);
-        }
+    let written = store.stat(&COLLECT_REQUEST).await?.modified;
+    let now = backend.metadata.now().await?;
+    if first_page == 0 && is_older(written, now.into(), COLLECT_LIFETIME) {
+        return Ok(remove_request(store, &content).await?);
     }
+    let at = written.map_or(now, latest_time);
     let span = request
         .requester
         .as_ref()
         .map_or_else(Span::none, Requester::span);
-    let writer = span
-        .in_scope(|| PageWriter::start(dispatcher, request.command(), id.to_string(), first_page));
+    let (command, posted) = (request.command(), PostedCommand { id, at });
+    let writer = PageWriter {
+        replies: span.in_scope(|| dispatcher.start_posted(command.clone(), Some(posted))),
+        command,
+        id: id.to_string(),
+        number: first_page,
+    };
     let store = Arc::clone(&backend.store);
     // Outlives the drain, so that a command that has just ended is not repeated.
     let writing = tokio::spawn(async move {
@@ -132,6 +141,14 @@ async fn take_collect(
     });
     *active = Some((id, writing));
     Ok(())
+}
+
+/// A bucket reports whole seconds for a single file, but may list others with milliseconds.
+fn latest_time(written: SystemTime) -> Timestamp {
+    match Timestamp::from(written) {
+        time if time.0.is_multiple_of(1000) => time.plus(Duration::from_millis(999)),
+        time => time,
+    }
 }
 
 async fn remove_request(store: &dyn Driver, content: &Bytes) -> Result<(), StoreError> {
@@ -223,7 +240,12 @@ async fn take_repeatable(
             tracing::warn!(%request, "ignored an unknown command about mirrors or an import in the storage");
             continue;
         };
-        let writer = PageWriter::start(dispatcher, command, id.to_owned(), 0);
+        let writer = PageWriter {
+            replies: dispatcher.start(command.clone()),
+            command,
+            id: id.to_owned(),
+            number: 0,
+        };
         let store = Arc::clone(&backend.store);
         active.spawn(async move {
             writer.write(&*store).await;
@@ -259,15 +281,6 @@ struct PageWriter {
 }
 
 impl PageWriter {
-    fn start(dispatcher: &Dispatcher, command: AdminCommand, id: String, number: u64) -> Self {
-        Self {
-            replies: dispatcher.start(command.clone()),
-            command,
-            id,
-            number,
-        }
-    }
-
     /// Returns whether the last reply was written. It is not if this node stops or loses the lead.
     async fn write(mut self, store: &dyn Driver) -> bool {
         let mailbox = Mailbox::of(&self.command);

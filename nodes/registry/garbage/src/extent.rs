@@ -1,0 +1,33 @@
+//! Limits marks to the objects that were unneeded at an earlier time.
+
+use std::collections::BTreeSet;
+use std::time::SystemTime;
+
+use roadstead_machine::{GcObject, Timestamp};
+use sha2::{Digest as _, Sha256};
+
+/// The unneeded objects that a mark looks for.
+#[derive(Debug, Clone, Copy)]
+pub enum MarkExtent<'a> {
+    All,
+    /// Those with one of these [keys](object_key).
+    Within(&'a BTreeSet<u64>),
+    /// Only keys, of whole trees: of all that runs would remove one after the other, unless it was written later.
+    Survey {
+        until: Timestamp,
+    },
+}
+
+/// A hash that names an object until it is written again. Keys are stored, so the function is frozen.
+pub fn object_key(object: &GcObject, modified: Option<SystemTime>) -> u64 {
+    let Timestamp(time) = modified.map(Timestamp::from).unwrap_or_default();
+    let hash = Sha256::digest(match object {
+        GcObject::Revision { repository, digest } => {
+            format!("manifest {repository} {digest} {time}")
+        }
+        GcObject::Layer { repository, digest } => format!("layer {repository} {digest} {time}"),
+        GcObject::Data { digest } => format!("data {digest} {time}"),
+    });
+    let first = hash.iter().take(8);
+    first.fold(0, |key, byte| key << 8 | u64::from(*byte))
+}

@@ -1,0 +1,195 @@
+//! A requested collection covers what was unneeded at the request, and lasts until that is freed.
+
+use std::path::PathBuf;
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use roadstead_tests::{Client, Content, Family, Image, Options, Registry, Seaweed, wait_until};
+
+use super::requested::{GC, collect, lose, output_of};
+use super::{BlobStore, CONDEMNED, DEADLINE, LIST_EVERY, node};
+use crate::cluster::nodes::Cluster;
+use crate::durability::disk::Disk;
+use crate::failures::session::pause;
+use crate::operations::observed;
+
+/// For the runs of one request in a directory.
+const SOON: Duration = Duration::from_secs(90);
+
+/// Runs `garbage-collect -m`, which may fail. Returns its output.
+fn request(config: PathBuf) -> JoinHandle<String> {
+    thread::spawn(move || collect(&config, &["-m"]).ends().printed())
+}
+
+/// The number of its documents that are stored. A request for one would spare it.
+fn stored(store: BlobStore<'_>, content: &Content) -> usize {
+    let files = store.files();
+    let paths = content
+        .documents()
+        .map(|it| format!("{}/data", it.digest.hex()));
+    paths
+        .filter(|path| files.iter().any(|file| file.ends_with(path)))
+        .count()
+}
+
+fn push_latest(client: &Client, seed: u64) -> Content {
+    let image = Image::new(seed).build();
+    client.repository("asked").push("latest", &image);
+    image
+}
+
+/// Overwrites `latest`, and pushes an image by its digest.
+fn push_later(client: &Client) -> Content {
+    push_latest(client, 11);
+    let pinned = Image::new(12).build();
+    client
+        .repository("asked")
+        .push(&pinned.root().digest.to_string(), &pinned);
+    pinned
+}
+
+fn assert_kept(client: &Client, images: &[Content]) {
+    for image in images {
+        client
+            .repository("asked")
+            .assert_serves(&image.root().digest.to_string(), image);
+    }
+}
+
+#[test]
+fn a_request_ends_on_a_busy_registry_and_spares_what_came_later() {
+    let registry = Registry::roadstead(Options::default().yaml(GC));
+    let (client, repository) = (registry.client(), registry.repository("asked"));
+    let (platform, again) = (Image::new(1).build(), Image::new(2).build());
+    let index = Content::index(Family::Oci, &[platform, again.clone()]);
+    let signature = Image::new(3).subject(index.root()).build();
+    repository.push("latest", &index);
+    repository.push(&signature.root().digest.to_string(), &signature);
+    let (pulled, former) = (lose(&client, 4), push_latest(&client, 10));
+    let asking = request(registry.config());
+    wait_until("the collection waits", SOON, || {
+        registry.log().contains(CONDEMNED)
+    });
+    let pull = || {
+        repository
+            .manifest(&pulled.root().digest.to_string())
+            .expect_status(200)
+    };
+    pull();
+    repository.push(&again.root().digest.to_string(), &again);
+    let mut kept = vec![former, push_later(&client)];
+    wait_until("the command ends", SOON, || {
+        pull();
+        kept.push(push_latest(&client, 100 + kept.len() as u64));
+        pause(LIST_EVERY);
+        asking.is_finished()
+    });
+    let store = BlobStore::Directory(registry.root());
+    assert_eq!(stored(store, &index), again.documents().count());
+    assert_eq!(stored(store, &signature), 0);
+    assert_kept(&client, &kept);
+    assert_kept(&client, &[again, pulled]);
+}
+
+/// Kills the registry during the first run of a request.
+fn outlasts_a_crash(
+    mut registry: Registry,
+    bucket: Option<BlobStore<'_>>,
+    ask: impl FnOnce(PathBuf),
+) -> Registry {
+    let client = registry.client();
+    let (lost, former) = (lose(&client, 1), push_latest(&client, 10));
+    ask(registry.config());
+    wait_until("the collection waits", DEADLINE, || {
+        registry.log().contains(CONDEMNED)
+    });
+    let pinned = push_later(&client);
+    registry.kill();
+    registry.restart();
+    let deadline = if bucket.is_some() { DEADLINE } else { SOON };
+    let store = bucket.unwrap_or_else(|| BlobStore::Directory(registry.root()));
+    wait_until("the image is freed", deadline, || {
+        pause(LIST_EVERY);
+        stored(store, &lost) == 0
+    });
+    assert_kept(&registry.client(), &[former, pinned]);
+    registry
+}
+
+#[test]
+fn a_request_outlasts_a_crash() {
+    let registry = Registry::roadstead(Options::default().yaml(GC));
+    outlasts_a_crash(registry, None, |config| drop(request(config)));
+}
+
+#[test]
+fn a_request_at_the_debug_address_outlasts_a_crash() {
+    let (registry, debug) = observed("gc: {grace: 0s, window: 1s, untagged: true}\n");
+    outlasts_a_crash(registry, None, |_| {
+        debug.post("/debug/collect/start").expect_status(202);
+    });
+}
+
+#[test]
+fn a_request_in_a_bucket_outlasts_a_crash() {
+    let seaweed = Seaweed::start();
+    let options = Options::default().storage(seaweed.storage("scope"));
+    let (store, mut asking) = (BlobStore::Bucket(&seaweed, "scope"), None);
+    let registry = Registry::roadstead(options.yaml(GC));
+    let _registry = outlasts_a_crash(registry, Some(store), |config| {
+        asking = Some(request(config));
+    });
+    let reported = asking.expect("a command").join().expect("its end");
+    assert!(reported.contains("bytes freed"), "{reported}");
+}
+
+#[test]
+fn the_next_leader_keeps_the_scope_of_a_request() {
+    let mut cluster = Cluster::start(0);
+    for _ in 0..2 {
+        cluster.add_with(&node(GC), None);
+    }
+    let (client, config) = (cluster.node(1).client(), cluster.node_with(&node(GC), None));
+    let (lost, former) = (lose(&client, 1), push_latest(&client, 10));
+    let asking = thread::spawn(move || output_of(&config, &["-m"]));
+    wait_until("the collection waits", SOON, || {
+        cluster.node(0).has_logged(CONDEMNED)
+    });
+    let pinned = push_later(&client);
+    cluster.kill(0);
+    asking.join().expect("the command succeeds");
+    assert_eq!(stored(BlobStore::Directory(&cluster.root()), &lost), 0);
+    assert_kept(&client, &[former, pinned]);
+}
+
+#[test]
+fn a_cancelled_request_does_not_return_after_a_crash() {
+    let mut registry =
+        Registry::roadstead(Options::default().yaml("gc: {grace: 0s, window: 1h}\n"));
+    let lost = lose(&registry.client(), 1);
+    let asking = request(registry.config());
+    wait_until("the collection waits", SOON, || {
+        registry.log().contains(CONDEMNED)
+    });
+    registry.restart();
+    asking.join().expect("the command ends");
+    output_of(&registry.config(), &["--cancel"]);
+    wait_until("the run ends", SOON, || {
+        registry.log().contains("garbage collection: cancelled")
+    });
+    registry.kill();
+    registry.restart();
+    let reported = output_of(&registry.config(), &[]);
+    assert!(reported.contains("0 blobs and 0 manifests"), "{reported}");
+    assert_kept(&registry.client(), &[lost]);
+}
+
+#[test]
+fn a_request_that_cannot_be_saved_is_carried_out() {
+    let disk = Disk::mount();
+    let registry = Registry::roadstead(Options::default().root(disk.root()).yaml(GC));
+    let lost = lose(&registry.client(), 1);
+    disk.power().fill_after(0);
+    output_of(&registry.config(), &["-m"]);
+    assert_eq!(stored(BlobStore::Directory(registry.root()), &lost), 0);
+}
