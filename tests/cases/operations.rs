@@ -182,6 +182,27 @@ fn a_failing_health_check_is_reported_and_refuses_requests_only_if_configured() 
 }
 
 #[test]
+fn only_the_debug_address_shows_the_url_of_a_failing_health_check() {
+    let url = format!(
+        "http://127.0.0.1:{}/ping/s3cret",
+        roadstead_tests::free_port()
+    );
+    let yaml = format!("health: {{http: [{{uri: '{url}', interval: 100ms}}]}}");
+    let (registry, debug) = observed(&yaml);
+    let ready = || registry.client().get("/readyz");
+    wait_until("the check fails", SOON, || {
+        ready().status == 503 && registry.log().contains("a health check fails")
+    });
+    assert_eq!(
+        ready().json()["failing"],
+        serde_json::json!(["health.http[0]"])
+    );
+    let log = registry.log();
+    assert!(!log.contains("s3cret"), "{log}");
+    assert!(debug.get("/debug/health").json()[&url].is_string());
+}
+
+#[test]
 fn a_running_registry_can_be_made_read_only() {
     let (registry, debug) = observed("");
     let repository = registry.repository("frozen");

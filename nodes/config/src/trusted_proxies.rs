@@ -65,6 +65,8 @@ pub struct ProbeSettings {
     pub root: ProbeMode,
     /// `requests`: the answer of all other routes.
     pub requests: ProbeMode,
+    /// `ready`: the answer of `/readyz` while the check of a bucket fails. Default: as `requests`.
+    pub ready: ProbeMode,
 }
 
 /// The answer of a route while a health check fails.
@@ -82,9 +84,15 @@ const PROBES: &[(&str, ProbeMode)] =
 
 impl ProbeSettings {
     pub(crate) fn read(reader: &mut SettingReader<'_>) -> Self {
+        let requests = reader.choice("probes.requests", PROBES).unwrap_or_default();
+        let ready = &[
+            ("degraded", ProbeMode::Always),
+            ("health", ProbeMode::Health),
+        ];
         Self {
             root: reader.choice("probes.root", PROBES).unwrap_or_default(),
-            requests: reader.choice("probes.requests", PROBES).unwrap_or_default(),
+            requests,
+            ready: reader.choice("probes.ready", ready).unwrap_or(requests),
         }
     }
 }

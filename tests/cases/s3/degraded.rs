@@ -65,8 +65,7 @@ fn a_registry_is_degraded_while_its_bucket_fails_hangs_or_is_gone() {
     let proxy = FaultProxy::to(seaweed.addr());
     let yaml = format!(
         "  debug: {{addr: '127.0.0.1:{port}', prometheus: {{enabled: true}}}}
-health: {{storagedriver: {{enabled: true, interval: 1s, threshold: 1}}}}
-probes: {{root: health, requests: health}}"
+health: {{storagedriver: {{enabled: true, interval: 1s, threshold: 1}}}}"
     );
     let registry = Registry::roadstead(Options::default().storage(behind(&proxy, "a")).yaml(&yaml));
     let (client, debug) = (
@@ -109,6 +108,40 @@ probes: {{root: health, requests: health}}"
         }
         assert_recovers(&client, seed);
         assert!(logged(ENDS) > before.1);
+    }
+}
+
+#[test]
+fn probes_that_are_set_to_health_fail_with_the_bucket() {
+    let seaweed = Seaweed::start();
+    let proxy = FaultProxy::to(seaweed.addr());
+    let statuses = |registry: &Registry| {
+        ["/", "/v2/", "/readyz", "/livez"].map(|path| registry.client().get(path).status)
+    };
+    let cases = [
+        ("root", [503, 200, 200, 200]),
+        ("requests", [200, 503, 503, 200]),
+        ("ready", [200, 200, 503, 200]),
+    ];
+    let registries = cases.map(|(key, _)| {
+        let yaml = format!(
+            "health: {{storagedriver: {{enabled: true, interval: 1s, threshold: 1}}}}
+probes: {{{key}: health}}"
+        );
+        Registry::roadstead(Options::default().storage(behind(&proxy, key)).yaml(&yaml))
+    });
+    proxy.set(ProxyFault::Refused(usize::MAX, 503, "SlowDown"));
+    for (registry, (key, expected)) in registries.iter().zip(cases) {
+        let what = format!("probes.{key} gives {expected:?}");
+        wait_until(&what, SOON, || statuses(registry) == expected);
+    }
+    let ready = registries[2].client().get("/readyz").json();
+    assert_eq!(ready["failing"][0], "storagedriver_s3");
+    proxy.set(ProxyFault::None);
+    for registry in &registries {
+        wait_until("the probes pass again", SOON, || {
+            statuses(registry) == [200; 4]
+        });
     }
 }
 

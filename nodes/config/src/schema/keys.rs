@@ -179,7 +179,7 @@ pub(super) const KEYS: &[KeyRow] = &[
     used("access.identities[].{jwks,cacert,tokenfile}").file(),
     used("access.identities[].{issuer,discovery,actions[]}"),
     used("proxies.trusted[]"),
-    used("probes.{root,requests}"),
+    used("probes.{root,requests,ready}"),
     used("limits.{manifestsize,bodyidle,memory,requests,connections}"),
     used("limits.clients.{rate,burst,transfers,dryrun,exempt.networks[]}"),
     used("limits.clients.exempt.users[]").text(),

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt as _, join_all};
 use parking_lot::Mutex;
+use roadstead_config::ProbeMode;
 use roadstead_storage_driver::claim::Doorbell;
 use roadstead_storage_driver::{Driver, StoreHealth, StorePath};
 use tokio::time::{Instant, sleep_until};
@@ -30,8 +31,10 @@ const READY_WITHIN: Duration = Duration::from_millis(900);
 
 /// A probe with its schedule.
 pub struct HealthCheck {
-    /// The name in logs and in the list of failures.
+    /// The name in logs and in `/readyz`, which needs no login.
     pub name: String,
+    /// The name at the debug address, if the CNCF registry has another one there.
+    pub debug_name: Option<String>,
     pub interval: Duration,
     /// Failures in a row until the check fails; 0 counts as 1.
     pub threshold: u32,
@@ -40,10 +43,16 @@ pub struct HealthCheck {
     pub listings: Option<Doorbell>,
 }
 
+#[derive(Debug)]
+struct CheckFailure {
+    debug_name: String,
+    reason: String,
+}
+
 /// The failing checks of this process. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct Health {
-    failures: Arc<Mutex<BTreeMap<String, String>>>,
+    failures: Arc<Mutex<BTreeMap<String, CheckFailure>>>,
     /// The name of the check of a bucket. Its failure degrades the node, which has answers from before.
     bucket_check: Option<Arc<str>>,
     store: StoreHealth,
@@ -70,18 +79,26 @@ impl Health {
         })
     }
 
-    /// The names of the failing checks that take the node out of service.
-    pub fn obstacles(&self) -> Vec<String> {
+    /// The names of the failing checks that take the node out of service; `ready` is `probes.ready`.
+    pub fn obstacles(&self, ready: ProbeMode) -> Vec<String> {
+        let tolerated = self
+            .bucket_check
+            .as_deref()
+            .filter(|_| ready == ProbeMode::Always);
         let failures = self.failures.lock();
         let names = failures
             .keys()
-            .filter(|name| Some(name.as_str()) != self.bucket_check.as_deref());
+            .filter(|name| Some(name.as_str()) != tolerated);
         names.cloned().collect()
     }
 
-    /// The failing checks with their reasons.
+    /// The failing checks with their reasons, for the debug address.
     pub fn failures(&self) -> BTreeMap<String, String> {
-        self.failures.lock().clone()
+        let failures = self.failures.lock();
+        failures
+            .values()
+            .map(|it| (it.debug_name.clone(), it.reason.clone()))
+            .collect()
     }
 
     /// Why the storage takes no push, if a trial has shown that.
@@ -94,24 +111,22 @@ impl Health {
     }
 
     pub fn is_healthy(&self) -> bool {
-        self.obstacles().is_empty()
+        self.failures.lock().is_empty()
     }
 
     /// Fails the manual check until [`up`](Self::up).
     pub fn down(&self) {
-        self.set(MANUAL_CHECK, Some("Manual Check".to_owned()));
+        self.fail(MANUAL_CHECK, None, "Manual Check".to_owned());
     }
 
     pub fn up(&self) {
-        self.set(MANUAL_CHECK, None);
+        self.failures.lock().remove(MANUAL_CHECK);
     }
 
-    fn set(&self, name: &str, failure: Option<String>) {
-        let mut failures = self.failures.lock();
-        match failure {
-            Some(failure) => failures.insert(name.to_owned(), failure),
-            None => failures.remove(name),
-        };
+    fn fail(&self, name: &str, debug_name: Option<&str>, reason: String) {
+        let debug_name = debug_name.unwrap_or(name).to_owned();
+        let failure = CheckFailure { debug_name, reason };
+        self.failures.lock().insert(name.to_owned(), failure);
     }
 
     /// Runs the checks until the drain. The first probe comes after one interval, as in the CNCF registry.
@@ -123,6 +138,7 @@ impl Health {
     async fn run(&self, check: HealthCheck) {
         let HealthCheck {
             name,
+            debug_name,
             interval,
             threshold,
             probe,
@@ -143,7 +159,7 @@ impl Health {
             let Err(failure) = probe().await else {
                 if is_failing {
                     tracing::info!(check = name, "a health check passes again");
-                    self.set(&name, None);
+                    self.failures.lock().remove(&name);
                 }
                 (failed, is_failing) = (0, false);
                 continue;
@@ -157,7 +173,7 @@ impl Health {
                 tracing::error!(check = name, failure, "a health check fails");
             }
             is_failing = true;
-            self.set(&name, Some(failure));
+            self.fail(&name, debug_name.as_deref(), failure);
         }
     }
 }
@@ -279,6 +295,7 @@ mod tests {
         });
         let check = HealthCheck {
             name: "thing".to_owned(),
+            debug_name: None,
             interval: INTERVAL,
             threshold,
             probe,

@@ -73,7 +73,10 @@ impl NodeReport {
         Self {
             mirrors: mirrors.collect(),
             refuses_pushes: api.options.health.push_refusal().is_some(),
-            failing_checks: api.options.health.obstacles(),
+            failing_checks: api
+                .options
+                .health
+                .obstacles(api.registry.config().probes.ready),
             problems: problems.chain(doubts).collect(),
         }
     }

@@ -51,7 +51,8 @@ pub(crate) fn live() -> Response<Body> {
 
 /// Whether the node should receive requests. Lists only the names of failing checks: the debug address has the details.
 pub(crate) async fn ready(api: &Api, request: &ApiRequest) -> Response<Body> {
-    let mut failures = api.options.health.obstacles();
+    let mode = api.registry.config().probes.ready;
+    let mut failures = api.options.health.obstacles(mode);
     let (name, is_there) = storage_is_present(&*api.registry.content.backend.store).await;
     if !is_there && !failures.contains(&name) {
         failures.push(name);
@@ -67,7 +68,7 @@ pub(crate) async fn ready(api: &Api, request: &ApiRequest) -> Response<Body> {
     if superseded_for(api).is_some() {
         failures.push("auth".to_owned());
     }
-    if failures.is_empty() && api.options.health.is_degraded() {
+    if failures.is_empty() && mode == ProbeMode::Always && api.options.health.is_degraded() {
         let mut response = Response::new(Body::from(DEGRADED));
         set_shared(
             &mut response,

@@ -24,6 +24,7 @@ pub(crate) fn start(
     let health = &config.health;
     let check = |name: String, schedule: CheckSchedule, probe: HealthProbe| HealthCheck {
         name,
+        debug_name: None,
         interval: schedule.interval,
         threshold: schedule.threshold,
         probe,
@@ -46,9 +47,13 @@ pub(crate) fn start(
         let probe = tcp(addr, Some(settings.timeout));
         check(settings.addr.to_string(), settings.schedule, probe)
     }));
-    checks.extend(health.http.iter().map(|settings| {
-        let name = settings.uri.to_string();
-        check(name, settings.schedule, http(settings))
+    checks.extend(health.http.iter().enumerate().map(|(index, settings)| {
+        // The path of a URL may be a secret.
+        let name = format!("health.http[{index}]");
+        HealthCheck {
+            debug_name: Some(settings.uri.to_string()),
+            ..check(name, settings.schedule, http(settings))
+        }
     }));
     tokio::spawn(state.clone().watch(checks, drain.clone()));
 }

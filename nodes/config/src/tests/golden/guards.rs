@@ -200,6 +200,7 @@ fn access() {
     expected.probes = ProbeSettings {
         root: ProbeMode::Health,
         requests: ProbeMode::Health,
+        ready: ProbeMode::Health,
     };
     assert_eq!(config, expected);
 }
