@@ -115,3 +115,41 @@ fn a_redirect_carries_the_event_or_causes_a_warning() {
         assert!(metrics.contains(&line), "{metrics}");
     }
 }
+
+#[test]
+fn no_event_overtakes_a_refused_one_at_an_ordered_endpoint() {
+    let refuses = Arc::new(AtomicBool::new(true));
+    let state = Arc::clone(&refuses);
+    let server = MockServer::start(move |request| {
+        let is_refused = state.load(Ordering::SeqCst) && request.text().contains("first");
+        Response::new(if is_refused { 500 } else { 200 })
+    });
+    let endpoints = [("strict", true), ("usual", false)].map(|(name, ordered)| {
+        let url = format!("{}/{name}", server.url());
+        format!("{{name: {name}, url: '{url}', timeout: 30s, threshold: 1, backoff: 200ms, ordered: {ordered}}}")
+    });
+    let (registry, _debug) = start(Options::default(), &endpoints.join(", "));
+    let digest = Digest::of(Algorithm::Sha256, b"told");
+    for name in ["first", "second"] {
+        let pushed = registry.repository(name).push_blob(b"told", &digest);
+        pushed.expect_status(201);
+    }
+    let has_second = |path| {
+        server
+            .requests_to(path)
+            .iter()
+            .any(|it| it.text().contains("second"))
+    };
+    wait_until("the other endpoint goes on", DEADLINE, || {
+        has_second("/usual")
+    });
+    let attempts = server.requests_to("/strict").len();
+    wait_until("the refused event is retried", DEADLINE, || {
+        has_second("/strict") || server.requests_to("/strict").len() > attempts + 5
+    });
+    assert!(!has_second("/strict"), "the second event came first");
+    refuses.store(false, Ordering::SeqCst);
+    wait_until("the second event follows", DEADLINE, || {
+        has_second("/strict")
+    });
+}

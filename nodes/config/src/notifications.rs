@@ -44,6 +44,8 @@ pub struct Endpoint {
     pub threshold: u32,
     /// `backoff`: the length of that pause. Default, and meaning of zero and negative values: 1 s.
     pub backoff: Duration,
+    /// `ordered`: no event overtakes a refused one, which is retried until it is accepted. Default: false.
+    pub ordered: bool,
     /// `ignoredmediatypes` and `ignore.mediatypes`: media types of content without events.
     pub ignored_media_types: Vec<String>,
     /// `ignore.actions`: actions without events.
@@ -151,6 +153,7 @@ impl Endpoint {
         let timeout = endpoint.read("timeout", second_by_default);
         let threshold = endpoint.read("threshold", |text| scalar::count_or(text, THRESHOLD));
         let backoff = endpoint.read("backoff", second_by_default);
+        let ordered = endpoint.flag("ordered");
 
         let mut ignored_media_types = endpoint.list("ignoredmediatypes", scalar::text);
         ignored_media_types.extend(endpoint.list("ignore.mediatypes", scalar::text));
@@ -168,6 +171,7 @@ impl Endpoint {
             timeout: timeout.unwrap_or(SECOND),
             threshold: threshold.unwrap_or(THRESHOLD),
             backoff: backoff.unwrap_or(SECOND),
+            ordered,
             ignored_media_types,
             ignored_actions,
         })

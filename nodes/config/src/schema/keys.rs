@@ -99,7 +99,7 @@ pub(super) const KEYS: &[KeyRow] = &[
     used("http.tls.letsencrypt.{encryptionkey,eab.key}").secret(),
     // Connections to other servers.
     used("notifications.events.includereferences"),
-    used("notifications.endpoints[].{disabled,url,timeout,threshold,backoff}"),
+    used("notifications.endpoints[].{disabled,url,timeout,threshold,backoff,ordered}"),
     used("notifications.endpoints[].name").text(),
     used("notifications.endpoints[].headers.*[]")
         .secret()

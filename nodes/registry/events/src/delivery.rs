@@ -34,6 +34,8 @@ pub(crate) struct Deliverer {
     pub(crate) endpoint: Arc<dyn DeliveryTarget>,
     pub(crate) tally: Arc<EndpointCounters>,
     pub(crate) retries: RetrySchedule,
+    /// Whether a refused event holds back the later ones until it is accepted.
+    pub(crate) is_ordered: bool,
     /// Time limit for a running attempt after the drain has begun.
     pub(crate) grace: Duration,
     pub(crate) clock: Clock,
@@ -82,6 +84,9 @@ impl Deliverer {
                 return Some(());
             };
             self.failed(&reason);
+            if self.is_ordered {
+                continue;
+            }
             match ahead.failed(&mut attempts) {
                 Verdict::Retry => {}
                 // At once after the failure, so that the endpoint hardly recovers between the two.

@@ -207,6 +207,7 @@ impl NotificationOptions {
                 }),
                 tally: Arc::clone(&tallies[queue]),
                 retries: RetrySchedule::new(options.threshold, options.backoff),
+                is_ordered: options.ordered,
                 grace: GRACE,
                 clock: system_clock(),
             });

@@ -39,6 +39,7 @@ fn notifications() {
         timeout: Duration::from_millis(500),
         threshold: 5,
         backoff: Duration::from_secs(2),
+        ordered: false,
         ignored_media_types: vec![
             "application/octet-stream".to_owned(),
             "application/json".to_owned(),
@@ -52,6 +53,7 @@ fn notifications() {
         timeout: Duration::from_secs(1),
         threshold: 10,
         backoff: Duration::from_secs(1),
+        ordered: false,
         ignored_media_types: Vec::new(),
         ignored_actions: Vec::new(),
     };

@@ -60,7 +60,7 @@ impl Deliverer {
                     endpoint, event = %summary,
                     "notifications: delivered an event that was set aside"
                 ),
-                Err(reason) if is_expired(&event.envelope, (self.clock)()) => {
+                Err(reason) if !self.is_ordered && is_expired(&event.envelope, (self.clock)()) => {
                     self.tally.update(|metrics| metrics.dropped += 1);
                     tracing::error!(
                         endpoint, event = %summary, %reason,

@@ -87,6 +87,7 @@ impl Fixture {
             endpoint,
             tally: Arc::clone(&self.tally),
             retries: RetrySchedule::new(3, BACKOFF),
+            is_ordered: false,
             grace: Duration::from_secs(5),
         }
     }

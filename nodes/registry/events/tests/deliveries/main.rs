@@ -55,6 +55,7 @@ fn endpoint(name: &str, url: impl Into<String>) -> Endpoint {
         timeout: Duration::from_secs(30),
         threshold: 1,
         backoff: Duration::from_millis(1),
+        ordered: false,
         headers: Vec::new(),
         ignored_media_types: Vec::new(),
         ignored_actions: Vec::new(),
