@@ -17,11 +17,14 @@ const SOON: Duration = Duration::from_mins(1);
 
 /// A registry with a debug address, and a client for that address.
 pub(crate) fn observed(yaml: &str) -> (Registry, Client) {
+    observed_with(Options::default().yaml(yaml))
+}
+
+pub(crate) fn observed_with(options: Options) -> (Registry, Client) {
     let mut registry = Registry::roadstead(
-        Options::default()
+        options
             .env("REGISTRY_HTTP_DEBUG_ADDR", "127.0.0.1:0")
-            .env("REGISTRY_HTTP_DEBUG_PROMETHEUS_ENABLED", "true")
-            .yaml(yaml),
+            .env("REGISTRY_HTTP_DEBUG_PROMETHEUS_ENABLED", "true"),
     );
     let listens = "its debug address listened";
     let addr = registry.process().wait_for_log(listens, SOON, |log| {

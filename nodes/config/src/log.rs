@@ -17,6 +17,8 @@ pub struct LogSettings {
     pub access_log_disabled: bool,
     /// `reportcaller`: each line names its file and line in the source code. Default: false.
     pub report_caller: bool,
+    /// `shortversion`: logs, traces and metrics have the version without its commit. Default: false.
+    pub short_version: bool,
     /// `hooks`, without disabled ones.
     pub hooks: Vec<MailHook>,
 }
@@ -124,6 +126,7 @@ impl LogSettings {
             }),
             access_log_disabled: reader.flag("log.accesslog.disabled"),
             report_caller: reader.flag("log.reportcaller"),
+            short_version: reader.flag("log.shortversion"),
             hooks: reader.each("log.hooks", MailHook::read),
         }
     }

@@ -53,7 +53,10 @@ async fn serve(config: &Config, settings: &GatewaySettings, log: LogHandle) -> R
     let tls = listeners::gateway_tls(settings)?;
     let listeners = listeners::bind_setting("gateway.addr", &settings.addr).await?;
     let telemetry = GatewayTelemetry {
-        metrics: GatewayMetrics::new(crate::VERSION, roadstead_util::system_clock()()),
+        metrics: GatewayMetrics::new(
+            roadstead_telemetry::program_version(),
+            roadstead_util::system_clock()(),
+        ),
         access_log: log::start_access_log(&config.log)?,
     };
     let remote = metadata::is_cluster(config).then(|| metadata::client(config, BUDGET));

@@ -39,7 +39,6 @@ use roadstead_config::ProgramName;
 const VERSION: &str = env!("ROADSTEAD_VERSION");
 
 fn main() -> ExitCode {
-    roadstead_telemetry::set_program_version(VERSION);
     memory::configure_allocator();
     log::use_proxies_of_the_environment();
     let outcome = match configuration::program_name() {

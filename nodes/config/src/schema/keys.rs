@@ -15,7 +15,7 @@ pub(super) const KEYS: &[KeyRow] = &[
     used("version"),
     // Logging.
     used("loglevel"),
-    used("log.{level,formatter,accesslog.disabled,reportcaller}"),
+    used("log.{level,formatter,accesslog.disabled,reportcaller,shortversion}"),
     used("log.fields.*").text(),
     used("log.hooks[].{type,disabled,levels[],options.from,options.to[]}"),
     used("log.hooks[].options.smtp.{addr,insecure}"),

@@ -23,7 +23,10 @@ pub(super) struct Telemetry {
 
 impl Telemetry {
     pub(super) fn build(config: &Config) -> Result<Self> {
-        let metrics = Metrics::new(crate::VERSION, roadstead_util::system_clock()());
+        let metrics = Metrics::new(
+            roadstead_telemetry::program_version(),
+            roadstead_util::system_clock()(),
+        );
         for (section, count) in config.doubts.counts() {
             metrics.doubtful_settings(section, count);
         }
