@@ -21,6 +21,9 @@ pub(crate) struct UsageArguments {
     /// List the images without a tag instead, and why each stays.
     #[arg(long)]
     untagged: bool,
+    /// Add the parts of each size that no tag needs: untagged, restorable and in use.
+    #[arg(long, conflicts_with = "untagged")]
+    wide: bool,
 }
 
 /// A quota with its used bytes.
@@ -59,7 +62,8 @@ pub(crate) fn run(
     let _progress = progress::start("counting");
     if !arguments.untagged {
         let (report, quotas) = process::block_on(count(&config))?;
-        output.report(tables(&report, &quotas), &object(&report, &quotas))?;
+        let text = tables(&report, &quotas, arguments.wide);
+        output.report(text, &object(&report, &quotas))?;
     } else if output.is_json {
         let images = process::block_on(untagged::objects(&config))?;
         output.finish(&json!({"images": images}), Ok(()))?;
@@ -89,7 +93,7 @@ async fn count(config: &Config) -> Result<(CountedSpace, Vec<UsedQuota<'_>>)> {
     Ok((CountedSpace { all, untagged }, quotas))
 }
 
-fn tables(counted: &CountedSpace, quotas: &[UsedQuota<'_>]) -> String {
+fn tables(counted: &CountedSpace, quotas: &[UsedQuota<'_>], is_wide: bool) -> String {
     let row = |(name, it, untagged): (&str, &SpaceUsage, Option<UntaggedBytes>)| {
         let part = |part: fn(UntaggedBytes) -> u64| {
             untagged.map_or_else(|| "?".to_owned(), |it| size(part(it)))
@@ -120,7 +124,13 @@ fn tables(counted: &CountedSpace, quotas: &[UsedQuota<'_>]) -> String {
     largest.sort_by_key(|(_, usage, _)| Reverse(usage.bytes));
     largest.push(("(all)", &counted.all.total, counted.untagged_in_all()));
     rows.extend(largest.into_iter().map(row));
-    let repositories = columns(&rows, [false, true, true, true, true, true, true]);
+    let repositories = if is_wide {
+        columns(&rows, [false, true, true, true, true, true, true])
+    } else {
+        // Scripts read SIZE as the fourth column, or as the last.
+        let rows = rows.iter().filter_map(|row| row.first_chunk().cloned());
+        columns(&rows.collect::<Vec<_>>(), [false, true, true, true])
+    };
     if quotas.is_empty() {
         return repositories;
     }

@@ -112,6 +112,19 @@ fn commands_say_what_is_untagged_restorable_and_in_use() {
             .arg(registry.config())
             .ok()
     };
+    let plain = command().arg("usage").arg(registry.config()).ok();
+    let parts = " UNTAGGED RESTORABLE IN USE";
+    for (table, more) in [(plain.text(), ""), (usage("--wide").text(), parts)] {
+        let names: Vec<_> = table
+            .lines()
+            .take(1)
+            .flat_map(str::split_whitespace)
+            .collect();
+        assert_eq!(
+            names.join(" "),
+            format!("REPOSITORY TAGS MANIFESTS SIZE{more}")
+        );
+    }
     let sums = usage("--json").json();
     for sums in [&sums, &sums["repositories"][0]] {
         assert_eq!(sums["untagged"], bytes(&unused));
