@@ -31,7 +31,7 @@ pub struct AzureSettings {
     pub root: String,
     /// `skipverify`: do not verify certificates. Default: false.
     pub skip_verify: bool,
-    /// `max_retries`: retries of a failed request. Default, also for 0: 5. A negative number is 0. The driver allows at least 5.
+    /// `max_retries`: retries of a failed request. Default, also for 0: 5. A negative number means none.
     pub retries: u32,
     /// `retry_delay`: the delay before the first retry; it doubles with each. Default: 100 ms.
     pub retry_delay: Duration,

@@ -165,12 +165,21 @@ fn a_single_registry_does_without_signed_urls_that_azure_refuses() {
 }
 
 #[test]
+fn max_retries_limits_the_retries_of_a_request() {
+    let azurite = Azurite::start();
+    for (retries, failures) in [(-1, 1), (1, 2)] {
+        let setting = format!("    max_retries: {retries}\n  delete:");
+        let storage = azurite.storage("few").replace("  delete:", &setting);
+        azurite.be_busy_for(failures);
+        let output = refusal("garbage-collect", &storage, &[]);
+        assert!(output.contains("ServerBusy"), "{output}");
+    }
+}
+
+#[test]
 fn a_busy_account_delays_pushes_and_collections() {
     let (azurite, image) = (Azurite::start(), Image::new(1).build());
-    // In the reference, this setting does not concern requests.
-    let storage = azurite
-        .storage("busy")
-        .replace("  delete:", "    max_retries: -1\n  delete:");
+    let storage = azurite.storage("busy");
     let registry = Registry::roadstead(Options::default().storage(storage));
     let repository = registry.repository("app");
     azurite.be_busy_for(5);

@@ -32,9 +32,8 @@ const PROFILE: ServiceProfile = ServiceProfile {
     versions_are_checksums: false,
 };
 
-/// In the reference, `max_retries` and `retry_delay` govern only the wait for a copy. So a configuration that was copied from
-/// it must not take the retries away: by their number, or by a delay that no request has time for.
-const LEAST_RETRIES: u32 = 5;
+/// In the reference, `retry_delay` governs only the wait for a copy. So a configuration that was copied from it may have a
+/// delay that no request has time for.
 const LONGEST_FIRST_DELAY: Duration = Duration::from_secs(5);
 
 /// The domains of sovereign clouds, and their Microsoft Entra ID.
@@ -104,7 +103,7 @@ fn connect(
     };
     let options = StoreClientOptions {
         user_agent: None,
-        retries: settings.retries.max(LEAST_RETRIES),
+        retries: settings.retries,
         delay: settings.retry_delay.min(LONGEST_FIRST_DELAY),
         at_once: usize::MAX,
     };
