@@ -55,6 +55,7 @@ pub mod redis;
 pub mod registry;
 pub mod run;
 pub mod seaweed;
+pub mod short_pages;
 pub mod site;
 pub mod systemd;
 pub mod tcp_proxy;

@@ -147,6 +147,13 @@ impl S3Settings {
             let text = "has no effect: requests are always signed by version 4";
             s3.warning("v4auth", text);
         }
+        let redirect_endpoint = s3.read("redirectendpoint", redirect_endpoint);
+        let winner = match (&endpoint, &redirect_endpoint) {
+            (Some(_), _) => Some("with regionendpoint"),
+            (None, redirect) => redirect
+                .as_ref()
+                .map(|_| "on redirects to redirectendpoint"),
+        };
         let path_style = endpoint.as_deref().is_some_and(wants_path_style);
         Self {
             force_path_style: flag(s3, "forcepathstyle", path_style),
@@ -160,11 +167,11 @@ impl S3Settings {
                 .to_owned(),
             parts: S3Parts::read(s3),
             variants: S3Variants {
-                dual_stack: flag(s3, "usedualstack", false),
-                accelerate: flag(s3, "accelerate", false),
-                fips: flag(s3, "usefipsendpoint", false),
+                dual_stack: variant(s3, "usedualstack", winner),
+                accelerate: variant(s3, "accelerate", winner),
+                fips: variant(s3, "usefipsendpoint", winner),
             },
-            redirect_endpoint: s3.read("redirectendpoint", redirect_endpoint),
+            redirect_endpoint,
             user_agent: s3.read("useragent", crate::headers::header_value),
             region,
             endpoint,
@@ -189,6 +196,18 @@ impl S3Parts {
 
 fn flag(s3: &mut SettingReader<'_>, key: &str, default: bool) -> bool {
     s3.read(key, scalar::driver_boolean).unwrap_or(default)
+}
+
+/// A variant of Amazon's endpoints. `winner` names the endpoint that takes its place.
+fn variant(s3: &mut SettingReader<'_>, key: &str, winner: Option<&str>) -> bool {
+    let is_on = flag(s3, key, false);
+    if let Some(winner) = winner.filter(|_| is_on) {
+        s3.warning(
+            key,
+            format!("has no effect {winner}, which is used as written"),
+        );
+    }
+    is_on
 }
 
 /// The endpoint as a URL.

@@ -10,7 +10,7 @@ use roadstead_tests::{Options, Registry, Seaweed, registry, scratch};
 use serde_json::json;
 
 /// A bucket of this store, without configured keys.
-fn storage(seaweed: &Seaweed, root: &str) -> String {
+pub(super) fn storage(seaweed: &Seaweed, root: &str) -> String {
     let storage = seaweed.storage(root);
     let lines: Vec<&str> = storage
         .split_inclusive('\n')

@@ -11,11 +11,40 @@ use crate::{Failure, ListPage, ObjectInfo, ObjectListing, ObjectService, all_uno
 /// Additional keys per request: for the directory itself, the previous name, and directories out of order.
 const MARGIN: usize = 8;
 
+/// Stores send empty pages while they skip deleted keys. This many in a row would be ten million of those.
+const MOST_EMPTY_PAGES: u32 = 10_000;
+
+/// Ends a listing that would never be complete.
+#[derive(Debug, Default)]
+pub struct ListProgress {
+    pages: u64,
+    empty_pages: u32,
+    /// The marker of page 1, 2, 4, 8 and so on: a circle of any length returns to one of them.
+    checkpoint: String,
+}
+
+impl ListProgress {
+    /// Records an incomplete page with the marker of the next one. Fails if that is empty or repeated.
+    pub fn advance(&mut self, prefix: &str, marker: &str, is_empty: bool) -> Result<(), Failure> {
+        self.empty_pages = if is_empty { self.empty_pages + 1 } else { 0 };
+        if marker.is_empty() || marker == self.checkpoint || self.empty_pages > MOST_EMPTY_PAGES {
+            let message = "the store says that the listing is incomplete, and does not continue it";
+            return Err(Failure::invalid(&format!("list {prefix}"), message));
+        }
+        self.pages += 1;
+        if self.pages.is_power_of_two() {
+            marker.clone_into(&mut self.checkpoint);
+        }
+        Ok(())
+    }
+}
+
 /// The pages of a listing, with a request for each.
 pub(crate) struct ListPages<'a> {
     service: &'a dyn ObjectService,
     listing: ObjectListing,
     next: Option<String>,
+    progress: ListProgress,
     is_complete: bool,
 }
 
@@ -29,6 +58,7 @@ impl<'a> ListPages<'a> {
                 ..ObjectListing::default()
             },
             next: None,
+            progress: ListProgress::default(),
             is_complete: false,
         }
     }
@@ -46,6 +76,11 @@ impl<'a> ListPages<'a> {
         }
         let listed = self.service.list(&self.listing, self.next.as_deref());
         let mut page = listed.await?;
+        if let Some(next) = &page.next {
+            let is_empty = page.objects.is_empty() && page.directories.is_empty();
+            self.progress
+                .advance(&self.listing.prefix, next, is_empty)?;
+        }
         self.next = page.next.take();
         self.is_complete = self.next.is_none();
         Ok(Some(page))
@@ -166,4 +201,20 @@ pub(crate) async fn staged(
     }
     old.extend(incomplete.iter().filter_map(|key| wanted(key)));
     Ok(old.into_iter().take(limit).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_listing_without_progress_fails() {
+        let fails = |period: u32, is_empty| {
+            let mut progress = ListProgress::default();
+            let mut markers = (0..2 * MOST_EMPTY_PAGES).map(|page| (page % period).to_string());
+            markers.any(|marker| progress.advance("", &marker, is_empty).is_err())
+        };
+        assert!(fails(1, false) && fails(77, false) && fails(u32::MAX, true));
+        assert!(!fails(u32::MAX, false));
+    }
 }

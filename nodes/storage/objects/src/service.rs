@@ -55,7 +55,7 @@ pub struct ListPage {
     pub objects: Vec<ObjectInfo>,
     /// Keys of directories, with their final slash.
     pub directories: Vec<String>,
-    /// Continues the listing.
+    /// Continues the listing; `None` only if it is complete. Empty if the store gives no way to continue.
     pub next: Option<String>,
 }
 

@@ -4,15 +4,16 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aws_config::{BehaviorVersion, Region};
+use aws_config::{BehaviorVersion, Region, SdkConfig};
 use aws_sdk_s3::Client;
 use aws_sdk_s3::config::retry::{ReconnectMode, RetryConfig};
 use aws_sdk_s3::config::timeout::TimeoutConfig;
 use aws_sdk_s3::config::{
     Builder, RequestChecksumCalculation, ResponseChecksumValidation, StalledStreamProtectionConfig,
 };
+use aws_types::service_config::ServiceConfigKey;
 use http::HeaderValue;
-use roadstead_config::S3Settings;
+use roadstead_config::{S3Settings, S3Variants};
 use roadstead_http_client::{NoSystemCertificates, TlsTrust};
 use roadstead_objects::{ObjectDriver, StoreConnection};
 use roadstead_pem::FileError;
@@ -106,7 +107,7 @@ impl Clients {
         };
         let mut signer = config.clone();
         if let Some(endpoint) = &settings.redirect_endpoint {
-            signer = signer.endpoint_url(endpoint);
+            signer = at_endpoint(signer, endpoint);
         }
         Ok(Self {
             quick: client(QUICK),
@@ -121,7 +122,8 @@ impl Clients {
 async fn config(settings: &S3Settings, connection: &StoreConnection) -> Builder {
     let region = settings.region.clone();
     let region = Region::new(region.unwrap_or_else(|| "us-east-1".to_owned()));
-    let mut config = if let Some(keys) = &settings.credentials {
+    let mut endpoint = settings.endpoint.clone();
+    let config = if let Some(keys) = &settings.credentials {
         let given = aws_credential_types::Credentials::new(
             keys.access_key.expose(),
             keys.secret_key.expose(),
@@ -138,18 +140,16 @@ async fn config(settings: &S3Settings, connection: &StoreConnection) -> Builder 
             .region(region)
             .http_client(Http::new(connection.for_credentials()));
         let found = found.load().await;
+        endpoint = endpoint.or_else(|| inherited_endpoint(&found, settings));
         let config = Builder::from(&found);
         match found.credentials_provider() {
             Some(provider) => config.credentials_provider(Trimmed(provider)),
             None => config,
         }
     };
-    if let Some(endpoint) = &settings.endpoint {
-        config = config.endpoint_url(endpoint);
-    }
     // The connection pool itself closes broken connections.
     let retries = RetryConfig::disabled().with_reconnect_mode(ReconnectMode::ReuseAllConnections);
-    config
+    let config = config
         .http_client(Http::new(connection.clone()))
         .retry_config(retries)
         .force_path_style(settings.force_path_style)
@@ -164,7 +164,27 @@ async fn config(settings: &S3Settings, connection: &StoreConnection) -> Builder 
             StalledStreamProtectionConfig::enabled()
                 .download_enabled(false)
                 .build(),
-        )
+        );
+    endpoint.as_deref().into_iter().fold(config, at_endpoint)
+}
+
+/// The SDK refuses an endpoint beside a variant of Amazon's own.
+fn at_endpoint(config: Builder, endpoint: &str) -> Builder {
+    let config = config.endpoint_url(endpoint).use_dual_stack(false);
+    config.accelerate(false).use_fips(false)
+}
+
+/// The endpoint in `AWS_ENDPOINT_URL_S3`, `AWS_ENDPOINT_URL` or the profile.
+fn inherited_endpoint(found: &SdkConfig, settings: &S3Settings) -> Option<String> {
+    let key = ServiceConfigKey::builder().service_id("S3");
+    let key = key.env("AWS_ENDPOINT_URL").profile("endpoint_url").build();
+    let endpoint = found.service_config()?.load_config(key.ok()?)?;
+    if settings.variants != S3Variants::default() {
+        tracing::warn!(
+            "storage.s3: usedualstack, accelerate and usefipsendpoint have no effect beside the endpoint in AWS_ENDPOINT_URL or the AWS profile"
+        );
+    }
+    Some(endpoint)
 }
 
 fn trust(

@@ -12,6 +12,7 @@ mod discards;
 mod failure;
 mod fence;
 mod http;
+mod listing;
 mod multipart;
 mod objects;
 mod part_copy;

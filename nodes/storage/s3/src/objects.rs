@@ -1,4 +1,4 @@
-//! Requests on single objects, and listings.
+//! Requests on single objects.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -6,14 +6,13 @@ use std::time::Duration;
 use aws_sdk_s3::Client;
 use aws_sdk_s3::operation::put_object::builders::PutObjectFluentBuilder;
 use aws_sdk_s3::presigning::PresigningConfig;
-use aws_sdk_s3::types::{Object, ObjectCannedAcl, ServerSideEncryption, StorageClass};
+use aws_sdk_s3::types::{ObjectCannedAcl, ServerSideEncryption, StorageClass};
 use bytes::Bytes;
 use futures::stream;
 use roadstead_config::{S3Encryption, S3Settings};
 use roadstead_objects::fence::store_time;
 use roadstead_objects::{
-    CONTENT_TYPE, Failure, ListPage, ObjectBody, ObjectInfo, ObjectListing, PutCondition,
-    range_header,
+    CONTENT_TYPE, Failure, ObjectBody, ObjectInfo, PutCondition, range_header,
 };
 use roadstead_storage_driver::UrlMethod;
 
@@ -144,44 +143,6 @@ pub(crate) async fn put(
     let pace = Pace::of(content.len() as u64);
     let put = store.send(pace, "PutObject", key, put).await?;
     Ok(put.e_tag.unwrap_or_default())
-}
-
-pub(crate) async fn list(
-    store: &S3Service,
-    listing: &ObjectListing,
-    next: Option<&str>,
-) -> Result<ListPage, Failure> {
-    let list = store.clients.quick.list_objects_v2();
-    let list = list.bucket(&store.name).prefix(&listing.prefix);
-    let list = list.set_start_after(listing.after.clone().filter(|_| next.is_none()));
-    let list = list.set_delimiter(listing.delimited.then(|| "/".to_owned()));
-    let list = list.set_max_keys(listing.page_size.unwrap_or(PAGE).min(PAGE).try_into().ok());
-    let list = list.set_continuation_token(next.map(str::to_owned));
-    let request = || list.clone().send();
-    let page = store.send(Pace::Quick, "ListObjectsV2", &listing.prefix, request);
-    let page = page.await?;
-    let objects = page.contents.unwrap_or_default().into_iter();
-    let directories = page.common_prefixes.unwrap_or_default().into_iter();
-    Ok(ListPage {
-        objects: objects.filter_map(listed).collect(),
-        directories: directories.filter_map(|it| it.prefix).collect(),
-        next: page.next_continuation_token,
-    })
-}
-
-fn listed(object: Object) -> Option<ObjectInfo> {
-    let version = object.e_tag.unwrap_or_default();
-    // The entity tag is the MD5 of an object that was written in one request and that the store did not encrypt with a key of
-    // its own. Other tags match no content.
-    let digits = Some(version.trim_matches('"')).filter(|digits| digits.len() == 32);
-    let md5 = digits.and_then(|digits| u128::from_str_radix(digits, 16).ok());
-    Some(ObjectInfo {
-        key: object.key?,
-        size: length(object.size).unwrap_or(0),
-        version,
-        modified: object.last_modified.and_then(|time| time.try_into().ok()),
-        md5: md5.map(u128::to_be_bytes),
-    })
 }
 
 /// A URL for a client that reads from the store directly.

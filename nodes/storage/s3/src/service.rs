@@ -23,7 +23,7 @@ use roadstead_storage_driver::{
 use crate::connect::Clients;
 use crate::discards::Discards;
 use crate::objects::ObjectAttributes;
-use crate::{completion, discards, failure, fence, multipart, objects, publish, remove};
+use crate::{completion, discards, failure, fence, listing, multipart, objects, publish, remove};
 
 /// Parts of one upload in flight, besides the part in memory: with the reference's part size, 30 MiB.
 const PARALLEL_PARTS: usize = 2;
@@ -40,6 +40,8 @@ pub(crate) struct S3Service {
     pub(crate) incomplete: Mutex<BTreeMap<String, String>>,
     /// Whether the store copies parts only without a condition on their source.
     pub(crate) copies_unconditionally: AtomicBool,
+    /// Whether the store has sent a truncated listing without a token.
+    pub(crate) lists_by_marker: AtomicBool,
 }
 
 impl S3Service {
@@ -61,6 +63,7 @@ impl S3Service {
             discards: Discards::default(),
             incomplete: Mutex::default(),
             copies_unconditionally: AtomicBool::new(false),
+            lists_by_marker: AtomicBool::new(false),
         }
     }
 }
@@ -112,7 +115,7 @@ impl ObjectService for S3Service {
     }
 
     async fn list(&self, listing: &ObjectListing, next: Option<&str>) -> Result<ListPage, Failure> {
-        objects::list(self, listing, next).await
+        listing::list(self, listing, next).await
     }
 
     async fn sign_read(

@@ -3,10 +3,12 @@
 use std::time::SystemTime;
 
 use aws_sdk_s3::types::MultipartUpload;
+use roadstead_objects::list::ListProgress;
 use roadstead_objects::{Failure, LargeUpload, SentPart};
 
 use crate::attempts::Pace;
 use crate::failure::invalid;
+use crate::listing::given;
 use crate::objects::length;
 use crate::service::S3Service;
 
@@ -17,14 +19,7 @@ fn identify(upload: MultipartUpload) -> Option<LargeUpload> {
 
 /// Unfinished uploads to one key, the latest first.
 pub(crate) async fn uploads_to(store: &S3Service, key: &str) -> Result<Vec<LargeUpload>, Failure> {
-    const LIST: &str = "ListMultipartUploads";
-    let list = store.clients.quick.list_multipart_uploads();
-    let list = list.bucket(&store.name).prefix(key);
-    let listed = store.send(Pace::Quick, LIST, key, || list.clone().send());
-    let listed = listed.await?;
-    let uploads = listed.uploads.unwrap_or_default().into_iter();
-    let mut uploads: Vec<MultipartUpload> =
-        uploads.filter(|upload| upload.key() == Some(key)).collect();
+    let mut uploads = uploads(store, key, |upload| upload.key() == Some(key)).await?;
     uploads.sort_by_key(|upload| std::cmp::Reverse(upload.initiated));
     Ok(uploads.into_iter().filter_map(identify).collect())
 }
@@ -35,7 +30,17 @@ pub(crate) async fn older(
     prefix: &str,
     before: SystemTime,
 ) -> Result<Vec<LargeUpload>, Failure> {
-    let (mut old, mut key, mut id) = (Vec::new(), None, None);
+    let old = uploads(store, prefix, |upload| is_older(upload, before)).await?;
+    Ok(old.into_iter().filter_map(identify).collect())
+}
+
+async fn uploads(
+    store: &S3Service,
+    prefix: &str,
+    is_wanted: impl Fn(&MultipartUpload) -> bool,
+) -> Result<Vec<MultipartUpload>, Failure> {
+    let (mut wanted, mut key, mut id) = (Vec::new(), None, None);
+    let mut progress = ListProgress::default();
     loop {
         let list = store.clients.quick.list_multipart_uploads();
         let list = list.bucket(&store.name).prefix(prefix);
@@ -43,17 +48,21 @@ pub(crate) async fn older(
         let request = || list.clone().send();
         let page = store.send(Pace::Quick, "ListMultipartUploads", prefix, request);
         let page = page.await?;
+        let last = page.uploads().last().cloned().and_then(identify);
         let uploads = page.uploads.unwrap_or_default().into_iter();
         // Some stores ignore the prefix: other users' uploads must stay.
         let ours = uploads.filter(|upload| upload.key().is_some_and(|key| key.starts_with(prefix)));
-        old.extend(
-            ours.filter(|upload| is_older(upload, before))
-                .filter_map(identify),
-        );
+        wanted.extend(ours.filter(&is_wanted));
         if page.is_truncated != Some(true) {
-            return Ok(old);
+            return Ok(wanted);
         }
-        (key, id) = (page.next_key_marker, page.next_upload_id_marker);
+        let is_empty = last.is_none();
+        (key, id) = match (given(page.next_upload_id_marker), last) {
+            (None, Some(last)) => (Some(last.key), Some(last.id)),
+            (id, _) => (given(page.next_key_marker), id),
+        };
+        let marker: String = key.iter().chain(&id).map(String::as_str).collect();
+        progress.advance(prefix, &marker, is_empty)?;
     }
 }
 
@@ -86,11 +95,12 @@ pub(crate) async fn parts(
             let tag = part.e_tag;
             parts.push((SentPart { index, tag }, size));
         }
-        let next = page.next_part_number_marker;
-        let next = next.and_then(|next| next.parse::<u32>().ok());
-        match next.filter(|next| page.is_truncated == Some(true) && *next > marker) {
-            Some(next) => marker = next,
-            None => return Ok(parts),
+        if page.is_truncated != Some(true) {
+            return Ok(parts);
         }
+        let named = page.next_part_number_marker.and_then(|it| it.parse().ok());
+        let last = parts.last().map(|(part, _)| part.index + 1);
+        let next = named.max(last).filter(|next| *next > marker);
+        marker = next.ok_or_else(|| invalid(LIST, key, "is incomplete, and does not continue"))?;
     }
 }

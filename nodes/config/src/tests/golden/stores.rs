@@ -62,7 +62,11 @@ fn s3() {
     let (config, reported) = read(include_str!("../../../samples/s3.yml"));
     let expected =
         "warning: these settings have no effect in this version yet: storage.s3.loglevel";
-    assert_eq!(reported, [expected]);
+    let (variants, others): (Vec<_>, Vec<_>) = reported
+        .iter()
+        .partition(|it| it.contains("has no effect with regionendpoint"));
+    assert_eq!(variants.len(), 2, "{reported:?}");
+    assert_eq!(others, [expected]);
     let s3 = S3Settings {
         bucket: "images".to_owned(),
         region: Some("eu-central-1".to_owned()),

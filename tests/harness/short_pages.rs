@@ -1,0 +1,33 @@
+//! A gate before a store of S3 that truncates the listings of tags.
+
+use std::net::SocketAddr;
+
+use roadstead_mock_http::MockServer;
+
+use crate::gate;
+
+/// A page has at most `most` entries. A truncated one has the XML `next` in place of its token or marker.
+pub fn before(store: SocketAddr, most: usize, next: &'static str) -> MockServer {
+    gate::listen(move |request| {
+        let mut reply = request.send_to(store)?;
+        if request
+            .parameter("prefix")
+            .is_some_and(|it| it.ends_with("/tags/"))
+        {
+            let page = String::from_utf8_lossy(&reply.body).into_owned();
+            let element = request
+                .parameter("delimiter")
+                .map_or("Contents", |_| "CommonPrefixes");
+            let (open, close) = (format!("<{element}>"), format!("</{element}>"));
+            let entries = page.split(&open).filter_map(|it| it.split_once(&close));
+            let entries: Vec<_> = entries
+                .map(|(it, _)| format!("{open}{it}{close}"))
+                .collect();
+            if entries.len() > most {
+                let kept = entries[..most].concat();
+                reply.body = format!("<ListBucketResult><IsTruncated>true</IsTruncated>{next}{kept}</ListBucketResult>").into_bytes();
+            }
+        }
+        Ok(reply)
+    })
+}
