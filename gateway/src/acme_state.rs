@@ -40,7 +40,7 @@ impl Gateway {
             .header(header::ACCEPT, ACME_STATE_TYPE)
             .header(GATEWAY_REPORT, self.pool.report()?);
         let request = request.body(Body::empty()).ok()?;
-        let mut sender = self.pool.connector.connect(&node.info, None).await.ok()?;
+        let mut sender = self.pool.connector.connect(node, None).await.ok()?;
         let response = sender.send(request).await.ok()?;
         if response.headers().get(header::CONTENT_TYPE)? != ACME_STATE_TYPE {
             return None;

@@ -1,6 +1,7 @@
 //! Connections to nodes: TCP, optionally with a PROXY header and TLS, and HTTP on top.
 
 mod connection;
+mod proof;
 mod socket;
 mod tls;
 
@@ -12,15 +13,19 @@ use http::uri::Scheme;
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use ppp::{v1, v2};
-use roadstead_config::{GatewaySettings, ProxyProtocolVersion};
+use roadstead_config::{Config, GatewaySettings, ProxyProtocolVersion};
 use roadstead_util::{BUFFERS, Reservation};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 
 pub(crate) use connection::UpstreamConnection;
+pub(crate) use proof::ForeignProcess;
+pub use proof::proof_key;
 pub use tls::{ClientTls, UpstreamTlsError};
 
 use crate::discovery::NodeInfo;
+use crate::upstream_node::UpstreamNode;
 use connection::RequestSender;
+use proof::Challenger;
 use socket::{NodeStream, SocketClass};
 
 /// The maximum read size. Large reads allow large writes; small and slow responses use small buffers.
@@ -44,11 +49,12 @@ pub struct UpstreamConnector {
     pub http2: bool,
     /// The version of the PROXY header; `None` to send none.
     pub proxy: Option<ProxyProtocolVersion>,
+    challenger: Challenger,
 }
 
 impl UpstreamConnector {
     /// Reads the files of `gateway.upstreamtls`. Blocks.
-    pub fn load(settings: &GatewaySettings) -> Result<Self, UpstreamTlsError> {
+    pub fn load(config: &Config, settings: &GatewaySettings) -> Result<Self, UpstreamTlsError> {
         let http2 = settings.upstream_http2;
         let alpn = if http2 { "h2" } else { "http/1.1" };
         let tls = settings.upstream_tls.as_ref().map(|tls| {
@@ -61,6 +67,7 @@ impl UpstreamConnector {
             tls: tls.transpose()?,
             http2,
             proxy: settings.proxy_protocol.send,
+            challenger: Challenger::new(config, settings),
         })
     }
 
@@ -69,8 +76,30 @@ impl UpstreamConnector {
         self.proxy.is_some()
     }
 
-    /// Connects on behalf of a client; without one, for a health check.
+    /// Connects on behalf of a client; without one, for a health check. Fails with [`ForeignProcess`] if a proof is missing.
     pub(crate) async fn connect(
+        &self,
+        node: &UpstreamNode,
+        client: Option<SocketAddr>,
+    ) -> io::Result<UpstreamConnection> {
+        let mut connection = self.open(&node.info, client).await?;
+        let Some(expected) = node.expected_proof() else {
+            return Ok(connection);
+        };
+        let verifying = self
+            .challenger
+            .verify(&mut connection, node.name(), &expected);
+        if verifying.await? {
+            Ok(connection)
+        } else if expected.is_optional {
+            // A node of an earlier release answers one request on each connection while it shuts down.
+            self.open(&node.info, client).await
+        } else {
+            Err(io::ErrorKind::ConnectionAborted.into())
+        }
+    }
+
+    async fn open(
         &self,
         to: &NodeInfo,
         client: Option<SocketAddr>,

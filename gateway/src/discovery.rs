@@ -40,6 +40,19 @@ pub struct NodeInfo {
     pub draining: bool,
     /// The expected response without credentials, if it is known.
     pub expect: Option<ExpectedStatus>,
+    /// `None` for a node that is only given by `gateway.upstreams`.
+    pub proof: Option<ExpectedProof>,
+}
+
+/// The proof of membership that a node of a cluster gives on each connection.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ExpectedProof {
+    /// The cluster's id, if it is known.
+    pub(crate) cluster: Option<String>,
+    /// The node itself has named this address. The proof then covers it, so that no other node can give it.
+    pub(crate) is_advertised: bool,
+    /// The node may be of a release without proofs. A wrong proof is refused all the same.
+    pub(crate) is_optional: bool,
 }
 
 impl NodeInfo {
@@ -65,6 +78,7 @@ impl NodeInfo {
             takes_writes: true,
             draining: false,
             expect: None,
+            proof: None,
         }
     }
 }

@@ -163,7 +163,7 @@ async fn connect(
     let connected = tokio::select! {
         biased;
         idle = idle => return Ok((idle, true)),
-        connected = connector.connect(&node.info, call.connection.address) => connected,
+        connected = connector.connect(node, call.connection.address) => connected,
     };
     match connected {
         Ok(new) => Ok((new, false)),

@@ -16,6 +16,7 @@ use crate::admission::{self, Identity};
 use crate::call::GatewayCall;
 use crate::download;
 use crate::headers::REQUEST_ID;
+use crate::health::OWN_VIA;
 use crate::replay::{pass_on, replay};
 use crate::responses::{self, API_VERSION};
 use crate::route::RouteKind;
@@ -57,6 +58,17 @@ async fn respond(
         RouteKind::Root => return responses::root(),
         RouteKind::Livez => return responses::live(),
         RouteKind::Readyz => return responses::ready(gateway),
+        RouteKind::Other
+            if call
+                .headers
+                .get(header::VIA)
+                .is_some_and(|via| *via == *OWN_VIA) =>
+        {
+            return responses::plain(
+                StatusCode::LOOP_DETECTED,
+                "508 this gateway is its own node\n",
+            );
+        }
         _ if call.method == Method::CONNECT => {
             return responses::plain(
                 StatusCode::METHOD_NOT_ALLOWED,

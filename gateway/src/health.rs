@@ -1,6 +1,7 @@
 //! Health checks of nodes, without credentials.
 
-use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -11,7 +12,7 @@ use roadstead_http_server::{GATEWAY_AGENT, GATEWAY_REPORT};
 use roadstead_util::{Backoff, error_chain, jitter};
 use tokio::time::Instant;
 
-use crate::connector::UpstreamConnector;
+use crate::connector::{ForeignProcess, UpstreamConnector};
 use crate::discovery::NodeInfo;
 use crate::expectation;
 use crate::options::GatewayOptions;
@@ -27,12 +28,18 @@ const FIRST_RETRY_DELAY: Duration = Duration::from_millis(200);
 /// can only use its old connections must not stay.
 const EXCUSED: u32 = 5;
 
+/// `Via` in the checks of this process, by which it recognizes an address that leads back to it.
+pub(crate) static OWN_VIA: LazyLock<String> =
+    LazyLock::new(|| format!("1.1 {}", uuid::Uuid::new_v4()));
+
 /// The result of a health check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum CheckResult {
     Healthy,
     /// The node accepts requests without credentials, and should not.
     Unprotected,
+    /// The process is no node of this cluster.
+    Foreign,
     Unhealthy(String),
 }
 
@@ -135,6 +142,8 @@ impl NodeCheck {
         let name = self.node.name();
         let is_new = self.last.as_ref() != Some(&result);
         let state = self.node.state();
+        let is_foreign = result == CheckResult::Foreign;
+        self.node.is_foreign.store(is_foreign, Ordering::Relaxed);
         if result == CheckResult::Healthy {
             self.bad = 0;
             self.good += 1;
@@ -164,7 +173,7 @@ impl NodeCheck {
             self.good = 0;
             self.bad += 1;
             let at_once = result == CheckResult::Unprotected || state == NodeState::Suspect;
-            if at_once || self.bad >= self.settings.fall {
+            if at_once || is_foreign || self.bad >= self.settings.fall {
                 self.node.mark_down();
                 self.pool.metrics.node_up(name, false);
             }
@@ -178,6 +187,9 @@ impl NodeCheck {
             CheckResult::Unhealthy(why) if is_new => {
                 tracing::warn!(node = name, why, "node is unhealthy");
             }
+            CheckResult::Foreign if is_new => {
+                tracing::error!(node = name, why = %ForeignProcess, "node is unhealthy");
+            }
             _logged_before => {}
         }
         self.last = Some(result);
@@ -190,7 +202,7 @@ async fn check(
     path: &str,
     configured: Option<ExpectedStatus>,
 ) -> CheckResult {
-    let response = ask(&pool.connector, &node.info, path, pool.report()).await;
+    let response = ask(&pool.connector, node, path, pool.report()).await;
     match response {
         Ok(response) => {
             let is_protected =
@@ -207,21 +219,25 @@ async fn check(
                 ),
             )
         }
-        Err(why) => CheckResult::Unhealthy(why),
+        Err(failed) => failed,
     }
 }
 
 /// Sends the request of a health check, on a new connection.
 async fn ask(
     connector: &UpstreamConnector,
-    node: &NodeInfo,
+    node: &UpstreamNode,
     path: &str,
     report: Option<HeaderValue>,
-) -> Result<Response<Incoming>, String> {
+) -> Result<Response<Incoming>, CheckResult> {
     let connected = connector.connect(node, None).await;
-    let mut sender = connected.map_err(|error| format!("could not connect: {error}"))?;
+    let mut sender = connected.map_err(|error| match error.downcast() {
+        Ok(ForeignProcess) => CheckResult::Foreign,
+        Err(error) => CheckResult::Unhealthy(format!("could not connect: {error}")),
+    })?;
     let mut request = Request::get(path)
-        .header(header::HOST, &node.name)
+        .header(header::HOST, node.name())
+        .header(header::VIA, &*OWN_VIA)
         .header(header::USER_AGENT, GATEWAY_AGENT)
         .header(header::CONNECTION, "close");
     if let Some(report) = report {
@@ -229,9 +245,11 @@ async fn ask(
     }
     let request = request.body(Body::empty());
     let response = sender
-        .send(request.map_err(|error| error.to_string())?)
+        .send(request.map_err(|error| CheckResult::Unhealthy(error.to_string()))?)
         .await;
-    response.map_err(|error| format!("no response: {}", error_chain(&error.into_error())))
+    response.map_err(|error| {
+        CheckResult::Unhealthy(format!("no response: {}", error_chain(&error.into_error())))
+    })
 }
 
 /// Checks a node once, for `roadstead check --connect`. Returns whether it asks for a login. `prefix` is `http.prefix`.
@@ -240,10 +258,13 @@ pub async fn try_node(
     node: &NodeInfo,
     prefix: &str,
 ) -> Result<bool, String> {
-    let response = ask(connector, node, &format!("{prefix}v2/"), None).await?;
-    match evaluate(&response, ExpectedStatus::Unauthorized) {
+    let node = UpstreamNode::new(node.clone());
+    let response = ask(connector, &node, &format!("{prefix}v2/"), None).await;
+    let result = response.map(|response| evaluate(&response, ExpectedStatus::Unauthorized));
+    match result.unwrap_or_else(|failed| failed) {
         CheckResult::Healthy => Ok(true),
         CheckResult::Unprotected => Ok(false),
+        CheckResult::Foreign => Err(ForeignProcess.to_string()),
         CheckResult::Unhealthy(why) => Err(why),
     }
 }

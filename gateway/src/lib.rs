@@ -42,8 +42,10 @@ use roadstead_admission::{Admission, KnownCredentials};
 use tokio_util::sync::CancellationToken;
 
 pub use access_record::GatewayTelemetry;
-pub use connector::{ClientTls, UpstreamConnector, UpstreamTlsError};
-pub use discovery::{ClusterKnowledge, ClusterNodes, ConfiguredNodes, NodeDiscovery, NodeInfo};
+pub use connector::{ClientTls, UpstreamConnector, UpstreamTlsError, proof_key};
+pub use discovery::{
+    ClusterKnowledge, ClusterNodes, ConfiguredNodes, ExpectedProof, NodeDiscovery, NodeInfo,
+};
 pub use health::try_node;
 pub use options::GatewayOptions;
 pub use redirect::redirect_router;

@@ -81,7 +81,7 @@ async fn ask(connector: &UpstreamConnector, node: &UpstreamNode) -> Option<Ready
         .header(header::HOST, node.name())
         .header(header::USER_AGENT, GATEWAY_AGENT)
         .header(header::CONNECTION, "close");
-    let mut sender = connector.connect(&node.info, None).await.ok()?;
+    let mut sender = connector.connect(node, None).await.ok()?;
     let response = sender.send(request.body(Body::empty()).ok()?).await.ok()?;
     Some(match response.status() {
         StatusCode::SERVICE_UNAVAILABLE => {

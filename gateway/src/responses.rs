@@ -1,6 +1,7 @@
 //! Responses that the gateway creates itself.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use axum::body::Body;
 use http::{HeaderName, HeaderValue, Response, StatusCode, header};
@@ -201,6 +202,7 @@ fn nodes(gateway: &Gateway) -> serde_json::Value {
             NodeState::Up if node.standing.is_avoided() => "failing",
             NodeState::Up => "up",
             NodeState::Suspect => "suspect",
+            NodeState::Down if node.is_foreign.load(Ordering::Relaxed) => "foreign",
             NodeState::Down => "down",
         };
         (node.name().to_owned(), json!(word))

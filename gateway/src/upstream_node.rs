@@ -26,7 +26,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::connector::UpstreamConnection;
-use crate::discovery::NodeInfo;
+use crate::discovery::{ExpectedProof, NodeInfo};
 use connect_turns::ConnectTurns;
 use idle_connections::IdleConnections;
 pub(crate) use standing::NodeReadiness;
@@ -56,6 +56,9 @@ pub(crate) struct UpstreamNode {
     takes_writes: AtomicBool,
     draining: AtomicBool,
     expect: Mutex<Option<ExpectedStatus>>,
+    proof: Mutex<Option<ExpectedProof>>,
+    /// Its last health check found a process outside the cluster.
+    pub(crate) is_foreign: AtomicBool,
     /// Its last valid response to a health check asked for credentials. That stays so while it is down.
     is_protected: AtomicBool,
     /// Its first health check has ended.
@@ -90,6 +93,8 @@ impl UpstreamNode {
             takes_writes: AtomicBool::new(info.takes_writes),
             draining: AtomicBool::new(info.draining),
             expect: Mutex::new(info.expect),
+            proof: Mutex::new(info.proof.clone()),
+            is_foreign: AtomicBool::new(false),
             is_protected: AtomicBool::new(false),
             is_checked: AtomicBool::new(false),
             info,
@@ -116,9 +121,15 @@ impl UpstreamNode {
         self.takes_writes
             .store(info.takes_writes, Ordering::Relaxed);
         self.draining.store(info.draining, Ordering::Relaxed);
-        if std::mem::replace(&mut *self.expect.lock(), info.expect) != info.expect {
+        let expect = std::mem::replace(&mut *self.expect.lock(), info.expect);
+        let proof = std::mem::replace(&mut *self.proof.lock(), info.proof.clone());
+        if expect != info.expect || proof != info.proof {
             self.check_now.notify_one();
         }
+    }
+
+    pub(crate) fn expected_proof(&self) -> Option<ExpectedProof> {
+        self.proof.lock().clone()
     }
 
     /// The expected response without credentials, if the cluster knows it.

@@ -8,6 +8,7 @@ mod cluster;
 mod degraded;
 mod downloads;
 mod entry;
+mod foreign;
 mod health;
 mod passing;
 mod readiness;

@@ -34,6 +34,14 @@ impl UpstreamConnection {
         }
     }
 
+    /// Waits until the connection can take a request. False if it closes instead.
+    pub(super) async fn ready(&mut self) -> bool {
+        match &mut self.sender {
+            RequestSender::Http1(sender) => sender.ready().await.is_ok(),
+            RequestSender::Http2(sender, _) => sender.ready().await.is_ok(),
+        }
+    }
+
     /// Whether the connection can take a request now.
     pub(crate) fn is_ready(&self) -> bool {
         match &self.sender {

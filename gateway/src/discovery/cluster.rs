@@ -1,5 +1,6 @@
 //! Nodes from the metadata service: those that hold a lease. Without a quorum, those that can still be found.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,6 +26,9 @@ const RESOLVE_FALLBACK_EVERY: Duration = Duration::from_secs(2);
 
 /// The name that nodes report for a registry without authentication.
 const NO_AUTHENTICATION: &str = "none";
+
+/// The releases whose nodes give no proof of their membership.
+const WITHOUT_PROOFS: [&str; 2] = ["0.1.0", "1.0.0"];
 
 /// The nodes of a cluster. While the metadata service is unreachable, the last list stays valid.
 #[derive(Debug)]
@@ -91,6 +95,13 @@ impl ClusterNodes {
         }
     }
 
+    /// The nodes with a lease, for `roadstead check --connect`.
+    pub fn listed(view: &ClusterView) -> Vec<NodeInfo> {
+        let mut known = KnownNodes::default();
+        known.confirm(list(view));
+        known.nodes()
+    }
+
     fn update(&self, change: impl FnOnce(&mut KnownNodes)) {
         self.knowledge.update(change);
     }
@@ -138,6 +149,25 @@ impl ClusterNodes {
         }
     }
 
+    /// Asks the members for the cluster's id, and again after each join: the metadata service may be a new one.
+    async fn identify(&self) {
+        let mut identified_at = None;
+        loop {
+            let last_join = Some(self.known().last_join());
+            if identified_at != last_join {
+                let answers = self.metadata.status().await.into_iter();
+                let ids = answers.filter_map(|(_, answer)| Some(answer.ok()?.cluster));
+                let mut ids: BTreeSet<_> = ids.filter(|id| !id.is_empty()).collect();
+                if let Some(id) = ids.pop_first() {
+                    // Members that disagree leave the id unknown.
+                    self.update(|known| known.cluster = ids.is_empty().then_some(id));
+                    identified_at = last_join;
+                }
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
     /// Resolves `gateway.fallback`, while no quorum answers.
     async fn resolve_fallback(&self) {
         // After the other sources, which know whether the registry is open on purpose.
@@ -169,6 +199,7 @@ impl ClusterNodes {
         };
         let saved = file.read().await.unwrap_or_default();
         let last = NodeList::decode(&saved, &self.members).unwrap_or_default();
+        self.known().cluster = last.cluster;
         for node in &last.protected {
             tracing::warn!(
                 node,
@@ -212,6 +243,7 @@ impl NodeDiscovery for ClusterNodes {
         let polling = Box::pin(async move {
             let saved = self.restore().await;
             tokio::join!(
+                self.identify(),
                 self.poll_leader(),
                 self.poll_members(),
                 self.resolve_fallback(),
@@ -229,12 +261,24 @@ impl NodeDiscovery for ClusterNodes {
 
 fn list(view: &ClusterView) -> NodeList {
     let joined = view.nodes.values().map(|node| node.joined.0);
+    // The lease of a killed node outlasts the start of the next one at its address.
+    let mut by_age: Vec<_> = view.nodes.values().collect();
+    by_age.sort_by_key(|node| node.epoch);
+    let latest: BTreeMap<_, _> = by_age.into_iter().map(|it| (&it.address, it)).collect();
+    let proving = latest.into_values().filter(|it| gives_proofs(&it.version));
     NodeList {
+        proving: proving.filter_map(info).map(|node| node.name).collect(),
         nodes: view.nodes.values().filter_map(info).collect(),
         last_join: joined.max().unwrap_or_default(),
         expect: view.authentication.as_deref().map(expected),
         ..NodeList::default()
     }
+}
+
+/// A build between two releases has the number of the earlier one.
+fn gives_proofs(version: &str) -> bool {
+    let number = version.split('+').next().unwrap_or_default();
+    version == roadstead_telemetry::program_version() || !WITHOUT_PROOFS.contains(&number)
 }
 
 /// The response to requests without credentials, by the kind of `auth`.

@@ -7,7 +7,7 @@ use roadstead_config::ExpectedStatus;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::NodeInfo;
+use super::{ExpectedProof, NodeInfo};
 
 /// Longer than the polling interval and an election together.
 const CONFIRMED_FOR: Duration = Duration::from_secs(3);
@@ -22,6 +22,10 @@ pub(super) struct NodeList {
     /// The log's time of the last join, by which lists are compared: health checks find the nodes that have left.
     pub(super) last_join: u64,
     pub(super) expect: Option<ExpectedStatus>,
+    /// The names of the nodes whose release gives proofs.
+    pub(super) proving: BTreeSet<String>,
+    /// Only in a saved list: the cluster's id.
+    pub(super) cluster: Option<String>,
     /// Only in a saved list: see [`KnownNodes::record_auth`].
     pub(super) protected: BTreeSet<String>,
 }
@@ -35,6 +39,8 @@ pub(super) struct KnownNodes {
     announced: BTreeMap<String, (NodeInfo, Instant)>,
     fallback: Vec<NodeInfo>,
     protected: BTreeSet<String>,
+    /// The cluster's id.
+    pub(super) cluster: Option<String>,
     pub(super) has_asked_members: bool,
     pub(super) has_resolved_fallback: bool,
 }
@@ -43,6 +49,10 @@ impl KnownNodes {
     pub(super) fn is_unconfirmed(&self) -> bool {
         let confirmed = self.confirmed;
         confirmed.is_none_or(|(_, last)| last.elapsed() > CONFIRMED_FOR)
+    }
+
+    pub(super) fn last_join(&self) -> u64 {
+        self.list.last_join
     }
 
     pub(super) fn is_complete(&self) -> bool {
@@ -93,13 +103,15 @@ impl KnownNodes {
         if self.list.expect != Some(ExpectedStatus::Unauthorized) {
             self.list.expect = list.expect.or(self.list.expect);
         }
-        let rank = |list: &NodeList| (!list.nodes.is_empty(), list.last_join);
+        // The file of an earlier release does not tell which nodes give proofs.
+        let rank = |it: &NodeList| (!it.nodes.is_empty(), it.last_join, !it.proving.is_empty());
         if rank(&list) > rank(&self.list) {
             tracing::info!(
                 nodes = list.nodes.len(),
                 "no quorum of the metadata service answers; using the node list from {source}"
             );
             (self.list.nodes, self.list.last_join) = (list.nodes, list.last_join);
+            self.list.proving = list.proving;
         }
     }
 
@@ -131,8 +143,25 @@ impl KnownNodes {
         let (expect, mut names) = (demanded.or(self.list.expect), BTreeSet::new());
         let all = self.list.nodes.iter().cloned().chain(unlisted);
         all.filter(|node| names.insert(node.name.clone()))
-            .map(|node| NodeInfo { expect, ..node })
+            .map(|node| NodeInfo {
+                expect,
+                proof: Some(self.proof(&node.name)),
+                ..node
+            })
             .collect()
+    }
+
+    /// A node without a lease may be of the release of any node with one.
+    fn proof(&self, name: &str) -> ExpectedProof {
+        let NodeList { nodes, proving, .. } = &self.list;
+        let is_earlier = |node: &NodeInfo| !proving.contains(&node.name);
+        let listed = nodes.iter().find(|node| node.name == name);
+        ExpectedProof {
+            // Until they have joined a new metadata service, nodes do not know its id.
+            cluster: self.cluster.clone().filter(|_| !nodes.is_empty()),
+            is_advertised: listed.is_some() || self.announced.contains_key(name),
+            is_optional: listed.map_or_else(|| nodes.iter().any(is_earlier), is_earlier),
+        }
     }
 
     /// The list for the next start, unless nothing is known.
@@ -142,6 +171,9 @@ impl KnownNodes {
         let unlisted = self.announced.values().map(|(node, _)| node);
         list.nodes
             .extend(unlisted.filter(|node| !is_listed(&node.name)).cloned());
+        let names = list.nodes.iter().map(|node| node.name.clone());
+        list.proving = names.filter(|name| !self.proof(name).is_optional).collect();
+        list.cluster.clone_from(&self.cluster);
         list.protected.clone_from(&self.protected);
         (!list.nodes.is_empty() || !list.protected.is_empty()).then_some(list)
     }
@@ -170,8 +202,13 @@ impl NodeList {
             "members": members,
             "nodes": self.nodes.iter().map(node).collect::<Vec<_>>(),
         });
-        if !self.protected.is_empty() {
-            saved["protected"] = json!(self.protected);
+        for (field, names) in [("protected", &self.protected), ("proving", &self.proving)] {
+            if !names.is_empty() {
+                saved[field] = json!(names);
+            }
+        }
+        if let Some(cluster) = &self.cluster {
+            saved["cluster"] = json!(cluster);
         }
         saved.to_string().into_bytes()
     }
@@ -187,12 +224,14 @@ impl NodeList {
                 ..NodeInfo::parse(node["address"].as_str()?)?
             })
         };
-        let protected = saved["protected"].as_array().into_iter().flatten();
+        let names = |field: &str| {
+            let names = saved[field].as_array().into_iter().flatten();
+            names.filter_map(Value::as_str).map(str::to_owned).collect()
+        };
         Some(Self {
-            protected: protected
-                .filter_map(Value::as_str)
-                .map(str::to_owned)
-                .collect(),
+            protected: names("protected"),
+            proving: names("proving"),
+            cluster: saved["cluster"].as_str().map(str::to_owned),
             nodes: saved["nodes"].as_array()?.iter().filter_map(node).collect(),
             last_join: saved["last_join"].as_u64()?,
             expect: saved["expect"].as_u64().map(|status| match status {

@@ -99,17 +99,21 @@ impl NodePool {
     }
 }
 
-/// The union of all lists. The first entry wins for nodes with the same name, but not over the demand for a login.
+/// The union of all lists. The first entry wins for nodes with the same name, but not over the demand for a login, or
+/// for a proof at an advertised address.
 fn union(watched: &[watch::Receiver<Vec<NodeInfo>>]) -> Vec<NodeInfo> {
     let mut all: Vec<NodeInfo> = Vec::new();
     for list in watched {
         for info in list.borrow().iter() {
-            match all.iter().position(|known| known.name == info.name) {
-                None => all.push(info.clone()),
-                Some(first) if info.expect == Some(ExpectedStatus::Unauthorized) => {
-                    all[first].expect = info.expect;
-                }
-                Some(_) => {}
+            let Some(first) = all.iter_mut().find(|known| known.name == info.name) else {
+                all.push(info.clone());
+                continue;
+            };
+            if info.expect == Some(ExpectedStatus::Unauthorized) {
+                first.expect = info.expect;
+            }
+            if info.proof.as_ref().is_some_and(|proof| proof.is_advertised) {
+                first.proof.clone_from(&info.proof);
             }
         }
     }

@@ -20,12 +20,7 @@ fn pool(names: &[&str]) -> Arc<NodePool> {
         receipts: None,
         readiness: Readiness::new(CancellationToken::new(), None),
     };
-    let connector = UpstreamConnector {
-        connect_within: Duration::from_secs(1),
-        tls: None,
-        http2: false,
-        proxy: None,
-    };
+    let connector = UpstreamConnector::load(&options.config, &options.settings).unwrap();
     let pool = NodePool::build(
         &options,
         connector,

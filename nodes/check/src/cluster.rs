@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use roadstead_config::{Config, ExpectedStatus, GatewaySettings};
-use roadstead_gateway::{ConfiguredNodes, NodeInfo, UpstreamConnector, try_node};
+use roadstead_gateway::{ClusterNodes, ConfiguredNodes, NodeInfo, UpstreamConnector, try_node};
 use roadstead_metadata_client::{ClusterView, MemberAnswer, Metadata as _, NO_AUTH};
 use roadstead_wiring::metadata::{self, is_cluster};
 
@@ -114,7 +114,7 @@ async fn nodes(
     view: Option<&ClusterView>,
     limit: Duration,
 ) -> Vec<Finding> {
-    let connector = match UpstreamConnector::load(settings) {
+    let connector = match UpstreamConnector::load(config, settings) {
         Ok(connector) => connector,
         Err(error) => {
             return vec![Finding::failed(
@@ -162,10 +162,7 @@ async fn discover(
     settings: &GatewaySettings,
     view: Option<&ClusterView>,
 ) -> (Vec<NodeInfo>, Vec<Finding>) {
-    let joined = view.iter().flat_map(|view| view.nodes.values());
-    let mut nodes: Vec<NodeInfo> = joined
-        .filter_map(|node| NodeInfo::parse(&node.address))
-        .collect();
+    let mut nodes = view.map(ClusterNodes::listed).unwrap_or_default();
     let mut findings = Vec::new();
     // The fallback is used only without a quorum, but must be right by then.
     let upstreams: Vec<_> = settings

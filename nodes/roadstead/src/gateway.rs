@@ -62,7 +62,7 @@ async fn serve(config: &Config, settings: &GatewaySettings, log: LogHandle) -> R
     let remote = metadata::is_cluster(config).then(|| metadata::client(config, BUDGET));
     let remote = remote.transpose()?.map(Arc::new);
     let nodes = nodes(config, settings, remote.as_ref());
-    let connector = UpstreamConnector::load(settings).context("gateway.upstreamtls")?;
+    let connector = UpstreamConnector::load(config, settings).context("gateway.upstreamtls")?;
     if let Some(client_tls) = connector.tls.clone() {
         let until = drain.clone();
         tokio::spawn(async move {
@@ -208,6 +208,7 @@ fn server_options(
             .accept
             .then(|| config.proxies.trusted.clone()),
         metrics: None,
+        node: None,
         workers: Some(Workers::start(threads)?),
     })
 }

@@ -169,7 +169,7 @@ async fn serve_from(
     let notifier = notifications::notifier(config, &process.instance, &listeners, events.clone());
     let registry = registry.with_replication(peers, notifier.clone());
     let registry = registry.with_last_known(metrics.last_known()).await;
-    let options = server_options(config, &signals, metrics);
+    let options = server_options(config, &signals, metrics, &membership);
     let health = Health::new(&*registry.content.backend.store);
     let requests = telemetry.requests();
     let ready = (health.clone(), options.readiness.clone());
@@ -263,6 +263,7 @@ fn server_options(
     config: &Config,
     signals: &Signals,
     metrics: &Metrics,
+    membership: &ClusterMembership,
 ) -> http_server::ServerOptions {
     http_server::ServerOptions {
         stalled_after: config.limits.body_idle,
@@ -273,6 +274,7 @@ fn server_options(
         connections: config.limits.connections.min(open_files::connections()),
         proxy_protocol: None,
         metrics: Some(metrics.clone()),
+        node: membership.identity.clone(),
         workers: None,
     }
 }

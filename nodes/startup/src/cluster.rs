@@ -68,7 +68,7 @@ pub struct StartingNode {
 /// A node before it joins.
 pub struct JoiningNode {
     metadata: Arc<dyn Metadata>,
-    cluster: ClusterId,
+    pub cluster: ClusterId,
     /// The storage driver, and the id of the storage.
     store: String,
     driver: Arc<dyn Driver>,

@@ -15,7 +15,7 @@ use crate::cluster::nodes::{Cluster, DEADLINE};
 const BELOW: &str =
     "  health: {interval: 200ms, slowstart: 1s}\n  limits: {chunk: 1048576, memory: 33554432}\n";
 
-fn keys(addr: SocketAddr) -> String {
+pub(super) fn keys(addr: SocketAddr) -> String {
     format!("  advertise: '{addr}'\nhttp:\n  addr: '{addr}'\n")
 }
 

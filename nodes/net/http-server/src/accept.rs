@@ -37,8 +37,8 @@ use http_service::SharedService;
 pub use request_handle::{RequestHandle, WaitingRequest};
 pub use response_body::FileBody;
 
-use crate::Readiness;
 use crate::workers::{WorkerSlot, Workers};
+use crate::{NodeIdentity, Readiness};
 
 /// A listener closes when no client has connected for this long. The kernel reports a connection after it is
 /// established, and closing the listener resets those that are not accepted by then.
@@ -73,6 +73,8 @@ pub struct ServerOptions {
     pub metrics: Option<Metrics>,
     /// Threads that each serve their own connections. `None`: the threads of the runtime share all connections.
     pub workers: Option<Workers>,
+    /// Answers the challenges of gateways. `None`: the server is no node of a cluster.
+    pub node: Option<Arc<NodeIdentity>>,
 }
 
 /// The result of a drain.
@@ -103,7 +105,8 @@ pub async fn serve(
     options: ServerOptions,
     drain: CancellationToken,
 ) -> DrainOutcome {
-    start(listeners, tls, SharedService::new(service), options, drain).await
+    let service = SharedService::new(service, options.node.clone());
+    start(listeners, tls, service, options, drain).await
 }
 
 /// An `async fn` is compiled in the crate that polls it, with that crate's optimization. The box keeps it here.

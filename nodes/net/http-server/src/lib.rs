@@ -31,6 +31,7 @@ pub use client_origin::{
     ClientOrigin, ConnectionInfo, client_network, forwarded_prefix, names_its_host,
 };
 pub use readiness::{GATEWAY_AGENT, Readiness};
+pub use receipt::node_proof::{NODE_CHALLENGE, NODE_PROOF, NodeChallenge, NodeIdentity};
 pub use receipt::{
     ACME_STATE_TYPE, GATEWAY_REPORT, GatewayReport, NEW_SECRET_RECEIPT, RECEIPT, ReceiptKey,
     ReceiptRequest,

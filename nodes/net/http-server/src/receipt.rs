@@ -8,6 +8,7 @@
 //! credential as of now.
 
 mod gateway_report;
+pub(crate) mod node_proof;
 
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

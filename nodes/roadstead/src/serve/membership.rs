@@ -1,7 +1,11 @@
 //! The membership of a node in its cluster. It joins in the background, so that it can serve pulls without a quorum.
 
+use std::sync::Arc;
+
 use anyhow::{Context as _, Result};
 use roadstead_content::Backend;
+use roadstead_gateway::proof_key;
+use roadstead_http_server::NodeIdentity;
 use roadstead_listen::Listener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -22,6 +26,8 @@ pub(super) struct ClusterMembership {
     pub(super) cold: Option<ColdNode>,
     /// For the metrics of the debug server.
     pub(super) lease_reader: Option<LeaseReader>,
+    /// Proves the membership to gateways.
+    pub(super) identity: Option<Arc<NodeIdentity>>,
 }
 
 /// The state of the task that joins.
@@ -29,6 +35,7 @@ struct MembershipTask {
     backend: Backend,
     /// The node's address for gateways.
     address: String,
+    identity: Arc<NodeIdentity>,
     joined: CancellationToken,
     drain: CancellationToken,
     /// Releases the lease.
@@ -50,10 +57,14 @@ impl ClusterMembership {
         membership.lease_reader = Some(node.lease_reader(backend.lease.clone()));
         let cluster = backend.config.cluster.as_ref();
         let advertised = cluster.and_then(|cluster| cluster.advertise.clone());
+        let address = advertised.unwrap_or_else(|| listeners::address(listeners));
+        let identity = NodeIdentity::new(proof_key(&backend.config), address.clone());
+        membership.identity = Some(Arc::clone(&identity));
         let (joined, mut cold_start) = (membership.joined.clone(), node.cold_start);
         let task = MembershipTask {
             backend: backend.clone(),
-            address: advertised.unwrap_or_else(|| listeners::address(listeners)),
+            address,
+            identity: Arc::clone(&identity),
             joined: joined.clone(),
             drain: drain.clone(),
             ended: membership.ended.clone(),
@@ -69,6 +80,7 @@ impl ClusterMembership {
             () = cold_start.is_due() => membership.cold = cold_start.begin(&backend.keys),
         }
         if let Some(cold) = membership.cold.clone() {
+            identity.add_cluster(cold.cluster.clone());
             let watching = watch_storage(cold, joined, drain.clone());
             membership.tasks.push(tokio::spawn(watching));
         }
@@ -100,6 +112,7 @@ impl MembershipTask {
         let _no_node_without_this_task = self.drain.clone().drop_guard();
         let joining = Box::pin(async {
             let node = claiming.await?;
+            self.identity.add_cluster(node.cluster.to_string());
             let keeper = node.join(&self.backend, &self.address).await?;
             anyhow::Ok((node, keeper))
         });

@@ -44,6 +44,7 @@ pub(crate) fn spawn(listeners: Vec<Listener>, router: Router, drain: Cancellatio
         connections: CONNECTIONS,
         proxy_protocol: None,
         metrics: None,
+        node: None,
         workers: None,
     };
     tokio::spawn(http_server::serve(

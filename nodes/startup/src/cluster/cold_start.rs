@@ -48,7 +48,7 @@ pub struct ColdNode {
     remote: Arc<RemoteMetadata>,
     store: Arc<dyn Driver>,
     /// The id of the cluster, by the storage.
-    cluster: String,
+    pub cluster: String,
     /// `None` if this node cannot read the newest ones.
     secrets: Option<SigningSecrets>,
     /// The hashes of the access tokens, as the metadata service has them.

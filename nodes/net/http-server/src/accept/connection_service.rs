@@ -16,9 +16,9 @@ use super::header_limit::{HEADER_BYTES, HeaderLimit, header_bytes};
 use super::http_service::{ServiceFuture, SharedService};
 use super::read_ahead::ReadAhead;
 use super::response_body::ResponseBody;
-use crate::ConnectionInfo;
 use crate::body::count_bytes;
 use crate::sendfile::FileParts;
+use crate::{ConnectionInfo, NODE_PROOF};
 
 /// The service behind a connection, with the connection's details.
 #[derive(Debug, Clone)]
@@ -108,7 +108,9 @@ impl Future for ResponseFuture {
             .as_ref()
             .is_some_and(ActiveRequest::is_evicted);
         let drain = this.drain.as_ref();
-        if drain.is_some_and(|drain| is_evicted || drain.is_cancelled()) {
+        // After a proof, the request for which the gateway has connected is yet to come.
+        let is_proof = || response.headers().contains_key(NODE_PROOF);
+        if drain.is_some_and(|drain| is_evicted || (drain.is_cancelled() && !is_proof())) {
             let close = HeaderValue::from_static("close");
             response.headers_mut().insert(header::CONNECTION, close);
         }

@@ -9,6 +9,8 @@ use futures::future::BoxFuture;
 use http::{Request, Response};
 use tower::{Service, ServiceExt as _};
 
+use crate::receipt::node_proof::{NodeIdentity, answer_challenge};
+
 /// A router, or any other HTTP service.
 pub trait HttpService:
     Service<Request<Body>, Response = Response<Body>, Error = Infallible, Future: Send + Unpin>
@@ -35,8 +37,11 @@ pub(super) type ServiceFuture = BoxFuture<'static, Result<Response<Body>, Infall
 pub(super) struct SharedService(Arc<dyn Fn(Request<Body>) -> ServiceFuture + Send + Sync>);
 
 impl SharedService {
-    pub(super) fn new(service: impl HttpService) -> Self {
+    pub(super) fn new(service: impl HttpService, node: Option<Arc<NodeIdentity>>) -> Self {
         Self(Arc::new(move |request| {
+            if let Some(response) = answer_challenge(node.as_deref(), &request) {
+                return Box::pin(std::future::ready(Ok(response)));
+            }
             Box::pin(service.clone().oneshot(request))
         }))
     }

@@ -50,6 +50,7 @@ pub(super) async fn serving(
         connections: 10,
         proxy_protocol: None,
         metrics: None,
+        node: None,
         workers,
     };
     tokio::spawn(serve(listeners, None, service, options, drain.clone()));
