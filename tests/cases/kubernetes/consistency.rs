@@ -28,7 +28,7 @@ fn value_of(variable: &Value) -> String {
         Some(value) => value.replace("$(POD_IP)", "10.1.2.3"),
         None if from["fieldRef"]["fieldPath"] == "status.podIP" => "10.1.2.3".to_owned(),
         None if variable["name"] == "REGISTRY_METADATA_ID" => "1".to_owned(),
-        None => "a-secret-that-is-long-enough-for-any-use".to_owned(),
+        None => "ASecretInBase64ThatIsLongEnoughForAnyUse".to_owned(),
     }
 }
 
