@@ -108,10 +108,15 @@ fn fill_cncf_cache(hub: &MockUpstream, storage: &Options, links: impl Fn() -> us
         Kind::Reference,
         storage.clone().yaml(&proxy(&hub.url(), "")),
     );
+    for tag in ["3", "whole", "bare"] {
+        cache.repository(ALPINE).manifest(tag).expect_status(200);
+    }
+    // The parts then have later file times, also with the coarse clock of a kernel.
+    cache.stop();
+    cache.restart();
     let repository = cache.repository(ALPINE);
     assert_one_platform_is_served(&repository, &index);
     repository.assert_serves("whole", &whole);
-    repository.manifest("bare").expect_status(200);
     wait_until("the layers are stored", STORES_WITHIN, || {
         links() == pushed.blobs().len() + whole.blobs().len() + one_platform(&index).count()
     });
