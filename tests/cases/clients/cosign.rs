@@ -172,7 +172,7 @@ fn signatures_are_verified_after_each_switch_to_the_reference_and_back() {
         signer.assert_signed(format, &image, round);
         let found = oras(&["discover", kind, "--format=json", &image]).json();
         assert_eq!(
-            found["referrers"].as_array().map(Vec::len),
+            found["manifests"].as_array().map(Vec::len),
             Some(round),
             "{found}"
         );

@@ -30,7 +30,7 @@ impl Signed {
             ("signatures", signature),
             ("team/sboms", sbom),
         ];
-        for (name, content) in &referrers {
+        for (name, content) in referrers.iter().rev() {
             client.repository(name).push(&digest(content), content);
         }
         Self { index, referrers }
