@@ -126,7 +126,7 @@ fn logins_work_while_the_leaders_machine_has_a_wrong_clock() {
     wait_for_offset(wrong, -86_400);
     wait_for_offset(cluster.node(0), 0);
     let cookie = session_cookie(right.client(), "ann", "secret");
-    let named = format!("clock of node {} is 86", wrong.addr());
+    let named = format!(":{} is 86", wrong.addr().port());
     wait_until("only the wrong node is named", DEADLINE, || {
         let page = right.client().call("GET", "/ui/-/status");
         let page = page.header("cookie", &cookie).send().text();
