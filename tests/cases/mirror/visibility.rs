@@ -51,10 +51,8 @@ fn a_cluster_on_a_bucket_hides_a_repository_that_the_mirror_leaves_out() {
         cluster.node(0).repository(name).push("rel-7", &image);
     }
     cluster.stop(0);
-    cluster.restart_with(
-        0,
-        &mirrors(&[("up", &hub.url(), "repositories: ['library/**']")]),
-    );
+    let narrow = mirrors(&[("up", &hub.url(), "repositories: ['library/**']")]);
+    cluster.restart_with(0, &format!("http:\n  addr: 127.0.0.1:0\n{narrow}"));
     assert_closed(&cluster.node(0).client(), &image, &LISTS);
 }
 
