@@ -35,7 +35,11 @@ fn all_samples_are_valid() {
         let file = scratch.path().join(name);
         for yaml in [text.replace("#- ", ""), text] {
             std::fs::write(&file, yaml).expect("a configuration");
-            let checked = registry::command().arg("check").arg(&file).ok().text();
+            let mut check = registry::command().arg("check").arg(&file);
+            if name.starts_with("cluster") {
+                check = check.env("REGISTRY_CLUSTER_SECRET", "change-me-to-a-long-secret");
+            }
+            let checked = check.ok().text();
             assert!(checked.contains("the configuration is valid"), "{checked}");
             assert!(checked.contains(expected), "{checked}");
             assert!(!checked.contains("warning"), "{checked}");

@@ -78,7 +78,7 @@ const REFUSED: &[(&str, &str, &str)] = &[
     ),
     (
         "registry",
-        "MEMORY\ncluster: {SECRET, metadata: ['127.0.0.1:1']}",
+        "storage: {inmemory: {a: b}}\ncluster: {SECRET, metadata: ['127.0.0.1:1']}",
         "share their storage",
     ),
     ("metadata", "MEMBER", "cluster.secret is missing"),
