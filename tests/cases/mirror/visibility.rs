@@ -26,7 +26,8 @@ fn assert_closed(client: &Client, image: &Content, lists: &[&str]) {
             text = client.get(list).expect_status(200).text();
             text.contains("up/library/visible")
         });
-        open.extend(text.contains(CLOSED).then(|| (*list).to_owned()));
+        // The web UI shows a namespace apart from its repositories.
+        open.extend(text.contains("up/corp").then(|| (*list).to_owned()));
     }
     let mount = format!(
         "/v2/team/x/blobs/uploads/?mount={}",
