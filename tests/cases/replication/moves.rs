@@ -31,6 +31,14 @@ fn alone(site: &mut Site, options: Options) -> Registry {
     Registry::roadstead(options.root(site.root()))
 }
 
+#[track_caller]
+fn wait_for_records(site: &Site) {
+    site.wait_for("all changes are recorded", || {
+        let feed = site.client().get("/v2/_roadstead/replication/changes");
+        feed.json()["behind"] == 0
+    });
+}
+
 /// Pushes `v1` to `v3`, and copies them in the opposite order.
 fn copy_newest_first(old: &Registry, new: &mut Site) {
     for seed in 1..=3 {
@@ -134,12 +142,10 @@ fn an_image_in_use_moves_although_retention_has_removed_its_tag() {
     old.stop();
     old.restart();
     old.repository(APP).push("v5", &image(5));
+    wait_for_records(&old);
     old.command(&["retention", "run"]).ok();
     assert_eq!(old.repository(APP).tags(), ["v5"]);
-    old.wait_for("the removals are recorded", || {
-        let notes = std::fs::read_dir(old.root().join("roadstead/replication/notes"));
-        notes.map_or(0, Iterator::count) == 0
-    });
+    wait_for_records(&old);
     new.start(Options::default(), &[old.as_peer(EVERYTHING)]);
     new.wait_for_content(APP, &used);
 
