@@ -187,9 +187,12 @@ fn a_cancelled_request_does_not_return_after_a_crash() {
 #[test]
 fn a_request_that_cannot_be_saved_is_carried_out() {
     let disk = Disk::mount();
-    let registry = Registry::roadstead(Options::default().root(disk.root()).yaml(GC));
-    let lost = lose(&registry.client(), 1);
-    disk.power().fill_after(0);
-    output_of(&registry.config(), &["-m"]);
-    assert_eq!(stored(BlobStore::Directory(registry.root()), &lost), 0);
+    let (mut cluster, root) = (Cluster::start(0), disk.root());
+    cluster.add_with(&node(GC), Some(&root));
+    let lost = lose(&cluster.node(0).client(), 1);
+    // Room for the command and its replies.
+    disk.power().fill_after(16 << 10);
+    output_of(&cluster.node_with(&node(GC), Some(&root)), &["-m"]);
+    assert!(cluster.node(0).has_logged("could not save the request"));
+    assert_eq!(stored(BlobStore::Directory(&root), &lost), 0);
 }
