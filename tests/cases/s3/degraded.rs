@@ -136,7 +136,7 @@ probes: {{{key}: health}}"
         wait_until(&what, SOON, || statuses(registry) == expected);
     }
     let ready = registries[2].client().get("/readyz").json();
-    assert_eq!(ready["failing"][0], "storagedriver_s3");
+    assert_eq!(ready["failing"][0], "storagedriver_s3aws");
     proxy.set(ProxyFault::None);
     for registry in &registries {
         wait_until("the probes pass again", SOON, || {
