@@ -46,7 +46,7 @@ pub use keys::SigningKeys;
 pub use maintenance::{Maintenance, Reclaimed};
 pub use manifest_graph::{RepositoryGraph, references, revisions};
 pub use manifest_reader::{ManifestContent, ManifestReader};
-pub use manifests::push::{ManifestPush, PushedManifest};
+pub use manifests::push::{ManifestPush, ManifestSource, PushedManifest};
 pub use manifests::{DeletedContent, ManifestBody, Manifests, StoredManifest};
 pub use memory_budget::{MemoryBudget, MemoryPermit, SMALL, Slots};
 pub use mirror_scope::mirror_scope;

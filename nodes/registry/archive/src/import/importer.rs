@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use roadstead_content::{Content, ContentId, ManifestPush, Missing, RegistryError, StoredManifest};
+use roadstead_content::{
+    Content, ContentId, ManifestPush, ManifestSource, Missing, RegistryError, StoredManifest,
+};
 use roadstead_events::{Event, EventActor, EventKind, EventRequest, EventTarget, Notifier};
 use roadstead_http_server::body::{Body, BodyError};
 use roadstead_oci::{Digest, Manifest, Name, Reference, Tag};
@@ -141,7 +143,12 @@ impl Importer {
             content_type: None,
             bytes: self.read(batch, &place, limit).await?.into(),
         };
-        Box::pin(self.content.manifests.push_generated(push)).await?;
+        Box::pin(
+            self.content
+                .manifests
+                .push_of(ManifestSource::Generated, push),
+        )
+        .await?;
         let reference = Reference::Tag(tag.clone());
         self.announce(name, &reference, &list.digest).await
     }

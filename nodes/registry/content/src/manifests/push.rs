@@ -38,16 +38,18 @@ pub struct ManifestPush<'a> {
 }
 
 /// Where a manifest comes from.
-enum ManifestSource {
+#[derive(Debug)]
+pub enum ManifestSource {
     /// A client, which has pushed the references before.
     Client(Option<SocketAddr>),
     /// This registry: like a client, without quotas.
     Generated,
-    /// A mirrored registry. References are fetched when a client asks for them.
+    /// A mirrored registry. References are fetched when a client asks for them. The moves began before that registry
+    /// was asked for the manifest of the tag.
     Upstream(TagMoves),
     /// The store, which has the manifest and its references.
     Stored,
-    /// Another site, with the version of the tag that it replaces.
+    /// Another site, with the version of the one tag that it replaces. A tag that was written since then stays.
     Peer(Option<FileVersion>),
 }
 
@@ -107,31 +109,6 @@ impl Manifests {
         self.push_of(ManifestSource::Client(client), push).await
     }
 
-    /// Stores a manifest that the registry has made from its content, also if a quota is used up.
-    pub async fn push_generated(&self, push: ManifestPush<'_>) -> Result<(), RegistryError> {
-        let source = ManifestSource::Generated;
-        self.push_of(source, push).await.map(drop)
-    }
-
-    /// Stores a manifest of a mirrored registry in the same way, whether its references are stored or not. `moves` began
-    /// before that registry was asked for the manifest of the tag.
-    pub async fn push_fetched(
-        &self,
-        push: ManifestPush<'_>,
-        moves: TagMoves,
-    ) -> Result<PushedManifest, RegistryError> {
-        self.push_of(ManifestSource::Upstream(moves), push).await
-    }
-
-    /// Stores a peer's manifest as that of a client, with one tag at most. A tag that was written since `seen` stays.
-    pub async fn push_replica(
-        &self,
-        push: ManifestPush<'_>,
-        seen: Option<FileVersion>,
-    ) -> Result<PushedManifest, RegistryError> {
-        self.push_of(ManifestSource::Peer(seen), push).await
-    }
-
     /// Gives a tag to a stored manifest, if there is no tag of that name.
     pub async fn tag_again(
         &self,
@@ -151,7 +128,8 @@ impl Manifests {
         self.push_of(ManifestSource::Stored, push).await.map(drop)
     }
 
-    async fn push_of(
+    /// As [`push_from`](Self::push_from), for any source.
+    pub async fn push_of(
         &self,
         source: ManifestSource,
         push: ManifestPush<'_>,

@@ -1,7 +1,9 @@
 //! Manifests by digest: from the store, or fetched once and stored.
 
 use bytes::Bytes;
-use roadstead_content::{ManifestPush, RegistryError, SMALL, StoredManifest, TagMoves};
+use roadstead_content::{
+    ManifestPush, ManifestSource, RegistryError, SMALL, StoredManifest, TagMoves,
+};
 use roadstead_oci::{Digest, Manifest, Name, Reference, Tag};
 use roadstead_telemetry::metrics::ProxiedContent;
 use roadstead_upstream::{FetchedManifest, PullError, PullIdentity};
@@ -203,7 +205,11 @@ impl MirroredRepository {
             content_type: None,
             bytes: bytes.clone(),
         };
-        let stored = self.content().manifests.push_fetched(push, moves).await;
+        let stored = self
+            .content()
+            .manifests
+            .push_of(ManifestSource::Upstream(moves), push)
+            .await;
         if let Err(error) = &stored {
             gate.record_failure(error);
         }

@@ -7,7 +7,9 @@ use futures::future::try_join_all;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, TryStreamExt as _};
 use roadstead_config::RequiredPlatforms;
-use roadstead_content::{ContentId, ContentSizes, ManifestPush, RegistryError, SpaceReservation};
+use roadstead_content::{
+    ContentId, ContentSizes, ManifestPush, ManifestSource, RegistryError, SpaceReservation,
+};
 use roadstead_oci::{Child, Digest, Manifest, Reference};
 use roadstead_upstream::{PullError, PullIdentity};
 use roadstead_util::walk_children_first;
@@ -215,7 +217,13 @@ impl<'a> ImageWalk<'a> {
                 content_type: None,
                 bytes: image.bytes.clone(),
             };
-            Box::pin(self.copier.content.manifests.push_replica(push, None)).await?;
+            Box::pin(
+                self.copier
+                    .content
+                    .manifests
+                    .push_of(ManifestSource::Peer(None), push),
+            )
+            .await?;
             self.copier.notify_pushed(self.from, image, None).await;
         }
         Ok(())

@@ -6,7 +6,7 @@
 //! A link is written only if it has the version that was read. After a crash, an intention tells a copy from a push.
 
 use futures::future::{join_all, try_join_all};
-use roadstead_content::{ManifestPush, RegistryError};
+use roadstead_content::{ManifestPush, ManifestSource, RegistryError};
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Reference};
 use roadstead_storage_driver::FileVersion;
@@ -156,7 +156,13 @@ impl Keeper {
             bytes: image.bytes.clone(),
         };
         let seen = work.image.1.tag().map(|_| seen.clone());
-        Box::pin(self.site.content.manifests.push_replica(push, seen)).await?;
+        Box::pin(
+            self.site
+                .content
+                .manifests
+                .push_of(ManifestSource::Peer(seen), push),
+        )
+        .await?;
         Ok(())
     }
 

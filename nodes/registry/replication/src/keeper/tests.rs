@@ -4,7 +4,7 @@ mod races;
 
 use bytes::Bytes;
 use roadstead_config::Config;
-use roadstead_content::{Content, ManifestPush};
+use roadstead_content::{Content, ManifestPush, ManifestSource};
 use roadstead_garbage::removed_tags;
 use roadstead_logins::Logins;
 use roadstead_metadata_client::{LocalMetadata, LogLocation};
@@ -97,7 +97,9 @@ async fn write(keeper: &Keeper, text: &str, is_client: bool) {
     if is_client {
         Box::pin(manifests.push_from(push, None)).await.unwrap();
     } else {
-        Box::pin(manifests.push_replica(push, None)).await.unwrap();
+        Box::pin(manifests.push_of(ManifestSource::Peer(None), push))
+            .await
+            .unwrap();
     }
 }
 
@@ -154,9 +156,15 @@ async fn a_replicated_write_keeps_a_tag_that_moved_after_it_was_read() {
         content_type: None,
         bytes: image("peer").bytes,
     };
-    Box::pin(keeper.site.content.manifests.push_replica(push, Some(seen)))
-        .await
-        .unwrap();
+    Box::pin(
+        keeper
+            .site
+            .content
+            .manifests
+            .push_of(ManifestSource::Peer(Some(seen)), push),
+    )
+    .await
+    .unwrap();
     assert_eq!(link(&keeper).await, Some(image("client").digest));
 }
 

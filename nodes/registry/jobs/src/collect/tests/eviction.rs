@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use roadstead_config::{AnonymousPulls, Config, GcSettings, MirrorCredentials, MirrorSettings};
-use roadstead_content::{Content, ManifestPush};
+use roadstead_content::{Content, ManifestPush, ManifestSource};
 use roadstead_http_server::body::Body;
 use roadstead_metadata_client::{GcObject, LocalMetadata, LogLocation, Timestamp};
 use roadstead_mirror::{Evictor, Mirrors, Upstreams, evicted_data};
@@ -187,7 +187,10 @@ impl TestMirror {
             manifests.push_from(push, None).await.unwrap()
         } else {
             let moves = self.registry.tags.begin_moves(push.name, &[], None);
-            manifests.push_fetched(push, moves).await.unwrap()
+            manifests
+                .push_of(ManifestSource::Upstream(moves), push)
+                .await
+                .unwrap()
         };
         self.pull(repository, &pushed.digest);
         pushed.digest
