@@ -73,7 +73,7 @@ spec:
       terminationGracePeriodSeconds: 30
       containers:
         - name: metadata
-          image: roadstead:1.0.0
+          image: roadstead:1.1.0
           securityContext:
             allowPrivilegeEscalation: false
             capabilities:

@@ -275,10 +275,9 @@ fn list(view: &ClusterView) -> NodeList {
     }
 }
 
-/// A build between two releases has the number of the earlier one.
 fn gives_proofs(version: &str) -> bool {
     let number = version.split('+').next().unwrap_or_default();
-    version == roadstead_telemetry::program_version() || !WITHOUT_PROOFS.contains(&number)
+    !WITHOUT_PROOFS.contains(&number)
 }
 
 /// The response to requests without credentials, by the kind of `auth`.
