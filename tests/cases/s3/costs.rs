@@ -46,6 +46,7 @@ impl Bench {
         let goes_on = [
             "/costs/roadstead/server",
             "/costs/roadstead/collect/",
+            "/costs/roadstead/collection",
             "/costs/roadstead/checks/",
             "/costs/docker/registry/v2/probe",
             "prefix=costs%2Froadstead%2Fcollect%2F",
