@@ -214,10 +214,11 @@ fn note_ignored(variable: &str, value: &str, findings: &mut Findings) {
     }
 }
 
-/// The logins of podman, buildah and skopeo, often set in an operator's shell. Another kind of file may be meant as this
+/// The logins of podman, buildah, skopeo and oc, often set in an operator's shell. Another kind of file may be meant as this
 /// registry's users, and stays a mistake.
 fn is_client_login(name: &str, value: &str) -> bool {
-    name == "REGISTRY_AUTH_FILE" && std::path::Path::new(value).extension() == Some("json".as_ref())
+    name == "REGISTRY_AUTH_PREFERENCE"
+        || name == "REGISTRY_AUTH_FILE" && (value.is_empty() || value.ends_with("json"))
 }
 
 fn overlay(

@@ -193,6 +193,8 @@ pub struct LoadedConfig {
     pub config: Config,
     /// In the order in which they were found.
     pub warnings: Vec<Warning>,
+    /// Keys that name a file, with their values.
+    pub files: Vec<(String, String)>,
 }
 
 impl LoadedConfig {
@@ -298,7 +300,11 @@ impl Config {
         let (config, findings) = Self::with_findings(tree, env, root, findings);
         let (mistakes, warnings) = (findings.mistakes, findings.warnings);
         if mistakes.is_empty() {
-            Ok(LoadedConfig { config, warnings })
+            Ok(LoadedConfig {
+                config,
+                warnings,
+                files: findings.files,
+            })
         } else {
             let mistakes = config.doubts.after(mistakes);
             Err(Mistakes { mistakes, warnings })

@@ -232,6 +232,8 @@ pub(crate) struct Findings {
     pub(crate) lost_access: Vec<Mistake>,
     /// Settings that were meant as a protection, with its key. The reason is empty if they stand at that key.
     pub(crate) protections: Vec<(String, Mistake)>,
+    /// Keys that name a file, with their values.
+    pub(crate) files: Vec<(String, String)>,
     /// Keys that are no settings, and not meant as such: they define anchors.
     pub(crate) anchor_holders: HashSet<String>,
 }

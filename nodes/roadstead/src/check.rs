@@ -1,7 +1,7 @@
 //! `roadstead check`.
 
 use std::io::Write as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -56,6 +56,9 @@ pub(crate) fn run(
             for warning in &warnings {
                 writeln!(out, "warning: {warning}")?;
             }
+            if !arguments.connect {
+                note_missing_files(&loaded);
+            }
             writeln!(out, "{}", summary(&loaded.config))?;
             if !arguments.connect {
                 return Ok(ExitCode::SUCCESS);
@@ -107,6 +110,19 @@ fn connect(config: &Config, limit: Duration, mut findings: Vec<Finding>) -> Resu
     // A thread may still wait for a disk or a server that hangs.
     runtime.shutdown_background();
     Ok(Report::from(findings))
+}
+
+/// They fail no check, which may run on another machine than the server.
+fn note_missing_files(loaded: &LoadedConfig) {
+    for (key, path) in &loaded.files {
+        // A key set may be a URL, and the server creates its ACME cache.
+        if !path.contains("://") && !key.ends_with("cachefile") && !Path::new(path.trim()).is_file()
+        {
+            output::note(format_args!(
+                "note: {key} names no file on this machine; --connect shows whether a server can start"
+            ));
+        }
+    }
 }
 
 fn warnings(loaded: &LoadedConfig) -> Vec<String> {

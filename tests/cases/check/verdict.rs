@@ -108,6 +108,9 @@ const LOST: &[(&str, &str, &str)] = &[
     ("LOGIN\nauth:", "", "removed by the key on line 4"),
     ("auth.htpasswd.path: u", "", "without a login"),
     ("LOGIN", " REGISTRY_ACCESS_RULES=[]", "every user"),
+    ("", "ROADSTEAD_AUTH_HTPASSWD_PATH=u", "without a login"),
+    ("redis: {addr: 'a:1', enableTLS: true}", "", "set redis.tls"),
+    ("http: {tls: {FILES, minimumTLS: tls1.3}}", "", "TLS 1.2"),
     ("tls: {FILES}", "", "set http.tls"),
     ("http: {ssl: {FILES}}", "", "set http.tls"),
     ("http: {tls: , FILES}", "", "set http.tls"),
@@ -153,6 +156,21 @@ const OPEN: &str = "; no login, no TLS, deletion off";
 /// Keys, a variable, and the end of the last line.
 const VALID: &[(&str, &str, &str)] = &[
     ("MEMORY\nLOGIN", "REGISTRY_AUTH=none", OPEN),
+    (
+        "MEMORY\ndatabase: {enabled: false}",
+        "REGISTRY_AUTH_FILE=",
+        OPEN,
+    ),
+    (
+        "MEMORY\nredis: {addr: 'a:1', enableTLS: false}",
+        "REGISTRY_AUTH_PREFERENCE=docker",
+        OPEN,
+    ),
+    (
+        "MEMORY\nhttp: {tls: {FILES, minimumTLS: tls1.2}}",
+        "REGISTRY_AUTH_FILE=/run/.dockerconfigjson",
+        "TLS on, deletion off",
+    ),
     (
         "MEMORY\nauth:\nhttp: {tls: }",
         "REGISTRY_TLS_VERIFY=1",
@@ -200,5 +218,40 @@ fn the_last_line_says_what_is_in_force() {
     assert_eq!(
         run(&["check", "--json"], "MEMORY\nLOGIN", "").json()["in_force"],
         expected
+    );
+}
+
+#[test]
+fn nothing_is_collected_beside_the_database_of_gitlab() {
+    let storage = "storage: {filesystem: {rootdirectory: .}}";
+    for (keys, variable) in [
+        ("database: {enabled: true}", ""),
+        ("database: {enabled: prefer}", ""),
+        ("", "REGISTRY_DATABASE_ENABLED=true"),
+    ] {
+        for command in ["check", "garbage-collect"] {
+            assert_refused(
+                command,
+                (&format!("{storage}\n{keys}"), variable),
+                "metadata database",
+            );
+        }
+    }
+}
+
+#[test]
+fn the_check_names_the_settings_whose_files_are_missing() {
+    let keys = "MEMORY\nhttp: {tls: {certificate: c.yml, key: k}}";
+    let said = run(&["check"], keys, "").printed();
+    assert!(said.contains("http.tls.key names no file"), "{said}");
+    assert!(!said.contains("certificate names no file"), "{said}");
+}
+
+#[test]
+fn a_login_in_place_of_an_access_controller_is_not_repeated() {
+    let said = run(&["check"], "MEMORY", "REGISTRY_AUTH=YTpodW50ZXIy").printed();
+    assert!(
+        said.contains("there is no such") && !said.contains("YTpo"),
+        "{said}"
     );
 }

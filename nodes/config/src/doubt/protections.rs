@@ -15,6 +15,10 @@ const READ_ONLY: &str = "storage.maintenance.readonly.enabled";
 /// Sections whose certificates are for connections to other servers. GitLab's files have `database`.
 const CLIENTS: [&str; 5] = ["database", "redis", "proxy", "mirrors", "replication"];
 
+/// Images in that database have no links, so a collection would take their blobs for garbage.
+const IN_DATABASE: &str = "GitLab's metadata database is not read, so its images are not served; copy them to a new storage by \
+    replication, or remove this if GitLab never used the database";
+
 pub(super) const NO_LOGIN: &str = "every client may do everything without a login";
 
 pub(crate) fn words(name: &str) -> Vec<String> {
@@ -23,9 +27,10 @@ pub(crate) fn words(name: &str) -> Vec<String> {
     words.map(str::to_ascii_lowercase).collect()
 }
 
-/// Whether a variable is for this program, even with a space, a quote or a typing error in its beginning.
+/// Whether a variable is for this program, even with a space, a quote, a typing error or the program's name in its
+/// beginning.
 pub(crate) fn is_for_registry(variable: &str) -> bool {
-    matches!(&words(variable)[..], [first, _, ..] if first.len() > 5 && is_mistyped(first, "registry"))
+    matches!(&words(variable)[..], [first, _, ..] if first == "roadstead" || first.len() > 5 && is_mistyped(first, "registry"))
 }
 
 /// Other programs have names such as `REGISTRY_OAUTH_TOKEN` and `REGISTRY_TOKEN_PATH`.
@@ -62,13 +67,14 @@ fn meant_key(path: &str, value: &str) -> Option<String> {
         ["access", "rules" | "identities", ..] => "access",
         [.., "oidc" | "odic" | "openid" | "sso", "clientid"] => "ui.oidc",
         _ if has(&["readonly"]) && has(&["mainten", "onlyenable"]) => READ_ONLY,
-        ["redis", "tsl" | "ssl", ..] => "redis.tls",
+        ["redis", name, ..] if is_tls && name != "tls" => "redis.tls",
         _ if CLIENTS.contains(&first) => return None,
         ["cluster" | "metadata", ..] if is_certificate => "cluster.tls",
         _ if is_tls && has(&["upstream"]) => "gateway.upstreamtls",
         _ if has(&["clientca"]) => ".tls.clientcas",
         _ if is_tls && in_server && (names_authority || has(&["cli"])) => ".tls.clientcas",
-        _ if has(&["minimumtls", "tlsmin"]) => ".tls.minimumtls",
+        // TLS 1.2 is the default, so only a higher version can be lost.
+        _ if has(&["minimumtls", "tlsmin"]) && value.ends_with('3') => ".tls.minimumtls",
         _ if has(&["letsencrypt"]) || is_tls && is_certificate && !names_authority => ".tls",
         ["certificate"] | ["http" | "gateway", "certificate" | "cert" | "tls"] => ".tls",
         _ => return None,
@@ -77,15 +83,15 @@ fn meant_key(path: &str, value: &str) -> Option<String> {
     Some(format!("{parent}{key}"))
 }
 
+fn is_false(node: &ConfigNode) -> bool {
+    matches!(node.text().map(crate::scalar::boolean), Some(Ok(false)))
+}
+
 /// Calls `found` for each value in `node` that is for a protection, with that protection's key.
 fn search(path: &str, node: &ConfigNode, found: &mut dyn FnMut(String, &str, &ConfigNode)) {
     let switch = node.get("enabled");
-    let is_off = switch
-        .unwrap_or(node)
-        .text()
-        .is_some_and(|it| matches!(crate::scalar::boolean(it), Ok(false)));
     // GitLab's files have a switch for TLS at the debug address.
-    if is_off || switch.is_some() && path == "http.debug.tls" {
+    if is_false(switch.unwrap_or(node)) || switch.is_some() && path == "http.debug.tls" {
         return;
     }
     for (name, value) in node.entries() {
@@ -105,6 +111,14 @@ pub(crate) fn ignored(
     fault: &str,
     findings: &mut Findings,
 ) {
+    let switch = match path {
+        "database" => value.get("enabled"),
+        _ => Some(value).filter(|_| path == "database.enabled"),
+    };
+    if switch.is_some_and(|it| it.is_set() && !is_false(it)) {
+        let mistake = Mistake::new(name, value.origin.clone(), IN_DATABASE);
+        findings.doubts.push(Doubt::new(StrictSection::Gc, mistake));
+    }
     search(path, value, &mut |key, _, _| {
         let mistake = Mistake::new(name, value.origin.clone(), fault);
         findings.protections.push((key, mistake));

@@ -94,6 +94,11 @@ impl SchemaCheck<'_> {
                 self.findings.mistakes.push(mistake);
             }
             NodeValue::Scalar(text) if expected == Some("a single value") => {
+                if level.file && !position.reported {
+                    self.findings
+                        .files
+                        .push((position.key.clone(), text.clone()));
+                }
                 #[cfg(test)]
                 if level.check.is_some() {
                     crate::tests::recipe::record(&position.key);
@@ -128,7 +133,14 @@ impl SchemaCheck<'_> {
         let (origin, nearest) = (value.origin.clone(), level.nearest(name));
         let suggestion = nearest.map(str::to_owned);
         if let Some(Status::Kinds(sort)) = level.status {
-            let mistake = Mistake::new(key, origin, format!("there is no such {sort}"));
+            // Other programs keep a login in `REGISTRY_AUTH`.
+            let is_name = nearest.is_some() || name.bytes().all(|it| it.is_ascii_lowercase());
+            let parent = key.split('.').next().filter(|it| *it == "auth" && !is_name);
+            let mistake = Mistake::new(
+                parent.unwrap_or(&key),
+                origin,
+                format!("there is no such {sort}"),
+            );
             self.findings.mistakes.push(mistake.suggest(suggestion));
         } else {
             doubt::unknown_key(self.root, (&key, name, value), nearest, self.findings);

@@ -9,7 +9,9 @@ fn load(yaml: &str) -> LoadedConfig {
 }
 
 fn validation(yaml: &str) -> ValidationSettings {
-    let LoadedConfig { config, warnings } = load(yaml);
+    let LoadedConfig {
+        config, warnings, ..
+    } = load(yaml);
     assert_eq!(warnings, []);
     config.validation
 }
@@ -29,7 +31,9 @@ fn enabled_overrides_disabled() {
 
 #[test]
 fn disabled_allows_missing_layers_with_a_warning_unless_layers_is_set() {
-    let LoadedConfig { config, warnings } = load("disabled: true");
+    let LoadedConfig {
+        config, warnings, ..
+    } = load("disabled: true");
     assert!(config.validation.allows_missing_layers);
     assert_eq!(warnings.len(), 1);
     assert!(!validation("{disabled: true, manifests: {layers: all}}").allows_missing_layers);
