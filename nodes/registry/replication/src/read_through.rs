@@ -45,7 +45,7 @@ pub struct ReadThrough {
     peers: Arc<[(Arc<Peer>, Arc<Semaphore>)]>,
     copier: Copier,
     deletions: Deletions,
-    wanted: WantedDigests,
+    pub(crate) wanted: WantedDigests,
     large_manifests: MemoryBudget,
 }
 

@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use roadstead_oci::{Algorithm, Digest, Name};
 use roadstead_storage_driver::layout::own::REPLICATION_WANTED;
 use roadstead_storage_driver::{Driver, Put, StoreError, StorePath};
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 /// Bytes of a file: more than the longest name and digest.
@@ -30,11 +31,14 @@ const RETRY_PAUSE: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, Default)]
 pub(crate) struct WantedDigests {
     unsaved: Arc<Mutex<HashSet<StorePath>>>,
+    /// Changes when this node has saved one.
+    pub(crate) added: watch::Sender<()>,
 }
 
 impl WantedDigests {
     pub(crate) async fn add(&self, store: &Arc<dyn Driver>, file: Put) {
         if let Ok(Ok(())) = timeout(SAVED_WITHIN, save(&**store, &file)).await {
+            self.added.send_replace(());
             return;
         }
         let image = String::from_utf8_lossy(file.content.trim_ascii());

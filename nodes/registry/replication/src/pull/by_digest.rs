@@ -21,6 +21,9 @@ use crate::wanted;
 /// Each look lists one directory of the storage.
 const INTERVAL: Duration = Duration::from_secs(2);
 
+/// While nothing is wanted, since buckets charge for listings. Only reads at other nodes wait this long.
+const IDLE_INTERVAL: Duration = Duration::from_secs(10);
+
 /// A failed look-up at the peer is repeated after this time.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 
@@ -33,6 +36,7 @@ enum Wait {
 /// Never returns.
 pub(super) async fn follow(keeper: &Keeper, inbox: &Inbox) {
     let mut waits = HashMap::new();
+    let mut added = inbox.site.read_through.wanted.added.subscribe();
     loop {
         sleep(INTERVAL).await;
         waits.retain(|_, wait| match wait {
@@ -42,6 +46,8 @@ pub(super) async fn follow(keeper: &Keeper, inbox: &Inbox) {
         if let Err(error) = Box::pin(examine(keeper, inbox, &mut waits)).await {
             tracing::warn!(%error, "replication: could not read or remove the digests that were read through, and keeps trying");
             sleep(RETRY_PAUSE).await;
+        } else if waits.is_empty() {
+            let _idle = tokio::time::timeout(IDLE_INTERVAL, added.changed()).await;
         }
     }
 }
