@@ -145,12 +145,27 @@ fn a_request_in_a_bucket_outlasts_a_crash() {
 
 #[test]
 fn the_next_leader_keeps_the_scope_of_a_request() {
-    let mut cluster = Cluster::start(0);
+    let cluster = Cluster::start(0);
+    let root = cluster.root();
+    outlasts_its_leader(cluster, BlobStore::Directory(&root));
+}
+
+#[test]
+fn the_next_leader_keeps_the_scope_of_a_request_in_a_bucket() {
+    let (seaweed, mut cluster) = (Seaweed::start(), Cluster::start(0));
+    cluster.share(&seaweed, "scope");
+    outlasts_its_leader(cluster, BlobStore::Bucket(&seaweed, "scope"));
+}
+
+fn outlasts_its_leader(mut cluster: Cluster, store: BlobStore<'_>) {
     for _ in 0..2 {
         cluster.add_with(&node(GC), None);
     }
     let (client, config) = (cluster.node(1).client(), cluster.node_with(&node(GC), None));
     let (lost, former) = (lose(&client, 1), push_latest(&client, 10));
+    let signature = Image::new(2).subject(former.root()).build();
+    let (signatures, digest) = (client.repository("signatures"), &signature.root().digest);
+    signatures.push(digest.as_str(), &signature);
     let asking = thread::spawn(move || output_of(&config, &["-m"]));
     wait_until("the collection waits", SOON, || {
         cluster.node(0).has_logged(CONDEMNED)
@@ -158,7 +173,8 @@ fn the_next_leader_keeps_the_scope_of_a_request() {
     let pinned = push_later(&client);
     cluster.kill(0);
     asking.join().expect("the command succeeds");
-    assert_eq!(stored(BlobStore::Directory(&cluster.root()), &lost), 0);
+    assert_eq!(stored(store, &lost), 0);
+    signatures.assert_serves(digest.as_str(), &signature);
     assert_kept(&client, &[former, pinned]);
 }
 

@@ -185,6 +185,34 @@ fn push_times_outlast_the_section_for_the_web_ui_exports_and_retention() {
 }
 
 #[test]
+fn push_times_outlast_the_section_in_a_cluster_on_a_bucket() {
+    let (seaweed, mut old, mut cluster) = (Seaweed::start(), Site::new("old"), Cluster::start(0));
+    old.start(Options::default(), &[]);
+    cluster.share(&seaweed, "moved");
+    let alone = "http: {addr: '127.0.0.1:0'}
+retention: {interval: 0, rules: [{repositories: ['**'], tags: ['*'], keep: {newest: 1}}]}\n";
+    old.repository(APP).push("v1", &image(1));
+    cluster.add_with(alone, None);
+    old.repository(APP).push("v2", &image(2));
+    for tag in ["v2", "v1"] {
+        let entry = old.as_peer(&format!("pull: [{{repositories: ['**'], tags: [{tag}]}}]"));
+        cluster.stop(0);
+        cluster.restart_with(
+            0,
+            &format!("{alone}replication:\n  site: new\n  peers:\n{entry}"),
+        );
+        let link = format!(
+            "moved/docker/registry/v2/repositories/{APP}/_manifests/tags/{tag}/current/link"
+        );
+        wait_for_work("the tag has arrived", ARRIVES_WITHIN, || seaweed.has(&link));
+    }
+    cluster.stop(0);
+    cluster.restart_with(0, alone);
+    run(&cluster.node_with(alone, None), &["retention", "run"]).ok();
+    assert_eq!(cluster.node(0).repository(APP).tags(), ["v2"]);
+}
+
+#[test]
 fn listed_tags_are_ordered_by_later_listings_and_not_by_their_arrival() {
     let (root, mut new) = (scratch(), Site::new("new"));
     let old = Registry::reference(root.path());
