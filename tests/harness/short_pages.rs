@@ -31,3 +31,19 @@ pub fn before(store: SocketAddr, most: usize, next: &'static str) -> MockServer 
         Ok(reply)
     })
 }
+
+/// A page breaks off after its first entry, in a response that is whole for HTTP.
+pub fn cut_before(store: SocketAddr) -> MockServer {
+    gate::listen(move |request| {
+        const END: &str = "</Contents>";
+        let mut reply = request.send_to(store)?;
+        if request
+            .parameter("prefix")
+            .is_some_and(|it| it.ends_with("/tags/"))
+            && let Some(at) = String::from_utf8_lossy(&reply.body).find(END)
+        {
+            reply.body.truncate(at + END.len());
+        }
+        Ok(reply)
+    })
+}

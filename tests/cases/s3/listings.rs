@@ -57,11 +57,15 @@ fn a_listing_without_a_token_is_followed() {
 #[test]
 fn a_listing_that_does_not_continue_fails_the_collection() {
     let seaweed = filled();
-    for (most, next) in [
-        (0, ""),
-        (2, "<NextContinuationToken>a</NextContinuationToken>"),
+    for gate in [
+        short_pages::cut_before(seaweed.addr()),
+        short_pages::before(seaweed.addr(), 0, ""),
+        short_pages::before(
+            seaweed.addr(),
+            2,
+            "<NextContinuationToken>a</NextContinuationToken>",
+        ),
     ] {
-        let gate = short_pages::before(seaweed.addr(), most, next);
         let mut registry = Registry::roadstead(Options::default().storage(storage(&gate)));
         let output = collection(&mut registry).fails().printed();
         assert!(output.contains("the listing is incomplete"), "{output}");

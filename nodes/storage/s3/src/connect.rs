@@ -152,6 +152,7 @@ async fn config(settings: &S3Settings, connection: &StoreConnection) -> Builder 
     let config = config
         .http_client(Http::new(connection.clone()))
         .retry_config(retries)
+        .interceptor(crate::listing::WholeListings)
         .force_path_style(settings.force_path_style)
         .use_dual_stack(settings.variants.dual_stack)
         .accelerate(settings.variants.accelerate)

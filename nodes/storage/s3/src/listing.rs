@@ -2,7 +2,11 @@
 
 use std::sync::atomic::Ordering;
 
+use aws_sdk_s3::config::interceptors::AfterDeserializationInterceptorContextRef;
+use aws_sdk_s3::config::{ConfigBag, Intercept, RuntimeComponents};
+use aws_sdk_s3::error::BoxError;
 use aws_sdk_s3::types::{CommonPrefix, Object};
+use aws_smithy_runtime_api::client::orchestrator::Metadata;
 use roadstead_objects::{Failure, ListPage, ObjectInfo, ObjectListing};
 
 use crate::attempts::Pace;
@@ -12,6 +16,53 @@ use crate::service::S3Service;
 /// The prefixes of [`ListPage::next`], which select the request for the next page.
 const TOKEN: &str = "token ";
 const MARKER: &str = "marker ";
+
+/// Refuses a listing whose XML is cut off, as by a proxy. The SDK would return its beginning as the whole.
+#[derive(Debug)]
+pub(crate) struct WholeListings;
+
+impl Intercept for WholeListings {
+    fn name(&self) -> &'static str {
+        "WholeListings"
+    }
+
+    fn read_after_deserialization(
+        &self,
+        context: &AfterDeserializationInterceptorContextRef<'_>,
+        _: &RuntimeComponents,
+        config: &mut ConfigBag,
+    ) -> Result<(), BoxError> {
+        let is_listing = config
+            .load::<Metadata>()
+            .is_some_and(|it| it.name().starts_with("List"));
+        let body = context.response().body().bytes();
+        if is_listing && context.output_or_error().is_ok() && body.is_some_and(|it| !is_whole(it)) {
+            return Err("the listing is incomplete: its XML ends too early".into());
+        }
+        Ok(())
+    }
+}
+
+/// Whether the root element is closed.
+fn is_whole(xml: &[u8]) -> bool {
+    let xml = String::from_utf8_lossy(xml);
+    let mut tags = xml.split('<');
+    let _before_the_first = tags.next();
+    let mut tags = tags.filter(|it| !it.starts_with(['?', '!']));
+    let root = tags.next().unwrap_or_default();
+    let name = root
+        .split(|it: char| it == '>' || it.is_whitespace())
+        .next();
+    match tags.next_back() {
+        Some(last) => {
+            last.strip_prefix('/')
+                .and_then(|it| it.split_once('>'))
+                .map(|it| it.0.trim_end())
+                == name
+        }
+        None => root.trim_end().ends_with("/>"),
+    }
+}
 
 pub(crate) async fn list(
     store: &S3Service,
@@ -121,4 +172,20 @@ fn listed(object: Object) -> Option<ObjectInfo> {
         modified: object.last_modified.and_then(|time| time.try_into().ok()),
         md5: md5.map(u128::to_be_bytes),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_whole;
+
+    #[test]
+    fn no_beginning_of_a_document_is_whole() {
+        for xml in [
+            "<?xml?>\n<List xmlns='a'><Key>a</Key><Prefix/></List>",
+            "<List />",
+        ] {
+            assert!(is_whole(format!("{xml}\n").as_bytes()));
+            assert!((0..xml.len()).all(|end| !is_whole(&xml.as_bytes()[..end])));
+        }
+    }
 }
