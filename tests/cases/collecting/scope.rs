@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use roadstead_tests::{Client, Content, Family, Image, Options, Registry, Seaweed, wait_until};
 
@@ -211,4 +211,51 @@ fn a_request_that_cannot_be_saved_is_carried_out() {
     output_of(&cluster.node_with(&node(GC), Some(&root)), &["-m"]);
     assert!(cluster.node(0).has_logged("could not save the request"));
     assert_eq!(stored(BlobStore::Directory(&root), &lost), 0);
+}
+
+/// Starts the stopped registry, and waits until its requests have ended.
+fn finish_requests(registry: &mut Registry) {
+    registry.restart();
+    wait_until("the request ends", SOON, || {
+        !registry.root().join("roadstead/collection").exists()
+    });
+}
+
+#[test]
+fn a_late_survey_spares_the_image_that_a_tag_had_at_the_request() {
+    let mut registry = Registry::roadstead(Options::default().yaml(GC));
+    let client = registry.client();
+    let [lost, former] = [1, 2].map(|seed| push_latest(&client, seed));
+    let at = UNIX_EPOCH.elapsed().expect("a time").as_millis();
+    // File times lag behind the clock by some milliseconds.
+    pause(Duration::from_millis(50));
+    let later = [3, 4].map(|seed| push_latest(&client, seed));
+    registry.stop();
+    // As a crash during the survey leaves it.
+    let record = format!(r#"{{"open":[{{"at":{at},"untagged":true}}],"answered":{{}}}}"#);
+    std::fs::write(registry.root().join("roadstead/collection"), record).expect("a file");
+    finish_requests(&mut registry);
+    assert_eq!(stored(BlobStore::Directory(registry.root()), &lost), 0);
+    assert_kept(&registry.client(), &[former]);
+    assert_kept(&registry.client(), &later);
+}
+
+#[test]
+fn an_image_that_is_pushed_to_the_cncf_registry_during_the_wait_stays() {
+    let mut registry =
+        Registry::roadstead(Options::default().yaml("gc: {grace: 0s, window: 5s}\n"));
+    let image = lose(&registry.client(), 1);
+    let asking = request(registry.config());
+    wait_until("the collection waits", SOON, || {
+        registry.log().contains(CONDEMNED)
+    });
+    registry.stop();
+    asking.join().expect("the command ends");
+    let mut reference = Registry::reference(registry.root());
+    reference
+        .repository("asked")
+        .push(image.root().digest.as_str(), &image);
+    reference.stop();
+    finish_requests(&mut registry);
+    assert_kept(&registry.client(), &[image]);
 }

@@ -12,7 +12,7 @@ use roadstead_oci::Digest;
 use roadstead_storage_driver::Driver;
 
 use crate::digest_ids::DigestSet;
-use crate::extent::{MarkExtent, object_key};
+use crate::extent::{MarkExtent, keep_moved_since, object_key};
 use crate::inventory::{Inventory, Scope};
 use crate::mirrored::MirrorScope;
 use crate::reachable::{self, Depth, MarkRules, Repository};
@@ -108,6 +108,15 @@ impl RemovalPlan {
         let manifests_read = inventory.read_manifests(store, &mut repositories).await?;
         for repository in &mut repositories {
             repository.keep_images_in_use(&inventory.manifests);
+            if let (MarkExtent::Survey { until }, true) = (extent, rules.untagged) {
+                Box::pin(keep_moved_since(
+                    store,
+                    repository,
+                    &mut inventory.digests,
+                    until,
+                ))
+                .await?;
+            }
         }
         inventory.mark_fetched(store, &mut repositories).await?;
         let dangling = inventory.add_implied(store, &mut repositories).await?;

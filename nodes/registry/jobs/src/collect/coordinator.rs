@@ -361,7 +361,10 @@ impl Coordinator {
         let state = self.collector.state.clone();
         self.surveying_during(collection.term(), state.end_epochs())
             .await??;
-        let marked = self.mark(Some(run.condemned()), MarkExtent::All).await?;
+        // Another program may have pushed an object again, without rescuing it.
+        let scope = self.collector.requests(collection.term()).await?.scope();
+        let extent = scope.as_ref().map_or(MarkExtent::All, MarkExtent::Within);
+        let marked = self.mark(Some(run.condemned()), extent).await?;
         self.report.marked_again(run.condemned().len(), &marked);
         let objects = marked.unneeded.iter().map(|one| &one.object);
         // Before the first `Reap`, since pushes of its objects wait for the removal.

@@ -131,6 +131,11 @@ impl RequestRecord {
                 scope.retain(|key| !keys.contains(key));
             }
         }
+        self.scope()
+    }
+
+    /// The objects that the open requests cover.
+    pub(super) fn scope(&self) -> Option<BTreeSet<u64>> {
         (!self.open.is_empty()).then(|| self.keys().collect())
     }
 
