@@ -217,7 +217,7 @@ fn a_request_that_cannot_be_saved_is_carried_out() {
 fn finish_requests(registry: &mut Registry) {
     registry.restart();
     wait_until("the request ends", SOON, || {
-        !registry.root().join("roadstead/collection").exists()
+        !registry.root().join("roadstead/collection").is_file()
     });
 }
 

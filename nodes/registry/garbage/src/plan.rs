@@ -109,13 +109,8 @@ impl RemovalPlan {
         for repository in &mut repositories {
             repository.keep_images_in_use(&inventory.manifests);
             if let (MarkExtent::Survey { until }, true) = (extent, rules.untagged) {
-                Box::pin(keep_moved_since(
-                    store,
-                    repository,
-                    &mut inventory.digests,
-                    until,
-                ))
-                .await?;
+                let digests = &mut inventory.digests;
+                Box::pin(keep_moved_since(store, repository, digests, until)).await?;
             }
         }
         inventory.mark_fetched(store, &mut repositories).await?;
