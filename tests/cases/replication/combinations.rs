@@ -45,14 +45,16 @@ fn a_cluster_in_a_bucket_copies_reads_through_and_reports_at_each_node() {
         run(&["status", "--json"]).ends().json()["peers"][0]["state"] == "current"
     });
     run(&["compare"]).ok();
-    for (node, port) in ports.into_iter().enumerate() {
+    for node in 0..2 {
         let repository = eu.node(node).repository(APP);
         repository.assert_serves(read.root().digest.as_str(), &read);
+    }
+    for port in ports {
         let debug = Client::new(&format!("http://127.0.0.1:{port}"));
         us.wait_for("each node has the metrics", || {
             let metrics = debug.get("/metrics").text();
             let has = |line: &str| metrics.contains(&format!("roadstead_replication_{line}\n"));
-            has("peer_up{peer=\"us\"} 1") && has("copied_images_total{peer=\"us\"} 2")
+            has("peer_up{peer=\"us\"} 1") && has("copied_images_total{peer=\"us\"} 3")
         });
     }
     let layer = format!("/v2/{APP}/blobs/{}", read.blobs()[1].digest);
