@@ -1,10 +1,10 @@
 //! Doubtful access rules at a reload: the rights, the log, the metric and `Status`.
 
-use roadstead_tests::{scratch, wait_until};
+use roadstead_tests::{Client, registry, scratch, wait_until};
 use rustix::process::Signal;
 
 use super::Visitor;
-use crate::cluster::nodes::DEADLINE;
+use crate::cluster::nodes::{Cluster, DEADLINE};
 use crate::operations::observed;
 
 #[test]
@@ -49,4 +49,29 @@ access:
     assert!(!admits());
     assert_eq!(reports(), [false; 2]);
     assert!(!registry.log().contains("SIGHUP ignored"));
+}
+
+#[test]
+fn a_node_reloads_no_doubtful_rule() {
+    let (cluster, home) = (Cluster::start(0), scratch());
+    let users = home.path().join("htpasswd");
+    std::fs::write(&users, "").expect("a file");
+    let keys = format!(
+        "http: {{addr: '127.0.0.1:0'}}
+auth: {{htpasswd: {{realm: r, path: '{}'}}}}
+access: {{rules: [{{anonymous: true, actions: [pull], repositories: [a]}}]}}",
+        users.display()
+    );
+    let file = cluster.node_with(&keys, None);
+    let mut node = cluster.spawn(&file, 0);
+    let addr = node.wait_for_log("the node listens", DEADLINE, registry::announced);
+    let client = Client::new(&format!("http://{addr}"));
+    client.get("/v2/a/tags/list").expect_status(404);
+    let text = std::fs::read_to_string(&file).expect("a configuration");
+    std::fs::write(&file, text.replace("[a]", "['*'], except: [b]")).expect("a configuration");
+    wait_until("the node has read the file", DEADLINE, || {
+        let log = node.log();
+        log.contains("access.rules[0].except") || log.contains("access rules reloaded")
+    });
+    client.get("/v2/b/tags/list").expect_status(401);
 }

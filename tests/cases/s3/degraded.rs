@@ -146,6 +146,24 @@ probes: {{{key}: health}}"
 }
 
 #[test]
+fn the_probes_of_a_node_fail_with_the_bucket_too() {
+    let (seaweed, mut cluster) = (Seaweed::start(), Cluster::start(0));
+    let proxy = FaultProxy::to(seaweed.addr());
+    cluster.store_in(behind(&proxy, "a"));
+    let keys = "http: {addr: '127.0.0.1:0'}
+health: {storagedriver: {enabled: true, interval: 1s, threshold: 1}}
+probes: {root: health, requests: health}";
+    cluster.add_with(keys, None);
+    let client = cluster.node(0).client();
+    for (fault, status) in [(ProxyFault::Down, 503), (ProxyFault::None, 200)] {
+        proxy.set(fault);
+        wait_until(&format!("the probes give {status}"), SOON, || {
+            ["/", "/v2/", "/readyz"].map(|path| client.get(path).status) == [status; 3]
+        });
+    }
+}
+
+#[test]
 fn a_download_whose_store_hangs_ends_with_a_warning() {
     let seaweed = Seaweed::start();
     let proxy = FaultProxy::to(seaweed.addr());
