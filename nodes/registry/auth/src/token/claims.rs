@@ -44,7 +44,7 @@ pub(crate) struct Claims<Access> {
 /// Only a token server grants rights by the claim `access`. Other issuers may use the name for anything.
 pub(super) type IssuerClaims = Claims<IgnoredAny>;
 
-/// All claims, for rules. One that cannot be represented, such as the number `1e999`, is null and matches no rule.
+/// All claims, for rules. A claim that cannot be represented, such as the number `1e999`, is null and matches no rule.
 pub(super) fn all_claims(json: &[u8]) -> Result<Map<String, Value>, ClaimsMistake> {
     let claims: BTreeMap<String, &RawValue> =
         serde_json::from_slice(json).map_err(|_other| ClaimsMistake::Malformed)?;

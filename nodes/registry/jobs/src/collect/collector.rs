@@ -171,7 +171,7 @@ impl Collector {
         ended.await.unwrap_or(Err(StopReason::NotLeading))
     }
 
-    /// Ends the present run and all requests, also the `posted` one that this node may not have read yet. Objects whose
+    /// Ends the present run and all requests, also the `posted` request that this node may not have read yet. Objects whose
     /// removal has begun are removed.
     pub(crate) async fn cancel(&self, posted: Option<Uuid>) -> Result<(), StopReason> {
         let term = self.take_lead().await?;

@@ -44,7 +44,7 @@ pub(super) const CONDEMNED: usize = 30_000;
 /// Objects removed together. A push of one of them waits for all.
 pub(super) const REMOVED_TOGETHER: usize = 256;
 
-/// A push that a mark has met is complete within the pause. The limit is for one that was interrupted.
+/// A push that a mark has met is complete within the pause. The limit is for an interrupted push.
 const MARK_ATTEMPTS: usize = 4;
 const PUSH_PAUSE: Duration = Duration::from_millis(200);
 
