@@ -1,7 +1,6 @@
 //! TLS to nodes: the trusted authorities and the gateway's own certificate. Both are reloaded when their files change.
 
 use std::convert::Infallible;
-use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,7 +16,8 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 /// The TLS settings for connections to nodes. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("ClientTls({:?})", self.0.name)]
 pub struct ClientTls(Arc<ClientTlsState>);
 
 struct ClientTlsState {
@@ -179,13 +179,5 @@ impl ClientTlsFiles {
         };
         config.alpn_protocols = vec![self.alpn.as_bytes().to_vec()];
         Ok(config)
-    }
-}
-
-impl fmt::Debug for ClientTls {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ClientTls")
-            .field("name", &self.0.name)
-            .finish_non_exhaustive()
     }
 }

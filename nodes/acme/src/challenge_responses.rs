@@ -1,7 +1,6 @@
 //! Responses to the challenges of the certificate authority.
 
 use std::collections::HashMap;
-use std::fmt;
 use std::sync::Arc;
 
 use aws_lc_rs::digest::{SHA256, digest};
@@ -13,7 +12,8 @@ use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use crate::document::ChallengeResponse;
 
 /// Responses to HTTP-01 challenges. Cheap to clone.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, derive_more::Debug)]
+#[debug("ChallengeResponses")]
 pub struct ChallengeResponses(Arc<RwLock<HashMap<String, String>>>);
 
 impl ChallengeResponses {
@@ -35,12 +35,6 @@ impl ChallengeResponses {
         });
         let mut responses = self.0.write();
         *responses = answers.collect();
-    }
-}
-
-impl fmt::Debug for ChallengeResponses {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ChallengeResponses").finish_non_exhaustive()
     }
 }
 

@@ -42,7 +42,8 @@ pub use store::{DecryptionError, DocumentStoreError, Seal};
 pub type OnCertificateEvent = Arc<dyn Fn(CertificateEvent) + Send + Sync>;
 
 /// The certificate to order, and the storage for account, order and certificate.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Options({setting:?}, {hosts:?}, {storage:?})")]
 pub struct AcmeOptions {
     /// The section of the configuration, for messages: `http.tls.letsencrypt`.
     pub setting: &'static str,
@@ -61,7 +62,8 @@ pub struct AcmeOptions {
 }
 
 /// Binds the ACME account to a customer's account at the authority (RFC 8555, section 7.3.4).
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("ExternalAccountBinding({key_id:?})")]
 pub struct ExternalAccountBinding {
     pub key_id: String,
     /// In base64url.
@@ -124,24 +126,6 @@ impl ExternalAccountBinding {
         let key = URL_SAFE_NO_PAD.decode(self.key.trim_end_matches('='));
         let key = key.map_err(|_encoding| AcmeError::ExternalKey)?;
         Ok(ExternalAccountKey::new(self.key_id.clone(), &key))
-    }
-}
-
-impl fmt::Debug for ExternalAccountBinding {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ExternalAccountBinding")
-            .field("key_id", &self.key_id)
-            .finish_non_exhaustive()
-    }
-}
-
-impl fmt::Debug for AcmeOptions {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Options")
-            .field("setting", &self.setting)
-            .field("hosts", &self.hosts)
-            .field("storage", &self.storage)
-            .finish_non_exhaustive()
     }
 }
 

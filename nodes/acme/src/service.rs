@@ -2,7 +2,6 @@
 
 mod copies;
 
-use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,6 +26,8 @@ use crate::{AcmeError, AcmeOptions, AcmeStorage, CertificateEvent, order, renewa
 const FIRST_REFRESH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Orders, renews and serves a certificate.
+#[derive(derive_more::Debug)]
+#[debug("Acme({:?})", self.0.options.hosts)]
 pub struct Acme(Arc<AcmeService>);
 
 pub(crate) struct AcmeService {
@@ -312,14 +313,6 @@ impl AcmeService {
             let not_after = certificate.not_after();
             (self.options.on_event)(CertificateEvent::Serving { not_after });
         }
-    }
-}
-
-impl fmt::Debug for Acme {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Acme")
-            .field("hosts", &self.0.options.hosts)
-            .finish_non_exhaustive()
     }
 }
 

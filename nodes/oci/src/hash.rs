@@ -18,7 +18,8 @@ pub enum Hasher {
 /// The saved state of a [`Hasher`]: the algorithm and the internal state of the hash function.
 ///
 /// The log of upload sessions contains these bytes, so their format is frozen (see the golden test).
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]
+#[debug("HashState({})", self.algorithm)]
 pub struct HashState {
     algorithm: Algorithm,
     state: Vec<u8>,
@@ -98,12 +99,6 @@ impl HashState {
 impl fmt::Debug for Hasher {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Hasher({})", self.algorithm())
-    }
-}
-
-impl fmt::Debug for HashState {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "HashState({})", self.algorithm)
     }
 }
 

@@ -1,6 +1,5 @@
 //! The contents of a file, and the certificates and keys in it.
 
-use std::fmt;
 use std::fs::{File, Metadata};
 use std::io::Read as _;
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -18,7 +17,8 @@ use crate::{FileError, FileFault, pem, text};
 pub const LARGEST: u64 = 4 << 20;
 
 /// The contents and the path of a file. `Debug` prints only the path.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("Contents({path:?})")]
 pub struct Contents {
     path: PathBuf,
     bytes: Vec<u8>,
@@ -127,14 +127,6 @@ pub fn authorities(path: &Path) -> Result<RootCertStore, FileError> {
     let mut roots = RootCertStore::empty();
     Contents::read(path)?.add_authorities(&mut roots)?;
     Ok(roots)
-}
-
-impl fmt::Debug for Contents {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Contents")
-            .field("path", &self.path)
-            .finish_non_exhaustive()
-    }
 }
 
 fn read(path: &Path, largest: u64) -> Result<(Vec<u8>, Metadata), FileFault> {

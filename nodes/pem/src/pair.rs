@@ -1,7 +1,6 @@
 //! A private key with its certificate chain.
 
 use std::collections::VecDeque;
-use std::fmt;
 use std::path::Path;
 
 use base64::Engine as _;
@@ -14,6 +13,8 @@ use x509_parser::prelude::FromDer as _;
 use crate::{Contents, FileError, FileFault};
 
 /// A private key and its chain. `Debug` prints neither.
+#[derive(derive_more::Debug)]
+#[debug("Pair")]
 pub struct Pair {
     /// The certificate of the key, then its issuers as far as the file has them, then the others.
     pub chain: Vec<CertificateDer<'static>>,
@@ -134,11 +135,5 @@ fn issued(issuer: &CertificateDer<'_>, certificate: &CertificateDer<'_>) -> bool
             issuer.subject().as_raw() == certificate.issuer().as_raw()
         }
         _ => false,
-    }
-}
-
-impl fmt::Debug for Pair {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Pair").finish_non_exhaustive()
     }
 }

@@ -55,6 +55,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 pub type LeaseReader = Box<dyn Fn() -> LeaseStatus + Send + Sync>;
 
 /// A node that has opened the storage.
+#[derive(derive_more::Debug)]
+#[debug("StartingNode")]
 pub struct StartingNode {
     pub id: Uuid,
     /// Ends when the storage is claimed.
@@ -66,6 +68,8 @@ pub struct StartingNode {
 }
 
 /// A node before it joins.
+#[derive(derive_more::Debug)]
+#[debug("JoiningNode")]
 pub struct JoiningNode {
     metadata: Arc<dyn Metadata>,
     pub cluster: ClusterId,
@@ -139,12 +143,6 @@ pub async fn open(config: &Config) -> Result<OpenStorage> {
     })
 }
 
-impl std::fmt::Debug for StartingNode {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("StartingNode").finish_non_exhaustive()
-    }
-}
-
 impl StartingNode {
     /// The metadata service, also before the storage is claimed.
     pub fn metadata(&self) -> Arc<dyn Metadata> {
@@ -166,12 +164,6 @@ impl StartingNode {
                 clock_offset: remote.clock_offset(),
             }
         })
-    }
-}
-
-impl std::fmt::Debug for JoiningNode {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("JoiningNode").finish_non_exhaustive()
     }
 }
 

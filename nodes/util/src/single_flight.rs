@@ -4,7 +4,6 @@
 //! number of calls: that is up to the caller.
 
 use std::collections::HashMap;
-use std::fmt;
 use std::hash::Hash;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -13,7 +12,8 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 /// The result of one call, for any number of callers.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Flight")]
 pub struct Flight<V>(watch::Receiver<Option<V>>);
 
 impl<V: Clone + Send + Sync + 'static> Flight<V> {
@@ -39,6 +39,9 @@ impl<V: Clone + Send + Sync + 'static> Flight<V> {
 }
 
 /// Calls in progress, by key. Only equal keys share a call, so a key must hold all that the result depends on.
+#[derive(derive_more::Debug)]
+// Keys and results may be credentials.
+#[debug("SingleFlight")]
 pub struct SingleFlight<K, V>(Arc<Mutex<HashMap<K, Flight<V>>>>);
 
 impl<K, V> SingleFlight<K, V>
@@ -97,19 +100,6 @@ impl<K: Eq + Hash, V> Drop for Registration<K, V> {
 impl<K, V> Default for SingleFlight<K, V> {
     fn default() -> Self {
         Self(Arc::default())
-    }
-}
-
-// Keys and results may be credentials.
-impl<K, V> fmt::Debug for SingleFlight<K, V> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("SingleFlight")
-    }
-}
-
-impl<V> fmt::Debug for Flight<V> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Flight")
     }
 }
 

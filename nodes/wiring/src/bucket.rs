@@ -1,7 +1,6 @@
 //! Storage in a bucket or a container: connecting, and errors that name its settings.
 
 use std::borrow::Cow;
-use std::fmt;
 use std::sync::Arc;
 
 use anyhow::{Result, bail};
@@ -113,7 +112,8 @@ async fn fenced(driver: ObjectDriver, writers: Writers) -> Result<ObjectDriver> 
 }
 
 /// A root directory in an object store, for messages. A URL that stands for a name has no password here.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, derive_more::Display)]
+#[display("the {} {}, under /{}", self.kind, self.name, self.root)]
 pub struct BucketLocation<'a> {
     /// The driver's section.
     section: &'static str,
@@ -170,11 +170,5 @@ impl<'a> BucketLocation<'a> {
             ),
             ClaimError::Store(error) => anyhow::anyhow!("{section}.{kind}: {name}: {error}"),
         }
-    }
-}
-
-impl fmt::Display for BucketLocation<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the {} {}, under /{}", self.kind, self.name, self.root)
     }
 }

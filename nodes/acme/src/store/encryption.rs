@@ -1,7 +1,5 @@
 //! Encryption of the state in the metadata service: people with access to its disks and backups must not get private keys.
 
-use std::fmt;
-
 use aws_lc_rs::aead::{AES_256_GCM, Aad, NONCE_LEN, Nonce, RandomizedNonceKey};
 use aws_lc_rs::error::Unspecified;
 use aws_lc_rs::hkdf::{HKDF_SHA256, KeyType, Salt};
@@ -24,6 +22,8 @@ pub struct DecryptionError;
 
 /// AES-256-GCM with random nonces. States are written a few times in weeks: after a hundred million writes, the chance of a
 /// repeated nonce is one in ten million million.
+#[derive(derive_more::Debug)]
+#[debug("Seal")]
 pub struct Seal {
     key: RandomizedNonceKey,
     bytes: [u8; KEY_BYTES],
@@ -88,12 +88,6 @@ impl Seal {
         let length = opened.map_err(|_other_key| DecryptionError)?.len();
         content.truncate(length);
         Ok(content)
-    }
-}
-
-impl fmt::Debug for Seal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Seal").finish_non_exhaustive()
     }
 }
 

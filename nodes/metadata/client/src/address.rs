@@ -1,7 +1,6 @@
 //! Each address belongs to one node. A second node with the same address takes it only when the first has certainly
 //! ended; otherwise its start fails with the name of the first.
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,16 +30,11 @@ const ENDED_WITHIN: Duration = LEASE
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The node that holds an address.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, derive_more::Display)]
+#[display("node {} (version {})", self.node, self.version)]
 pub struct AddressHolder {
     pub node: NodeId,
     pub version: String,
-}
-
-impl fmt::Display for AddressHolder {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "node {} (version {})", self.node, self.version)
-    }
 }
 
 /// Waits until no other node holds the address. Returns the epoch of the latest lease there, 0 for none.

@@ -2,7 +2,6 @@
 
 mod changes;
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -73,7 +72,8 @@ pub trait EpochHook: Send + Sync {
 }
 
 /// Callbacks of a node, run before it uses a lease.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, derive_more::Debug)]
+#[debug("LeaseHooks")]
 pub struct LeaseHooks {
     /// Whether the previous node at the address has ended; absent where addresses are never shared.
     pub has_ended: Option<HasEnded>,
@@ -81,12 +81,6 @@ pub struct LeaseHooks {
     pub secrets: Option<SecretsHook>,
     pub changes: ChangeHooks,
     pub epochs: Option<Arc<dyn EpochHook>>,
-}
-
-impl fmt::Debug for LeaseHooks {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("LeaseHooks").finish_non_exhaustive()
-    }
 }
 
 /// Why a node cannot join.

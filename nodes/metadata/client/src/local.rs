@@ -3,7 +3,6 @@
 mod writer;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,6 +58,8 @@ pub fn read_state(path: &Path) -> Result<Vec<u8>, LogOpenError> {
 }
 
 /// A metadata service in this process.
+#[derive(derive_more::Debug)]
+#[debug("LocalMetadata")]
 pub struct LocalMetadata {
     machine: Arc<RwLock<Machine>>,
     proposals: mpsc::Sender<Vec<QueuedProposal>>,
@@ -281,12 +282,6 @@ impl Metadata for LocalMetadata {
     async fn now(&self) -> Result<Timestamp, Unavailable> {
         let clock = Timestamp::from((self.clock)());
         Ok(self.read(|machine| machine.present(clock)))
-    }
-}
-
-impl fmt::Debug for LocalMetadata {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("LocalMetadata").finish_non_exhaustive()
     }
 }
 

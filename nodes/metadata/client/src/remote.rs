@@ -8,7 +8,6 @@ mod leader_clock;
 mod retry;
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -63,6 +62,8 @@ pub struct RemoteStats {
 }
 
 /// The metadata service of a raft group.
+#[derive(derive_more::Debug)]
+#[debug("RemoteMetadata")]
 pub struct RemoteMetadata {
     group: GroupClient,
     clock: LeaderClock,
@@ -380,12 +381,6 @@ impl Metadata for RemoteMetadata {
 
     async fn now(&self) -> Result<Timestamp, Unavailable> {
         self.leader_time().await
-    }
-}
-
-impl fmt::Debug for RemoteMetadata {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RemoteMetadata").finish_non_exhaustive()
     }
 }
 

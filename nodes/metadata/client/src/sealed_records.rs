@@ -4,14 +4,14 @@
 //! the document. Numbers are big-endian.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use roadstead_machine::{MAX_DOCUMENT, MAX_RECORDS, Machine, RecordId};
 
 const FORM: u8 = 1;
 
 /// The sealed document of each record.
-#[derive(Clone, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq, derive_more::Debug)]
+#[debug("SealedRecords({version:?})")]
 pub struct SealedRecords {
     /// Changes with each write.
     pub version: u64,
@@ -57,14 +57,6 @@ impl SealedRecords {
         }
         let version = u64::from_be_bytes(*version);
         Some(Self { version, documents })
-    }
-}
-
-impl fmt::Debug for SealedRecords {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SealedRecords")
-            .field("version", &self.version)
-            .finish_non_exhaustive()
     }
 }
 

@@ -3,7 +3,6 @@
 //! A new secret signs only once every node accepts it. Each node reads it before its next lease renewal, so that is so
 //! one lease later. Signatures of the former secret stay valid for a day.
 
-use std::fmt;
 use std::time::Duration;
 
 use roadstead_machine::{Machine, Timestamp};
@@ -11,7 +10,8 @@ use roadstead_machine::{Machine, Timestamp};
 use crate::lease_keeper::{LEASE, LEASE_MARGIN};
 
 /// A signing secret, with times relative to the answer that brought it.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("SigningSecret({age:?}, {good_for:?})")]
 pub struct SigningSecret {
     pub bytes: Vec<u8>,
     /// How long it has been the newest, or was before it was replaced.
@@ -50,14 +50,5 @@ impl SigningSecrets {
             all: all.collect(),
             since: machine.secret_since(),
         }
-    }
-}
-
-impl fmt::Debug for SigningSecret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SigningSecret")
-            .field("age", &self.age)
-            .field("good_for", &self.good_for)
-            .finish_non_exhaustive()
     }
 }

@@ -1,7 +1,6 @@
 //! A node's side of a change of `http.secret` or `auth`: whether the members know the commands, and the steps that a
 //! refused node names.
 
-use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -47,17 +46,12 @@ impl AuthStatus {
 }
 
 /// `http.previoussecret` of a node.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("PreviousSecret")]
 pub struct PreviousSecret {
     pub id: SecretId,
     /// Receives whether the node has to sign with it, before each renewal of the lease.
     pub signs: Arc<dyn Fn(bool) + Send + Sync>,
-}
-
-impl fmt::Debug for PreviousSecret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PreviousSecret").finish_non_exhaustive()
-    }
 }
 
 /// Members of an earlier release, which would stop at a command that changes a setting.

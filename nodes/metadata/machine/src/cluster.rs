@@ -11,7 +11,6 @@ mod changes;
 mod command;
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -82,7 +81,8 @@ struct ReplacedSecret {
 }
 
 /// A secret, and when it is valid.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, derive_more::Debug)]
+#[debug("SecretVersion({since:?}, {good_until:?})")]
 pub struct SecretVersion<'a> {
     pub bytes: &'a [u8],
     /// When it became the newest.
@@ -91,17 +91,9 @@ pub struct SecretVersion<'a> {
     pub good_until: Option<Timestamp>,
 }
 
-impl fmt::Debug for SecretVersion<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SecretVersion")
-            .field("since", &self.since)
-            .field("good_until", &self.good_until)
-            .finish_non_exhaustive()
-    }
-}
-
 /// Nodes, shared settings and former secrets.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]
+#[debug("Cluster({nodes:?}, {shared:?}, {epochs:?})")]
 pub(crate) struct ClusterState {
     id: Option<ClusterId>,
     nodes: Nodes,
@@ -371,16 +363,6 @@ fn joining(address: String, version: String, now: Timestamp) -> Node {
         epoch: 0,
         joined: now,
         draining: false,
-    }
-}
-
-impl fmt::Debug for ClusterState {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Cluster")
-            .field("nodes", &self.nodes)
-            .field("shared", &self.shared)
-            .field("epochs", &self.epochs)
-            .finish_non_exhaustive()
     }
 }
 

@@ -4,7 +4,6 @@ mod earlier;
 mod uploads;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -34,7 +33,8 @@ pub const REMEMBER_FOR: Duration = Duration::from_hours(1);
 pub const MAX_SEGMENTS: usize = 100_000;
 
 /// The replicated state.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]
+#[debug("Machine({now:?}, {sessions:?}, {cluster:?})")]
 pub struct Machine {
     /// The latest time in the log. An older entry (a clock was set back) counts as this.
     now: Timestamp,
@@ -239,16 +239,6 @@ impl Machine {
         Outcome::Unheld {
             staging_keys: unheld.into_iter().collect(),
         }
-    }
-}
-
-impl fmt::Debug for Machine {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Machine")
-            .field("now", &self.now)
-            .field("sessions", &self.sessions)
-            .field("cluster", &self.cluster)
-            .finish_non_exhaustive()
     }
 }
 

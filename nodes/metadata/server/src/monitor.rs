@@ -1,7 +1,5 @@
 //! Metrics and health of a member.
 
-use std::fmt;
-
 use openraft::ServerState;
 use roadstead_telemetry::metrics::{MemberMetrics, RaftRole, RaftStatus};
 
@@ -10,7 +8,8 @@ use crate::store::MemberStore;
 use crate::types::Raft;
 
 /// Reads the state of a running member. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("MemberMonitor")]
 pub struct MemberMonitor {
     raft: Raft,
     store: MemberStore,
@@ -102,11 +101,5 @@ fn role(state: ServerState) -> RaftRole {
         ServerState::Candidate => RaftRole::Candidate,
         ServerState::Learner => RaftRole::Learner,
         ServerState::Shutdown => RaftRole::Stopped,
-    }
-}
-
-impl fmt::Debug for MemberMonitor {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("MemberMonitor").finish_non_exhaustive()
     }
 }

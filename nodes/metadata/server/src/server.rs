@@ -1,7 +1,6 @@
 //! A process that runs one member, until it is drained or its disk fails.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -24,6 +23,8 @@ const FILE: &str = "raft.redb";
 const IMPORT_BYTES: usize = 32 << 20;
 
 /// Options of a member.
+#[derive(derive_more::Debug)]
+#[debug("Options({id:?})")]
 pub struct MemberOptions {
     /// The id of this member in `peers`.
     pub id: u64,
@@ -64,26 +65,12 @@ pub enum MemberFailure {
 }
 
 /// A member that is open, and does not serve yet.
+#[derive(derive_more::Debug)]
+#[debug("Server({id:?})")]
 pub struct Server {
     id: u64,
     identity: ClusterIdentity,
     member: RaftMember,
-}
-
-impl fmt::Debug for MemberOptions {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Options")
-            .field("id", &self.id)
-            .finish_non_exhaustive()
-    }
-}
-
-impl fmt::Debug for Server {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Server")
-            .field("id", &self.id)
-            .finish_non_exhaustive()
-    }
 }
 
 impl Server {

@@ -1,7 +1,5 @@
 //! Replicated types and their encoding: a version byte, then postcard.
 
-use std::fmt;
-
 use roadstead_machine::{LogEntry, Outcome, Timestamp, decode_entry, encode_entry};
 use serde::de::{DeserializeOwned, Error as _};
 use serde::ser::Error as _;
@@ -45,11 +43,13 @@ pub(crate) struct Member {
 }
 
 /// The payload of a log entry.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]
 pub(crate) enum LogPayload {
     /// Proposals that share one sync.
+    #[debug("Commands({})", _0.len())]
     Commands(Vec<BatchedCommand>),
     /// An initial state; ignored if the group has one.
+    #[debug("Import({} bytes)", _0.len())]
     Import(Vec<u8>),
 }
 
@@ -64,7 +64,8 @@ pub(crate) struct BatchedCommand {
 
 /// The outcomes of the commands in a log entry; `None` if it was applied too late. An ignored import has a
 /// single `None`.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]
+#[debug("EntryOutcomes({})", self.0.len())]
 pub(crate) struct EntryOutcomes(pub Vec<Option<Outcome>>);
 
 /// Machine entries keep their own version byte inside the log's.
@@ -76,21 +77,6 @@ fn versioned<S: Serializer>(entry: &LogEntry, serializer: S) -> Result<S::Ok, S:
 fn from_versioned<'de, D: Deserializer<'de>>(deserializer: D) -> Result<LogEntry, D::Error> {
     let bytes = Vec::<u8>::deserialize(deserializer)?;
     decode_entry(&bytes).map_err(D::Error::custom)
-}
-
-impl fmt::Debug for LogPayload {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Commands(commands) => write!(f, "Commands({})", commands.len()),
-            Self::Import(state) => write!(f, "Import({} bytes)", state.len()),
-        }
-    }
-}
-
-impl fmt::Debug for EntryOutcomes {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "EntryOutcomes({})", self.0.len())
-    }
 }
 
 const VERSION: u8 = 1;

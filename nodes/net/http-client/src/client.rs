@@ -1,7 +1,6 @@
 //! The HTTP client: a pool of connections, time limits, bounded responses, redirects.
 
 use std::error::Error as StdError;
-use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -44,7 +43,8 @@ const NOT_TLS: &str = "InvalidContentType";
 pub(crate) type BoxError = Box<dyn StdError + Send + Sync>;
 
 /// Sends requests, and keeps connections for the next ones. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Client")]
 pub struct Client {
     pool: Pool<Connector, UnsyncBoxBody<Bytes, BoxError>>,
     /// Given to requests that a proxy reads; requests through a tunnel need none.
@@ -258,12 +258,6 @@ pub async fn reach(options: &ClientOptions, url: &Uri) -> Result<(), RequestErro
     connected
         .map(drop)
         .map_err(|error| RequestError::connecting(error_chain(&*error)))
-}
-
-impl fmt::Debug for Client {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Client")
-    }
 }
 
 #[cfg(test)]

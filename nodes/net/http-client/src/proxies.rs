@@ -14,7 +14,8 @@ use ipnet::IpNet;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 /// The values of `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY`. Empty ones have no effect. They may contain passwords.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, derive_more::Debug)]
+#[debug("Variables")]
 pub struct Variables {
     /// For URLs that begin with `http:`.
     pub http: String,
@@ -22,12 +23,6 @@ pub struct Variables {
     pub https: String,
     /// Hosts that are reached directly.
     pub no: String,
-}
-
-impl fmt::Debug for Variables {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Variables")
-    }
 }
 
 /// The proxies of the environment.

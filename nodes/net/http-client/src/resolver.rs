@@ -1,6 +1,5 @@
 //! Name resolution with a bounded number of threads.
 
-use std::fmt;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::pin::Pin;
@@ -16,7 +15,8 @@ type LookUp = dyn Fn(&str) -> io::Result<Vec<SocketAddr>> + Send + Sync;
 /// The operating system's resolver blocks its thread while name servers do not answer, and cannot be cancelled. Requests
 /// time out earlier: without a bound, each would leave a thread behind in the pool that the storage driver reads and
 /// writes with.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Resolver")]
 pub(crate) struct Resolver {
     permits: Arc<Semaphore>,
     look_up: Arc<LookUp>,
@@ -48,12 +48,6 @@ impl Resolver {
             found
         });
         Ok(blocking.await.map_err(io::Error::other)??.into_iter())
-    }
-}
-
-impl fmt::Debug for Resolver {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Resolver")
     }
 }
 

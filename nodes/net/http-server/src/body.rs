@@ -1,6 +1,5 @@
 //! Request bodies as they arrive, and response bodies as they are sent.
 
-use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -29,6 +28,8 @@ const LINGER: Duration = Duration::from_secs(5);
 const HOLD: Duration = Duration::from_secs(1);
 
 /// A request body, read in chunks.
+#[derive(derive_more::Debug)]
+#[debug("Body")]
 pub struct Body {
     pieces: BoxStream<'static, Result<Bytes, BodyError>>,
     idle: Duration,
@@ -147,12 +148,6 @@ async fn linger(mut pieces: BoxStream<'static, Result<Bytes, BodyError>>) {
         tokio::time::sleep(HOLD).await;
     };
     let _ended_or_not = tokio::time::timeout(LINGER, discard).await;
-}
-
-impl fmt::Debug for Body {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Body")
-    }
 }
 
 /// The pieces of a body in one buffer, whose memory is reserved as they arrive.

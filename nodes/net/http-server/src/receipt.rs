@@ -38,7 +38,8 @@ const VALIDITY: Duration = Duration::from_mins(1);
 const MAX_AGE: Duration = Duration::from_hours(24);
 
 /// Signs and verifies receipts. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("ReceiptKey")]
 pub struct ReceiptKey {
     /// The only key, or that of the previous secret.
     oldest: Hmac<Sha256>,
@@ -163,12 +164,6 @@ impl fmt::Debug for ReceiptRequest<'_> {
             .field("method", self.method)
             .field("target", &self.target)
             .finish_non_exhaustive()
-    }
-}
-
-impl fmt::Debug for ReceiptKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("ReceiptKey")
     }
 }
 

@@ -14,7 +14,6 @@
 
 mod collection;
 
-use std::fmt;
 use std::sync::Arc;
 
 use axum::body::Body;
@@ -29,7 +28,8 @@ use crate::registry::Registry;
 use crate::responses::{json as json_answer, page_not_found, set};
 
 /// The services of the debug address.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Debug")]
 pub struct Debug {
     pub registry: Arc<Registry>,
     pub health: Health,
@@ -43,12 +43,6 @@ pub type MetricsText = Arc<dyn Fn() -> String + Send + Sync>;
 
 /// Collects the variables for a request.
 pub type DebugVars = Arc<dyn Fn() -> Value + Send + Sync>;
-
-impl fmt::Debug for Debug {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Debug").finish_non_exhaustive()
-    }
-}
 
 /// The debug address as an HTTP service.
 pub fn debug_router(debug: Debug) -> axum::Router {
@@ -80,7 +74,8 @@ async fn refuse_browsers(request: Request, next: Next) -> Response<Body> {
 }
 
 /// The state of a process that is not a registry.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("ProcessStatus")]
 pub struct ProcessStatus {
     /// Renders `/metrics`.
     pub metrics: MetricsText,
@@ -90,12 +85,6 @@ pub struct ProcessStatus {
 
 /// Returns the reason why a process is not ready.
 pub type ReadinessProblem = Arc<dyn Fn() -> Option<String> + Send + Sync>;
-
-impl fmt::Debug for ProcessStatus {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ProcessStatus").finish_non_exhaustive()
-    }
-}
 
 /// `/metrics`, `/livez` and `/readyz` of a process that is not a registry.
 pub fn status_router(status: ProcessStatus) -> axum::Router {

@@ -1,7 +1,6 @@
 //! Health checks: each probes at an interval, and fails after a number of failures in a row.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,6 +29,8 @@ const PROBE_WITHIN: Duration = Duration::from_secs(30);
 const READY_WITHIN: Duration = Duration::from_millis(900);
 
 /// A probe with its schedule.
+#[derive(derive_more::Debug)]
+#[debug("Check({name:?})")]
 pub struct HealthCheck {
     /// The name in logs and in `/readyz`, which needs no login.
     pub name: String,
@@ -253,14 +254,6 @@ pub fn within(
         result.unwrap_or_else(|_elapsed| Err(format!("no answer within {limit:?}")))
     }
     .boxed()
-}
-
-impl fmt::Debug for HealthCheck {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Check")
-            .field("name", &self.name)
-            .finish_non_exhaustive()
-    }
 }
 
 #[cfg(test)]

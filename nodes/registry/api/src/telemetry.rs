@@ -6,19 +6,14 @@ use roadstead_telemetry::access::AccessLog;
 use roadstead_telemetry::metrics::Metrics;
 use roadstead_util::{Clock, system_clock};
 
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("RequestTelemetry")]
 pub struct RequestTelemetry {
     /// `None` if metrics are not served.
     pub metrics: Option<Metrics>,
     pub access_log: Option<AccessLog>,
     /// Also dates the forms of the web UI, and checks the receipts of gateways.
     pub clock: Clock,
-}
-
-impl std::fmt::Debug for RequestTelemetry {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("RequestTelemetry").finish_non_exhaustive()
-    }
 }
 
 impl RequestTelemetry {

@@ -9,8 +9,6 @@
 mod scope;
 mod store;
 
-use std::fmt;
-
 use sha2::{Digest as _, Sha256};
 use zeroize::Zeroizing;
 
@@ -24,6 +22,8 @@ const CHECKSUM_LENGTH: usize = 6;
 const ALPHABET: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
 
 /// The text of an access token. Never printed by accident.
+#[derive(derive_more::Debug)]
+#[debug("AccessTokenSecret")]
 pub struct AccessTokenSecret(Zeroizing<String>);
 
 impl AccessTokenSecret {
@@ -60,12 +60,6 @@ impl AccessTokenSecret {
     /// For its owner, once.
     pub fn expose(&self) -> &str {
         &self.0
-    }
-}
-
-impl fmt::Debug for AccessTokenSecret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("AccessTokenSecret")
     }
 }
 

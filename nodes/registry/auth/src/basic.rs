@@ -1,7 +1,5 @@
 //! `Authorization: Basic` (RFC 7617), and the schemes of `Authorization` headers.
 
-use std::fmt;
-
 use base64::Engine as _;
 use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
@@ -16,15 +14,11 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 );
 
 /// A user name and a password, not verified yet.
+#[derive(derive_more::Debug)]
+#[debug("BasicCredentials")]
 pub(crate) struct BasicCredentials {
     pub(crate) user: String,
     pub(crate) password: Zeroizing<String>,
-}
-
-impl fmt::Debug for BasicCredentials {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("BasicCredentials")
-    }
 }
 
 /// The content of an `Authorization` header.

@@ -10,7 +10,6 @@
 //! in base64url. Since the signature covers the hash of the password or access token, a token becomes invalid with a new
 //! password, and the signing key alone is not enough to forge one: that also needs the stored hashes.
 
-use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use base64::Engine as _;
@@ -45,7 +44,8 @@ const NAME_AT: usize = 17;
 const MAC_LEN: usize = 32;
 
 /// A token for a client.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("IssuedToken")]
 pub struct IssuedToken {
     /// For `Authorization: Bearer`.
     pub token: String,
@@ -55,13 +55,9 @@ pub struct IssuedToken {
     pub issued_at: SystemTime,
 }
 
-impl fmt::Debug for IssuedToken {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("IssuedToken").finish_non_exhaustive()
-    }
-}
-
 /// Issues and verifies these tokens.
+#[derive(derive_more::Debug)]
+#[debug("TokenIssuer")]
 pub(crate) struct TokenIssuer {
     keys: TokenKeys,
     realm: String,
@@ -245,12 +241,6 @@ fn times(signed: &[u8]) -> Option<[u64; 2]> {
         u64::from_be_bytes(*issued),
         u64::from_be_bytes(*expires.first_chunk()?),
     ])
-}
-
-impl fmt::Debug for TokenIssuer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("TokenIssuer")
-    }
 }
 
 #[cfg(test)]

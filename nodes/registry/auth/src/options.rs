@@ -1,6 +1,5 @@
 //! The options of an [`Authenticator`](crate::Authenticator).
 
-use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -55,7 +54,8 @@ impl From<AuthSettings> for AuthOptions {
 }
 
 /// The valid keys: the first signs, all verify. Read again for each token.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("TokenKeys")]
 pub struct TokenKeys(Arc<dyn Fn() -> Vec<TokenKey> + Send + Sync>);
 
 impl TokenKeys {
@@ -74,14 +74,9 @@ impl From<TokenKey> for TokenKeys {
     }
 }
 
-impl fmt::Debug for TokenKeys {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("TokenKeys")
-    }
-}
-
 /// A key that signs tokens of this registry.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("TokenKey")]
 pub struct TokenKey(Zeroizing<[u8; 32]>);
 
 impl TokenKey {
@@ -99,11 +94,5 @@ impl TokenKey {
 impl From<[u8; 32]> for TokenKey {
     fn from(key: [u8; 32]) -> Self {
         Self(Zeroizing::new(key))
-    }
-}
-
-impl fmt::Debug for TokenKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("TokenKey")
     }
 }

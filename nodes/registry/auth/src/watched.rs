@@ -1,6 +1,5 @@
 //! A file that is read again after changes. An invalid new version is ignored, and the old one stays in use.
 
-use std::fmt;
 use std::fs::Metadata;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
@@ -39,6 +38,8 @@ pub enum WatchedFileError {
 type Parse<T> = fn(&[u8]) -> Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 /// The last valid version of a file.
+#[derive(derive_more::Debug)]
+#[debug("WatchedFile({path:?})")]
 pub(crate) struct WatchedFile<T> {
     path: PathBuf,
     parse: Parse<T>,
@@ -137,14 +138,6 @@ impl<T> WatchedContent<T> {
             tracing::info!(path = %path.display(), "changed file loaded");
         }
         Ok(())
-    }
-}
-
-impl<T> fmt::Debug for WatchedFile<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("WatchedFile")
-            .field("path", &self.path)
-            .finish_non_exhaustive()
     }
 }
 

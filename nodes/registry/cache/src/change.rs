@@ -1,6 +1,5 @@
 //! Changes of tags and links, for others that remember answers of the store.
 
-use std::fmt;
 use std::sync::Arc;
 
 use parking_lot::RwLock;
@@ -32,7 +31,8 @@ pub enum Dropped<'a> {
 
 type Listener = Arc<dyn Fn(Dropped<'_>) + Send + Sync>;
 
-#[derive(Default)]
+#[derive(Default, derive_more::Debug)]
+#[debug("Listeners")]
 pub(crate) struct Listeners(RwLock<Vec<Listener>>);
 
 impl Listeners {
@@ -44,11 +44,5 @@ impl Listeners {
         for listener in self.0.read().iter() {
             listener(dropped);
         }
-    }
-}
-
-impl fmt::Debug for Listeners {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Listeners")
     }
 }

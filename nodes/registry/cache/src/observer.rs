@@ -1,11 +1,11 @@
 //! Observations of the cache, for metrics.
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Receives each observation. It must return at once.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("CacheObserver")]
 pub struct CacheObserver(Arc<dyn Fn(CacheObservation) + Send + Sync>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,11 +48,5 @@ impl CacheObserver {
 impl Default for CacheObserver {
     fn default() -> Self {
         Self::new(|_| {})
-    }
-}
-
-impl fmt::Debug for CacheObserver {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("CacheObserver")
     }
 }

@@ -1,6 +1,5 @@
 //! Options of the cache.
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -44,7 +43,8 @@ pub struct LeaseOptions {
 /// Reports whether this process still has the store for itself; must not block. When the condition holds again, earlier
 /// entries are valid again. If another process may have deleted content meanwhile, use
 /// [`Cache::trust`](crate::Cache::trust) instead.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("TrustedWhile")]
 pub struct TrustedWhile(Arc<dyn Fn() -> bool + Send + Sync>);
 
 impl TrustedWhile {
@@ -61,12 +61,6 @@ impl TrustedWhile {
 impl Default for TrustedWhile {
     fn default() -> Self {
         Self::new(|| true)
-    }
-}
-
-impl fmt::Debug for TrustedWhile {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("TrustedWhile")
     }
 }
 
@@ -112,18 +106,13 @@ pub struct RedisOptions {
 }
 
 /// TLS for connections to Redis servers and sentinels.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, derive_more::Debug)]
+#[debug("TlsPem")]
 pub struct TlsPem {
     /// The client certificate and its key, in PEM. `None`: the client sends no certificate.
     pub identity: Option<(Vec<u8>, Vec<u8>)>,
     /// The certificate authorities that verify the servers' certificates, in PEM. `None`: the system's.
     pub authorities: Option<Vec<u8>>,
-}
-
-impl fmt::Debug for TlsPem {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("TlsPem")
-    }
 }
 
 /// Timeouts for Redis. After a timeout, requests continue without it.

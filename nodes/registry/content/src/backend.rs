@@ -5,7 +5,6 @@ mod damage;
 pub(crate) mod links;
 pub(crate) mod removal;
 
-use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -49,7 +48,8 @@ pub enum ContentChange<'a> {
 
 /// Storage, metadata service, cache and lease of this process. Its methods read and write links, so that they are safe
 /// from garbage collection, deletions at other nodes, and damage. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Backend({store:?})")]
 pub struct Backend {
     pub store: Arc<dyn Driver>,
     /// The store for pulls: in a bucket, equal reads at the same time cost one request.
@@ -250,13 +250,5 @@ impl Backend {
     pub async fn forget(&self, key: &CacheKey) {
         tracing::warn!(name = %key.name, digest = %key.digest, "removed from the cache: it is no longer in the storage");
         self.cache.begin_removal(key).await.end().await;
-    }
-}
-
-impl fmt::Debug for Backend {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Backend")
-            .field("store", &self.store)
-            .finish_non_exhaustive()
     }
 }

@@ -1,6 +1,5 @@
 //! The secrets that all nodes share: the newest signs, and all valid ones verify.
 
-use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -14,7 +13,8 @@ use roadstead_oci::Name;
 use crate::upload_token::{SessionTokens, UploadState};
 
 /// Signs and verifies the ids and states of upload sessions, and derives keys for other purposes. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("SigningKeys")]
 pub struct SigningKeys {
     elapsed: BootClock,
     ring: Arc<RwLock<Ring>>,
@@ -187,12 +187,6 @@ impl SigningKeys {
             .chain(second)
             .filter_map(ask)
             .collect()
-    }
-}
-
-impl fmt::Debug for SigningKeys {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("SigningKeys")
     }
 }
 

@@ -1,7 +1,5 @@
 //! Records the events of one node.
 
-use std::fmt;
-
 use futures::future::join_all;
 use roadstead_oci::{Digest, Name, Tag};
 use time::OffsetDateTime;
@@ -11,19 +9,14 @@ use crate::event::{Event, EventActor, EventKind, EventRequest, EventSource, Even
 use crate::service::Events;
 
 /// Records events. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Notifier")]
 pub struct Notifier {
     pub events: Events,
     /// Identifies this node.
     pub source: EventSource,
     /// Adds the references of a manifest to its event.
     pub include_references: bool,
-}
-
-impl fmt::Debug for Notifier {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Notifier").finish_non_exhaustive()
-    }
 }
 
 impl Notifier {

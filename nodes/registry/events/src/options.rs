@@ -1,6 +1,5 @@
 //! Options of notifications, and their validation.
 
-use std::fmt;
 use std::path::PathBuf;
 
 use http::HeaderMap;
@@ -12,7 +11,9 @@ use crate::event::EventKind;
 use crate::header;
 
 /// The endpoints and their queues.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+// Without the endpoints: a URL that is not validated yet may have a secret anywhere.
+#[debug("Options({home:?})")]
 pub struct NotificationOptions {
     /// The section `notifications`.
     pub settings: NotificationSettings,
@@ -23,15 +24,6 @@ pub struct NotificationOptions {
     pub home: QueueLocation,
     /// Of each queue.
     pub limits: EventQueueLimits,
-}
-
-/// Without the endpoints: a URL that is not validated yet may have a secret anywhere.
-impl fmt::Debug for NotificationOptions {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Options")
-            .field("home", &self.home)
-            .finish_non_exhaustive()
-    }
 }
 
 /// Bytes of a queue in memory.

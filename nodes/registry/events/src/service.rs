@@ -43,7 +43,8 @@ pub enum RecordError {
 }
 
 /// Records events. Cheap to clone.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, derive_more::Debug)]
+#[debug("Events({:?})", self.stats())]
 pub struct Events(Arc<EndpointQueues>);
 
 #[derive(Default)]
@@ -141,16 +142,9 @@ impl Events {
     }
 }
 
-impl fmt::Debug for Events {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Events")
-            .field("endpoints", &self.stats())
-            .finish_non_exhaustive()
-    }
-}
-
 /// Delivers events. Those recorded before it runs wait in the queues.
-#[derive(Default)]
+#[derive(Default, derive_more::Debug)]
+#[debug("NotificationService")]
 pub struct NotificationService {
     deliverers: Vec<Deliverer>,
     queues: Option<(Outbox, Thread)>,
@@ -312,12 +306,5 @@ async fn deliver(deliverers: Vec<Deliverer>, outbox: Option<&Outbox>, drain: &Ca
         if let Err(error) = ended {
             tracing::error!(%error, "notifications: a delivery task panicked");
         }
-    }
-}
-
-impl fmt::Debug for NotificationService {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("NotificationService")
-            .finish_non_exhaustive()
     }
 }

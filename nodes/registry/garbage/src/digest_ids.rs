@@ -1,7 +1,5 @@
 //! Digests as small numbers, so that a mark needs some 40 bytes for each blob.
 
-use std::fmt;
-
 use hashbrown::HashTable;
 use roadstead_oci::{Algorithm, Digest};
 
@@ -13,7 +11,8 @@ pub struct DigestId(u32);
 const LONG: u32 = 1 << 31;
 
 /// A table of digests, each with a number.
-#[derive(Default)]
+#[derive(Default, derive_more::Debug)]
+#[debug("DigestIds({:?})", self.count())]
 pub struct DigestIds {
     short: HashPool<32>,
     long: HashPool<64>,
@@ -54,14 +53,6 @@ impl DigestIds {
 
     pub fn count(&self) -> usize {
         self.short.hashes.len() + self.long.hashes.len()
-    }
-}
-
-impl fmt::Debug for DigestIds {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("DigestIds")
-            .field("count", &self.count())
-            .finish()
     }
 }
 

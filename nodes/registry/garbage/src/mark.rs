@@ -4,7 +4,6 @@
 //! when a run settles stays referenced, is deleted, or is referenced again by a request that rescues it.
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::time::SystemTime;
 
 use roadstead_machine::GcObject;
@@ -42,24 +41,17 @@ pub struct UnneededObject {
     pub reason: GarbageReason,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, derive_more::Display)]
 pub enum GarbageReason {
     /// No tag and no index references the manifest, and its subject is in no repository.
+    #[display("no tag and no index references it")]
     Untagged,
     /// No manifest of the repository references the blob.
+    #[display("no manifest of the repository references it")]
     UnreferencedInRepository,
     /// No manifest references the blob.
+    #[display("no manifest references it")]
     Unreferenced,
-}
-
-impl fmt::Display for GarbageReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Untagged => "no tag and no index references it",
-            Self::UnreferencedInRepository => "no manifest of the repository references it",
-            Self::Unreferenced => "no manifest references it",
-        })
-    }
 }
 
 /// Reads a store. Remembers the content that cannot change, so that later marks read only new content.

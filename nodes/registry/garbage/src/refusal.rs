@@ -19,33 +19,46 @@ pub enum CollectError {
 }
 
 /// Content that cannot be read, and could reference anything.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, derive_more::Display)]
 pub enum CollectRefusal {
     /// A directory is missing that each store has after its first push.
+    #[display("no such directory; the storage of a registry has one")]
     MissingDirectory,
     /// Blobs without any repository: the repositories may be on another disk.
+    #[display("contains no repository, although there are blobs")]
     NoRepositories,
     /// A directory whose name is neither a digest nor part of a repository's name.
+    #[display("no registry creates a directory of this name")]
     UnknownName,
     /// A symbolic link without a target, or a file in place of a directory.
+    #[display("a symbolic link without a target, or not a directory")]
     DanglingPath,
     /// A link without a digest in it, as a crash leaves it, or a directory in place of a link.
+    #[display("not a file with a digest")]
     TornLink,
     /// A link to a manifest whose content is missing.
+    #[display("the content of manifest {_0} is missing")]
     MissingManifest(Digest),
     /// The content of a manifest does not match its digest.
+    #[display("the content of manifest {_0} is damaged")]
     DamagedManifest(Digest),
     /// A name of the layout with one wrong byte.
+    #[display("one character differs from a name that belongs here")]
     Misnamed,
     /// A tag names a manifest to which the repository has no link.
+    #[display("the tag names manifest {_0}, which the repository lacks")]
     TagWithoutManifest(Digest),
     /// The same for a manifest that an index names.
+    #[display("an index names manifest {_0}, which the repository lacks")]
     UnlinkedManifest(Digest),
     /// A manifest names a layer whose content or link is missing.
+    #[display("layer {_0} is missing")]
     MissingLayer(Digest),
     /// A list of removed tags that this version cannot read.
+    #[display("not a list of removed tags")]
     DamagedList,
     /// A file with pull times that this version cannot read.
+    #[display("not a file with pull times")]
     DamagedPullTimes,
 }
 
@@ -98,44 +111,6 @@ impl CollectRefusal {
             Self::DamagedList => {
                 "Use the newest version that has served the storage, or remove the file: its tags cannot be restored then"
             }
-        }
-    }
-}
-
-impl fmt::Display for CollectRefusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::MissingDirectory => {
-                f.write_str("no such directory; the storage of a registry has one")
-            }
-            Self::NoRepositories => f.write_str("contains no repository, although there are blobs"),
-            Self::UnknownName => f.write_str("no registry creates a directory of this name"),
-            Self::DanglingPath => {
-                f.write_str("a symbolic link without a target, or not a directory")
-            }
-            Self::TornLink => f.write_str("not a file with a digest"),
-            Self::MissingManifest(digest) => {
-                write!(f, "the content of manifest {digest} is missing")
-            }
-            Self::DamagedManifest(digest) => {
-                write!(f, "the content of manifest {digest} is damaged")
-            }
-            Self::Misnamed => f.write_str("one character differs from a name that belongs here"),
-            Self::TagWithoutManifest(digest) => {
-                write!(
-                    f,
-                    "the tag names manifest {digest}, which the repository lacks"
-                )
-            }
-            Self::UnlinkedManifest(digest) => {
-                write!(
-                    f,
-                    "an index names manifest {digest}, which the repository lacks"
-                )
-            }
-            Self::MissingLayer(digest) => write!(f, "layer {digest} is missing"),
-            Self::DamagedPullTimes => f.write_str("not a file with pull times"),
-            Self::DamagedList => f.write_str("not a list of removed tags"),
         }
     }
 }

@@ -25,7 +25,6 @@ mod state;
 mod undo_lists;
 mod waiting;
 
-use std::fmt;
 use std::sync::Arc;
 
 use roadstead_config::{Config, RetentionSettings};
@@ -47,7 +46,8 @@ pub use schedule::ScheduledRun;
 const AT_ONCE: usize = 16;
 
 /// Carries out retention. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Retention({planner:?})")]
 pub struct Retention {
     content: Arc<Content>,
     metrics: RetentionMetrics,
@@ -94,14 +94,6 @@ impl Retention {
 
     fn settings(&self) -> Option<&RetentionSettings> {
         self.config().retention.as_ref()
-    }
-}
-
-impl fmt::Debug for Retention {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Retention")
-            .field("planner", &self.planner)
-            .finish_non_exhaustive()
     }
 }
 

@@ -19,7 +19,6 @@ mod sites;
 mod uses;
 
 use std::collections::{HashMap, HashSet};
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -64,7 +63,8 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const REFRESH_WITHIN: Duration = Duration::from_secs(3);
 
 /// The access tokens in the memory of this process. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("AccessTokenCache")]
 pub struct AccessTokenCache(Arc<TokenCacheState>);
 
 struct TokenCacheState {
@@ -400,12 +400,6 @@ fn token(id: AccessTokenId, record: &AccessTokenRecord) -> AccessToken {
         actions: actions.flatten().copied().collect(),
         expires: stored.expires.map(Into::into),
         is_revoked: record.revoked.is_some(),
-    }
-}
-
-impl fmt::Debug for AccessTokenCache {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("AccessTokenCache").finish_non_exhaustive()
     }
 }
 

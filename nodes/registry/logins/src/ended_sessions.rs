@@ -7,7 +7,6 @@
 //!                                         groups               the groups of the last single sign-on
 //! ```
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,6 +33,8 @@ const GROUPS_BYTES: usize = 1 << 20;
 const MARGIN: Duration = Duration::from_hours(1);
 
 /// The records of ended sessions.
+#[derive(derive_more::Debug)]
+#[debug("EndedSessions")]
 pub struct EndedSessions {
     store: Arc<dyn Driver>,
     is_writable: bool,
@@ -272,12 +273,6 @@ fn ends(name: &str, session: SessionStamp) -> bool {
     match parse(name) {
         Some((until, ALL)) => session.expires <= until,
         _ => name == name_of(session),
-    }
-}
-
-impl fmt::Debug for EndedSessions {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("EndedSessions").finish_non_exhaustive()
     }
 }
 

@@ -5,7 +5,6 @@
 //! tag list.
 
 use std::collections::{HashMap, HashSet};
-use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use roadstead_oci::Digest;
@@ -41,12 +40,16 @@ pub struct TimeDoubt {
     pub cause: DoubtCause,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
 pub enum DoubtCause {
+    #[display("were copied without their file times")]
     Copied,
+    #[display("were pushed in the order of their names, as by skopeo sync")]
     NameOrder,
+    #[display("were dated in the future")]
     Future,
     /// A few pushes at the same time, as CI does each day.
+    #[display("were pushed at the same time")]
     Parallel,
 }
 
@@ -64,17 +67,6 @@ impl TimeDoubt {
                 _ => self.to,
             });
         }
-    }
-}
-
-impl fmt::Display for DoubtCause {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Copied => "were copied without their file times",
-            Self::NameOrder => "were pushed in the order of their names, as by skopeo sync",
-            Self::Future => "were dated in the future",
-            Self::Parallel => "were pushed at the same time",
-        })
     }
 }
 

@@ -2,7 +2,6 @@
 
 mod download;
 
-use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -24,19 +23,13 @@ use download::ResponseDownload;
 const SIZE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A download that has begun. Its bytes are not verified.
+#[derive(derive_more::Debug)]
+#[debug("BlobDownload({size:?})")]
 pub struct BlobDownload {
     /// The size of the whole blob. `None` if the registry does not say.
     pub size: Option<u64>,
     /// The bytes from the requested offset on. Ends with an error if bytes are missing, or if none arrive for some time.
     pub body: BoxStream<'static, Result<Bytes, PullError>>,
-}
-
-impl fmt::Debug for BlobDownload {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("BlobDownload")
-            .field("size", &self.size)
-            .finish_non_exhaustive()
-    }
 }
 
 /// A blob of a repository, and the identity that asks for it.

@@ -43,21 +43,14 @@ pub(super) enum Mode {
 }
 
 /// The source of the password.
-#[derive(PartialEq, Eq)]
+#[derive(PartialEq, Eq, derive_more::Debug)]
 pub(super) enum PasswordSource {
+    #[debug("Terminal")]
     Terminal,
+    #[debug("Argument")]
     Argument(String),
+    #[debug("Stdin")]
     Stdin,
-}
-
-impl std::fmt::Debug for PasswordSource {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            Self::Terminal => "Terminal",
-            Self::Argument(_secret) => "Argument",
-            Self::Stdin => "Stdin",
-        })
-    }
 }
 
 #[derive(Debug, PartialEq, Eq)]

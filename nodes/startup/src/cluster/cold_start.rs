@@ -35,6 +35,8 @@ const CLAIM_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const NO_RECORDS: &str = "no node of this release has joined a cluster on this storage yet";
 
 /// Watches for the loss of the quorum while a node joins.
+#[derive(derive_more::Debug)]
+#[debug("ColdStart")]
 pub struct ColdStart {
     _watching: AbortOnDropHandle<()>,
     due: watch::Receiver<Option<ColdNode>>,
@@ -42,7 +44,8 @@ pub struct ColdStart {
 }
 
 /// The state of a node that serves before it has joined.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("ColdNode")]
 pub struct ColdNode {
     config: Arc<Config>,
     remote: Arc<RemoteMetadata>,
@@ -55,18 +58,6 @@ pub struct ColdNode {
     pub token_hashes: Vec<[u8; 32]>,
     /// The ids of those that the remaining members know as revoked.
     pub revoked_tokens: BTreeSet<[u8; 16]>,
-}
-
-impl std::fmt::Debug for ColdStart {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ColdStart").finish_non_exhaustive()
-    }
-}
-
-impl std::fmt::Debug for ColdNode {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ColdNode").finish_non_exhaustive()
-    }
 }
 
 impl ColdStart {

@@ -151,7 +151,8 @@ pub(super) struct RecordContent {
 }
 
 /// The signing secrets that the metadata service has last sent to this node. Cheap to clone.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, derive_more::Debug)]
+#[debug("SecretsCopy")]
 pub(super) struct SecretsCopy(pub(super) watch::Sender<RecordContent>);
 
 impl SecretsCopy {
@@ -171,12 +172,6 @@ impl SecretsCopy {
         if received.version == 0 {
             keys.update(secrets);
         }
-    }
-}
-
-impl fmt::Debug for SecretsCopy {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("SecretsCopy")
     }
 }
 

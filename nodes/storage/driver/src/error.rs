@@ -1,52 +1,42 @@
 //! Errors of stores, typed by remedy.
 
-use std::fmt;
 use std::io;
 
 use crate::{PathError, StoreOutage, StorePath};
 
 /// An error of a driver. Its text includes the cause, which is not a [`source`](std::error::Error::source) as well: a caller
 /// that prints all sources would repeat it.
-#[derive(Debug)]
+#[derive(Debug, derive_more::Display)]
 pub enum StoreError {
     /// No file and no directory at this path. Any other error leaves open whether there is one.
+    #[display("{_0}: not found")]
     NotFound(StorePath),
     /// A small file exceeds the caller's limit.
+    #[display("{path}: larger than {limit} bytes")]
     TooLarge { path: StorePath, limit: usize },
     /// The store is full. Remedy: make room.
+    #[display("the storage is full: {_0}")]
     Full(io::Error),
     /// The store takes no writes.
+    #[display("the storage is read-only: {_0}")]
     ReadOnly(io::Error),
     /// The root directory, or a disk below it, was removed or replaced under the running process.
+    #[display(
+        "the storage root is gone, or a disk that was mounted below it: mount it again, or restart"
+    )]
     Vanished,
     /// The writer's lease has expired, or its epoch has ended.
+    #[display("the lease for this write has expired")]
     Fenced,
     /// The store does not know the epoch, and no request ended it: its holder has to begin it again, or to take another.
+    #[display("the storage was emptied, or another disk was mounted in it, while it was served")]
     NotBegun,
     /// Segments of an upload are missing, or differ from their record.
+    #[display("stored parts of an upload are missing or damaged")]
     Damaged,
     /// Any other failure.
+    #[display("{what}: {source}")]
     Io { what: String, source: io::Error },
-}
-
-impl fmt::Display for StoreError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotFound(path) => write!(f, "{path}: not found"),
-            Self::TooLarge { path, limit } => write!(f, "{path}: larger than {limit} bytes"),
-            Self::Full(error) => write!(f, "the storage is full: {error}"),
-            Self::ReadOnly(error) => write!(f, "the storage is read-only: {error}"),
-            Self::Vanished => f.write_str(
-                "the storage root is gone, or a disk that was mounted below it: mount it again, or restart",
-            ),
-            Self::Fenced => f.write_str("the lease for this write has expired"),
-            Self::NotBegun => f.write_str(
-                "the storage was emptied, or another disk was mounted in it, while it was served",
-            ),
-            Self::Damaged => f.write_str("stored parts of an upload are missing or damaged"),
-            Self::Io { what, source } => write!(f, "{what}: {source}"),
-        }
-    }
 }
 
 impl std::error::Error for StoreError {}

@@ -4,7 +4,6 @@ mod fenced_writes;
 mod upload_store;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::ops::{Bound, Range};
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -20,7 +19,8 @@ use crate::driver::{
 use crate::{StoreError, StorePath};
 
 /// A store in this process's memory.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, derive_more::Debug)]
+#[debug("Memory")]
 pub struct MemoryDriver {
     store: Arc<Mutex<MemoryFiles>>,
 }
@@ -261,12 +261,6 @@ impl FileStore for MemoryDriver {
 }
 
 impl BulkReads for MemoryDriver {}
-
-impl fmt::Debug for MemoryDriver {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Memory")
-    }
-}
 
 #[cfg(test)]
 mod tests {

@@ -1,6 +1,5 @@
 //! The duration of each call of a driver, under the action names of the reference registry's metrics.
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,13 +19,9 @@ impl MeteredDriver {
     }
 }
 
+#[derive(derive_more::Debug)]
+#[debug("CallTimer")]
 pub struct CallTimer(DriverMeter);
-
-impl fmt::Debug for CallTimer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("CallTimer")
-    }
-}
 
 impl Interceptor for CallTimer {
     async fn after(&self, call: &DriverCall<'_>, stats: &CallStats) {

@@ -6,7 +6,6 @@
     reason = "the safe interface of AWS-LC does not sign with SHA-1"
 )]
 
-use std::fmt;
 use std::path::PathBuf;
 use std::ptr::NonNull;
 
@@ -33,6 +32,8 @@ pub enum KeyError {
 }
 
 /// A private key. It owns one reference to the library's object.
+#[derive(derive_more::Debug)]
+#[debug("RsaKey")]
 pub(crate) struct RsaKey(NonNull<RSA>);
 
 // SAFETY: the object belongs to no thread, and its reference count is atomic.
@@ -107,11 +108,5 @@ impl Drop for RsaKey {
     fn drop(&mut self) {
         // SAFETY: this releases the one reference that `self` owns.
         unsafe { RSA_free(self.0.as_ptr()) };
-    }
-}
-
-impl fmt::Debug for RsaKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("RsaKey")
     }
 }

@@ -1,7 +1,6 @@
 //! A bucket of S3: each operation of the driver, and the module that has its work.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -29,6 +28,8 @@ use crate::{completion, discards, failure, fence, listing, multipart, objects, p
 const PARALLEL_PARTS: usize = 2;
 
 /// A bucket of S3, or of a compatible store.
+#[derive(derive_more::Debug)]
+#[debug("S3Service({}, {:?})", self.name, self.bucket)]
 pub(crate) struct S3Service {
     pub(crate) bucket: Bucket,
     pub(crate) clients: Clients,
@@ -65,12 +66,6 @@ impl S3Service {
             copies_unconditionally: AtomicBool::new(false),
             lists_by_marker: AtomicBool::new(false),
         }
-    }
-}
-
-impl fmt::Debug for S3Service {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "S3Service({}, {:?})", self.name, self.bucket)
     }
 }
 

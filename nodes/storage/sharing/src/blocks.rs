@@ -1,7 +1,6 @@
 //! Blocks of blobs in memory, within half of what transfers leave free of the budget for buffers.
 
 use std::collections::{BTreeMap, HashMap};
-use std::fmt;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -28,6 +27,8 @@ const OVERHEAD: usize = 512;
 type Place = (u64, u64);
 
 /// The blobs that are being read, and their blocks.
+#[derive(derive_more::Debug)]
+#[debug("BlockMemory")]
 pub(crate) struct BlockMemory {
     state: Mutex<MemoryState>,
     budget: &'static BufferBudget,
@@ -238,10 +239,4 @@ impl MemoryState {
 /// The bytes from one offset to a later one.
 pub(crate) fn distance(from: u64, to: u64) -> usize {
     usize::try_from(to - from).unwrap_or(usize::MAX)
-}
-
-impl fmt::Debug for BlockMemory {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("BlockMemory")
-    }
 }

@@ -1,7 +1,6 @@
 //! Equal calls at the same time share one, and no caller gets an answer from before its arrival.
 
 use std::collections::HashMap;
-use std::fmt;
 use std::hash::Hash;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -77,6 +76,8 @@ type Running<K, V, E> = Mutex<HashMap<CallKey<K>, Weak<Call<V, E>>>>;
 type Answer<V, E> = Option<Result<V, E>>;
 
 /// Calls in progress, by key. A key must hold all that the answer depends on.
+#[derive(derive_more::Debug)]
+#[debug("SharedCalls")]
 pub struct SharedCalls<K, V, E = StoreError> {
     running: Arc<Running<K, V, E>>,
     observer: Observer,
@@ -280,11 +281,5 @@ impl<K, V, E> Clone for SharedCalls<K, V, E> {
             running: Arc::clone(&self.running),
             observer: self.observer.clone(),
         }
-    }
-}
-
-impl<K, V, E> fmt::Debug for SharedCalls<K, V, E> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("SharedCalls")
     }
 }

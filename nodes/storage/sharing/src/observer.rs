@@ -1,6 +1,5 @@
 //! Events for metrics.
 
-use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 /// Work that the store was spared, and the memory that this takes.
@@ -17,7 +16,8 @@ pub enum SharingEvent {
 type Listener = Box<dyn Fn(SharingEvent) + Send + Sync>;
 
 /// Drops events until it has a listener. Cheap to clone.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, derive_more::Debug)]
+#[debug("Observer")]
 pub(crate) struct Observer(Arc<OnceLock<Listener>>);
 
 impl Observer {
@@ -29,11 +29,5 @@ impl Observer {
         if let Some(listener) = self.0.get() {
             listener(event);
         }
-    }
-}
-
-impl fmt::Debug for Observer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Observer")
     }
 }

@@ -34,7 +34,8 @@ pub trait Transport: Send + Sync {
 }
 
 /// A connection to another process. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("MemberConnection")]
 pub struct MemberConnection(MemberTransport);
 
 #[derive(Clone)]
@@ -76,11 +77,5 @@ impl Service<Request<Body>> for MemberConnection {
             }
             MemberTransport::Transport(transport) => transport.send(request),
         }
-    }
-}
-
-impl fmt::Debug for MemberConnection {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("MemberConnection").finish_non_exhaustive()
     }
 }

@@ -1,6 +1,5 @@
 //! The credentials of a process: a key derived from the cluster's secret, or the operator's certificates.
 
-use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -47,7 +46,8 @@ pub enum IdentityError {
 }
 
 /// Server and client side of mutual TLS.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("ClusterIdentity")]
 pub struct ClusterIdentity {
     server: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
@@ -142,12 +142,6 @@ impl ClusterIdentity {
     pub(super) fn name_of(&self, host: &str) -> Option<ServerName<'static>> {
         let name = self.keys.as_deref().map(SecretKeys::server_name);
         ServerName::try_from(name.unwrap_or_else(|| host.to_owned())).ok()
-    }
-}
-
-impl fmt::Debug for ClusterIdentity {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("ClusterIdentity")
     }
 }
 

@@ -1,15 +1,14 @@
 //! Commands about shared certificates, and their outcomes.
 
-use std::fmt;
-
 use serde::{Deserialize, Serialize};
 
 use super::{CertificateStatus, RecordId};
 use crate::cluster::NodeId;
 
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]
 pub enum CertificateCommand {
     /// A process is alive, and has adopted the version `seen`. It becomes the holder if the record has none.
+    #[debug("Follow({record:?} by {process}, seen {seen})")]
     Follow {
         record: RecordId,
         process: NodeId,
@@ -18,6 +17,7 @@ pub enum CertificateCommand {
         key: u64,
     },
     /// Replaces the document.
+    #[debug("Write({record:?} in term {term})")]
     Write {
         record: RecordId,
         term: u64,
@@ -25,11 +25,13 @@ pub enum CertificateCommand {
         status: CertificateStatus,
     },
     /// A process stops following.
+    #[debug("Leave({record:?} by {process})")]
     Leave { record: RecordId, process: NodeId },
 }
 
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]
 pub enum CertificateOutcome {
+    #[debug("Followed(version {version}, term {term:?}, {unaware} unaware)")]
     Followed {
         version: u64,
         /// The term, if the process is the holder.
@@ -42,13 +44,15 @@ pub enum CertificateOutcome {
         with_other_key: u32,
     },
     /// The document's new version.
-    Written {
-        version: u64,
-    },
+    #[debug("Written(version {version})")]
+    Written { version: u64 },
     /// The term has ended.
+    #[debug("Fenced")]
     Fenced,
     /// There are [`MAX_RECORDS`](super::MAX_RECORDS) or [`MAX_FOLLOWERS`](super::MAX_FOLLOWERS), or the document or status is too large.
+    #[debug("TooMuch")]
     TooMuch,
+    #[debug("Left")]
     Left,
 }
 
@@ -70,41 +74,6 @@ impl CertificateOutcome {
             Self::Fenced => "fenced",
             Self::TooMuch => "too_much",
             Self::Left => "left",
-        }
-    }
-}
-
-impl fmt::Debug for CertificateCommand {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Follow {
-                record,
-                process,
-                seen,
-                ..
-            } => write!(f, "Follow({record:?} by {process}, seen {seen})"),
-            Self::Write { record, term, .. } => write!(f, "Write({record:?} in term {term})"),
-            Self::Leave { record, process } => write!(f, "Leave({record:?} by {process})"),
-        }
-    }
-}
-
-impl fmt::Debug for CertificateOutcome {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Followed {
-                version,
-                term,
-                unaware,
-                ..
-            } => write!(
-                f,
-                "Followed(version {version}, term {term:?}, {unaware} unaware)"
-            ),
-            Self::Written { version } => write!(f, "Written(version {version})"),
-            Self::Fenced => f.write_str("Fenced"),
-            Self::TooMuch => f.write_str("TooMuch"),
-            Self::Left => f.write_str("Left"),
         }
     }
 }

@@ -1,7 +1,6 @@
 //! The service that answers a connection's requests.
 
 use std::convert::Infallible;
-use std::fmt;
 use std::sync::Arc;
 
 use axum::body::Body;
@@ -33,7 +32,8 @@ impl<S> HttpService for S where
 pub(super) type ServiceFuture = BoxFuture<'static, Result<Response<Body>, Infallible>>;
 
 /// A service of any type, so that the server is compiled once and not for each of them.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("SharedService")]
 pub(super) struct SharedService(Arc<dyn Fn(Request<Body>) -> ServiceFuture + Send + Sync>);
 
 impl SharedService {
@@ -48,11 +48,5 @@ impl SharedService {
 
     pub(super) fn call(&self, request: Request<Body>) -> ServiceFuture {
         (self.0)(request)
-    }
-}
-
-impl fmt::Debug for SharedService {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("SharedService")
     }
 }

@@ -27,6 +27,8 @@ struct SuppliedState {
 }
 
 /// A certificate that proves control over a host name.
+#[derive(derive_more::Debug)]
+#[debug("ChallengeCertificate({host:?})")]
 pub struct ChallengeCertificate {
     /// The host name in lower case.
     pub host: String,
@@ -101,13 +103,5 @@ impl fmt::Debug for SuppliedCertificate {
             .field("has_certificate", &state.pair.is_some())
             .field("validations", &state.challenges.len())
             .finish()
-    }
-}
-
-impl fmt::Debug for ChallengeCertificate {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ChallengeCertificate")
-            .field("host", &self.host)
-            .finish_non_exhaustive()
     }
 }

@@ -1,7 +1,6 @@
 //! Changes an htpasswd file as Apache's `htpasswd` does. Other lines stay as they are, with Unix line ends.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::fs;
 use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, fchown};
@@ -66,7 +65,8 @@ pub enum EditError {
 }
 
 /// The content of an htpasswd file.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("HtpasswdFile({} lines)", self.lines.len())]
 pub struct HtpasswdFile {
     lines: Vec<String>,
     /// As it was read, if it existed.
@@ -212,12 +212,6 @@ impl HtpasswdFile {
             }),
             _ => Ok(()),
         }
-    }
-}
-
-impl fmt::Debug for HtpasswdFile {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "HtpasswdFile({} lines)", self.lines.len())
     }
 }
 

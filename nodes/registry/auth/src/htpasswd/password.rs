@@ -1,7 +1,5 @@
 //! Passwords and their bcrypt hashes.
 
-use std::fmt;
-
 use bcrypt::{HashParts, Version};
 
 /// bcrypt ignores the rest of a longer password, here as with Apache's tools. Tools should warn about it.
@@ -31,7 +29,8 @@ pub enum PasswordError {
 }
 
 /// A supported bcrypt hash.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("Hash(bcrypt, cost {})", self.cost)]
 pub(crate) struct Hash {
     text: String,
     cost: u32,
@@ -108,12 +107,6 @@ impl Hash {
         // C programs end a password at a NUL byte, so no valid one has it.
         let clean = !password.contains('\0');
         bcrypt::verify(password, &self.text).unwrap_or(false) && clean
-    }
-}
-
-impl fmt::Debug for Hash {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Hash(bcrypt, cost {})", self.cost)
     }
 }
 

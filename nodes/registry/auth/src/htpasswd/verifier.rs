@@ -6,7 +6,6 @@
 //!      └────────────── expired, displaced, or another stored hash ──────────────┘
 //! ```
 
-use std::fmt;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +28,8 @@ use crate::basic::BasicCredentials;
 pub(crate) type PasswordCheck = Arc<dyn Fn(&str, &Hash) -> bool + Send + Sync>;
 
 /// The key of fingerprints, random for each start and never stored: a copy of the memory reveals no credentials.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("FingerprintKey")]
 pub(crate) struct FingerprintKey([u8; 32]);
 
 /// The outcome of a verification, known or pending.
@@ -40,6 +40,8 @@ pub(crate) enum VerificationOutcome {
     Pending(Flight<Option<bool>>),
 }
 
+#[derive(derive_more::Debug)]
+#[debug("Verifier")]
 pub(crate) struct Verifier {
     check: PasswordCheck,
     remembered_for: Duration,
@@ -176,17 +178,5 @@ impl FingerprintKey {
             mac.update(text.as_bytes());
         }
         mac.finalize().into_bytes().into()
-    }
-}
-
-impl fmt::Debug for FingerprintKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("FingerprintKey")
-    }
-}
-
-impl fmt::Debug for Verifier {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Verifier").finish_non_exhaustive()
     }
 }

@@ -69,7 +69,8 @@ impl fmt::Display for IssuerKeys {
 }
 
 /// A client with a valid token, to which some rules apply.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("ExternalIdentity({user:?})")]
 pub(crate) struct ExternalIdentity {
     /// The issuer's host and the claim `sub`, and the location of the keys if the issuer has several. No htpasswd
     /// user has a colon in the name.
@@ -319,14 +320,6 @@ fn key_source(rule: &IdentityRule) -> Result<KeySetSource, String> {
     remote
         .map(KeySetSource::Url)
         .map_err(|error| error.to_string())
-}
-
-impl fmt::Debug for ExternalIdentity {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ExternalIdentity")
-            .field("user", &self.user)
-            .finish_non_exhaustive()
-    }
 }
 
 #[cfg(test)]

@@ -1,7 +1,6 @@
 //! Trusted keys and their ids.
 
 use std::collections::HashMap;
-use std::fmt;
 
 use aws_lc_rs::signature::{ECDSA_P521_SHA512_FIXED, ParsedPublicKey};
 use base64::Engine as _;
@@ -20,7 +19,8 @@ const RSA_BYTES: std::ops::RangeInclusive<usize> = 256..=1024;
 
 /// A trusted key with its permitted algorithms. The token alone never chooses the algorithm: otherwise a public key could serve
 /// as an HMAC secret.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("VerificationKey({:?})", self.kind)]
 pub(crate) struct VerificationKey {
     kind: KeyKind,
     /// The key's own restriction, if it has one.
@@ -198,12 +198,6 @@ fn decoded(text: &str) -> Result<Vec<u8>, UnusableKey> {
 /// The id of a key without one of its own: its SHA-256 thumbprint (RFC 7638).
 pub(crate) fn thumbprint(jwk: &Jwk) -> Option<String> {
     jwk.thumbprint(ThumbprintHash::SHA256).ok()
-}
-
-impl fmt::Debug for VerificationKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "VerificationKey({:?})", self.kind)
-    }
 }
 
 /// Keys by id. Keys of different types may share one (RFC 7517 section 4.5).

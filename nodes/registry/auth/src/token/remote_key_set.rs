@@ -3,7 +3,6 @@
 
 pub(crate) mod trial;
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -60,6 +59,8 @@ enum FetchError {
     Panicked,
 }
 
+#[derive(derive_more::Debug)]
+#[debug("RemoteKeySet")]
 pub(crate) struct RemoteKeySet {
     /// For the log.
     name: Arc<str>,
@@ -237,12 +238,6 @@ async fn discover(
             Err(FetchError::Elsewhere(keys.to_string()))
         }
         fetched => fetched,
-    }
-}
-
-impl fmt::Debug for RemoteKeySet {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RemoteKeySet").finish_non_exhaustive()
     }
 }
 

@@ -32,6 +32,8 @@ pub(crate) enum RedisFault {
     Unknown,
 }
 
+#[derive(derive_more::Debug)]
+#[debug("RedisLink({:?})", self.is_up())]
 pub(crate) struct RedisLink {
     live: Mutex<Option<LiveConnection>>,
     timeouts_in_a_row: AtomicU32,
@@ -179,13 +181,5 @@ fn is_refusal(error: &RedisError) -> bool {
         // Such as OOM, if Redis may not evict entries.
         ErrorKind::Extension => true,
         _ => false,
-    }
-}
-
-impl fmt::Debug for RedisLink {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RedisLink")
-            .field("up", &self.is_up())
-            .finish_non_exhaustive()
     }
 }

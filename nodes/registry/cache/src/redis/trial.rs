@@ -1,7 +1,5 @@
 //! Tries a Redis as the cache uses it, for `roadstead check --connect`.
 
-use std::fmt;
-
 use redis::cmd;
 use roadstead_config::RedisServers;
 
@@ -29,6 +27,8 @@ const COMMANDS: [(&str, &[&str]); 11] = [
 const READS: [&str; 3] = ["HMGET", "SISMEMBER", "GET"];
 
 /// A connection that changes no entry of the cache.
+#[derive(derive_more::Debug)]
+#[debug("RedisTrial")]
 pub struct RedisTrial(RedisConnection);
 
 impl RedisTrial {
@@ -67,11 +67,5 @@ impl RedisTrial {
             }
         }
         Ok(())
-    }
-}
-
-impl fmt::Debug for RedisTrial {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("RedisTrial")
     }
 }

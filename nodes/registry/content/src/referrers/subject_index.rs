@@ -4,7 +4,6 @@
 //! stores; others are found by listing the revisions of a repository when their directory has changed.
 
 use std::collections::{BTreeMap, HashMap};
-use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -29,7 +28,8 @@ pub(crate) struct SubjectIndex {
 }
 
 /// The index of one repository.
-#[derive(Default)]
+#[derive(Default, derive_more::Debug)]
+#[debug("RepositorySubjects")]
 pub struct RepositorySubjects {
     /// Locked by the request that lists the revisions.
     pub(super) listing: tokio::sync::Mutex<()>,
@@ -107,12 +107,6 @@ impl SubjectIndex {
 
     fn lock(&self) -> MutexGuard<'_, HashMap<Name, Arc<RepositorySubjects>>> {
         self.repositories.lock()
-    }
-}
-
-impl fmt::Debug for RepositorySubjects {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RepositorySubjects").finish_non_exhaustive()
     }
 }
 

@@ -1,7 +1,6 @@
 //! Images to which no tag leads, and why they still take space.
 
 use std::collections::HashMap;
-use std::fmt;
 use std::time::{Duration, SystemTime};
 
 use roadstead_garbage::{
@@ -16,14 +15,19 @@ use crate::error::RegistryError;
 use crate::manifest_graph::RepositoryGraph;
 
 /// Why a manifest without a tag is still there. Times are those that are left.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, derive_more::Display)]
 pub enum UntaggedState {
+    #[display("untagged, and restorable for another {}", Age(*_0))]
     Restorable(Duration),
+    #[display("untagged, and in use for another {}", Age(*_0))]
     InUse(Duration),
     /// Its subject is in another repository.
+    #[display("attached to an image in another repository")]
     Attached,
     /// Retention has released it to the garbage collection.
+    #[display("untagged, and left to the garbage collection")]
     Released,
+    #[display("untagged")]
     Unused,
 }
 
@@ -33,20 +37,6 @@ pub struct UntaggedImage {
     pub digest: Digest,
     pub state: UntaggedState,
     pub pushed: Option<SystemTime>,
-}
-
-impl fmt::Display for UntaggedState {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Restorable(left) => {
-                write!(f, "untagged, and restorable for another {}", Age(*left))
-            }
-            Self::InUse(left) => write!(f, "untagged, and in use for another {}", Age(*left)),
-            Self::Attached => f.write_str("attached to an image in another repository"),
-            Self::Released => f.write_str("untagged, and left to the garbage collection"),
-            Self::Unused => f.write_str("untagged"),
-        }
-    }
 }
 
 /// The records that keep images without a tag, at one moment.

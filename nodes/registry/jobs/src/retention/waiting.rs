@@ -1,7 +1,5 @@
 //! Why a scheduled run leaves a repository as it is, until an operator confirms.
 
-use std::fmt;
-
 use roadstead_tag_rules::{Decision, DoubtCause, KeepReason, TaggedImage, TimeDoubt};
 
 use super::planner::RepositoryDecisions;
@@ -10,11 +8,15 @@ use super::planner::RepositoryDecisions;
 const CONFIRMATION: &str =
     "Scheduled runs wait for a confirmation before they remove a tag of this repository";
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, derive_more::Display)]
 pub(super) enum WaitReason {
     /// So many tags have times that are not those of pushes.
+    #[display(
+        "{_1} tags {_0}, so the order of their pushes is unknown: `newest` keeps them until enough images are pushed after them"
+    )]
     DoubtfulTimes(DoubtCause, usize),
     /// No tag would be left, apart from those of signatures.
+    #[display("no rule keeps any of its tags")]
     Emptied(usize),
 }
 
@@ -22,18 +24,6 @@ impl WaitReason {
     pub(super) fn tags(self) -> usize {
         match self {
             Self::DoubtfulTimes(_, tags) | Self::Emptied(tags) => tags,
-        }
-    }
-}
-
-impl fmt::Display for WaitReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::DoubtfulTimes(cause, tags) => write!(
-                f,
-                "{tags} tags {cause}, so the order of their pushes is unknown: `newest` keeps them until enough images are pushed after them"
-            ),
-            Self::Emptied(_) => f.write_str("no rule keeps any of its tags"),
         }
     }
 }

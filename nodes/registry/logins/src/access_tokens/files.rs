@@ -10,7 +10,6 @@
 //! ```
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -40,7 +39,8 @@ const AT_ONCE: usize = 64;
 pub(super) const KEPT_FOR: Duration = Duration::from_hours(30 * 24);
 
 /// The files of the access tokens. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("TokenFiles")]
 pub struct TokenFiles(Arc<TokenFilesState>);
 
 struct TokenFilesState {
@@ -317,10 +317,4 @@ pub(super) fn is_over(end: Option<Timestamp>, now: Timestamp) -> bool {
 
 fn path_of(id: AccessTokenId, fact: &str) -> Result<StorePath, StoreError> {
     Ok(own::TOKENS.join(&format!("{id}.{fact}"))?)
-}
-
-impl fmt::Debug for TokenFiles {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("TokenFiles").finish_non_exhaustive()
-    }
 }

@@ -2,7 +2,6 @@
 //! last one ended.
 
 use std::collections::VecDeque;
-use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -23,6 +22,8 @@ const PROGRESS: u64 = 1 << 20;
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::MAX);
 
 /// The bytes of a blob from an offset on. They are not verified.
+#[derive(derive_more::Debug)]
+#[debug("UpstreamBlob({digest:?}, {received:?})")]
 pub(super) struct UpstreamBlob {
     repository: RemoteBlobs,
     digest: Digest,
@@ -157,14 +158,5 @@ impl UpstreamBlob {
             Err(error @ (PullError::NotFound | PullError::Denied(_))) => Err(error),
             Err(error) => self.count_failure(error),
         }
-    }
-}
-
-impl fmt::Debug for UpstreamBlob {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("UpstreamBlob")
-            .field("digest", &self.digest)
-            .field("received", &self.received)
-            .finish_non_exhaustive()
     }
 }

@@ -4,7 +4,6 @@
 //! of a second in a directory, and minutes in a bucket. Long lists are therefore kept, and read again in the background.
 
 use std::collections::{HashMap, HashSet};
-use std::fmt;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
@@ -70,7 +69,8 @@ type Turn = tokio::sync::Mutex<()>;
 type TagLists = Vec<(Name, Arc<TagList>)>;
 
 /// Finds the newest tags. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("TagTimes")]
 pub(super) struct TagTimes {
     content: Arc<Content>,
     records: Records,
@@ -329,11 +329,5 @@ impl TagTimes {
         drop(kept);
         drop(old);
         Ok(list)
-    }
-}
-
-impl fmt::Debug for TagTimes {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("TagTimes").finish_non_exhaustive()
     }
 }

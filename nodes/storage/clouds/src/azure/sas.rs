@@ -32,8 +32,9 @@ pub(super) enum SasSigner {
 }
 
 /// A key for signatures by Microsoft Entra ID.
-#[derive(Clone, Deserialize)]
+#[derive(Clone, Deserialize, derive_more::Debug)]
 #[serde(rename_all = "PascalCase")]
+#[debug("DelegationKey")]
 pub(super) struct DelegationKey {
     signed_oid: String,
     signed_tid: String,
@@ -158,11 +159,5 @@ pub(super) fn in_seconds(time: SystemTime) -> String {
 impl std::fmt::Debug for SasSigner {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("SasSigner")
-    }
-}
-
-impl std::fmt::Debug for DelegationKey {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("DelegationKey")
     }
 }

@@ -2,7 +2,6 @@
 //! AIP-4117), and that of any login for one of a service account (impersonation).
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -100,6 +99,8 @@ pub(super) enum TokenGrant {
 }
 
 /// Gets tokens, and renews them.
+#[derive(derive_more::Debug)]
+#[debug("FederatedLogin")]
 pub(super) struct FederatedLogin {
     grant: TokenGrant,
     client: CredentialsClient,
@@ -248,11 +249,5 @@ impl CredentialProvider for FederatedLogin {
         let until = Instant::now() + valid.saturating_sub(MARGIN);
         *known = Some((Arc::clone(&token), until));
         Ok(token)
-    }
-}
-
-impl fmt::Debug for FederatedLogin {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("FederatedLogin").finish_non_exhaustive()
     }
 }

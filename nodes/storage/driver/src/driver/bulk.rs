@@ -1,6 +1,5 @@
 //! Many reads in one call. The defaults read one by one; a driver overrides those for which its store has a cheaper way.
 
-use std::fmt;
 use std::time::SystemTime;
 
 use async_trait::async_trait;
@@ -99,24 +98,17 @@ pub(super) async fn each<'a, T, F: Future<Output = Result<T, StoreError>>>(
 }
 
 /// How much of each file [`BulkReads::scan`] reads.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, derive_more::Debug)]
 pub enum ScanContent<'a> {
+    #[debug("Nothing")]
     Nothing,
     /// Files up to so many bytes.
+    #[debug("All")]
     All(usize),
     /// The same, except where the store can tell without reading that the file has the content guessed from its directory's
     /// name.
+    #[debug("Unless")]
     Unless(usize, &'a (dyn Fn(&str) -> Option<Bytes> + Send + Sync)),
-}
-
-impl fmt::Debug for ScanContent<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Nothing => "Nothing",
-            Self::All(_) => "All",
-            Self::Unless(..) => "Unless",
-        })
-    }
 }
 
 /// A name in a directory, and the requested file in it.
