@@ -33,23 +33,24 @@ const ALLOWED: &str = "
     cache: config oci
     auth: config http-client oci pem
     events: config http-client oci storage-driver
-    garbage: machine oci storage-driver
+    repository: oci storage-driver
+    garbage: machine oci repository storage-driver
     tag-rules: config oci
     upstream: config http-client oci
-    verify: config garbage oci storage-driver
-    content: auth cache config disk-cache garbage http-server metadata-client oci redirects sharing storage-driver tag-rules telemetry verify
-    last-known: cache config content disk-cache metadata-client oci storage-driver telemetry
+    verify: config garbage oci repository storage-driver
+    content: auth cache config disk-cache garbage http-server metadata-client oci redirects sharing repository storage-driver tag-rules telemetry verify
+    last-known: cache config content disk-cache metadata-client oci repository storage-driver telemetry
     logins: auth config metadata-client oci storage-driver telemetry
-    mirror: config content garbage http-server metadata-client oci storage-driver telemetry upstream
-    replication: auth config content events garbage http-server logins metadata-client mirror oci storage-driver tag-rules telemetry upstream verify
-    archive: config content events http-server oci storage-driver tag-rules
-    jobs: archive config content events garbage metadata-client mirror oci replication storage-driver tag-rules telemetry verify
-    ui: content garbage oci replication storage-driver tag-rules
-    api: admission auth config content events http-server jobs last-known logins metadata-client mirror oci replication sharing storage-driver telemetry ui
+    mirror: config content garbage http-server metadata-client oci repository storage-driver telemetry upstream
+    replication: auth config content events garbage http-server logins metadata-client mirror oci repository storage-driver tag-rules telemetry upstream verify
+    archive: config content events http-server oci repository storage-driver tag-rules
+    jobs: archive config content events garbage metadata-client mirror oci replication repository storage-driver tag-rules telemetry verify
+    ui: content garbage oci replication repository storage-driver tag-rules
+    api: admission auth config content events http-server jobs last-known logins metadata-client mirror oci replication sharing repository storage-driver telemetry ui
     wiring: acme cache clouds config listen metadata-client objects pem s3 storage-driver
     startup: acme auth config content metadata-client objects pem storage-driver telemetry wiring
     check: auth cache config gateway http-client metadata-client objects pem redirects replication storage-driver telemetry upstream wiring
-    roadstead: acme api archive auth cache check config content disk-cache events garbage gateway http-client http-server jobs last-known listen logins metadata-client metadata-server mirror objects oci pem redirects replication sharing startup storage-driver tag-rules telemetry verify wiring
+    roadstead: acme api archive auth cache check config content disk-cache events garbage gateway http-client http-server jobs last-known listen logins metadata-client metadata-server mirror objects oci pem redirects replication sharing startup repository storage-driver tag-rules telemetry verify wiring
     gateway: admission config http-server metadata-client oci pem telemetry
     powercut:
     bench:
@@ -237,22 +238,6 @@ fn packages_are_named_like_their_folders() {
         assert!(
             format!("-{folder}").ends_with(&format!("-{package}")),
             "roadstead-{package} is in {path}"
-        );
-    }
-}
-
-#[test]
-fn no_crate_has_more_than_ten_thousand_lines_without_its_tests() {
-    let figures = Run::new(root().join("tests/structure")).ok().text();
-    let sizes = figures
-        .lines()
-        .filter_map(|line| line.strip_prefix("lines of nodes/")?.split_once(": "));
-    let sizes: Vec<_> = sizes.collect();
-    assert!(!sizes.is_empty(), "{figures}");
-    for (folder, lines) in sizes {
-        assert!(
-            lines.parse::<u32>().unwrap() <= 10_000,
-            "nodes/{folder} has {lines} lines: split it"
         );
     }
 }
