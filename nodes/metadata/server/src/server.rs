@@ -66,9 +66,8 @@ pub enum MemberFailure {
 
 /// A member that is open, and does not serve yet.
 #[derive(derive_more::Debug)]
-#[debug("Server({id:?})")]
+#[debug("Server")]
 pub struct Server {
-    id: u64,
     identity: ClusterIdentity,
     member: RaftMember,
 }
@@ -107,7 +106,6 @@ impl Server {
         };
         let connector = Arc::new(identity.clone());
         Ok(Self {
-            id,
             identity,
             member: RaftMember::start(settings, store, connector).await?,
         })
