@@ -10,6 +10,7 @@ mod plural;
 mod private_file;
 mod single_flight;
 mod size;
+mod time_scale;
 mod walk;
 
 pub use backoff::{Backoff, jitter};
@@ -24,4 +25,5 @@ pub use plural::counted;
 pub use private_file::open_private;
 pub use single_flight::{Flight, SingleFlight};
 pub use size::format_size;
+pub use time_scale::{SHORT_TIMES_VARIABLE, scaled};
 pub use walk::walk_children_first;

@@ -28,6 +28,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use roadstead_util::scaled;
 use tokio::time::{Instant, sleep, timeout};
 
 pub use doorbell::{Addressee, Doorbell, IDLE_CHECK_INTERVAL};
@@ -192,7 +193,7 @@ impl Claim {
 
     /// Keeps the claim while it is polled. Ends only when another server has taken the store.
     pub async fn keep(&self) -> ClaimError {
-        let (mut beat, mut wait, mut failing) = (self.record.beat, BEAT, false);
+        let (mut beat, mut wait, mut failing) = (self.record.beat, scaled(BEAT), false);
         let (state, mut named) = (&*self.lease.0, None);
         state.answers.store(self.record.answers, Ordering::Relaxed);
         loop {
@@ -207,7 +208,7 @@ impl Claim {
                     self.lease.set(Some(begun));
                     // The lease counts from the begin of the beat, and so does the time until the next.
                     let period = if self.leads() { LEADER_BEAT } else { BEAT };
-                    let left = period.saturating_sub(begun.elapsed());
+                    let left = scaled(period).saturating_sub(begun.elapsed());
                     (beat, wait, failing) = (beat + 1, left, false);
                 }
                 Err(ClaimError::Store(error)) => {
@@ -311,9 +312,9 @@ async fn wait_out(
     };
     let (question, left) = if other.answers {
         let question = LivenessQuestion::ask(store, &claimant.host).await?;
-        (Some(question), DEAD_AFTER)
+        (Some(question), scaled(DEAD_AFTER))
     } else {
-        (None, DEAD_AFTER.saturating_sub(age(store).await?))
+        (None, scaled(DEAD_AFTER).saturating_sub(age(store).await?))
     };
     let (began, mut was_own) = (Instant::now(), false);
     let mut silent_for = Some(if claimant.is_command {

@@ -229,7 +229,7 @@ impl FencedWrites for ObjectDriver {
 
     /// A request that was signed before the end may arrive until it expires.
     async fn end_epochs(&self, _epochs: &[u64]) -> Result<Duration, StoreError> {
-        Ok(fence::EXPIRY)
+        Ok(roadstead_util::scaled(fence::EXPIRY))
     }
 
     async fn remove_fenced(

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 use roadstead_storage_driver::{FencingToken, StoreError};
-use roadstead_util::Backoff;
+use roadstead_util::{Backoff, scaled};
 
 use crate::{
     Failure, FailureCause, ObjectService, ObjectWrite, RepeatedWrite, RetryPolicy,
@@ -98,7 +98,7 @@ pub(crate) async fn put_one(
     let mut attempts = StoreAttempts::new(service.connection(), RETRIES);
     let (mut repeated, mut was_refused) = (RepeatedWrite::new(service, write), false);
     loop {
-        let validity = validity(service, LIFETIME).await?;
+        let validity = validity(service, scaled(LIFETIME)).await?;
         let signed = service.sign_put(write, validity).await;
         if !(token.is_held)() {
             return Err(FencedPutError::Fenced);

@@ -19,7 +19,7 @@ use roadstead_objects::{
     StoreAttempts, all_unordered, list, xml_element,
 };
 use roadstead_storage_driver::{RemovalOutcome, StillAllowed, StoreError, StorePath};
-use roadstead_util::error_chain;
+use roadstead_util::{error_chain, scaled};
 use tokio::time::Instant;
 
 use crate::failure::{classified, describe, failed, invalid};
@@ -132,7 +132,8 @@ async fn remove_keys(
     let attempts = || StoreAttempts::new(&store.clients.connection, RETRIES);
     let mut keys: Vec<_> = keys.iter().map(|key| (key.clone(), attempts())).collect();
     loop {
-        let validity = validity(store, LIFETIME).await.map_err(Failure::writing)?;
+        let validity = validity(store, scaled(LIFETIME)).await;
+        let validity = validity.map_err(Failure::writing)?;
         let mut requests = Vec::with_capacity(keys.len());
         for (key, mut attempts) in std::mem::take(&mut keys) {
             let signed = sign_delete(store, &key, validity).await;
@@ -170,7 +171,7 @@ async fn remove_keys(
         tokio::time::sleep(pause).await;
     }
     if let Some(lost) = lost {
-        tokio::time::sleep_until(lost + EXPIRY).await;
+        tokio::time::sleep_until(lost + scaled(EXPIRY)).await;
     }
     Ok(())
 }

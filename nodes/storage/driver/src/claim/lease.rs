@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use roadstead_util::scaled;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -61,7 +62,7 @@ impl ClaimLease {
 
     pub(super) fn is_valid(&self) -> bool {
         self.renewed()
-            .is_some_and(|renewed| renewed.elapsed() < HELD_FOR)
+            .is_some_and(|renewed| renewed.elapsed() < scaled(HELD_FOR))
     }
 
     pub(super) fn renewed(&self) -> Option<Instant> {
@@ -75,7 +76,9 @@ impl ClaimLease {
     /// The instance that the store has to name before the next write, if the name has not been read for too long.
     pub(super) fn overdue_name(&self) -> Option<String> {
         let unread = self.0.unread_name.lock();
-        let overdue = unread.as_ref().filter(|it| it.since.elapsed() >= HELD_FOR);
+        let overdue = unread
+            .as_ref()
+            .filter(|it| it.since.elapsed() >= scaled(HELD_FOR));
         overdue.map(|it| it.instance.clone())
     }
 
