@@ -34,6 +34,8 @@ pub enum ProxyFault {
     Unanswered(&'static str, &'static str),
     /// Completing a multipart upload takes this long, and is cancelled when the client disconnects.
     SlowToComplete(Duration),
+    /// The same, until the fault changes.
+    CompletionsHeld,
     /// Connections break after this many bytes of a response.
     CutAfter(u64),
     /// The store responds at once, and its response arrives this much later.
@@ -169,6 +171,7 @@ fn carry(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> {
         match *fault {
             ProxyFault::None
             | ProxyFault::SlowToComplete(_)
+            | ProxyFault::CompletionsHeld
             | ProxyFault::Unanswered(..)
             | ProxyFault::HangAfter(_)
             | ProxyFault::Late(_)
@@ -197,15 +200,9 @@ fn carry(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> {
             }),
         }
     };
-    let fault = *lock(&shared.fault);
-    if let ProxyFault::SlowToComplete(time) = fault
-        && method == "POST"
-        && target.contains("uploadId=")
-    {
-        delay(ProxyFault::Late(time), first, shared);
-        if is_gone(&client)? {
-            return Ok(());
-        }
+    let is_completion = method == "POST" && target.contains("uploadId=");
+    if is_completion && delay_completion(shared) && is_gone(&client)? {
+        return Ok(());
     }
     match refused {
         Some(response) => refuse(client, &response),
@@ -216,6 +213,21 @@ fn carry(mut client: TcpStream, shared: &Shared) -> std::io::Result<()> {
             is_unanswered(shared, method, target),
         ),
     }
+}
+
+/// Returns whether the fault delays completions.
+fn delay_completion(shared: &Shared) -> bool {
+    let fault = *lock(&shared.fault);
+    match fault {
+        ProxyFault::SlowToComplete(time) => delay(ProxyFault::Late(time), "", shared),
+        ProxyFault::CompletionsHeld => {
+            crate::poll(Duration::MAX, || {
+                (*lock(&shared.fault) != fault).then_some(())
+            });
+        }
+        _ => return false,
+    }
+    true
 }
 
 fn forward(

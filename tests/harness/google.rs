@@ -121,15 +121,14 @@ impl Google {
 /// Writes the file with the key of a service account, and returns its public part.
 fn key_pair(home: &Path) -> Vec<u8> {
     let openssl = |args: &[&str]| Run::new("openssl").args(args).dir(home).ok().text();
-    let bits = "rsa_keygen_bits:2048";
-    let private = openssl(&["genpkey", "-quiet", "-algorithm", "RSA", "-pkeyopt", bits]);
     let file = home.join("private.pem");
-    std::fs::write(&file, &private).expect("a file");
+    crate::rsa_keys::write_rsa_key(&file);
+    let private = std::fs::read_to_string(file).expect("a key");
     let key = json!({
         "type": "service_account",
         "client_email": ACCOUNT,
         "private_key_id": "1",
-        "private_key": private,
+        "private_key": private.trim_end(),
     });
     std::fs::write(home.join("key.json"), key.to_string()).expect("a file");
     let pkcs1 = ["-traditional", "-outform", "DER", "-out", "private.der"];

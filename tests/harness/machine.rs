@@ -18,10 +18,9 @@ use crate::wait::{poll, poll_work};
 const STARTS_WITHIN: Duration = Duration::from_mins(2);
 /// Each container has ten seconds to stop, one after the other.
 const STOPS_WITHIN: Duration = Duration::from_mins(2);
-/// The deadline of a script; on two busy cores each container takes seconds to start.
-const SCRIPT_WITHIN: Duration = Duration::from_mins(2);
-/// The deadline of a condition.
-const HOLDS_WITHIN: Duration = Duration::from_mins(1);
+/// The deadline of a script or a condition. It only ends a case that hangs: containers wait for the disk, too, which
+/// [`poll_work`] does not allow for.
+const DEADLINE: Duration = Duration::from_mins(10);
 
 /// The machine's address outside the loopback network.
 pub const ADDRESS: &str = "192.168.1.177";
@@ -156,13 +155,13 @@ impl Machine {
         // As a condition, the lines continue after a failure.
         let tried = format!("( {script}\n ) || exit 1");
         let mut last = String::new();
-        let held = poll_work(HOLDS_WITHIN, || {
+        let held = poll_work(DEADLINE, || {
             let output = self.script(&tried).output();
             last = output.printed();
             output.status.success().then_some(output)
         });
         let Some(output) = held else {
-            panic!("waited {HOLDS_WITHIN:?} in vain until {sentence}:\n{last}");
+            panic!("waited {DEADLINE:?} in vain until {sentence}:\n{last}");
         };
         output
     }
@@ -190,7 +189,7 @@ impl Machine {
             .env("HOME", "/root")
             // The script's deadline applies, not the minute that docker-compose allows for each call.
             .env("COMPOSE_HTTP_TIMEOUT", "3600")
-            .deadline(SCRIPT_WITHIN)
+            .deadline(DEADLINE)
     }
 
     /// A program of this repository that uses the machine's engine.
@@ -200,7 +199,7 @@ impl Machine {
             .env("DOCKER_HOST", format!("unix://{}", socket.display()))
             .env("DOCKER_CONFIG", self.home.path().join("client"))
             .env("TMPDIR", self.home.path())
-            .deadline(SCRIPT_WITHIN)
+            .deadline(DEADLINE)
     }
 }
 

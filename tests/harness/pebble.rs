@@ -12,6 +12,7 @@ use tempfile::TempDir;
 
 use crate::gateway::unused_address;
 use crate::process::Process;
+use crate::rsa_keys::write_rsa_key;
 use crate::run::Run;
 use crate::tools::curl;
 use crate::wait::wait_for_work;
@@ -175,12 +176,13 @@ impl Pebble {
 }
 
 fn certificate(dir: &Path, host: IpAddr) {
+    write_rsa_key(&dir.join("key.pem"));
     Run::new("openssl")
         .dir(dir)
-        .args(["req", "-x509", "-newkey", "rsa:2048", "-nodes", "-sha256"])
+        .args(["req", "-x509", "-key", "key.pem", "-sha256"])
         .args(["-days", "30", "-subj", "/CN=pebble"])
         .args(["-addext", &format!("subjectAltName=IP:{host}")])
         .args(["-addext", "basicConstraints=critical,CA:FALSE"])
-        .args(["-keyout", "key.pem", "-out", "certificate.pem"])
+        .args(["-out", "certificate.pem"])
         .ok();
 }

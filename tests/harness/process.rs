@@ -43,6 +43,7 @@ impl Process {
     #[track_caller]
     pub fn start(mut command: Command, log: &Path) -> Self {
         remember_reasons();
+        crate::time_scale::pass_to(&mut command);
         let name = command.get_program().to_string_lossy().into_owned();
         let begins = written(log).len();
         let child = command

@@ -13,6 +13,7 @@ use tempfile::TempDir;
 use crate::ports::free_port;
 use crate::process::Process;
 use crate::registry::search_path;
+use crate::rsa_keys::write_rsa_key;
 use crate::run::Run;
 use crate::wait::{poll, wait_for_work};
 
@@ -284,12 +285,13 @@ fn both(home: &Path) -> PathBuf {
 /// Creates a self-signed certificate for 127.0.0.1 as an operator would: `certificate.pem` and `key.pem`.
 #[track_caller]
 pub fn certificate(dir: &Path) {
+    write_rsa_key(&dir.join("key.pem"));
     Run::new("openssl")
         .dir(dir)
-        .args(["req", "-x509", "-newkey", "rsa:2048", "-nodes", "-sha256"])
+        .args(["req", "-x509", "-key", "key.pem", "-sha256"])
         .args(["-days", "30", "-subj", "/CN=unused"])
         .args(["-addext", "subjectAltName=IP:127.0.0.1,DNS:localhost"])
         .args(["-addext", "basicConstraints=critical,CA:FALSE"])
-        .args(["-keyout", "key.pem", "-out", "certificate.pem"])
+        .args(["-out", "certificate.pem"])
         .ok();
 }

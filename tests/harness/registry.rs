@@ -328,10 +328,8 @@ pub fn built(name: &str) -> PathBuf {
 /// `target/debug`, or the directory of the profile that built this test.
 pub(crate) fn target_profile() -> PathBuf {
     let test = std::env::current_exe().expect("the path of this test");
-    let deps = test.parent().expect("a directory");
-    deps.parent()
-        .expect("tests lie in the directory deps of their profile")
-        .to_owned()
+    let profile = test.ancestors().skip(1).find(|it| !it.ends_with("deps"));
+    profile.expect("a directory").to_owned()
 }
 
 /// `PATH` with the `sbin` directories, which some shells omit.

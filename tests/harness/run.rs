@@ -138,6 +138,7 @@ impl Run {
     #[track_caller]
     fn run(mut self) -> (String, Output) {
         let shown = self.shown();
+        crate::time_scale::pass_to(&mut self.command);
         let dir = crate::scratch();
         if self.avoids_checkout && self.command.get_current_dir().is_none() {
             self.command.current_dir(dir.path());

@@ -1,11 +1,16 @@
-//! A `SeaweedFS` server for one test: an object store with the S3 API, on free ports.
+//! A bucket for one test at `SeaweedFS`, an object store with the S3 API.
+//!
+//! `tests/run` starts one server for all tests. Without it, each test starts its own.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Command;
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use roadstead_util::{since_epoch, system_clock};
 use tempfile::TempDir;
 
 use crate::ports::free_ports;
@@ -18,8 +23,9 @@ use crate::wait::wait_for_work;
 pub const ADMIN: (&str, &str) = ("admins-key", "a-secret-of-the-tests");
 /// The access key and secret of an identity that can only read.
 pub const READER: (&str, &str) = ("readers-key", "another-secret-of-the-tests");
-/// The bucket of each server.
-pub const BUCKET: &str = "images";
+
+/// The variable with the address of the server that all tests share.
+const SHARED: &str = "ROADSTEAD_SHARED_SEAWEED";
 
 /// The servers within the process, in the order of their ports.
 const SERVERS: [&str; 4] = ["master", "volume", "filer", "s3"];
@@ -34,18 +40,56 @@ const IN_QUERY: &AsciiSet = &NON_ALPHANUMERIC
 /// A cold start takes three seconds on an idle machine.
 const START: Duration = Duration::from_mins(2);
 
-/// A running server. Dropping it kills the process.
+/// The name of this process's bucket at each server. The test runner gives each test a process.
+pub fn bucket() -> &'static str {
+    static NAME: LazyLock<String> = LazyLock::new(|| {
+        // Process ids repeat within a run.
+        let seconds = since_epoch(system_clock()()).as_secs();
+        let digits = format!("{}{seconds}", std::process::id());
+        // Tests search outputs for numbers.
+        let letters = digits.bytes().map(|digit| char::from(digit - b'0' + b'q'));
+        "images-".chars().chain(letters).collect()
+    });
+    &NAME
+}
+
+/// A bucket, which is removed when it is dropped.
 #[derive(Debug)]
 pub struct Seaweed {
-    process: Process,
+    /// `None` at the shared server.
+    server: Option<Server>,
     home: TempDir,
     addr: SocketAddr,
+}
+
+#[derive(Debug)]
+struct Server {
+    process: Process,
     ports: [u16; 8],
 }
 
 impl Seaweed {
+    /// A bucket at the shared server, if there is one. Further buckets of a process have the same name, so they get
+    /// dedicated servers.
     #[track_caller]
     pub fn start() -> Self {
+        static IS_TAKEN: AtomicBool = AtomicBool::new(false);
+        let shared = std::env::var_os(SHARED).filter(|_| !IS_TAKEN.swap(true, Ordering::Relaxed));
+        let Some(addr) = shared else {
+            return Self::dedicated();
+        };
+        let mut seaweed = Self {
+            server: None,
+            home: crate::scratch(),
+            addr: addr.to_string_lossy().parse().expect(SHARED),
+        };
+        seaweed.wait_until_ready();
+        seaweed
+    }
+
+    /// A bucket at a server of its own, for a test that stops the server or puts it under load.
+    #[track_caller]
+    pub fn dedicated() -> Self {
         let home = crate::scratch();
         let data = home.path().join("data");
         std::fs::create_dir(&data).expect("a directory");
@@ -53,30 +97,35 @@ impl Seaweed {
         std::fs::write(&config, identities()).expect("a configuration");
         let ports = free_ports::<8>();
         let process = serve(&home, &ports);
-        let addr = SocketAddr::from(([127, 0, 0, 1], ports[6]));
         let mut seaweed = Self {
-            process,
+            server: Some(Server { process, ports }),
             home,
-            addr,
-            ports,
+            addr: SocketAddr::from(([127, 0, 0, 1], ports[6])),
         };
         seaweed.wait_until_ready();
         seaweed
     }
 
     #[track_caller]
+    fn server(&mut self) -> &mut Server {
+        let server = self.server.as_mut();
+        server.expect("a test that stops its server uses Seaweed::dedicated")
+    }
+
+    #[track_caller]
     fn wait_until_ready(&mut self) {
         wait_for_work("SeaweedFS accepts objects", START, || {
-            let ended = self.process.ended();
+            let ended = self.server.as_mut().and_then(|it| it.process.ended());
             assert!(ended.is_none(), "SeaweedFS ended: {ended:?}");
             self.can_write()
         });
     }
 
-    /// Starts the server again after it was killed, with its data.
+    /// Starts a [dedicated](Self::dedicated) server again after it was killed, with its data.
     #[track_caller]
     pub fn restart(&mut self) {
-        self.process = serve(&self.home, &self.ports);
+        let ports = self.server().ports;
+        self.server().process = serve(&self.home, &ports);
         self.wait_until_ready();
     }
 
@@ -110,9 +159,13 @@ impl Seaweed {
         self.addr
     }
 
+    fn bucket_url(&self) -> String {
+        format!("http://{}/{}", self.addr, bucket())
+    }
+
     /// The URL of an object.
     pub fn url(&self, key: &str) -> String {
-        format!("http://{}/{BUCKET}/{key}", self.addr)
+        format!("{}/{key}", self.bucket_url())
     }
 
     /// Writes an object.
@@ -140,7 +193,7 @@ impl Seaweed {
             let prefix = utf8_percent_encode(prefix, IN_QUERY);
             // The signature requires sorted and encoded parameters.
             let query = format!("list-type=2&prefix={prefix}&start-after={after}");
-            let url = format!("http://{}/{BUCKET}?{query}", self.addr);
+            let url = format!("{}?{query}", self.bucket_url());
             let page = self.curl().arg("--fail").arg(url).ok().text();
             let found = page.split("<Key>").skip(1);
             let found = found.filter_map(|rest| Some(rest.split_once("</Key>")?.0.to_owned()));
@@ -152,12 +205,13 @@ impl Seaweed {
         }
     }
 
-    /// Deletes an object, and frees the space of objects that were deleted before.
+    /// Deletes an object. A dedicated server also frees the space of objects that were deleted before.
     #[track_caller]
     pub fn remove(&self, key: &str) {
         let removed = self.curl_status().args(["--request", "DELETE"]);
         assert_eq!(removed.arg(self.url(key)).ok().text(), "204", "{key}");
-        let master = format!("http://127.0.0.1:{}", self.ports[0]);
+        let Some(server) = &self.server else { return };
+        let master = format!("http://127.0.0.1:{}", server.ports[0]);
         let vacuum = Run::new("curl").args(["--silent", "--disable", "--fail"]);
         let vacuum = vacuum.args(["--output", "/dev/null"]);
         vacuum
@@ -172,15 +226,14 @@ impl Seaweed {
         let enabled = r#"<VersioningConfiguration xmlns="http://s3.amazonaws.com/doc/2006-03-01/"><Status>Enabled</Status></VersioningConfiguration>"#;
         std::fs::write(&file, enabled).expect("a file");
         let put = self.curl().arg("--fail").arg("--upload-file").arg(&file);
-        put.arg(format!("http://{}/{BUCKET}?versioning=", self.addr))
-            .ok();
+        put.arg(format!("{}?versioning=", self.bucket_url())).ok();
     }
 
     /// The number of versions of an object, including delete markers.
     #[track_caller]
     pub fn versions(&self, key: &str) -> usize {
         let prefix = key.replace('/', "%2F");
-        let url = format!("http://{}/{BUCKET}?prefix={prefix}&versions=", self.addr);
+        let url = format!("{}?prefix={prefix}&versions=", self.bucket_url());
         let output = self.curl().arg("--fail").arg(url).ok().text();
         output.matches(&format!("<Key>{key}</Key>")).count()
     }
@@ -197,7 +250,7 @@ impl Seaweed {
     /// The number of unfinished multipart uploads.
     #[track_caller]
     pub fn multiparts(&self) -> usize {
-        let url = format!("http://{}/{BUCKET}?uploads=", self.addr);
+        let url = format!("{}?uploads=", self.bucket_url());
         let output = self.curl().arg("--fail").arg(url).ok().text();
         output.matches("<UploadId>").count()
     }
@@ -216,9 +269,10 @@ impl Seaweed {
         storage(&self.addr.to_string(), root)
     }
 
-    /// The server's process, for signals.
+    /// The process of a [dedicated](Self::dedicated) server, for signals.
+    #[track_caller]
     pub fn process(&mut self) -> &mut Process {
-        &mut self.process
+        &mut self.server().process
     }
 }
 
@@ -234,6 +288,16 @@ fn sockets(ports: &[u16; 8]) -> Vec<PathBuf> {
 }
 
 impl Drop for Seaweed {
+    fn drop(&mut self) {
+        // SeaweedFS deletes a bucket with its objects. A second panic would hide the first.
+        if self.server.is_none() && !std::thread::panicking() {
+            let delete = self.curl().args(["--request", "DELETE"]);
+            delete.arg(self.bucket_url()).ends();
+        }
+    }
+}
+
+impl Drop for Server {
     fn drop(&mut self) {
         self.process.kill();
         for socket in sockets(&self.ports) {
@@ -255,7 +319,7 @@ fn serve(home: &TempDir, ports: &[u16; 8]) -> Process {
         ])
         // By default it sends usage statistics to its makers.
         .arg("-master.telemetry=false")
-        .args(["-master.volumeSizeLimitMB=128", "-volume.max=400"])
+        .args(["-master.volumeSizeLimitMB=128", "-volume.max=4000"])
         .args([
             "-volume.preStopSeconds=0",
             "-s3.autoCreateBucket",
@@ -278,14 +342,14 @@ fn serve(home: &TempDir, ports: &[u16; 8]) -> Process {
 
 /// The `storage` section for the bucket at this address, with deletion enabled and redirects disabled.
 pub fn storage(addr: &str, root: &str) -> String {
-    let (key, secret) = ADMIN;
+    let ((key, secret), bucket) = (ADMIN, bucket());
     format!(
         "  s3:
     accesskey: {key}
     secretkey: {secret}
     region: us-east-1
     regionendpoint: http://{addr}
-    bucket: {BUCKET}
+    bucket: {bucket}
     rootdirectory: /{root}
   delete:
     enabled: true

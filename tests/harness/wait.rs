@@ -1,5 +1,6 @@
 //! Waits for a condition with a description and a deadline, never for a fixed time.
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
@@ -14,6 +15,10 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(250);
 
 /// Bounds [`poll_work`], so that a hang is reported with its logs before the test runner ends the test.
 const MOST_SLOWDOWN: u32 = 4;
+
+/// Each count reads several files of the control group.
+static PROCESSORS: LazyLock<usize> =
+    LazyLock::new(|| std::thread::available_parallelism().map_or(1, usize::from));
 
 fn thread_time() -> Duration {
     Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
@@ -73,8 +78,7 @@ fn threads_per_processor() -> u32 {
     let load = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
     let runnable = load.split([' ', '/']).nth(3);
     let runnable = runnable.and_then(|count| count.parse::<usize>().ok());
-    let processors = std::thread::available_parallelism().map_or(1, usize::from);
-    let each = runnable.unwrap_or(0).saturating_sub(1) / processors;
+    let each = runnable.unwrap_or(0).saturating_sub(1) / *PROCESSORS;
     u32::try_from(each)
         .unwrap_or(u32::MAX)
         .clamp(1, MOST_SLOWDOWN)

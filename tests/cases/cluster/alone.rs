@@ -65,6 +65,7 @@ fn a_cluster_node_is_refused_while_a_single_node_registry_serves() {
 /// The nodes were killed, so a single-node registry waits until their leases have certainly expired.
 #[test]
 fn a_single_node_registry_starts_after_a_killed_cluster() {
+    roadstead_tests::shorten_protocol_times();
     let mut cluster = Cluster::start(1);
     cluster.kill(0);
     cluster.stop_metadata();

@@ -70,6 +70,7 @@ fn the_shipped_configurations_serve_a_bucket() {
         let mut node = shipped(NODE, "registry", &group, home.path());
         node.env("REGISTRY_STORAGE_S3_ACCESSKEY", key)
             .env("REGISTRY_STORAGE_S3_SECRETKEY", secret)
+            .env("REGISTRY_STORAGE_S3_BUCKET", seaweed::bucket())
             .env(
                 "REGISTRY_STORAGE_S3_REGIONENDPOINT",
                 format!("http://{}", seaweed.addr()),
@@ -126,6 +127,7 @@ fn upload_survives_a_killed_node(killed: &mut Process, addrs: &[SocketAddr; 2]) 
 /// Upload sessions move to the cluster, but not back.
 #[test]
 fn a_registry_on_a_bucket_can_become_a_cluster_and_go_back() {
+    roadstead_tests::shorten_protocol_times();
     let seaweed = Seaweed::start();
     let (storage, kept) = (seaweed.storage("alone"), scratch());
     let options = || {

@@ -1,6 +1,6 @@
 //! The same tests in object stores, where expiring request signatures do the fencing.
 //!
-//! Each run waits 30 s until the store accepts no request that an expired lease has signed; emptying a store takes
+//! Each run waits until the store accepts no request that an expired lease has signed; emptying a store takes
 //! three runs.
 
 use std::time::Duration;
@@ -32,6 +32,7 @@ fn a_registry_collects_from_google_cloud_storage_during_pushes() {
 }
 
 fn a_registry_collects(store: &dyn ObjectStore) {
+    roadstead_tests::shorten_protocol_times();
     let options = Options::default().store(store, store.storage(ROOT));
     let registry = Registry::roadstead(options.yaml(GC));
     collects(&registry, WINDOW, 1, BlobStore::Bucket(store, ROOT));
@@ -55,6 +56,7 @@ fn a_cluster_collects_from_google_cloud_storage_during_pushes_and_node_failures(
 }
 
 fn a_cluster_collects(store: &dyn ObjectStore) {
+    roadstead_tests::shorten_protocol_times();
     let mut cluster = Cluster::start(0);
     cluster.share(store, ROOT);
     for _ in 0..3 {

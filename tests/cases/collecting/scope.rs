@@ -132,6 +132,7 @@ fn a_request_at_the_debug_address_outlasts_a_crash() {
 
 #[test]
 fn a_request_in_a_bucket_outlasts_a_crash() {
+    roadstead_tests::shorten_protocol_times();
     let seaweed = Seaweed::start();
     let options = Options::default().storage(seaweed.storage("scope"));
     let (store, mut asking) = (BlobStore::Bucket(&seaweed, "scope"), None);
@@ -152,6 +153,7 @@ fn the_next_leader_keeps_the_scope_of_a_request() {
 
 #[test]
 fn the_next_leader_keeps_the_scope_of_a_request_in_a_bucket() {
+    roadstead_tests::shorten_protocol_times();
     let (seaweed, mut cluster) = (Seaweed::start(), Cluster::start(0));
     cluster.share(&seaweed, "scope");
     outlasts_its_leader(cluster, BlobStore::Bucket(&seaweed, "scope"));

@@ -99,7 +99,7 @@ impl Fleet {
             members.insert(id, machine);
         }
         let redis = Redis::start();
-        let seaweed = (store == Store::Bucket).then(Seaweed::start);
+        let seaweed = (store == Store::Bucket).then(Seaweed::dedicated);
         let own = IpAddr::from(network.addr());
         let proxies = |to: SocketAddr| [(); NODES].map(|()| TcpProxy::new(own, to));
         let redis_proxies = proxies(redis.addr().parse().expect("an address"));

@@ -45,7 +45,7 @@ fn docker_and_skopeo_see_no_error_on_a_directory() {
 
 #[test]
 fn docker_and_skopeo_see_no_error_on_a_bucket() {
-    let seaweed = Seaweed::start();
+    let seaweed = Seaweed::dedicated();
     let mut cluster = Cluster::start(0);
     cluster.store_in(seaweed.storage(IN_BUCKET));
     go_on(cluster, &Store::Bucket(seaweed));

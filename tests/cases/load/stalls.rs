@@ -253,7 +253,7 @@ fn stalled_transfers_of_a_bucket_take_bounded_memory_and_can_go_on() {
     const SENT: usize = 9_000_000;
     let (uploads, downloads) = if soak() > 1 { (500, 1000) } else { (20, 100) };
     assert_eq!(room_for(uploads + downloads), uploads + downloads);
-    let seaweed = Seaweed::start();
+    let seaweed = Seaweed::dedicated();
     let options = Options::default().storage(seaweed.storage("stalls"));
     let node = Registry::roadstead(options.yaml("limits: {memory: 33554432}\n"));
     let (client, addr) = (node.client(), node.addr());

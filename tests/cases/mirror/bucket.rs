@@ -20,6 +20,7 @@ const EVICTED_WITHIN: Duration = Duration::from_mins(4);
 
 #[test]
 fn a_bucket_caches_what_the_first_pull_streams() {
+    roadstead_tests::shorten_protocol_times();
     let seaweed = Seaweed::start();
     let (image, layer) = large(250);
     let hub = hub(&image);
@@ -68,6 +69,7 @@ fn a_bucket_caches_what_the_first_pull_streams() {
 
 #[test]
 fn operators_manage_a_cache_in_a_bucket() {
+    roadstead_tests::shorten_protocol_times();
     let seaweed = Seaweed::start();
     let image = platforms(251);
     let hub = hub(&image);

@@ -88,6 +88,7 @@ fn referrers_are_tagged_despite_quotas_and_immutable_tags() {
 
 #[test]
 fn referrers_are_tagged_in_a_serving_and_in_a_stopped_cluster() {
+    roadstead_tests::shorten_protocol_times();
     let mut cluster = Cluster::start(1);
     let (app, config) = (cluster.node(0).repository(APP), cluster.node_with("", None));
     attach(&app, 2, &image(1));

@@ -334,6 +334,7 @@ fn a_stopped_registry_is_filled_and_a_terminal_shows_the_progress() {
 
 #[test]
 fn images_go_from_a_cluster_in_a_directory_to_one_in_a_bucket_and_back() {
+    roadstead_tests::shorten_protocol_times();
     let (seaweed, home, signed) = (Seaweed::start(), scratch(), SignedImage::new(7170));
     let (directory, mut bucket) = (Cluster::start(2), Cluster::start(0));
     bucket.share(&seaweed, "shared");
@@ -355,6 +356,7 @@ fn images_go_from_a_cluster_in_a_directory_to_one_in_a_bucket_and_back() {
 
 #[test]
 fn a_single_registry_in_a_bucket_imports_while_it_runs_and_while_it_is_stopped() {
+    roadstead_tests::shorten_protocol_times();
     let (seaweed, home, image) = (Seaweed::start(), scratch(), Image::new(7180).build());
     roadstead_tests::image::layout::write(home.path(), "v1", &image);
     let mut target = Registry::roadstead(Options::default().storage(seaweed.storage("single")));

@@ -186,6 +186,7 @@ fn push_times_outlast_the_section_for_the_web_ui_exports_and_retention() {
 
 #[test]
 fn push_times_outlast_the_section_in_a_cluster_on_a_bucket() {
+    roadstead_tests::shorten_protocol_times();
     let (seaweed, mut old, mut cluster) = (Seaweed::start(), Site::new("old"), Cluster::start(0));
     old.start(Options::default(), &[]);
     cluster.share(&seaweed, "moved");

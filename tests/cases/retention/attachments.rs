@@ -57,6 +57,7 @@ fn a_signature_goes_when_its_image_is_nowhere() {
 
 #[test]
 fn a_signature_goes_when_its_image_is_nowhere_in_a_cluster_on_a_bucket() {
+    roadstead_tests::shorten_protocol_times();
     let seaweed = Seaweed::start();
     let mut cluster = Cluster::start(0);
     cluster.store_in(seaweed.storage("signatures"));

@@ -161,6 +161,7 @@ fn a_removed_immutable_tag_takes_no_other_image_while_it_can_be_restored() {
 
 #[test]
 fn a_removed_immutable_tag_takes_no_other_image_in_a_cluster_on_a_bucket() {
+    roadstead_tests::shorten_protocol_times();
     let seaweed = Seaweed::start();
     let mut cluster = Cluster::start(0);
     cluster.store_in(seaweed.storage("restorable"));

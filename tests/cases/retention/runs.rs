@@ -99,6 +99,7 @@ fn a_cluster_removes_and_restores_tags_on_request() {
 
 #[test]
 fn a_registry_on_a_bucket_removes_and_restores_tags_on_request() {
+    roadstead_tests::shorten_protocol_times();
     let seaweed = Seaweed::start();
     let options = Options::default().storage(seaweed.storage("retained"));
     let registry = Registry::roadstead(options.yaml(ONLY_V3));

@@ -232,6 +232,7 @@ fn a_restored_tag_takes_no_place_among_the_newest() {
 
 #[test]
 fn in_a_bucket_copied_and_restored_tags_take_no_place() {
+    roadstead_tests::shorten_protocol_times();
     let (seaweed, source) = (Seaweed::start(), stopped_with_releases());
     let links = Run::new("find").args(["docker", "-path", "*/_manifests/*/link"]);
     let links = links.dir(source.root()).ok().text();

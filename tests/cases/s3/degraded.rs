@@ -61,7 +61,7 @@ fn assert_recovers(client: &Client, seed: u64) {
 
 #[test]
 fn a_registry_is_degraded_while_its_bucket_fails_hangs_or_is_gone() {
-    let (mut seaweed, [port]) = (Seaweed::start(), free_ports());
+    let (mut seaweed, [port]) = (Seaweed::dedicated(), free_ports());
     let proxy = FaultProxy::to(seaweed.addr());
     let yaml = format!(
         "  debug: {{addr: '127.0.0.1:{port}', prometheus: {{enabled: true}}}}

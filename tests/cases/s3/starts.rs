@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use roadstead_tests::process::Process;
+use roadstead_tests::seaweed::bucket;
 use roadstead_tests::{Options, Output, Registry, Run, Seaweed, registry, scratch, wait_for};
 use rustix::process::Signal;
 
@@ -53,18 +54,18 @@ pub(super) fn refused(storage: &str) -> Output {
 
 fn errors_name_the_setting(seaweed: &Seaweed) {
     let right = seaweed.storage("starts");
-    let port = seaweed.addr().port().to_string();
+    let port = format!(":{}", seaweed.addr().port());
     for (what, instead, setting) in [
         (
-            "bucket: images",
-            "bucket: no-such-bucket",
+            bucket(),
+            "no-such-bucket",
             "storage.s3.bucket: there is no bucket",
         ),
         ("admins-key", "nobodys-key", "storage.s3.accesskey: "),
         ("a-secret-of-the-tests", "wrong", "storage.s3.secretkey: "),
         (
             port.as_str(),
-            "9",
+            ":9",
             "storage.s3.regionendpoint: the store cannot be reached",
         ),
         (
@@ -131,7 +132,7 @@ fn a_second_server_is_refused(seaweed: &Seaweed) {
     let storage = seaweed.storage("one/at/a/time");
     let output = refused(&storage).printed();
     assert!(
-        output.contains("storage.s3.rootdirectory: \"one/at/a/time\" of the bucket images is in use by another roadstead on"),
+        output.contains(&format!("storage.s3.rootdirectory: \"one/at/a/time\" of the bucket {} is in use by another roadstead on", bucket())),
         "{output}"
     );
     assert!(seaweed.has("one/at/a/time/roadstead/server"));

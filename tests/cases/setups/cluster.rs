@@ -12,7 +12,8 @@ const HERE: &str = "cd ~/cluster";
 /// Members, nodes and gateways.
 const HEALTHY: usize = 7;
 
-const ELECTS_WITHIN: Duration = Duration::from_mins(2);
+/// Only ends a case that hangs.
+const ELECTS_WITHIN: Duration = Duration::from_mins(10);
 
 #[test]
 fn a_composed_cluster_survives_killed_containers() {
@@ -145,7 +146,7 @@ fn the_leader_is_killed(machine: &Machine) {
 const PUSHES: &str = "\
 set -u
 cd ~/busy
-for n in $(seq 1000); do
+for ((n = 1; ; n++)); do
   test -e stop && break
   head -c 16000000 /dev/urandom > layer
   image=hub.local/busy:$n
@@ -189,6 +190,10 @@ fn pushes_go_on_while_each_is_killed(machine: &Machine) {
     }
     machine.run("touch busy/stop");
     machine.until("the last push ended", "test -e busy/stopped");
+    assert_no_push_failed(machine);
+}
+
+fn assert_no_push_failed(machine: &Machine) {
     let failed = "cd busy; shopt -s nullglob; for said in failed.*; do cat $said; done";
     assert_eq!(machine.run(failed).text(), "", "pushes failed");
 }
@@ -197,6 +202,10 @@ fn pushes_go_on_while_each_is_killed(machine: &Machine) {
 fn two_more_are_pushed(machine: &Machine, sentence: &str) {
     let pushed = machine.run("wc -l < busy/pushed").text();
     let pushed: u32 = pushed.trim().parse().expect("a number");
-    let more = format!("test $(wc -l < busy/pushed) -ge {}", pushed + 2);
+    let more = format!(
+        "test $(wc -l < busy/pushed) -ge {} || ls busy/failed.*",
+        pushed + 2
+    );
     machine.until(&format!("two more were pushed {sentence}"), &more);
+    assert_no_push_failed(machine);
 }

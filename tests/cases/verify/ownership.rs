@@ -43,6 +43,7 @@ fn a_repair_opens_no_layer_of_another_repository() {
 
 #[test]
 fn a_cluster_on_a_bucket_restores_lost_links_only_in_trusted_repositories() {
+    roadstead_tests::shorten_protocol_times();
     let (seaweed, mut cluster) = (Seaweed::start(), Cluster::start(0));
     cluster.share(&seaweed, "shared");
     cluster.add();

@@ -33,7 +33,7 @@ struct TwoNodes {
 
 impl TwoNodes {
     fn start(yaml: &str) -> Self {
-        let (seaweed, mut cluster) = (Seaweed::start(), Cluster::start(0));
+        let (seaweed, mut cluster) = (Seaweed::dedicated(), Cluster::start(0));
         let (proxy, debug) = (FaultProxy::to(seaweed.addr()), unused_address());
         let (home, pinned) = (scratch(), "pinned: ['prod/**']");
         cluster

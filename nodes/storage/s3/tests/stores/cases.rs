@@ -409,7 +409,10 @@ pub(crate) async fn presigned(seaweed: &Seaweed) {
     let url = outside.await.redirect(&at, UrlMethod::Get, valid).await;
     let url = url.expect("signed").expect("a URL");
     assert!(
-        url.starts_with("https://images.example.com/images/presigned/a/data?"),
+        url.starts_with(&format!(
+            "https://images.example.com/{}/presigned/a/data?",
+            roadstead_tests::seaweed::bucket()
+        )),
         "{url}"
     );
 }

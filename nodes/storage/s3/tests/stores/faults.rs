@@ -119,7 +119,11 @@ pub(crate) async fn refusals(seaweed: &Seaweed) {
         credentials: Some(credentials),
         ..seaweed.options("refused")
     };
-    let reader = connect(driver(credentials(READER), "images")).await;
+    let reader = connect(driver(
+        credentials(READER),
+        roadstead_tests::seaweed::bucket(),
+    ))
+    .await;
     let got = reader.get(&path("/x"), 100).await;
     assert_eq!(got.expect("may be read"), "content");
     let write = Put {
@@ -131,7 +135,10 @@ pub(crate) async fn refusals(seaweed: &Seaweed) {
         .await
         .expect_err("may not be written");
     assert!(matches!(error, StoreError::ReadOnly(_)), "{error}");
-    let options = driver(credentials((ADMIN.0, "wrong")), "images");
+    let options = driver(
+        credentials((ADMIN.0, "wrong")),
+        roadstead_tests::seaweed::bucket(),
+    );
     let stranger = connect(options.clone()).await;
     let error = stranger
         .get(&path("/x"), 100)

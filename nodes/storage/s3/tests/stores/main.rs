@@ -12,7 +12,6 @@ mod strict_cases;
 
 use server::Seaweed;
 
-/// One test, since each test would start its own server.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn on_seaweedfs() {
     let seaweed = Seaweed::start().await;

@@ -1,9 +1,9 @@
-//! A `SeaweedFS` server for one test: on free ports, and stopped when it is dropped.
+//! A bucket at `SeaweedFS` for one test.
 
 use roadstead_config::{S3Credentials, S3Settings};
 use roadstead_objects::ObjectDriver;
 pub(crate) use roadstead_tests::seaweed::{ADMIN, READER};
-use roadstead_tests::seaweed::{BUCKET, Seaweed as Server};
+use roadstead_tests::seaweed::{Seaweed as Server, bucket};
 
 pub(crate) struct Seaweed {
     _server: Server,
@@ -28,7 +28,7 @@ impl Seaweed {
             force_path_style: true,
             root: root.to_owned(),
             credentials: Some(credentials(ADMIN)),
-            ..S3Settings::new(BUCKET)
+            ..S3Settings::new(bucket())
         }
     }
 
