@@ -9,7 +9,7 @@ use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
 use roadstead_config::{ExpectedStatus, GatewayHealth};
 use roadstead_http_server::{GATEWAY_AGENT, GATEWAY_REPORT};
-use roadstead_util::{Backoff, error_chain, jitter};
+use roadstead_util::{Backoff, error_chain, jitter, spawn_worker};
 use tokio::time::Instant;
 
 use crate::connector::{ForeignProcess, UpstreamConnector};
@@ -56,7 +56,7 @@ pub(crate) fn spawn_checks(pool: Arc<NodePool>, node: Arc<UpstreamNode>, options
         pool,
         node,
     };
-    tokio::spawn(check.run());
+    spawn_worker("node check", check.run());
 }
 
 struct NodeCheck {

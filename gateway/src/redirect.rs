@@ -53,7 +53,7 @@ fn redirect(request: &Request, port: u16) -> Response<Body> {
     responses::set(
         &mut response,
         header::LOCATION,
-        &format!("https://{}{port}{path}", host.host()),
+        format!("https://{}{port}{path}", host.host()),
     );
     response
 }

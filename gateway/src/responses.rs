@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use axum::body::Body;
-use http::{HeaderName, HeaderValue, Response, StatusCode, header};
+use http::{HeaderName, Response, StatusCode, header};
 use http_body::Body as _;
 use roadstead_admission::{REFUSED, Refusal};
+pub(crate) use roadstead_http_server::responses::{client_closed, empty, no_host, plain, set};
 use roadstead_oci::{ErrorCode, ErrorDocument, ErrorEntry};
 use roadstead_util::BUFFERS;
 use serde_json::json;
@@ -23,18 +24,6 @@ pub(crate) const API_VERSION: HeaderName =
 const RETRY_AFTER: &str = "5";
 /// The same while the gateway or its nodes are merely busy.
 const RETRY_SOON: &str = "1";
-
-pub(crate) fn empty(status: StatusCode) -> Response<Body> {
-    let mut response = Response::new(Body::empty());
-    *response.status_mut() = status;
-    response
-}
-
-pub(crate) fn set(response: &mut Response<Body>, name: HeaderName, value: &str) {
-    if let Ok(value) = HeaderValue::from_str(value) {
-        response.headers_mut().insert(name, value);
-    }
-}
 
 /// The response to a `HEAD`. Sets the length of the omitted body, if it is missing.
 pub(crate) fn without_body(mut response: Response<Body>) -> Response<Body> {
@@ -108,39 +97,12 @@ pub(crate) fn no_memory() -> Response<Body> {
     unavailable(detail, RETRY_AFTER)
 }
 
-/// For the access log: the client has closed the connection.
-pub(crate) fn client_closed() -> Response<Body> {
-    let status = StatusCode::from_u16(499).unwrap_or(StatusCode::BAD_REQUEST);
-    empty(status)
-}
-
 pub(crate) fn too_slow() -> Response<Body> {
     error(
         StatusCode::REQUEST_TIMEOUT,
         ErrorCode::BlobUploadInvalid,
         "the request's body stood still",
     )
-}
-
-pub(crate) fn plain(status: StatusCode, text: &'static str) -> Response<Body> {
-    let mut response = Response::new(Body::from(text));
-    *response.status_mut() = status;
-    set(
-        &mut response,
-        header::CONTENT_TYPE,
-        "text/plain; charset=utf-8",
-    );
-    response
-}
-
-/// Closes the connection: a request without a clear host may hide a second one.
-pub(crate) fn no_host() -> Response<Body> {
-    let mut response = plain(
-        StatusCode::BAD_REQUEST,
-        "400 Bad Request: one Host header is required\n",
-    );
-    set(&mut response, header::CONNECTION, "close");
-    response
 }
 
 /// For load balancers that accept only 200.

@@ -46,7 +46,7 @@ const ALLOWED: &str = "
     archive: config content events http-server oci repository storage-driver tag-rules
     jobs: archive config content events garbage metadata-client mirror oci replication repository storage-driver tag-rules telemetry verify
     ui: content garbage oci replication repository storage-driver tag-rules
-    api: admission auth config content events http-server jobs last-known logins metadata-client mirror oci replication sharing repository storage-driver telemetry ui
+    api: admission auth config content events garbage http-server jobs last-known logins metadata-client mirror oci replication sharing repository storage-driver telemetry ui
     wiring: acme cache clouds config listen metadata-client objects pem s3 storage-driver
     startup: acme auth config content metadata-client objects pem storage-driver telemetry wiring
     check: auth cache config gateway http-client metadata-client objects pem redirects replication storage-driver telemetry upstream wiring

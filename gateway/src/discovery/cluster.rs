@@ -7,6 +7,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use roadstead_config::{ExpectedStatus, GatewaySettings};
 use roadstead_metadata_client::{ClusterView, Metadata as _, Node, RemoteMetadata};
+use roadstead_util::{FailureStreak, Supervisor};
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -111,18 +112,17 @@ impl ClusterNodes {
     }
 
     async fn poll_leader(&self) {
-        let mut is_unreachable = false;
+        let failures = FailureStreak::default();
         loop {
             match self.metadata.cluster_view().await {
                 Ok(view) => {
-                    if std::mem::take(&mut is_unreachable) {
+                    if failures.end() {
                         tracing::info!("metadata service reachable again");
                     }
                     self.update(|known| known.confirm(list(&view)));
                 }
-                Err(_) if is_unreachable => {}
+                Err(_) if !failures.begin() => {}
                 Err(error) => {
-                    is_unreachable = true;
                     let consequence = self.known().consequence();
                     tracing::warn!(%error, "metadata service unreachable; {consequence}");
                 }
@@ -217,18 +217,16 @@ impl ClusterNodes {
         if let Some(last) = NodeList::decode(&saved, &self.members) {
             self.update(|known| known.suggest(last, "metadata.dir"));
         }
-        let mut has_failed = false;
+        let failures = FailureStreak::default();
         loop {
             let list = self.known().to_save();
             let content = list.map(|list| list.encode(&self.members));
             if let Some(content) = content.filter(|content| *content != saved) {
-                match file.write(content.clone()).await {
-                    Ok(()) => (saved, has_failed) = (content, false),
-                    Err(_) if has_failed => {}
-                    Err(error) => {
-                        has_failed = true;
-                        tracing::warn!(%error, "could not save the node list for a start without the metadata service");
-                    }
+                let written = file.write(content.clone()).await;
+                if let Some(error) = failures.first(&written) {
+                    tracing::warn!(%error, "could not save the node list for a start without the metadata service");
+                } else if written.is_ok() {
+                    saved = content;
                 }
             }
             let changed = self.knowledge.changed.notified();
@@ -240,7 +238,7 @@ impl ClusterNodes {
 impl NodeDiscovery for ClusterNodes {
     fn watch(self: Box<Self>, drain: CancellationToken) -> watch::Receiver<Vec<NodeInfo>> {
         let receiver = self.knowledge.sender.subscribe();
-        let polling = Box::pin(async move {
+        Supervisor::until(&drain).spawn("cluster discovery", async move {
             let saved = self.restore().await;
             tokio::join!(
                 self.identify(),
@@ -250,7 +248,6 @@ impl NodeDiscovery for ClusterNodes {
                 self.keep_file(saved)
             );
         });
-        tokio::spawn(async move { drain.run_until_cancelled(polling).await });
         receiver
     }
 

@@ -7,6 +7,7 @@ use hickory_resolver::TokioResolver;
 use hickory_resolver::net::NetError;
 use hickory_resolver::proto::rr::RData;
 use roadstead_config::GatewayUpstream;
+use roadstead_util::Supervisor;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -84,7 +85,7 @@ impl NodeDiscovery for ConfiguredNodes {
     fn watch(self: Box<Self>, drain: CancellationToken) -> watch::Receiver<Vec<NodeInfo>> {
         let fixed: Vec<NodeInfo> = self.upstreams.iter().flat_map(fixed).collect();
         let (sender, receiver) = watch::channel(fixed);
-        tokio::spawn(async move { drain.run_until_cancelled(self.keep_resolving(sender)).await });
+        Supervisor::until(&drain).spawn("DNS discovery", self.keep_resolving(sender));
         receiver
     }
 }

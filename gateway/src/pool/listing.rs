@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use roadstead_config::ExpectedStatus;
+use roadstead_util::Supervisor;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -28,19 +30,12 @@ impl NodePool {
             .map(|nodes| nodes.watch(drain.clone()))
             .collect();
         self.take_over(&watched);
-        let (pool, until) = (Arc::clone(self), drain.clone());
-        tokio::spawn(async move {
-            let following = async {
-                loop {
-                    let changes = watched.iter_mut().map(|list| Box::pin(list.changed()));
-                    if all_closed(changes).await {
-                        // No discovery is left: the last list stays valid.
-                        std::future::pending::<()>().await;
-                    }
-                    pool.take_over(&watched);
-                }
-            };
-            until.run_until_cancelled(following).await
+        let pool = Arc::clone(self);
+        Supervisor::until(drain).spawn("node list", async move {
+            // When no discovery is left, the last list stays valid.
+            while any_changed(&mut watched).await {
+                pool.take_over(&watched);
+            }
         });
     }
 
@@ -120,18 +115,8 @@ fn union(watched: &[watch::Receiver<Vec<NodeInfo>>]) -> Vec<NodeInfo> {
     all
 }
 
-/// Waits for the first change. True if there will be none.
-async fn all_closed<F>(changes: impl Iterator<Item = F>) -> bool
-where
-    F: Future<Output = Result<(), watch::error::RecvError>> + Unpin,
-{
-    let mut waiting: Vec<F> = changes.collect();
-    while !waiting.is_empty() {
-        let (changed, _, others) = futures::future::select_all(waiting).await;
-        if changed.is_ok() {
-            return false;
-        }
-        waiting = others;
-    }
-    true
+/// Waits for the first change. False if there will be none.
+async fn any_changed(watched: &mut [watch::Receiver<Vec<NodeInfo>>]) -> bool {
+    let changes: Vec<_> = watched.iter_mut().map(|it| it.changed().boxed()).collect();
+    !changes.is_empty() && futures::future::select_ok(changes).await.is_ok()
 }

@@ -11,7 +11,7 @@ use futures::FutureExt as _;
 use parking_lot::Mutex;
 use roadstead_http_client::TlsTrust;
 use roadstead_listen::ServerTls;
-use roadstead_util::{error_chain, unix_seconds};
+use roadstead_util::{FailureStreak, Supervisor, error_chain, unix_seconds};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -39,7 +39,7 @@ pub(crate) struct AcmeService {
     /// The state that this process has adopted.
     known: Mutex<AcmeDocument>,
     /// The last refresh failed, and the log says so.
-    has_logged_failure: AtomicBool,
+    failures: FailureStreak,
     /// The store has answered, so copies of its state are not needed any more.
     has_refreshed: AtomicBool,
     /// The expiry of the served certificate. Locked while it is replaced.
@@ -85,7 +85,7 @@ impl Acme {
             answers: ChallengeResponses::default(),
             tls,
             known: Mutex::default(),
-            has_logged_failure: AtomicBool::new(false),
+            failures: FailureStreak::default(),
             has_refreshed: AtomicBool::new(false),
             served_until: tokio::sync::Mutex::default(),
         });
@@ -103,8 +103,8 @@ impl Acme {
         let inner = self.0;
         let mut work = JoinSet::new();
         let mut ask_at = Instant::now();
-        let (copying, until) = (Arc::clone(&inner), drain.clone());
-        tokio::spawn(async move { until.run_until_cancelled(copies::serve(&copying)).await });
+        let (copying, workers) = (Arc::clone(&inner), Supervisor::until(&drain));
+        workers.spawn("ACME copies", async move { copies::serve(&copying).await });
         while !drain.is_cancelled() {
             let refreshed = inner.refresh().await;
             let needs_rewrite = refreshed.key_change == KeyChange::NeedsRewrite;
@@ -207,7 +207,7 @@ impl AcmeService {
     pub(crate) async fn refresh(&self) -> Refreshed {
         match self.store.refresh().await {
             Ok(seen) => {
-                self.has_logged_failure.store(false, Ordering::Relaxed);
+                self.failures.end();
                 self.has_refreshed.store(true, Ordering::Relaxed);
                 if let Some(document) = seen.document {
                     self.adopt(document, seen.version).await;
@@ -219,7 +219,7 @@ impl AcmeService {
                 }
             }
             Err(error) => {
-                if !self.has_logged_failure.swap(true, Ordering::Relaxed) {
+                if self.failures.begin() {
                     let consequence = match *self.served_until.lock().await {
                         Some(_) => "serving the current certificate",
                         None => "TLS handshakes fail until there is a certificate",

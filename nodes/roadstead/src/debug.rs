@@ -6,7 +6,6 @@ use std::sync::Arc;
 use anyhow::Result;
 use parking_lot::Mutex;
 use roadstead_api::{Debug, Health, ProcessStatus, Registry};
-use roadstead_cache::Cache;
 use roadstead_config::{DebugServer, HostPort};
 use roadstead_events::{EndpointStats, Events};
 use roadstead_listen::Listener;
@@ -39,29 +38,11 @@ pub(crate) async fn serve(
         return Ok(());
     };
     let listeners = listen("http.debug.addr", &debug.addr).await?;
-    let DebugSources {
-        registry,
-        health,
-        metrics,
-        events,
-        lease_reader,
-    } = sources;
-    let cache = registry.content.backend.cache.clone();
-    let reported = events.clone();
+    let (registry, health) = (Arc::clone(&sources.registry), sources.health.clone());
+    let reported = sources.events.clone();
     let metrics = debug.metrics_path.clone().map(|path| {
         startup::metrics_on(&path);
-        let mirrors = Arc::clone(&registry);
-        (
-            path,
-            exposition(
-                metrics,
-                events,
-                cache,
-                lease_reader,
-                mirrors,
-                health.clone(),
-            ),
-        )
+        (path, exposition(sources))
     });
     let service = roadstead_api::debug_router(Debug {
         registry,
@@ -104,14 +85,9 @@ fn vars(events: &Events) -> serde_json::Value {
 }
 
 /// Renders the metrics. Counters of other components are updated before.
-fn exposition(
-    metrics: Metrics,
-    events: Events,
-    cache: Cache,
-    lease_reader: Option<LeaseReader>,
-    registry: Arc<Registry>,
-    health: Health,
-) -> roadstead_api::MetricsText {
+fn exposition(sources: DebugSources) -> roadstead_api::MetricsText {
+    let (metrics, events, health) = (sources.metrics, sources.events, sources.health);
+    let (registry, lease_reader) = (sources.registry, sources.lease_reader);
     let reported: Mutex<HashMap<String, EndpointStats>> = Mutex::default();
     Arc::new(move || {
         let mut reported = reported.lock();
@@ -141,7 +117,7 @@ fn exposition(
             };
             metrics.set_mirror_space(&mirror.mirror, &mirror.upstream, space);
         }
-        let stats = cache.stats();
+        let stats = registry.content.backend.cache.stats();
         metrics.set_cache_size(
             stats.descriptor_bytes + stats.manifest_bytes,
             stats.evictions,

@@ -12,17 +12,17 @@ use roadstead_gateway::{
     ClusterNodes, ConfiguredNodes, Gateway, GatewayOptions, GatewayTelemetry, NodeDiscovery,
     StateFile, UpstreamConnector, debug_router,
 };
-use roadstead_http_server::{self as http_server, DrainOutcome, Readiness, Workers};
+use roadstead_http_server::{self as http_server, DrainOutcome, Readiness, Router, Workers};
 use roadstead_listen::Listener;
 use roadstead_metadata_client::{BUDGET, RemoteMetadata};
 use roadstead_telemetry::log::LogHandle;
 use roadstead_telemetry::metrics::GatewayMetrics;
 use roadstead_telemetry::startup;
-use roadstead_util::BUFFERS;
+use roadstead_util::{BUFFERS, Supervisor};
 use tokio_util::sync::CancellationToken;
 
 use crate::serve::certificates::{RELOAD_EVERY, reload_periodically};
-use crate::wiring::acme::{self, CertificateRenewal};
+use crate::wiring::acme;
 use crate::wiring::acme_copies::{KeptCopy, MemberCopies, NodeCopies};
 use crate::wiring::{self, listeners, side_server};
 use crate::{configuration, log, memory, metadata, open_files, process, signals};
@@ -47,9 +47,9 @@ pub(crate) fn run(path: Option<PathBuf>) -> Result<ExitCode> {
 
 async fn serve(config: &Config, settings: &GatewaySettings, log: LogHandle) -> Result<ExitCode> {
     BUFFERS.set_limit(settings.limits.memory);
-    tokio::spawn(memory::return_periodically());
+    memory::return_periodically();
     let signals = signals::listen(log)?;
-    let drain = signals.drain.clone();
+    let (drain, workers) = (signals.drain.clone(), signals.workers.clone());
     let tls = listeners::gateway_tls(settings)?;
     let listeners = listeners::bind_setting("gateway.addr", &settings.addr).await?;
     let telemetry = GatewayTelemetry {
@@ -64,12 +64,7 @@ async fn serve(config: &Config, settings: &GatewaySettings, log: LogHandle) -> R
     let nodes = nodes(config, settings, remote.as_ref());
     let connector = UpstreamConnector::load(config, settings).context("gateway.upstreamtls")?;
     if let Some(client_tls) = connector.tls.clone() {
-        let until = drain.clone();
-        tokio::spawn(async move {
-            until
-                .run_until_cancelled(client_tls.watch(RELOAD_EVERY))
-                .await
-        });
+        workers.spawn("upstream certificates", client_tls.watch(RELOAD_EVERY));
     }
     let (access_log, metrics) = (telemetry.access_log.clone(), telemetry.metrics.clone());
     let readiness = signals.readiness(settings.timeouts.lame_duck);
@@ -86,19 +81,17 @@ async fn serve(config: &Config, settings: &GatewaySettings, log: LogHandle) -> R
         telemetry,
         &drain,
     );
-    let cluster = remote.and_then(|remote| acme_cluster(config, remote, &gateway, &drain));
+    let cluster = remote.and_then(|remote| acme_cluster(config, remote, &gateway, &workers));
     let identity = settings.tls.as_ref().zip(tls.as_ref());
-    let renewal = acme::start(ACME, identity, cluster, metrics, &drain).await?;
+    let challenges = acme::start(ACME, identity, cluster, metrics.certificates(), &workers).await?;
     for listener in &listeners {
         startup::listening(listener, tls.is_some());
     }
-    start_side_servers(settings, &gateway, &listeners, renewal.as_ref(), &drain).await?;
+    start_side_servers(settings, &gateway, &listeners, challenges, &drain).await?;
     reload_periodically(tls.as_ref(), signals);
     let options = server_options(config, settings, readiness)?;
     let drained = http_server::serve(listeners, tls, gateway.service(), options, drain).await;
-    if let Some(renewal) = renewal {
-        renewal.leave().await;
-    }
+    let _or_left = tokio::time::timeout(acme::LEAVE_WITHIN, workers.end()).await;
     log::finish_access_log(access_log).await;
     if drained == DrainOutcome::Complete {
         tracing::info!("stopped: nothing was cut off");
@@ -111,7 +104,7 @@ async fn start_side_servers(
     settings: &GatewaySettings,
     gateway: &Arc<Gateway>,
     listeners: &[Listener],
-    renewal: Option<&CertificateRenewal>,
+    challenges: Option<Router>,
     drain: &CancellationToken,
 ) -> Result<()> {
     if let Some(address) = &settings.debug {
@@ -124,8 +117,8 @@ async fn start_side_servers(
             .or_else(|| listeners::port(listeners));
         let port = port.unwrap_or(settings.addr.port);
         let mut router = roadstead_gateway::redirect_router(Arc::clone(gateway), port);
-        if let Some(renewal) = renewal {
-            router = router.merge(renewal.router());
+        if let Some(challenges) = challenges {
+            router = router.merge(challenges);
         }
         side_server::serve("gateway.redirect.addr", address, router, drain).await?;
     }
@@ -163,7 +156,7 @@ fn acme_cluster<'a>(
     config: &'a Config,
     remote: Arc<RemoteMetadata>,
     gateway: &Arc<Gateway>,
-    drain: &CancellationToken,
+    workers: &Supervisor,
 ) -> Option<acme::Cluster<'a>> {
     let tls = config.gateway.as_ref()?.tls.as_ref()?;
     if !matches!(tls.identity, CertificateSource::LetsEncrypt(_)) {
@@ -174,7 +167,7 @@ fn acme_cluster<'a>(
         Arc::new(NodeCopies(Arc::clone(gateway))),
     ];
     if let Some(file) = state_file(config, ACME_FILE).map(KeptCopy::File) {
-        file.keep(&remote, drain);
+        workers.spawn("ACME copy", file.clone().follow(Arc::clone(&remote)));
         copies.push(Arc::new(file));
     }
     Some(acme::Cluster {

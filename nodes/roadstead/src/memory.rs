@@ -7,6 +7,8 @@
 
 use std::time::Duration;
 
+use roadstead_util::Supervisor;
+
 /// Often enough for an operator who watches the memory after a burst, seldom enough to cost nothing.
 const CHECK_INTERVAL: Duration = Duration::from_secs(20);
 
@@ -57,19 +59,18 @@ pub(crate) fn configure_allocator() {
 pub(crate) fn configure_allocator() {}
 
 /// Returns freed memory regularly.
-pub(crate) async fn return_periodically() {
-    loop {
-        tokio::time::sleep(CHECK_INTERVAL).await;
+pub(crate) fn return_periodically() {
+    Supervisor::default().every("memory", CHECK_INTERVAL, (), async |()| {
         let before = resident();
         if before < LEFT_ALONE {
-            continue;
+            return;
         }
         // Allocations of other threads may wait meanwhile, so this does not run on a thread of the runtime.
         if tokio::task::spawn_blocking(trim).await.is_ok() {
             let returned = before.saturating_sub(resident());
             tracing::debug!(returned, "returned freed memory to the system");
         }
-    }
+    });
 }
 
 /// Resident memory without mapped files, in bytes.

@@ -6,11 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::SystemTime;
 
 use anyhow::{Error, Result};
-use roadstead_util::{error_chain, mask_tokens};
+use roadstead_util::{TimeFormat, error_chain, mask_tokens};
 use serde::Serialize;
 use serde_json::json;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use crate::progress;
 
@@ -74,9 +72,7 @@ pub(crate) fn masked_usage(error: clap::Error) -> clap::Error {
 
 /// A time in a JSON document, in whole seconds. `None` outside of the years 1970 to 9999.
 pub(crate) fn rfc3339(time: SystemTime) -> Option<String> {
-    let seconds = time.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_secs();
-    let time = OffsetDateTime::from_unix_timestamp(seconds.try_into().ok()?).ok()?;
-    time.format(&Rfc3339).ok()
+    (time >= SystemTime::UNIX_EPOCH).then(|| TimeFormat::Second.checked(time))?
 }
 
 /// The form of a command's result.

@@ -20,16 +20,14 @@ use roadstead_storage_driver::claim::Doorbell;
 use roadstead_telemetry::log::LogHandle;
 use roadstead_telemetry::metrics::Metrics;
 use roadstead_telemetry::startup;
-use tokio::task::JoinHandle;
-use tokio_util::sync::CancellationToken;
+use roadstead_util::Supervisor;
 
 use crate::debug::{self, DebugSources};
 use crate::signals::{self, Signals};
 use crate::wiring::cluster::StartingNode;
 use crate::wiring::storage::{self, OpenStorage};
-use crate::wiring::{self, cluster, listeners, notifications};
+use crate::wiring::{self, acme, cluster, listeners, notifications};
 use crate::{configuration, log, memory, open_files, process};
-use claim_task::ClaimTask;
 use membership::ClusterMembership;
 use telemetry::Telemetry;
 
@@ -92,7 +90,6 @@ fn run_logged(config: Config, process: ServerProcess, log: LogHandle) -> Result<
         .max_blocking_threads(disk_threads)
         .build()?;
     roadstead_util::BUFFERS.set_limit(config.limits.memory);
-    runtime.spawn(memory::return_periodically());
     runtime.block_on(serve(config, process, log))
 }
 
@@ -108,6 +105,7 @@ struct ServerProcess {
 }
 
 async fn serve(config: Config, process: ServerProcess, log: LogHandle) -> Result<ExitCode> {
+    memory::return_periodically();
     let signals = signals::listen(log)?;
     let tls = listeners::tls(&config.http)?;
     let redirects = Box::pin(Redirects::start(
@@ -131,11 +129,14 @@ async fn serve(config: Config, process: ServerProcess, log: LogHandle) -> Result
     };
     let mut store = store?;
     let _lock = store.lock.take();
-    let claim = ClaimTask::start(&mut store, drain);
+    let claim = Supervisor::default();
+    let keeping = claim_task::keep(&mut store, drain, claim.stop.clone());
+    let kept = claim.spawn_graceful("storage claim", keeping);
     let keyed = (tls, redirects);
     let served = serve_from(store, &config, process, keyed, &telemetry, signals).await;
     // The claim is released after a failed start, too, so that the next start need not wait for it.
-    let code = claim.end().await;
+    claim.end().await;
+    let code = kept.await?.unwrap_or(ExitCode::FAILURE);
     log::finish_access_log(telemetry.access_log).await;
     if served? == DrainOutcome::Complete {
         tracing::info!("stopped: nothing was cut off");
@@ -152,6 +153,7 @@ async fn serve_from(
     mut signals: Signals,
 ) -> Result<DrainOutcome> {
     let (drain, role, metrics) = (signals.drain.clone(), process.role, &telemetry.metrics);
+    let workers = &signals.workers.clone();
     let backend = open_backend(&store, config, role, telemetry, redirects).await?;
     let shared = store.node.as_ref().map(StartingNode::metadata);
     let (deliveries, events) =
@@ -179,15 +181,15 @@ async fn serve_from(
     let api = wiring::http_options(config, ready, &registry, requests, notifier, commands).await?;
     let watched = process.file.as_ref().zip(api.authenticator.access_rules());
     access_reload::start(watched, config, role, metrics, &mut signals)?;
-    logins::start(role, &registry, &api, membership.cold.as_ref(), &drain).await;
+    logins::start(role, &registry, &api, membership.cold.as_ref(), workers).await;
     // Scripts send commands as soon as the log says that the registry listens.
     let socket = open_socket(config, role);
     startup_report::log(config, role, &listeners, process.file.is_some());
-    start_maintenance(config, content, metrics, &drain).await;
+    start_maintenance(content, metrics, workers).await;
     let cluster = config.cluster.as_ref().zip(shared);
-    let cluster = outages::start(config, cluster, &registry, &listeners, &drain)?;
-    let renewal = certificates::keep(config, tls.as_ref(), cluster, metrics, signals).await?;
-    wiring::health_checks::start(config, &content.backend, store.bucket, &health, &drain);
+    let cluster = outages::start(cluster, &registry, &listeners, workers)?;
+    certificates::keep(config, tls.as_ref(), cluster, metrics, signals).await?;
+    wiring::health_checks::start(&content.backend, store.bucket, &health, workers);
     let sources = DebugSources {
         registry: Arc::clone(&registry),
         health,
@@ -198,18 +200,17 @@ async fn serve_from(
     debug::serve(config.http.debug.as_ref(), sources, drain.clone()).await?;
     let jobs = jobs.start(socket).await?;
     end_interrupted_downloads(&registry, store.local_log.as_deref());
-    let delivered = CancellationToken::new();
-    let deliveries = tokio::spawn(deliveries.run(delivered.clone()));
+    let webhooks = Supervisor::default();
+    webhooks.spawn_graceful("notifications", deliveries.run(webhooks.stop.clone()));
     let service = ApiService::new(Arc::clone(&registry), api);
     membership.begin_serving(&registry.content.backend);
     let drained = http_server::serve(listeners, tls, service, options, drain).await;
     jobs.end().await;
-    if let Some(renewal) = renewal {
-        renewal.leave().await;
-    }
+    let _or_left = tokio::time::timeout(acme::LEAVE_WITHIN, workers.end()).await;
     let left = membership.leave().await;
     finish(registry, store.local_log).await;
-    end_deliveries(&delivered, deliveries).await;
+    // After the last event.
+    webhooks.end().await;
     left.map(|()| drained)
 }
 
@@ -280,13 +281,9 @@ fn server_options(
 }
 
 /// Starts the background tasks of a registry, which run until the drain.
-async fn start_maintenance(
-    config: &Config,
-    content: &Arc<Content>,
-    metrics: &Metrics,
-    drain: &CancellationToken,
-) {
-    replication_metrics::start(&content.backend, metrics, drain);
+async fn start_maintenance(content: &Arc<Content>, metrics: &Metrics, workers: &Supervisor) {
+    let config = &content.backend.config;
+    replication_metrics::start(&content.backend, metrics, workers);
     if matches!(config.storage.driver, DriverKind::Filesystem { .. })
         && let Some(directory) = content.maintenance.unserved_directory().await
     {
@@ -302,27 +299,17 @@ async fn start_maintenance(
     if content.backend.lease.is_unlimited() && !content.backend.store.health().is_degraded() {
         clean_up(content).await;
     }
-    let (content, metrics, drain) = (Arc::clone(content), metrics.clone(), drain.clone());
-    let settings = config.storage.upload_purging;
-    let first = settings
-        .enabled
-        .then(|| purging::first_purge(settings.interval, fastrand::f64()));
-    let first = first.inspect(|first| startup::upload_purge_in(*first));
-    tokio::spawn(async move {
-        let maintenance = &content.maintenance;
-        let purging = async {
-            if let Some(first) = first {
-                maintenance
-                    .purge_periodically(settings, first, drain.clone())
-                    .await;
-            }
-        };
-        tokio::join!(
-            purging,
-            content.uploads.resolve_segments(drain.clone()),
-            maintenance.count_uploads(metrics, drain.clone()),
-        );
-    });
+    let (settings, maintenance) = (config.storage.upload_purging, &content.maintenance);
+    if settings.enabled {
+        let first = purging::first_purge(settings.interval, fastrand::f64());
+        startup::upload_purge_in(first);
+        let purging = maintenance.clone().purge_periodically(settings, first);
+        workers.spawn("upload purge", purging);
+    }
+    maintenance.count_uploads(metrics.clone(), workers);
+    let content = Arc::clone(content);
+    let resolving = async move { content.uploads.resolve_segments().await };
+    workers.spawn("unresolved segments", resolving);
 }
 
 /// Reads the files of CA certificates of the mirrored registries and the peers.
@@ -340,14 +327,6 @@ async fn clean_up(content: &Content) {
     match content.maintenance.reclaim_all().await {
         Ok(reclaimed) => tracing::debug!(?reclaimed, "removed unfinished files of earlier runs"),
         Err(error) => tracing::warn!(%error, "could not remove unfinished files of earlier runs"),
-    }
-}
-
-/// Ends the delivery of notifications, after the last event.
-async fn end_deliveries(delivered: &CancellationToken, deliveries: JoinHandle<()>) {
-    delivered.cancel();
-    if let Err(error) = deliveries.await {
-        tracing::error!(%error, "the delivery of notifications failed");
     }
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use roadstead_http_server::Readiness;
 use roadstead_telemetry::log::LogHandle;
+use roadstead_util::Supervisor;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
@@ -15,6 +16,8 @@ const LAST_LINE_WITHIN: Duration = Duration::from_secs(1);
 pub(crate) struct Signals {
     /// SIGTERM or SIGINT: no new requests; open ones are finished.
     pub(crate) drain: CancellationToken,
+    /// The workers that end with the drain.
+    pub(crate) workers: Supervisor,
     /// A second SIGTERM: open requests are cut off.
     at_once: CancellationToken,
     /// SIGHUP. Also caught by processes that reload nothing: otherwise it would end them.
@@ -34,8 +37,8 @@ impl Signals {
         if self.reloads_rules {
             return;
         }
-        tokio::spawn(async move {
-            while let Some(Some(())) = self.drain.run_until_cancelled(self.hangup.recv()).await {
+        self.workers.spawn("SIGHUP", async move {
+            while self.hangup.recv().await.is_some() {
                 tracing::info!("SIGHUP ignored: {reason}");
             }
         });
@@ -71,6 +74,7 @@ pub(crate) fn listen(log: LogHandle) -> Result<Signals> {
         std::process::exit(1);
     });
     Ok(Signals {
+        workers: Supervisor::until(&drain),
         drain,
         at_once,
         hangup,

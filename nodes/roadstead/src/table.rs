@@ -1,6 +1,6 @@
 //! Tables, durations and sizes in the output of commands.
 
-pub(crate) use roadstead_util::format_size as size;
+pub(crate) use roadstead_util::{format_seconds as period, format_size as size};
 
 /// The space between two columns.
 const GAP: &str = "  ";
@@ -25,14 +25,4 @@ pub(crate) fn columns<const N: usize>(rows: &[[String; N]], right: [bool; N]) ->
         cells.collect::<Vec<_>>().join(GAP).trim_end().to_owned()
     };
     rows.iter().map(line).collect::<Vec<_>>().join("\n")
-}
-
-/// A duration in two units.
-pub(crate) fn period(seconds: u64) -> String {
-    match seconds {
-        0..60 => format!("{seconds}s"),
-        60..3_600 => format!("{}m{:02}s", seconds / 60, seconds % 60),
-        3_600..86_400 => format!("{}h{:02}m", seconds / 3_600, seconds / 60 % 60),
-        _ => format!("{}d{:02}h", seconds / 86_400, seconds / 3_600 % 24),
-    }
 }

@@ -22,6 +22,7 @@ use roadstead_metadata_client::{
 use roadstead_storage_driver::Driver;
 use roadstead_storage_driver::claim::{Claim, ClaimLease, ClaimedDriver};
 use roadstead_telemetry::metrics::LeaseStatus;
+use roadstead_util::spawn_worker;
 use roadstead_wiring::metadata;
 use tokio::sync::oneshot;
 use uuid::Uuid;
@@ -232,7 +233,10 @@ impl JoiningNode {
             (_, self.proof) = Box::pin(claiming.claim(self.cluster, joined_as, claimed)).await?;
         }
         self.proof.after_joining().await?;
-        tokio::spawn(self.proof.answer(backend.doorbell.clone()));
+        spawn_worker(
+            "storage proofs",
+            self.proof.answer(backend.doorbell.clone()),
+        );
         backend.lease.confirm();
         if let Some(start) = &self.start {
             start.complete(&self.cluster.to_string(), &self.store);
@@ -251,7 +255,7 @@ impl JoiningNode {
                 store: Arc::clone(&self.driver),
                 metadata: Arc::clone(&self.metadata),
             };
-            tokio::spawn(users.compare(backend.is_on_bucket()));
+            spawn_worker("user comparison", users.compare(backend.is_on_bucket()));
         }
     }
 

@@ -39,6 +39,7 @@ use registration::{Register as _, gauge_value};
 
 pub use self::http::{CompletedRequest, GaugeGuard};
 pub use admission::AdmissionMetrics;
+pub use certificates::CertificateMetrics;
 pub use cluster::LeaseStatus;
 pub use collection::{CollectionMetrics, Phase};
 pub use disk_cache::DiskCacheMetrics;
@@ -76,7 +77,7 @@ struct RegistryFamilies {
     connections: Gauge,
     upload_sessions: Gauge,
     doubtful_settings: Family<Labels, Gauge>,
-    certificates: certificates::CertificateMetrics,
+    certificates: CertificateMetrics,
     access_log: Arc<OnceLock<AccessLog>>,
 }
 
@@ -104,7 +105,7 @@ doubtful_settings: registry.add("roadstead_doubtful_settings", "Doubtful setting
             notifications: notifications::NotificationMetrics::new(&mut registry),
             proxy: proxy::ProxyMetrics::new(&mut registry),
             upstreams: upstream::UpstreamFamilies::new(&mut registry),
-            certificates: certificates::CertificateMetrics::new(&mut registry),
+            certificates: CertificateMetrics::new(&mut registry),
             access_log,
             registry,
         }))
@@ -157,14 +158,8 @@ doubtful_settings: registry.add("roadstead_doubtful_settings", "Doubtful setting
         doubtful.set(gauge_value(count));
     }
 
-    /// When a certificate expires. `name` is the configured file or host.
-    pub fn certificate_expires(&self, name: &str, at: SystemTime) {
-        self.0.certificates.expires(name, at);
-    }
-
-    /// Counts a certificate order.
-    pub fn certificate_ordered(&self, succeeded: bool) {
-        self.0.certificates.ordered(succeeded);
+    pub fn certificates(&self) -> CertificateMetrics {
+        self.0.certificates.clone()
     }
 
     /// Reports the dropped lines of this access log. Later calls have no effect.

@@ -33,6 +33,15 @@ impl Backoff {
         delay
     }
 
+    /// The pause of a periodic worker: the next delay after a failure, otherwise its `interval`.
+    pub fn after<T, E>(&mut self, result: &Result<T, E>, interval: Duration) -> Duration {
+        if result.is_err() {
+            return self.next_delay();
+        }
+        self.reset();
+        interval
+    }
+
     /// Starts again at the first delay.
     pub fn reset(&mut self) {
         self.doublings = 0;

@@ -10,6 +10,8 @@ mod plural;
 mod private_file;
 mod single_flight;
 mod size;
+mod supervisor;
+mod time_format;
 mod time_scale;
 mod walk;
 
@@ -25,5 +27,7 @@ pub use plural::counted;
 pub use private_file::open_private;
 pub use single_flight::{Flight, SingleFlight};
 pub use size::format_size;
+pub use supervisor::{FailureStreak, Supervisor, spawn_worker};
+pub use time_format::{Age, TimeFormat, format_seconds, parse_time};
 pub use time_scale::{SHORT_TIMES_VARIABLE, scaled};
 pub use walk::walk_children_first;

@@ -98,7 +98,7 @@ fn process(clock: &Clock) -> (Arc<AcmeService>, Arc<AtomicUsize>) {
         answers: ChallengeResponses::default(),
         tls: tls.unwrap(),
         known: Mutex::default(),
-        has_logged_failure: AtomicBool::new(false),
+        failures: FailureStreak::default(),
         has_refreshed: AtomicBool::new(false),
         served_until: tokio::sync::Mutex::default(),
     };

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_machine::{Node, NodeId};
+use roadstead_util::FailureStreak;
 use tokio::time::sleep;
 
 use crate::boot_clock::BootClock;
@@ -46,7 +47,7 @@ pub(crate) async fn wait_for_address(
     elapsed: &BootClock,
 ) -> Result<u64, JoinError> {
     let started = elapsed();
-    let mut is_logged = false;
+    let failures = FailureStreak::default();
     loop {
         let since = elapsed().saturating_sub(started);
         let view = metadata.cluster_view().await?;
@@ -61,9 +62,8 @@ pub(crate) async fn wait_for_address(
         if is_alive(&view, *id, since) {
             return Err(taken(address, *id, latest));
         }
-        if !is_logged {
+        if failures.begin() {
             tracing::info!(address, node = %id, "another node has this address: waiting until it has ended");
-            is_logged = true;
         }
         sleep(POLL_INTERVAL).await;
     }

@@ -10,6 +10,7 @@ use roadstead_machine::{
     ClusterCommand, ClusterOutcome, Command, ConfigFingerprint, NodeId, Outcome, Timestamp,
     is_weaker_auth,
 };
+use roadstead_util::FailureStreak;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
@@ -316,16 +317,15 @@ impl LeaseKeeper {
 /// Logs a series of failed renewals three times: when it begins, when the lease expires, and when it is over.
 #[derive(Default)]
 struct RenewalLog {
-    is_failing: bool,
+    failures: FailureStreak,
     is_expiry_logged: bool,
 }
 
 impl RenewalLog {
     fn failed(&mut self, lease: &Lease, error: &JoinError) {
-        if !self.is_failing {
+        if self.failures.begin() {
             tracing::warn!(%error, "the lease is not renewed");
         }
-        self.is_failing = true;
         if !lease.is_held() && !self.is_expiry_logged {
             self.is_expiry_logged = true;
             tracing::error!(%error, "lease expired: this node refuses pushes; pulls continue");
@@ -333,7 +333,7 @@ impl RenewalLog {
     }
 
     fn renewed(&mut self, lease: &Lease) {
-        if self.is_failing && lease.is_held() {
+        if lease.is_held() && self.failures.end() {
             tracing::info!("the lease is renewed again");
             *self = Self::default();
         }

@@ -7,7 +7,7 @@ use openraft::TryAsRef;
 use openraft::error::{ForwardToLeader, RaftError};
 use roadstead_machine::{Command, LogEntry, Outcome, Timestamp};
 use roadstead_telemetry::metrics::MemberMetrics;
-use roadstead_util::Clock;
+use roadstead_util::{Clock, spawn_worker};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
 #[cfg(test)]
@@ -89,7 +89,7 @@ impl Proposer {
             metrics,
             pauses: Arc::clone(&pauses),
         };
-        tokio::spawn(batches(log, clock, proposals));
+        spawn_worker("proposals", batches(log, clock, proposals));
         Self {
             seen,
             queue,

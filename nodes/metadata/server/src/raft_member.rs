@@ -11,7 +11,7 @@ use roadstead_proto::metadata::v1::metadata_server::MetadataServer;
 use roadstead_proto::metadata::v1::peer_server::PeerServer;
 use roadstead_proto::{MESSAGE_BYTES, PEER_MESSAGE_BYTES};
 use roadstead_telemetry::metrics::MemberMetrics;
-use roadstead_util::Clock;
+use roadstead_util::{Clock, Supervisor};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
@@ -96,6 +96,7 @@ impl RaftMember {
 
     /// Starts the member's background tasks, until `stop`.
     pub(crate) fn start_helpers(&self, stop: &CancellationToken) -> Proposer {
+        let workers = Supervisor::until(stop);
         let bootstrap = Bootstrap {
             id: self.settings.id,
             peers: self.settings.peers.clone(),
@@ -103,11 +104,12 @@ impl RaftMember {
             store: self.store.clone(),
             network: self.network.clone(),
         };
-        spawn_until(stop, bootstrap.run());
-        spawn_until(stop, take_snapshots(self.raft.clone(), self.store.clone()));
-        spawn_until(stop, log_leader_changes(self.raft.clone()));
+        workers.spawn("bootstrap", bootstrap.run());
+        let snapshots = take_snapshots(self.raft.clone(), self.store.clone());
+        workers.spawn("snapshots", snapshots);
+        workers.spawn("leader changes", log_leader_changes(self.raft.clone()));
         if !self.store.is_blank() {
-            spawn_until(stop, elect_single_voter(self.raft.clone()));
+            workers.spawn("first election", elect_single_voter(self.raft.clone()));
         }
         let (raft, metrics) = (self.raft.clone(), self.metrics.clone());
         let proposer = Proposer::start(raft, Arc::clone(&self.settings.clock), metrics);
@@ -117,7 +119,7 @@ impl RaftMember {
                 store: self.store.clone(),
                 first: proposer.wait_for_import(),
             };
-            spawn_until(stop, import.run(state));
+            workers.spawn("import", import.run(state));
         }
         let elections = ElectionTimer {
             id: self.settings.id,
@@ -126,14 +128,14 @@ impl RaftMember {
             network: self.network.clone(),
             proposer: proposer.clone(),
         };
-        spawn_until(stop, elections.run());
+        workers.spawn("elections", elections.run());
         let step_down = StepDown {
             raft: self.raft.clone(),
             network: self.network.clone(),
             proposer: proposer.clone(),
             callers: self.callers.clone(),
         };
-        spawn_until(stop, step_down.run());
+        workers.spawn("step-down", step_down.run());
         proposer
     }
 
@@ -175,7 +177,7 @@ impl RaftMember {
             self.store.clone(),
             proposer.clone(),
         );
-        spawn_until(stop, keeping);
+        Supervisor::until(stop).spawn("leases", keeping);
         MetadataServer::new(MetadataService {
             store: self.store.clone(),
             proposer,
@@ -233,11 +235,6 @@ async fn stop_reason(raft: &Raft) -> String {
         Err(stopped) => stopped.to_string(),
         Ok(()) => "it has stopped".to_owned(),
     }
-}
-
-fn spawn_until(stop: &CancellationToken, task: impl Future<Output = ()> + Send + 'static) {
-    let stop = stop.clone();
-    tokio::spawn(async move { stop.run_until_cancelled(task).await });
 }
 
 /// Takes a snapshot whenever the log has grown long.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use openraft::error::{CheckIsLeaderError, RaftError};
+use roadstead_util::spawn_worker;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
@@ -29,7 +30,7 @@ pub(crate) struct ReadBarrier(mpsc::Sender<WaitingRead>);
 impl ReadBarrier {
     pub(crate) fn start(raft: Raft) -> Self {
         let (queue, mut readers) = mpsc::channel::<WaitingRead>(QUEUE);
-        tokio::spawn(async move {
+        spawn_worker("read barrier", async move {
             while let Some(first) = readers.recv().await {
                 let more = std::iter::from_fn(|| readers.try_recv().ok()).take(QUEUE);
                 let waiting: Vec<WaitingRead> = std::iter::once(first).chain(more).collect();

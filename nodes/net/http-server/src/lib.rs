@@ -11,6 +11,7 @@ pub mod body;
 mod client_origin;
 mod readiness;
 mod receipt;
+pub mod responses;
 mod sendfile;
 mod tcp_keepalive;
 mod unsent;

@@ -5,13 +5,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{BoxFuture, FutureExt as _, join_all};
+use futures::future::{BoxFuture, FutureExt as _};
 use parking_lot::Mutex;
 use roadstead_config::ProbeMode;
 use roadstead_storage_driver::claim::Doorbell;
 use roadstead_storage_driver::{Driver, StoreHealth, StorePath};
+use roadstead_util::FailureStreak;
 use tokio::time::{Instant, sleep_until};
-use tokio_util::sync::CancellationToken;
 
 /// Returns the reason of a failure.
 pub type HealthProbe = Box<dyn Fn() -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
@@ -130,22 +130,10 @@ impl Health {
         self.failures.lock().insert(name.to_owned(), failure);
     }
 
-    /// Runs the checks until the drain. The first probe comes after one interval, as in the CNCF registry.
-    pub async fn watch(self, checks: Vec<HealthCheck>, drain: CancellationToken) {
-        let watched = checks.into_iter().map(|check| self.run(check));
-        drain.run_until_cancelled(join_all(watched)).await;
-    }
-
-    async fn run(&self, check: HealthCheck) {
-        let HealthCheck {
-            name,
-            debug_name,
-            interval,
-            threshold,
-            probe,
-            listings,
-        } = check;
-        let (mut failed, mut is_failing) = (0, false);
+    /// Runs a check for ever. The first probe comes after one interval, as in the CNCF registry.
+    pub async fn watch(self, check: HealthCheck) {
+        let (name, listings) = (check.name, check.listings);
+        let (mut failed, failures) = (0, FailureStreak::default());
         loop {
             let returned = async {
                 self.store.until_failing().await;
@@ -153,28 +141,27 @@ impl Health {
             };
             tokio::select! {
                 // After a failure, only probes count.
-                () = wait_for_probe(interval, listings.as_ref().filter(|_| failed == 0)) => {}
+                () = wait_for_probe(check.interval, listings.as_ref().filter(|_| failed == 0)) => {}
                 // Otherwise the node would stay degraded for an interval after the outage.
                 () = returned, if self.bucket_check.as_deref() == Some(name.as_str()) => {}
             }
-            let Err(failure) = probe().await else {
-                if is_failing {
+            let Err(failure) = (check.probe)().await else {
+                if failures.end() {
                     tracing::info!(check = name, "a health check passes again");
                     self.failures.lock().remove(&name);
                 }
-                (failed, is_failing) = (0, false);
+                failed = 0;
                 continue;
             };
             failed += 1;
-            if failed < threshold.max(1) {
+            if failed < check.threshold.max(1) {
                 tracing::debug!(check = name, failure, "a health check failed");
                 continue;
             }
-            if !is_failing {
+            if failures.begin() {
                 tracing::error!(check = name, failure, "a health check fails");
             }
-            is_failing = true;
-            self.fail(&name, debug_name.as_deref(), failure);
+            self.fail(&name, check.debug_name.as_deref(), failure);
         }
     }
 }
@@ -294,12 +281,12 @@ mod tests {
             probe,
             listings: None,
         };
-        let drain = CancellationToken::new();
-        tokio::spawn(health.clone().watch(vec![check], drain.clone()));
+        let workers = roadstead_util::Supervisor::default();
+        workers.spawn("check", health.clone().watch(check));
         Bench {
             health,
             breaks,
-            _watch: drain.drop_guard(),
+            _watch: workers.stop.drop_guard(),
         }
     }
 

@@ -5,17 +5,14 @@
 //! identifies the user, and the rules are checked for each request. `scope` decides whether a client with a wrong password
 //! can go on without one.
 
-use std::time::SystemTime;
-
 use axum::body::Body;
 use http::{Method, Response, StatusCode, header};
 use roadstead_auth::{IssuedToken, TokenCredentials, TokenService};
 use roadstead_content::RegistryError;
 use roadstead_http_server::body::Body as Incoming;
 use roadstead_oci::ErrorCode;
+use roadstead_util::TimeFormat;
 use serde_json::{Value, json};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use crate::error::ErrorResponse;
 use crate::query::Query;
@@ -112,12 +109,6 @@ fn document(issued: &IssuedToken) -> Value {
         "access_token": issued.token,
         "token_type": "Bearer",
         "expires_in": issued.expires_in.as_secs(),
-        "issued_at": rfc3339(issued.issued_at),
+        "issued_at": TimeFormat::Exact.of(issued.issued_at),
     })
-}
-
-fn rfc3339(time: SystemTime) -> String {
-    OffsetDateTime::from(time)
-        .format(&Rfc3339)
-        .unwrap_or_default()
 }

@@ -3,17 +3,17 @@
 //! ```text
 //! /roadstead/status/<epoch>-<joined>-<number>      the report of the node with this lease, in JSON
 //! ```
-//! A node writes when its report changes, under a new name: a bucket may limit the versions of a file. A node without a
-//! file has nothing to report, may not write, or is of an earlier release.
+//! A node writes when its report changes. A node without a file has nothing to report, or may not write.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use roadstead_content::RegistryError;
-use roadstead_metadata_client::Node;
+use roadstead_garbage::{Departed, NodeFiles};
 use roadstead_storage_driver::layout::own;
-use roadstead_storage_driver::{Driver, JsonRecord, StoreError, StorePath};
+use roadstead_storage_driver::{Driver, StoreError};
+use roadstead_util::spawn_worker;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
@@ -24,7 +24,10 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const FAILURE_PAUSE: Duration = Duration::from_secs(10);
 
 /// Enough for a sentence about each of the gateways that a node remembers.
-const LIMIT: usize = 1 << 19;
+const FILES: NodeFiles = NodeFiles {
+    directory: own::NODE_REPORTS,
+    limit: 1 << 19,
+};
 
 /// Listings at most, while nodes replace their files.
 const LISTINGS: usize = 3;
@@ -40,17 +43,8 @@ pub(crate) struct NodeReport {
     pub(crate) problems: BTreeSet<String>,
 }
 
-/// By [`key`].
+/// By [`NodeFiles::lease_name`].
 pub(crate) type NodeReports = BTreeMap<String, NodeReport>;
-
-pub(crate) fn key(node: &Node) -> String {
-    format!("{}-{}", node.epoch, node.joined.0)
-}
-
-fn parse(path: &StorePath) -> Option<(&str, u64)> {
-    let (key, number) = path.name().rsplit_once('-')?;
-    Some((key, number.parse().ok()?))
-}
 
 impl NodeReport {
     pub(crate) fn of(api: &Api) -> Self {
@@ -86,16 +80,11 @@ impl NodeReport {
 pub(crate) async fn read(store: &dyn Driver) -> Result<NodeReports, StoreError> {
     let mut reports = NodeReports::new();
     for _listing in 0..LISTINGS {
-        let mut paths = store.list_paths(&own::NODE_REPORTS).await?;
-        paths.sort_by_key(|path| parse(path).map(|(_, number)| number));
-        let named = paths.iter().filter_map(|path| Some((parse(path)?.0, path)));
-        let (latest, mut is_complete) = (named.collect::<BTreeMap<_, _>>(), true);
-        for (key, path) in latest {
-            let record = JsonRecord::<NodeReport>::new(path.clone(), LIMIT);
-            let report = record.load_lenient(store).await?;
-            is_complete &= report.is_some();
-            reports.extend(report.map(|report| (key.to_owned(), report)));
-        }
+        let files = store.list_paths(&FILES.directory).await?;
+        let decode = |content: &[u8]| serde_json::from_slice(content).ok();
+        let read = FILES.read::<NodeReport>(store, &files, decode).await?;
+        let is_complete = read.values().all(Option::is_some);
+        reports.extend(read.into_iter().filter_map(|(node, it)| Some((node, it?))));
         if is_complete {
             break;
         }
@@ -107,7 +96,7 @@ pub(crate) async fn read(store: &dyn Driver) -> Result<NodeReports, StoreError> 
 pub(crate) fn start_publishing(api: &Arc<Api>) {
     let is_alone = api.registry.content.backend.lease.is_unlimited();
     if !is_alone && !api.registry.config().storage.read_only {
-        tokio::spawn(keep_publishing(Arc::downgrade(api)));
+        spawn_worker("node report", keep_publishing(Arc::downgrade(api)));
     }
 }
 
@@ -146,22 +135,15 @@ async fn publish(
 ) -> Result<(), RegistryError> {
     let backend = &api.registry.content.backend;
     let store = &*backend.store;
-    // Before the nodes are read: a file's node is among them, or has left.
     let earlier = store.list_paths(&own::NODE_REPORTS).await?;
-    let nodes = backend.metadata.cluster_view().await?.nodes;
+    let mut nodes = backend.metadata.cluster_view().await?.nodes;
     let this = nodes.values().find(|node| node.epoch == epoch);
     let this = this.ok_or(RegistryError::Busy("this node has no lease"))?;
-    let path = own::NODE_REPORTS.join(&format!("{}-{number}", key(this)));
-    let record = JsonRecord::new(path.map_err(StoreError::from)?, LIMIT);
-    record.save(store, report).await?;
-    let others = nodes.values().filter(|node| node.epoch != epoch);
-    let others: Vec<String> = others.map(key).collect();
-    for path in earlier {
-        if parse(&path).is_some_and(|(key, _)| !others.iter().any(|other| other == key)) {
-            store.remove_if_exists(&path).await?;
-        }
-    }
-    Ok(())
+    let name = format!("{}-{number}", NodeFiles::lease_name(this));
+    let content = serde_json::to_vec(report).unwrap_or_default();
+    FILES.publish(store, &name, content).await?;
+    nodes.retain(|_, node| node.epoch != epoch);
+    Ok(Departed::NotAmong(&nodes).remove(store, &earlier).await?)
 }
 
 #[cfg(test)]

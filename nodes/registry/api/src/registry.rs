@@ -69,10 +69,15 @@ impl Registry {
 
     /// Notes what a bucket confirms, and serves that while the bucket fails. Call [`LastKnown::stop`] at the end.
     pub async fn with_last_known(self, metrics: LastKnownMetrics) -> Arc<Self> {
+        let (tokens, mirrors) = (&self.logins.access_tokens, &self.mirrors);
         let listings = StartListings {
-            tokens: Box::new(StoredTokenNames(self.logins.access_tokens.clone())),
-            short_names: Box::new(ShortNames(self.mirrors.clone())),
-            mirror_logins: Box::new(MirrorLogins(self.mirrors.clone())),
+            tokens: listing(
+                tokens,
+                AccessTokenCache::stored_names,
+                AccessTokenCache::begin_without_storage,
+            ),
+            short_names: listing(mirrors, Mirrors::short_names, Mirrors::assume_short_names),
+            mirror_logins: listing(mirrors, Mirrors::logins, Mirrors::assume_logins),
         };
         let last_known = Box::pin(LastKnown::start(&self.content, metrics, listings)).await;
         Arc::new(Self { last_known, ..self })
@@ -93,44 +98,15 @@ impl Registry {
     }
 }
 
-/// Lets the notes keep the names of the tokens' files over a restart.
-#[derive(Debug)]
-struct StoredTokenNames(AccessTokenCache);
-
-impl StartListing for StoredTokenNames {
-    fn names(&self) -> Option<Vec<String>> {
-        self.0.stored_names()
-    }
-
-    fn restore(&self, names: &[String]) {
-        self.0.begin_without_storage(names);
-    }
-}
-
-/// The same for the names that keep a mirror of Docker Hub from adding `library/`.
-#[derive(Debug)]
-struct ShortNames(Mirrors);
-
-impl StartListing for ShortNames {
-    fn names(&self) -> Option<Vec<String>> {
-        self.0.short_names()
-    }
-
-    fn restore(&self, names: &[String]) {
-        self.0.assume_short_names(names);
-    }
-}
-
-/// The same for the former logins of mirrors, whose images stay closed.
-#[derive(Debug)]
-struct MirrorLogins(Mirrors);
-
-impl StartListing for MirrorLogins {
-    fn names(&self) -> Option<Vec<String>> {
-        self.0.logins()
-    }
-
-    fn restore(&self, names: &[String]) {
-        self.0.assume_logins(names);
+/// Lets the notes keep the names that a feature has listed over a restart.
+fn listing<T: Clone + Send + Sync + 'static>(
+    feature: &T,
+    names: fn(&T) -> Option<Vec<String>>,
+    restore: fn(&T, &[String]),
+) -> StartListing {
+    let (listed, restored) = (feature.clone(), feature.clone());
+    StartListing {
+        names: Box::new(move || names(&listed)),
+        restore: Box::new(move |names| restore(&restored, names)),
     }
 }

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use axum::body::{Body, Bytes};
 use http::{HeaderName, HeaderValue, Method, Response, StatusCode, header};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+pub(crate) use roadstead_http_server::responses::{client_closed, empty, no_host, plain, set};
 use roadstead_oci::Digest;
 use serde::Serialize;
 
@@ -25,13 +26,6 @@ const PATH: &AsciiSet = &CONTROLS
     .add(b'`')
     .add(b'{')
     .add(b'}');
-
-/// A response without a body.
-pub(crate) fn empty(status: StatusCode) -> Response<Body> {
-    let mut response = Response::new(Body::empty());
-    *response.status_mut() = status;
-    response
-}
 
 /// A response with these headers and without a body.
 pub(crate) fn with_headers<const N: usize>(
@@ -57,13 +51,6 @@ pub(crate) fn json_line(document: &impl Serialize) -> Vec<u8> {
     let mut bytes = serde_json::to_vec(document).unwrap_or_default();
     bytes.push(b'\n');
     bytes
-}
-
-/// Sets a header, unless the value is invalid: no value of this registry has control characters.
-pub(crate) fn set(response: &mut Response<Body>, name: HeaderName, value: impl AsRef<str>) {
-    if let Ok(value) = HeaderValue::from_str(value.as_ref()) {
-        response.headers_mut().insert(name, value);
-    }
 }
 
 /// Sets a header without copying its value.
@@ -101,36 +88,8 @@ pub(crate) fn set_digest(response: &mut Response<Body>, digest: &Digest) {
     set(response, CONTENT_DIGEST, digest.as_str());
 }
 
-/// For the log: the client closed the connection before the response.
-pub(crate) fn client_closed() -> Response<Body> {
-    let mut response = Response::new(Body::empty());
-    *response.status_mut() = StatusCode::from_u16(499).unwrap_or(StatusCode::BAD_REQUEST);
-    response
-}
-
 pub(crate) fn page_not_found() -> Response<Body> {
     plain(StatusCode::NOT_FOUND, "404 page not found\n")
-}
-
-/// Closes the connection: its sender and this registry may disagree on where the next request begins.
-pub(crate) fn no_host() -> Response<Body> {
-    let mut response = plain(
-        StatusCode::BAD_REQUEST,
-        "400 Bad Request: one Host header is required\n",
-    );
-    set(&mut response, header::CONNECTION, "close");
-    response
-}
-
-fn plain(status: StatusCode, text: &'static str) -> Response<Body> {
-    let mut response = Response::new(Body::from(text));
-    *response.status_mut() = status;
-    set(
-        &mut response,
-        header::CONTENT_TYPE,
-        "text/plain; charset=utf-8",
-    );
-    response
 }
 
 /// Redirects to another path on this host.

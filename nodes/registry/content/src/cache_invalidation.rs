@@ -22,7 +22,6 @@ use roadstead_metadata_client::{
 };
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep, timeout};
-use tokio_util::sync::CancellationToken;
 
 use crate::in_flight::InFlightRequests;
 use crate::pauses::PauseDetector;
@@ -188,11 +187,10 @@ impl CacheInvalidation {
         self.set_applied(state);
     }
 
-    /// Applies and acknowledges the deletions of other nodes and their changes of tags, until cancelled.
-    pub(crate) async fn follow(&self, lease: Lease, cancelled: CancellationToken) {
-        let tags = cancelled.run_until_cancelled(self.follow_tags(lease.clone()));
-        let following = self.follow_deletions(lease, &cancelled);
-        tokio::join!(following, tags, self.0.pauses.watch(&cancelled));
+    /// Applies and acknowledges the deletions of other nodes and their changes of tags, for ever.
+    pub(crate) async fn follow(&self, lease: Lease) {
+        let tags = self.follow_tags(lease.clone());
+        tokio::join!(self.follow_deletions(lease), tags, self.0.pauses.watch());
     }
 
     async fn follow_tags(&self, lease: Lease) {
@@ -216,17 +214,17 @@ impl CacheInvalidation {
         }
     }
 
-    async fn follow_deletions(&self, lease: Lease, cancelled: &CancellationToken) {
-        while !cancelled.is_cancelled() {
+    async fn follow_deletions(&self, lease: Lease) {
+        loop {
             let turn = async {
                 if let Some(epoch) = lease.epoch() {
                     self.acknowledge(epoch).await?;
                 }
                 self.refresh(POLL_TIMEOUT).await
             };
-            if let Some(Err(error)) = cancelled.run_until_cancelled(turn).await {
+            if let Err(error) = turn.await {
                 tracing::debug!(%error, "could not read the deletions of other nodes");
-                cancelled.run_until_cancelled(sleep(RETRY_PAUSE)).await;
+                sleep(RETRY_PAUSE).await;
             }
         }
     }

@@ -23,7 +23,6 @@ use roadstead_metadata_client::{
 use roadstead_storage_driver::Driver;
 use roadstead_telemetry::metrics::CollectionMetrics;
 use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
 
 use crate::cache_invalidation::{CacheInvalidation, cache_key};
 use crate::in_flight::InFlightRequests;
@@ -93,24 +92,14 @@ struct CollectionTrackerState {
 }
 
 impl CollectionTracker {
-    /// Follows the collections and the deletions of all nodes, until cancelled.
-    pub async fn follow(
-        &self,
-        lease: Lease,
-        metrics: CollectionMetrics,
-        cancelled: CancellationToken,
-    ) {
+    /// Follows the collections and the deletions of all nodes, for ever.
+    pub async fn follow(&self, lease: Lease, metrics: CollectionMetrics) {
         let deletions = async {
             if !lease.is_unlimited() {
-                self.invalidation()
-                    .follow(lease.clone(), cancelled.clone())
-                    .await;
+                self.invalidation().follow(lease.clone()).await;
             }
         };
-        tokio::join!(
-            self.follow_collections(lease.clone(), metrics, cancelled.clone()),
-            deletions
-        );
+        tokio::join!(self.follow_collections(lease.clone(), metrics), deletions);
     }
 
     /// Loads what an earlier process condemned, where this one is alone on its store. Call it before serving.
@@ -259,15 +248,10 @@ impl CollectionTracker {
         }
     }
 
-    /// Keeps the state up to date and acknowledges condemned objects, until cancelled.
-    async fn follow_collections(
-        &self,
-        lease: Lease,
-        metrics: CollectionMetrics,
-        cancelled: CancellationToken,
-    ) {
+    /// Keeps the state up to date and acknowledges condemned objects.
+    async fn follow_collections(&self, lease: Lease, metrics: CollectionMetrics) {
         let mut acknowledged = None;
-        while !cancelled.is_cancelled() {
+        loop {
             let turn = async {
                 let vetoes = self.acknowledge(&lease, &mut acknowledged).await?;
                 metrics.vetoed(vetoes);
@@ -278,10 +262,9 @@ impl CollectionTracker {
                 }
                 Ok::<_, Unavailable>(())
             };
-            if let Some(Err(error)) = cancelled.run_until_cancelled(turn).await {
+            if let Err(error) = turn.await {
                 tracing::debug!(%error, "could not read the state of the garbage collection");
-                let pause = tokio::time::sleep(RETRY_PAUSE);
-                cancelled.run_until_cancelled(pause).await;
+                tokio::time::sleep(RETRY_PAUSE).await;
             }
         }
     }

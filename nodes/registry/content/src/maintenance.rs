@@ -7,7 +7,7 @@ use roadstead_metadata_client::{Command, Outcome, Timestamp};
 use roadstead_oci::Name;
 use roadstead_storage_driver::layout;
 use roadstead_telemetry::metrics::Metrics;
-use tokio_util::sync::CancellationToken;
+use roadstead_util::Supervisor;
 
 use crate::backend::Backend;
 use crate::error::RegistryError;
@@ -33,7 +33,7 @@ pub struct Reclaimed {
 }
 
 /// Background work of a registry, and the clean-up at its start.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Maintenance {
     backend: Backend,
 }
@@ -116,30 +116,22 @@ impl Maintenance {
         })
     }
 
-    /// Updates the metric of open uploads until the drain.
-    pub async fn count_uploads(&self, metrics: Metrics, drain: CancellationToken) {
-        let wait = || tokio::time::sleep(COUNT_EVERY);
-        while drain.run_until_cancelled(wait()).await.is_some() {
+    /// Keeps the metric of open uploads current.
+    pub fn count_uploads(&self, metrics: Metrics, workers: &Supervisor) {
+        let state = (self.backend.clone(), metrics);
+        workers.every("uploads", COUNT_EVERY, state, async |(backend, metrics)| {
             // Without an answer, the metric keeps its value.
-            if let Ok(open) = self.backend.metadata.open_sessions().await {
+            if let Ok(open) = backend.metadata.open_sessions().await {
                 metrics.upload_sessions(open);
             }
-        }
+        });
     }
 
-    /// Purges after `first`, and then at the configured interval, until the drain.
-    pub async fn purge_periodically(
-        &self,
-        purging: UploadPurging,
-        first: Duration,
-        drain: CancellationToken,
-    ) {
+    /// Purges after `first`, and then at the configured interval.
+    pub async fn purge_periodically(self, purging: UploadPurging, first: Duration) {
         let mut wait = first;
-        while drain
-            .run_until_cancelled(tokio::time::sleep(wait))
-            .await
-            .is_some()
-        {
+        loop {
+            tokio::time::sleep(wait).await;
             wait = purging.interval;
             if !self.is_oldest_node().await {
                 continue;

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use roadstead_util::millis;
 use tokio::time::{Instant, sleep};
-use tokio_util::sync::CancellationToken;
 
 /// Interval at which a running node updates its timestamp.
 const TICK: Duration = Duration::from_millis(250);
@@ -44,9 +43,10 @@ impl PauseDetector {
         millis(self.0.begun.elapsed())
     }
 
-    pub(crate) async fn watch(&self, ended: &CancellationToken) {
+    pub(crate) async fn watch(&self) {
         self.0.ticked.store(self.now(), Ordering::Relaxed);
-        while ended.run_until_cancelled(sleep(TICK)).await.is_some() {
+        loop {
+            sleep(TICK).await;
             self.tick();
         }
     }

@@ -14,7 +14,7 @@ use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Reference};
 use roadstead_storage_driver::Driver;
 use roadstead_tag_rules::RetentionRules;
-use roadstead_util::{Clock, system_clock};
+use roadstead_util::{Clock, FailureStreak, system_clock};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -187,16 +187,16 @@ impl PullRecorder {
     /// Saves until cancelled, and then once more. With rules, the record begins at once.
     pub async fn keep_saving(&self, cancelled: &CancellationToken) {
         let saving = async {
-            let (mut last, mut has_failed) = (self.rules.is_none().then(Instant::now), false);
+            let mut last = self.rules.is_none().then(Instant::now);
+            let failures = FailureStreak::default();
             loop {
                 if last.is_none_or(|last| self.is_due(last.elapsed())) {
                     let saved = self.save(&[]).await;
-                    match &saved {
-                        Ok(()) => last = Some(Instant::now()),
-                        Err(error) if !has_failed => self.report(error),
-                        Err(_) => sleep(RELOAD_AFTER).await,
+                    match failures.first(&saved) {
+                        Some(error) => self.report(error),
+                        None if saved.is_ok() => last = Some(Instant::now()),
+                        None => sleep(RELOAD_AFTER).await,
                     }
-                    has_failed = saved.is_err();
                 }
                 sleep(self.pause()).await;
             }

@@ -9,11 +9,9 @@ use base64::engine::general_purpose::URL_SAFE;
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use roadstead_metadata_client::{SessionId, SessionOrigin, Timestamp};
 use roadstead_oci::{Algorithm, Name};
-use roadstead_util::random_bytes;
+use roadstead_util::{TimeFormat, random_bytes};
 use serde::{Deserialize, Serialize};
 use sha2::Sha256;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 const MINUTE: u64 = 60_000;
 const MAC_AT: usize = 10;
@@ -110,7 +108,7 @@ impl SessionTokens {
             name: origin.repository.to_string(),
             uuid: origin.session.to_string(),
             offset: state.offset,
-            started_at: rfc3339(origin.opened),
+            started_at: TimeFormat::Exact.of(origin.opened),
             algorithm: (state.algorithm != Algorithm::CANONICAL)
                 .then(|| state.algorithm.to_string()),
         };
@@ -172,13 +170,6 @@ pub(crate) fn random<const N: usize>() -> [u8; N] {
 
 fn keyed(key: &[u8]) -> Hmac<Sha256> {
     Hmac::new_from_slice(key).expect("an HMAC takes a key of any length")
-}
-
-fn rfc3339(time: Timestamp) -> String {
-    let nanos = i128::from(time.0) * 1_000_000;
-    let time =
-        OffsetDateTime::from_unix_timestamp_nanos(nanos).unwrap_or(OffsetDateTime::UNIX_EPOCH);
-    time.format(&Rfc3339).unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -255,7 +246,7 @@ mod tests {
         let expected = format!(
             r#"{{"Name":"a/b","UUID":"{}","Offset":7,"StartedAt":"{}"}}"#,
             origin.session,
-            rfc3339(origin.opened)
+            TimeFormat::Exact.of(origin.opened)
         );
         assert_eq!(json, expected);
     }

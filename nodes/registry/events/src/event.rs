@@ -5,11 +5,11 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use roadstead_oci::{Descriptor, Digest, Name, Platform, Tag};
+use roadstead_util::{TimeFormat, parse_time};
 use serde::ser::{Error as _, SerializeSeq as _};
 use serde::{Serialize, Serializer};
 use serde_json::ser::PrettyFormatter;
 use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 use uuid::Uuid;
 
 /// The CNCF registry's indentation.
@@ -22,8 +22,8 @@ const KEPT_FOR: Duration = Duration::from_hours(7 * 24);
 pub(crate) fn is_expired(envelope: &[u8], now: SystemTime) -> bool {
     let envelope: serde_json::Value = serde_json::from_slice(envelope).unwrap_or_default();
     let timestamp = envelope["events"][0]["timestamp"].as_str();
-    let then = timestamp.and_then(|it| OffsetDateTime::parse(it, &Rfc3339).ok());
-    then.is_some_and(|then| OffsetDateTime::from(now) - then > KEPT_FOR)
+    let then = timestamp.and_then(parse_time);
+    then.is_some_and(|then| now.duration_since(then).unwrap_or_default() > KEPT_FOR)
 }
 
 /// An event in the registry.
@@ -201,8 +201,8 @@ fn escape(json: &[u8]) -> Vec<u8> {
 }
 
 fn rfc3339<S: Serializer>(time: &OffsetDateTime, serializer: S) -> Result<S::Ok, S::Error> {
-    let text = time.format(&Rfc3339).map_err(S::Error::custom)?;
-    serializer.serialize_str(&text)
+    let text = TimeFormat::Exact.checked((*time).into());
+    serializer.serialize_str(&text.ok_or_else(|| S::Error::custom("the year is out of range"))?)
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde's signature")]

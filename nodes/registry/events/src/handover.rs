@@ -17,7 +17,7 @@ use async_trait::async_trait;
 use futures::future::join_all;
 use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{Driver, StoreError};
-use roadstead_util::{Backoff, Clock};
+use roadstead_util::{Backoff, Clock, FailureStreak};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -145,27 +145,25 @@ impl Handover {
     }
 
     async fn keep_copying(&self, backup: &Mutex<Backup>) {
-        let (mut pauses, mut is_failing) = (Backoff::new(TICK, LONGEST_PAUSE), false);
+        let failures = FailureStreak::default();
+        let (mut retries, mut pause) = (Backoff::new(TICK * 2, LONGEST_PAUSE), TICK);
         loop {
-            tokio::time::sleep(pauses.next_delay()).await;
+            tokio::time::sleep(pause).await;
             let is_draining = self.nodes.lock().draining.contains(&self.options.node);
             let mut backup = backup.lock().await;
             let updated = self.update(&mut backup, Scope::Waiting, is_draining).await;
-            let (endpoint, has_failed) = (backup.endpoint(), is_failing);
-            is_failing = updated.is_err();
+            let endpoint = backup.endpoint();
+            pause = retries.after(&updated, TICK);
             match updated {
-                Ok(()) if has_failed => tracing::info!(
+                Ok(()) if failures.end() => tracing::info!(
                     endpoint,
                     "notifications: waiting events are copied to the storage again"
                 ),
-                Err(error) if !has_failed => tracing::warn!(
+                Err(error) if failures.begin() => tracing::warn!(
                     endpoint, %error,
                     "notifications: cannot copy waiting events to the storage; they stay on this node's disk"
                 ),
                 _unchanged => {}
-            }
-            if !is_failing {
-                pauses.reset();
             }
         }
     }

@@ -43,7 +43,7 @@ pub use fetched::FetchRecord;
 pub use holdings::{MirrorHoldings, UnmanagedContent};
 pub use mark::{GarbageReason, MarkResult, Marker, UnneededObject};
 pub use mirrored::{CachedContent, CachedLink, CachedManifest, CachedRepository, MirrorScope};
-pub use node_files::{is_superseded, new_node_file};
+pub use node_files::{Departed, NodeFiles};
 pub use offline::{CollectOptions, CollectSummary, collect};
 pub use plan::MarkPolicy;
 pub use present::PresentManifests;

@@ -11,7 +11,7 @@ use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{Driver, StoreError, StorePath};
 use sha2::{Digest as _, Sha256};
 
-use crate::node_files::{is_of_earlier_release, is_superseded, new_node_file};
+use crate::node_files::{NodeFiles, is_of_earlier_release, is_superseded};
 use crate::refusal::{CollectError, CollectRefusal};
 use crate::removed_tags::files_in;
 
@@ -199,7 +199,10 @@ impl PullTimes {
                 let id = uuid::Uuid::new_v4().simple().to_string();
                 (own::PULL_TIMES.join(&id)?, Self::LIMIT)
             }
-            PullFormat::Mirror => (new_node_file(&own::MIRROR_USES, now)?, MIRROR_LIMIT),
+            PullFormat::Mirror => (
+                own::MIRROR_USES.join(&NodeFiles::timed_name(now))?,
+                MIRROR_LIMIT,
+            ),
         };
         self.forget_beyond(limit);
         store.put_one(&path, self.encode().into()).await?;

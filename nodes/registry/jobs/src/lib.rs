@@ -26,4 +26,4 @@ pub use retention::{
 };
 pub use roadstead_garbage::CollectOptions;
 pub use scheduler::StopReason;
-pub use tasks::{Jobs, RunningJobs};
+pub use tasks::Jobs;

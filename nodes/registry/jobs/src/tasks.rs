@@ -10,7 +10,7 @@ use roadstead_metadata_client::Unavailable;
 use roadstead_mirror::Mirrors;
 use roadstead_replication::{Records, Replication};
 use roadstead_telemetry::metrics::Metrics;
-use tokio::task::JoinSet;
+use roadstead_util::Supervisor;
 use tokio_util::sync::CancellationToken;
 
 use crate::admin::dispatcher::Dispatcher;
@@ -82,8 +82,9 @@ impl Jobs {
         }
     }
 
-    /// Call it before serving. `socket` is that of a single registry in a directory.
-    pub async fn start(self, socket: Option<AdminSocket>) -> Result<RunningJobs, Unavailable> {
+    /// Call it before serving, and end the result after the last request: open requests need some of its workers.
+    /// `socket` is that of a single registry in a directory.
+    pub async fn start(self, socket: Option<AdminSocket>) -> Result<Supervisor, Unavailable> {
         self.start_checking(socket, responder::CHECK_INTERVAL).await
     }
 
@@ -92,21 +93,24 @@ impl Jobs {
         self,
         socket: Option<AdminSocket>,
         interval: Duration,
-    ) -> Result<RunningJobs, Unavailable> {
+    ) -> Result<Supervisor, Unavailable> {
         let (dispatcher, metrics) = (self.dispatcher, self.metrics);
         let (backend, collector) = (dispatcher.backend(), &dispatcher.collector);
-        let (served, mut tasks) = (CancellationToken::new(), JoinSet::new());
+        let tasks = Supervisor::default();
         let writes = !backend.config.storage.read_only;
         if writes && backend.lease.is_unlimited() {
             backend.collection.begin_alone().await?;
         }
-        tasks.spawn(collector.clone().follow(served.clone()));
+        tasks.spawn_graceful("collections", collector.clone().follow(tasks.stop.clone()));
         let verification = Verification::load(backend.clone(), metrics.verify()).await;
-        tasks.spawn(verification.clone().follow_damage(dispatcher.drain.clone()));
+        tasks.spawn("damage records", verification.clone().follow_damage());
         if writes && may_write(backend) {
             dispatcher.retention.record_copy().await;
         } else if writes {
-            tasks.spawn(record_copy_after_joining(dispatcher.clone()));
+            tasks.spawn_graceful(
+                "storage copy",
+                record_copy_after_joining(dispatcher.clone()),
+            );
         }
 
         let scheduler = Scheduler {
@@ -117,15 +121,18 @@ impl Jobs {
         // A read-only single registry leaves the storage to `garbage-collect`. A node keeps it, so it takes the request.
         if writes || !backend.lease.is_unlimited() {
             let coordinator = Coordinator::new(collector.clone());
-            tasks.spawn(scheduler.clone().run(coordinator, queue().1));
-            tasks.spawn(responder::serve_collect(dispatcher.clone(), interval));
+            tasks.spawn_graceful("gc", scheduler.clone().run(coordinator, queue().1));
+            tasks.spawn_graceful(
+                "mailbox",
+                responder::serve_collect(dispatcher.clone(), interval),
+            );
         }
         if !writes {
-            return Ok(RunningJobs { served, tasks });
+            return Ok(tasks);
         }
         let content = Arc::clone(&dispatcher.repairer.content);
-        tasks.spawn(account(content, metrics, served.clone()));
-        tasks.spawn(scheduler.clone().run(verification, queue().1));
+        tasks.spawn_graceful("accounting", account(content, metrics, tasks.stop.clone()));
+        tasks.spawn_graceful("verify", scheduler.clone().run(verification, queue().1));
         let retention = dispatcher.retention.clone();
         if let Some(replication) = self.replication {
             let retention = retention.clone();
@@ -133,20 +140,20 @@ impl Jobs {
                 replication,
                 retention,
             };
-            tasks.spawn(scheduler.clone().run(job, queue().1));
+            tasks.spawn_graceful("replication", scheduler.clone().run(job, queue().1));
         }
         let retaining = scheduler.run(RetentionJob::new(retention.clone()), self.retentions);
-        tasks.spawn(async move {
+        tasks.spawn_graceful("retention", async move {
             retaining.await;
             retention.prepare_exit().await;
         });
 
         if let Some(socket) = socket {
-            tasks.spawn(socket.serve(dispatcher.clone()));
+            tasks.spawn_graceful("socket", socket.serve(dispatcher.clone()));
         } else if collector.evictor.is_enabled() {
-            tasks.spawn(responder::serve_mirror(dispatcher.clone()));
+            tasks.spawn_graceful("mailbox", responder::serve_mirror(dispatcher.clone()));
         }
-        Ok(RunningJobs { served, tasks })
+        Ok(tasks)
     }
 }
 
@@ -173,23 +180,4 @@ async fn account(content: Arc<Content>, metrics: Metrics, served: CancellationTo
         content.pulls.keep_saving(&served),
         served.run_until_cancelled(counting)
     );
-}
-
-#[derive(Debug)]
-pub struct RunningJobs {
-    /// Ends the tasks that outlast the drain, since open requests need them.
-    served: CancellationToken,
-    tasks: JoinSet<()>,
-}
-
-impl RunningJobs {
-    /// Waits for the tasks. Call it after the drain, when no request is served any more.
-    pub async fn end(mut self) {
-        self.served.cancel();
-        while let Some(ended) = self.tasks.join_next().await {
-            if let Err(error) = ended {
-                tracing::error!(%error, "a background job failed");
-            }
-        }
-    }
 }

@@ -43,13 +43,9 @@ impl Verification {
         Self { backend, metrics }
     }
 
-    /// Follows the damage that other processes record, until cancelled.
-    pub(crate) async fn follow_damage(self, cancelled: CancellationToken) {
-        cancelled.run_until_cancelled(self.keep_refreshing()).await;
-    }
-
+    /// Follows the damage that other processes record.
     /// A bucket charges for each read, so without requests the records are read only for the metrics.
-    async fn keep_refreshing(&self) {
+    pub(crate) async fn follow_damage(self) {
         let (records, metrics) = (&self.backend.damage, &self.metrics);
         let is_bucket = self.backend.is_on_bucket();
         let (mut used, mut read) = (Instant::now(), Instant::now());

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use roadstead_content::{Content, FoundBlob, StoredManifest};
 use roadstead_oci::{Digest, Name, Reference, Tag};
 use roadstead_telemetry::metrics::LastKnownMetrics;
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
+use roadstead_util::Supervisor;
 
 use crate::keeper::Keeper;
 use crate::link::Link;
@@ -18,8 +17,7 @@ use crate::saving::discard_notes;
 #[derive(Debug, Default)]
 pub struct LastKnown {
     keeper: Option<Arc<Keeper>>,
-    tasks: TaskTracker,
-    stop: CancellationToken,
+    workers: Supervisor,
 }
 
 /// The moment before a request reads or writes the store.
@@ -53,22 +51,15 @@ impl LastKnown {
         let keeper = Arc::new(Keeper::new(content, metrics, listings));
         keeper.listen();
         keeper.restore().await;
-        let known = Self {
-            keeper: Some(Arc::clone(&keeper)),
-            ..Self::default()
-        };
-        let working = Box::pin(async move { work(&keeper).await });
-        known
-            .tasks
-            .spawn(known.stop.clone().run_until_cancelled_owned(working));
-        known
+        let workers = Supervisor::default();
+        workers.spawn("last-known content", work(Arc::clone(&keeper)));
+        let keeper = Some(keeper);
+        Self { keeper, workers }
     }
 
     /// Ends the background tasks, and saves the notes. Call it after the last request.
     pub async fn stop(&self) {
-        self.stop.cancel();
-        self.tasks.close();
-        self.tasks.wait().await;
+        self.workers.end().await;
         if let Some(keeper) = &self.keeper {
             Box::pin(keeper.ask_store_at_stop()).await;
             keeper.book.revise();
@@ -256,7 +247,7 @@ impl LastKnown {
     }
 }
 
-async fn work(keeper: &Keeper) {
+async fn work(keeper: Arc<Keeper>) {
     let following = async {
         if keeper.is_node() {
             tokio::join!(keeper.follow_cluster(), keeper.follow_moves());

@@ -12,6 +12,7 @@ use roadstead_disk_cache::FillError;
 use roadstead_metadata_client::relay_tags;
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_storage_driver::StoreError;
+use roadstead_util::FailureStreak;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::keeper::Keeper;
@@ -59,7 +60,7 @@ impl Keeper {
             return;
         }
         let (mut surveys, mut next_survey) = (Surveys::new(), Instant::now());
-        let (mut is_filling, mut is_reported) = (false, false);
+        let (mut is_filling, failures) = (false, FailureStreak::default());
         loop {
             let changed = tokio::select! {
                 biased;
@@ -75,12 +76,13 @@ impl Keeper {
             let turn = Box::pin(self.turn(&mut surveys, changed)).await;
             is_filling = matches!(turn, Ok(true));
             if let Err(error) = &turn {
-                if !self.health.is_failing() && !std::mem::replace(&mut is_reported, true) {
+                if !self.health.is_failing() && failures.begin() {
                     tracing::warn!(%error, "could not copy pinned repositories to the disk cache; trying again");
                 }
                 next_survey = next_survey.min(Instant::now() + RETRY_PAUSE);
+            } else {
+                failures.end();
             }
-            is_reported &= turn.is_err();
             sleep(PAUSE).await;
         }
     }

@@ -1,29 +1,32 @@
 //! The state of the saved notes.
 
-use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use roadstead_util::FailureStreak;
 use tokio::sync::Mutex;
 
 /// Names that a server reads from the store at its start, and needs for pulls.
-pub trait StartListing: fmt::Debug + Send + Sync {
+#[derive(derive_more::Debug)]
+#[debug("StartListing")]
+pub struct StartListing {
     /// The last listing, if there was one.
-    fn names(&self) -> Option<Vec<String>>;
-
+    pub names: Box<dyn Fn() -> Option<Vec<String>> + Send + Sync>,
     /// Uses the listing of an earlier process until the store answers.
-    fn restore(&self, names: &[String]);
+    pub restore: Box<Restore>,
 }
+
+type Restore = dyn Fn(&[String]) + Send + Sync;
 
 /// The listings that are saved with the notes.
 #[derive(Debug)]
 pub struct StartListings {
     /// The files of access tokens.
-    pub tokens: Box<dyn StartListing>,
+    pub tokens: StartListing,
     /// The repositories that a mirror of Docker Hub does not take for official images.
-    pub short_names: Box<dyn StartListing>,
+    pub short_names: StartListing,
     /// The mirrors that have had a login, and the private repositories of removed ones.
-    pub mirror_logins: Box<dyn StartListing>,
+    pub mirror_logins: StartListing,
 }
 
 #[derive(Debug)]
@@ -32,7 +35,7 @@ pub(crate) struct NotesSaver {
     /// Locked during a save. Contains the revision of the file; `None` until the earlier file was considered.
     pub(crate) saved: Arc<Mutex<Option<u64>>>,
     pub(crate) is_serving: AtomicBool,
-    pub(crate) is_failing: AtomicBool,
+    pub(crate) failures: FailureStreak,
     pub(crate) is_cut: AtomicBool,
     /// The store has not answered the last request of a stopping node.
     pub(crate) stops_in_outage: AtomicBool,
@@ -44,7 +47,7 @@ impl NotesSaver {
             listings,
             saved: Arc::default(),
             is_serving: AtomicBool::new(false),
-            is_failing: AtomicBool::new(false),
+            failures: FailureStreak::default(),
             is_cut: AtomicBool::new(false),
             stops_in_outage: AtomicBool::new(false),
         }

@@ -106,13 +106,13 @@ impl Keeper {
             return;
         }
         if let Some(names) = &header.token_files {
-            self.saver.listings.tokens.restore(names);
+            (self.saver.listings.tokens.restore)(names);
         }
         if let Some(names) = &header.short_names {
-            self.saver.listings.short_names.restore(names);
+            (self.saver.listings.short_names.restore)(names);
         }
         if let Some(names) = &header.mirror_logins {
-            self.saver.listings.mirror_logins.restore(names);
+            (self.saver.listings.mirror_logins.restore)(names);
         }
         tracing::info!(
             notes = self.book.count(),
@@ -146,7 +146,7 @@ impl Keeper {
     }
 
     fn has_token_names(&self) -> bool {
-        self.saver.listings.tokens.names().is_some()
+        (self.saver.listings.tokens.names)().is_some()
     }
 
     async fn until_token_names(&self) {
@@ -177,11 +177,7 @@ impl Keeper {
         };
         let saved = timeout(DISK_WITHIN, saving).await;
         let saved = saved.unwrap_or_else(|_late| Err(io::ErrorKind::TimedOut.into()));
-        let was_failing = self
-            .saver
-            .is_failing
-            .swap(saved.is_err(), Ordering::Relaxed);
-        if let (Err(error), false) = (saved, was_failing) {
+        if let Some(error) = self.saver.failures.first(&saved) {
             tracing::warn!(%error, "could not save the last-known content in storage.cache.disk.dir: a restart during a storage outage may lose it");
         }
     }
@@ -247,9 +243,9 @@ impl Keeper {
             was_failing: self.health.is_failing()
                 || self.saver.stops_in_outage.load(Ordering::SeqCst),
             position,
-            token_files: self.saver.listings.tokens.names(),
-            short_names: self.saver.listings.short_names.names(),
-            mirror_logins: self.saver.listings.mirror_logins.names(),
+            token_files: (self.saver.listings.tokens.names)(),
+            short_names: (self.saver.listings.short_names.names)(),
+            mirror_logins: (self.saver.listings.mirror_logins.names)(),
         };
         let limit = usize::try_from(self.file_limit()).unwrap_or(usize::MAX);
         let (mut writer, mut names) = (NotesWriter::new(header, limit), self.book.names());

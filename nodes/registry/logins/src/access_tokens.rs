@@ -34,7 +34,7 @@ use roadstead_metadata_client::{
 };
 use roadstead_storage_driver::claim::Doorbell;
 use roadstead_storage_driver::{Driver, StoreError};
-use roadstead_util::Clock;
+use roadstead_util::{Clock, FailureStreak};
 use tokio::sync::{Mutex, Notify, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -203,16 +203,14 @@ impl AccessTokenCache {
     }
 
     async fn read_changes(&self, users: &AccountSource) {
-        let mut is_failing = false;
+        let failures = FailureStreak::default();
         loop {
-            match self.read(POLL_TIMEOUT).await {
-                Ok(_) => is_failing = false,
-                Err(error) => {
-                    if !std::mem::replace(&mut is_failing, true) {
-                        tracing::warn!(%error, "changes of access tokens are unknown; known tokens stay valid for up to 12 h");
-                    }
-                    sleep(RETRY_PAUSE).await;
-                }
+            let read = self.read(POLL_TIMEOUT).await.map(drop);
+            if let Some(error) = failures.first(&read) {
+                tracing::warn!(%error, "changes of access tokens are unknown; known tokens stay valid for up to 12 h");
+            }
+            if read.is_err() {
+                sleep(RETRY_PAUSE).await;
             }
             // The owner of a new token may be removed before the storage answers.
             if !self.owners().is_idle() {

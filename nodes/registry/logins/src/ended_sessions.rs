@@ -181,7 +181,7 @@ impl EndedSessions {
     }
 
     /// Removes expired records, until the future is dropped.
-    pub(crate) async fn sweep_periodically(&self) {
+    pub(crate) async fn sweep_periodically(self: Arc<Self>) {
         loop {
             let writable = self.is_writable.then_some(&*self.store);
             for store in [Some(&self.unsaved as &dyn Driver), writable] {

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use roadstead_auth::AccountSource;
 use roadstead_metadata_client::Metadata;
 use roadstead_storage_driver::Driver;
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
+use roadstead_util::Supervisor;
 
 use crate::access_tokens::AccessTokenCache;
 use crate::ended_sessions::EndedSessions;
@@ -34,22 +33,12 @@ impl Logins {
 
     /// Keeps the access tokens up to date, and removes the records of expired sessions, until the drain. Returns after
     /// the first attempt to read and store all tokens, which goes on if this future is dropped.
-    pub async fn follow(
-        &self,
-        users: AccountSource,
-        tasks: &TaskTracker,
-        drain: CancellationToken,
-    ) {
+    pub async fn follow(&self, users: AccountSource, workers: &Supervisor) {
         let (begun, first) = tokio::sync::oneshot::channel();
-        tasks.spawn(
-            self.access_tokens
-                .clone()
-                .follow(users, begun, drain.clone()),
-        );
+        let (tokens, stop) = (self.access_tokens.clone(), workers.stop.clone());
+        workers.spawn_graceful("access tokens", tokens.follow(users, begun, stop));
         let sessions = Arc::clone(&self.ended_sessions);
-        tasks.spawn(
-            drain.run_until_cancelled_owned(async move { sessions.sweep_periodically().await }),
-        );
+        workers.spawn("ended sessions", sessions.sweep_periodically());
         let _dropped = first.await;
     }
 }

@@ -18,7 +18,6 @@ mod public_repositories;
 mod routing;
 mod store_gate;
 mod tags;
-mod tasks;
 mod transfer;
 mod unstored;
 mod upstream;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use roadstead_content::RegistryError;
 use roadstead_metadata_client::Unavailable;
-use roadstead_util::Backoff;
+use roadstead_util::{Backoff, FailureStreak};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -63,30 +63,19 @@ impl Replication {
     }
 }
 
-/// Logs the first of a series of failures.
-#[derive(Default)]
-struct FailureLog {
-    has_failed: bool,
-}
-
-impl FailureLog {
-    fn check(&mut self, work: &str, result: Result<(), RegistryError>) {
-        if let (Err(error), false) = (&result, self.has_failed) {
-            tracing::warn!(%error, "replication: could not {work}, and keeps trying");
-        }
-        self.has_failed = result.err().is_some();
+fn log_first(failures: &FailureStreak, work: &str, result: &Result<(), RegistryError>) {
+    if let Some(error) = failures.first(result) {
+        tracing::warn!(%error, "replication: could not {work}, and keeps trying");
     }
 }
 
 async fn follow_notes(keeper: Arc<Keeper>) {
     let is_single = keeper.backend().lease.is_unlimited();
     let interval = if is_single { SINGLE_POLL } else { CLUSTER_POLL };
-    let (mut saved, mut log) = (keeper.site.notes.watch(), FailureLog::default());
+    let (mut saved, failures) = (keeper.site.notes.watch(), FailureStreak::default());
     loop {
-        log.check(
-            "record pushes and deletions",
-            Box::pin(keeper.record_notes()).await,
-        );
+        let result = Box::pin(keeper.record_notes()).await;
+        log_first(&failures, "record pushes and deletions", &result);
         let _polled = timeout(interval, saved.changed()).await;
     }
 }
@@ -96,38 +85,33 @@ async fn keep_comparing(keeper: Arc<Keeper>) {
     let interval = peers
         .map(roadstead_config::PeerSettings::comparison_interval)
         .min();
-    let (mut retries, mut log) = (COMPARISON_RETRIES, FailureLog::default());
+    let (mut retries, failures) = (COMPARISON_RETRIES, FailureStreak::default());
     loop {
-        log.check(
+        let result = Box::pin(keeper.compare()).await;
+        log_first(
+            &failures,
             "compare this site's tags with its records",
-            Box::pin(keeper.compare()).await,
+            &result,
         );
-        let pause = if log.has_failed {
-            retries.next_delay()
-        } else {
-            retries.reset();
-            interval.unwrap_or(COMPARISON_INTERVAL)
-        };
+        let pause = retries.after(&result, interval.unwrap_or(COMPARISON_INTERVAL));
         let _due = timeout(pause, keeper.compare_again.notified()).await;
     }
 }
 
 async fn maintain(keeper: Arc<Keeper>) {
-    let mut log = FailureLog::default();
+    let failures = FailureStreak::default();
     loop {
         sleep(LOG_CHECK).await;
-        log.check(
-            "check or shorten its records",
-            Box::pin(keeper.maintain()).await,
-        );
+        let result = Box::pin(keeper.maintain()).await;
+        log_first(&failures, "check or shorten its records", &result);
     }
 }
 
 async fn save_status(site: Arc<Replication>) {
-    let mut log = FailureLog::default();
+    let failures = FailureStreak::default();
     loop {
-        let saved = site.status.save(now()).await;
-        log.check("save its status", saved.map_err(RegistryError::from));
+        let result = site.status.save(now()).await.map_err(RegistryError::from);
+        log_first(&failures, "save its status", &result);
         sleep(LEAD_CHECK).await;
     }
 }

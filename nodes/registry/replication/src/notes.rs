@@ -17,6 +17,7 @@ use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_storage_driver::layout::own::{REPLICATION_ANSWERS, REPLICATION_NOTES};
 use roadstead_storage_driver::{Driver, JsonRecord, Optional as _, StoreError};
+use roadstead_util::FailureStreak;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -219,9 +220,9 @@ impl Notes {
             if notes.is_empty() {
                 return;
             }
-            let mut has_failed = false;
+            let failures = FailureStreak::default();
             while let Err(error) = save(&*self.store, &notes).await {
-                if !std::mem::replace(&mut has_failed, true) {
+                if failures.begin() {
                     tracing::warn!(%error, "replication: could not note pushes and deletions, and keeps trying; peers get them late");
                 }
                 sleep(RETRY_PAUSE).await;

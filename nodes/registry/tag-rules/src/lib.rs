@@ -14,6 +14,7 @@ pub use doubt::{DoubtCause, TimeDoubt, find_doubts};
 pub use immutable::ImmutableTags;
 pub use leftovers::LeftoverRules;
 pub use patterns::ImagePatterns;
-pub use reason::{Age, KeepReason, RemoveReason, UnmetRule};
+pub use reason::{KeepReason, RemoveReason, UnmetRule};
+pub use roadstead_util::Age;
 pub use rules::{Decision, DecisionTime, PushTime, RetentionRules, TaggedImage};
 pub use unmatched::UnmatchedPatterns;

@@ -4,6 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use roadstead_oci::Digest;
+use roadstead_util::Age;
 
 /// Rules have their number in the configuration, from one.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -160,24 +161,5 @@ impl fmt::Display for UnmetRule {
         });
         let criteria: Vec<String> = [newest, pushed, pulled].into_iter().flatten().collect();
         write!(f, "rule {} keeps {}", self.rule, criteria.join(", or "))
-    }
-}
-
-/// A time in its largest units: `45d`, `1d 6h`, `90s`.
-#[derive(Debug)]
-pub struct Age(pub Duration);
-
-impl fmt::Display for Age {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let seconds = self.0.as_secs();
-        let (days, hours, minutes) = (seconds / 86_400, seconds / 3600 % 24, seconds / 60 % 60);
-        match (days, hours, minutes) {
-            (0, 0, 0..=1) => write!(f, "{seconds}s"),
-            (0, 0, _) => write!(f, "{minutes}m"),
-            (0, _, 0) => write!(f, "{hours}h"),
-            (0, _, _) => write!(f, "{hours}h {minutes}m"),
-            (1..=6, 1.., _) => write!(f, "{days}d {hours}h"),
-            _ => write!(f, "{days}d"),
-        }
     }
 }

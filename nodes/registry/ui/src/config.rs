@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::SystemTime;
 
+use roadstead_util::parse_time;
 use serde::Deserialize;
 use serde_json::Value;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use crate::format::platform_name;
 use crate::text::{NAME, shown};
@@ -149,8 +148,7 @@ pub(crate) fn platform([os, architecture, variant]: [&str; 3], os_version: &str)
 
 /// Reproducible builds set the beginning of 1970, which says nothing.
 pub(crate) fn creation_time(text: &str) -> Option<SystemTime> {
-    let time = SystemTime::from(OffsetDateTime::parse(text, &Rfc3339).ok()?);
-    (time > SystemTime::UNIX_EPOCH).then_some(time)
+    parse_time(text).filter(|time| *time > SystemTime::UNIX_EPOCH)
 }
 
 impl RunConfig {

@@ -6,8 +6,7 @@ use std::borrow::Borrow;
 use std::time::{Duration, SystemTime};
 
 use roadstead_oci::Digest;
-use time::OffsetDateTime;
-use time::macros::format_description;
+use roadstead_util::{Age, TimeFormat};
 
 /// `100,000`
 pub(crate) fn number(number: impl Borrow<usize>) -> String {
@@ -24,25 +23,9 @@ pub(crate) fn number(number: impl Borrow<usize>) -> String {
 
 /// `3 hours ago`
 pub(crate) fn age(now: impl Borrow<SystemTime>, then: impl Borrow<SystemTime>) -> String {
-    const MINUTE: u64 = 60;
-    const HOUR: u64 = 60 * MINUTE;
-    const DAY: u64 = 24 * HOUR;
     // The clock of the storage may be ahead.
-    let seconds = now
-        .borrow()
-        .duration_since(*then.borrow())
-        .unwrap_or_default()
-        .as_secs();
-    let (count, unit) = match seconds {
-        0..MINUTE => return "just now".to_owned(),
-        MINUTE..HOUR => (seconds / MINUTE, "minute"),
-        HOUR..DAY => (seconds / HOUR, "hour"),
-        _ if seconds < 30 * DAY => (seconds / DAY, "day"),
-        _ if seconds < 365 * DAY => (seconds / (30 * DAY), "month"),
-        _ => (seconds / (365 * DAY), "year"),
-    };
-    let plural = if count == 1 { "" } else { "s" };
-    format!("{count} {unit}{plural} ago")
+    let age = now.borrow().duration_since(*then.borrow());
+    Age(age.unwrap_or_default()).ago()
 }
 
 /// `1 tag`, `1,000 tags`
@@ -57,12 +40,8 @@ fn units(amount: u64, unit: &str) -> String {
 
 /// `5 minutes`, `36 hours`: a period in the words of an [`age`], rounded down.
 pub(crate) fn duration(time: impl Borrow<Duration>) -> String {
-    match time.borrow().as_secs() {
-        seconds @ (0..60 | 61..120) => units(seconds, "second"),
-        seconds @ (60 | 120..3600 | 3601..7200) => units(seconds / 60, "minute"),
-        seconds @ (3600 | 7200..172_800) => units(seconds / 3600, "hour"),
-        seconds => units(seconds / 86_400, "day"),
-    }
+    let (amount, unit) = Age(*time.borrow()).in_units();
+    units(amount, unit)
 }
 
 /// The time until `then`, rounded: a token for 90 days does not begin with 89.
@@ -81,10 +60,10 @@ pub(crate) fn left(now: impl Borrow<SystemTime>, then: impl Borrow<SystemTime>) 
 /// `in 5 hours, at 03:00 UTC`
 pub(crate) fn when(now: SystemTime, then: SystemTime) -> String {
     let seconds = then.duration_since(now).unwrap_or_default().as_secs();
-    let clock = OffsetDateTime::from(then).format(format_description!("[hour]:[minute] UTC"));
+    let clock = TimeFormat::MinuteOfDay.of(then);
     match seconds {
         0..60 => "within a minute".to_owned(),
-        60..172_800 => format!("in {}, at {}", left(now, then), clock.unwrap_or_default()),
+        60..172_800 => format!("in {}, at {clock}", left(now, then)),
         _ => format!("in {}, on {}", left(now, then), date(then)),
     }
 }
@@ -122,18 +101,12 @@ fn with_short_digest(word: &str) -> String {
 
 /// `2026-01-31 12:00 UTC`
 pub(crate) fn date(time: impl Borrow<SystemTime>) -> String {
-    let format = format_description!("[year]-[month]-[day] [hour]:[minute] UTC");
-    OffsetDateTime::from(*time.borrow())
-        .format(format)
-        .unwrap_or_default()
+    TimeFormat::Minute.of(*time.borrow())
 }
 
 /// For the attribute `datetime`.
 pub(crate) fn machine_date(time: impl Borrow<SystemTime>) -> String {
-    let format = format_description!("[year]-[month]-[day]T[hour]:[minute]:[second]Z");
-    OffsetDateTime::from(*time.borrow())
-        .format(format)
-        .unwrap_or_default()
+    TimeFormat::Second.of(*time.borrow())
 }
 
 /// The first twelve hexadecimal digits, by which people and docker distinguish images.

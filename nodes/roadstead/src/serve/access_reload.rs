@@ -12,7 +12,6 @@ use roadstead_check::Role;
 use roadstead_config::{AccessSettings, Config};
 use roadstead_telemetry::metrics::Metrics;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
 use super::ServerRole;
 use super::certificates::RELOAD_EVERY;
@@ -61,18 +60,15 @@ pub(super) fn start(
         tried: None,
         unsettled: None,
     };
-    let drain = signals.drain.clone();
-    tokio::spawn(async move { drain.run_until_cancelled(reload.watch(hangup)).await });
+    signals.workers.spawn("access rules", reload.watch(hangup));
     Ok(())
 }
 
 impl AccessReload {
     async fn watch(mut self, mut hangup: Signal) {
-        let mut ticks = interval_at(Instant::now() + RELOAD_EVERY, RELOAD_EVERY);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let is_signalled = tokio::select! {
-                _ = ticks.tick() => false,
+                () = tokio::time::sleep(RELOAD_EVERY) => false,
                 Some(()) = hangup.recv() => true,
             };
             if is_signalled {

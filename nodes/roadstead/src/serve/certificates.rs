@@ -22,17 +22,18 @@ pub(super) async fn keep(
     cluster: Option<acme::Cluster<'_>>,
     metrics: &Metrics,
     signals: Signals,
-) -> Result<Option<acme::CertificateRenewal>> {
-    let (identity, drain) = (config.http.tls.as_ref().zip(tls), signals.drain.clone());
+) -> Result<()> {
+    let (identity, workers) = (config.http.tls.as_ref().zip(tls), signals.workers.clone());
     if let Some((settings, tls)) = identity
         && let CertificateSource::Files(files) = &settings.identity
         && let Some(not_after) = tls.not_after()
     {
         let name = files.certificate.display().to_string();
-        metrics.certificate_expires(&name, not_after);
+        metrics.certificates().expires(&name, not_after);
     }
     reload_periodically(tls, signals);
-    acme::start(ACME, identity, cluster, metrics.clone(), &drain).await
+    acme::start(ACME, identity, cluster, metrics.certificates(), &workers).await?;
+    Ok(())
 }
 
 /// Reloads certificates when their files change, and on SIGHUP.
@@ -40,14 +41,10 @@ pub(crate) fn reload_periodically(tls: Option<&ServerTls>, signals: Signals) {
     let Some(tls) = tls else {
         return signals.ignore_hangups("there is no certificate to reload");
     };
-    let Signals {
-        drain, mut hangup, ..
-    } = signals;
-    let (watched, until) = (tls.clone(), drain.clone());
-    tokio::spawn(async move { until.run_until_cancelled(watched.watch(RELOAD_EVERY)).await });
-    let tls = tls.clone();
-    tokio::spawn(async move {
-        while let Some(Some(())) = drain.run_until_cancelled(hangup.recv()).await {
+    let (tls, workers, mut hangup) = (tls.clone(), signals.workers, signals.hangup);
+    workers.spawn("certificate files", tls.clone().watch(RELOAD_EVERY));
+    workers.spawn("SIGHUP", async move {
+        while hangup.recv().await.is_some() {
             if tls.reload_now().await.is_ok() {
                 tracing::info!("certificate reloaded");
             }

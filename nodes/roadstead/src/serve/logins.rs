@@ -8,7 +8,7 @@ use roadstead_api::{HttpOptions, Registry};
 use roadstead_config::{AuthSettings, Config};
 use roadstead_jobs::{AdminSocket, SocketKind};
 use roadstead_metadata_client::Metadata;
-use tokio_util::sync::CancellationToken;
+use roadstead_util::Supervisor;
 
 use super::ServerRole;
 use crate::token::log;
@@ -40,7 +40,7 @@ pub(super) async fn start(
     registry: &Registry,
     http: &HttpOptions,
     cold: Option<&ColdNode>,
-    drain: &CancellationToken,
+    workers: &Supervisor,
 ) {
     let Some(users) = http.authenticator.accounts() else {
         return;
@@ -60,8 +60,7 @@ pub(super) async fn start(
         let answering = socket.serve(http.commands.clone());
         backend.background.spawn(answering);
     }
-    let following = registry
-        .logins
-        .follow(users, &backend.background, drain.clone());
+    let workers = workers.clone().tracked_by(backend.background.clone());
+    let following = registry.logins.follow(users, &workers);
     let _goes_on = tokio::time::timeout(TOKENS_WITHIN, following).await;
 }

@@ -7,6 +7,7 @@ use roadstead_content::Backend;
 use roadstead_gateway::proof_key;
 use roadstead_http_server::NodeIdentity;
 use roadstead_listen::Listener;
+use roadstead_util::Supervisor;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -71,8 +72,7 @@ impl ClusterMembership {
         };
         let clocks = node.remote.follow_clocks(task.address.clone());
         membership.tasks.push(tokio::spawn(task.run(node.claiming)));
-        let ended = membership.ended.clone();
-        tokio::spawn(ended.run_until_cancelled_owned(clocks.await));
+        Supervisor::until(&membership.ended).spawn("clock comparison", clocks.await);
         tokio::select! {
             biased;
             () = drain.cancelled() => membership.has_failed_to_start = true,

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use anyhow::Result;
 use roadstead_api::Registry;
-use roadstead_config::{ClusterSettings, Config};
+use roadstead_config::ClusterSettings;
 use roadstead_listen::Listener;
 use roadstead_logins::AccessTokenCache;
 use roadstead_metadata_client::{BUDGET, Lease, Metadata, RemoteMetadata};
 use roadstead_storage_driver::Driver;
 use roadstead_storage_driver::layout::own;
-use tokio_util::sync::CancellationToken;
+use roadstead_util::Supervisor;
 
 use crate::metadata;
 use crate::wiring::acme_copies::{KeptCopy, MemberCopies};
@@ -26,29 +26,27 @@ const ID_BYTES: usize = 64;
 /// Until the drain, a node keeps the copy of the ACME state in the storage, and announces itself while it has no lease
 /// or no storage. Returns its cluster, for its own certificate.
 pub(super) fn start<'a>(
-    config: &Config,
     cluster: Option<(&'a ClusterSettings, Arc<dyn Metadata>)>,
     registry: &Registry,
     listeners: &[Listener],
-    drain: &CancellationToken,
+    workers: &Supervisor,
 ) -> Result<Option<acme::Cluster<'a>>> {
     let Some((settings, shared)) = cluster else {
         return Ok(None);
     };
-    let backend = &registry.content.backend;
+    let (backend, config) = (&registry.content.backend, registry.config());
     // Its calls name no cluster: a member that has started without a quorum may not have applied its cluster's id yet.
     let remote = Arc::new(metadata::client(config, BUDGET)?);
     let copy = KeptCopy::Storage(Arc::clone(&backend.store));
     if !config.storage.read_only {
-        copy.keep(&remote, drain);
+        workers.spawn("ACME copy", copy.clone().follow(Arc::clone(&remote)));
     }
     let advertised = settings.advertise.clone();
     let address = advertised.unwrap_or_else(|| listeners::address(listeners));
     let (store, lease) = (Arc::clone(&backend.store), backend.lease.clone());
     let tokens = registry.logins.access_tokens.clone();
-    let announcing = Box::pin(announce(Arc::clone(&remote), store, lease, tokens, address));
-    let drain = drain.clone();
-    tokio::spawn(async move { drain.run_until_cancelled(announcing).await });
+    let announcing = announce(Arc::clone(&remote), store, lease, tokens, address);
+    workers.spawn("announcement", announcing);
     Ok(Some(acme::Cluster {
         settings,
         metadata: shared,

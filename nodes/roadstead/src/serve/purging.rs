@@ -10,8 +10,7 @@ const FIRST_PURGE_WITHIN: Duration = Duration::from_hours(1);
 /// registry, unless the interval is shorter than the hour.
 pub(super) fn first_purge(interval: Duration, random: f64) -> Duration {
     if interval < FIRST_PURGE_WITHIN {
-        let millis = interval.mul_f64(random).as_millis();
-        return Duration::from_millis(u64::try_from(millis).unwrap_or(u64::MAX));
+        return Duration::from_millis(roadstead_util::millis(interval.mul_f64(random)));
     }
     let first = FIRST_PURGE_WITHIN.mul_f64(random);
     Duration::from_mins(first.as_secs() / 60)

@@ -9,20 +9,19 @@ use roadstead_metadata_client::Timestamp;
 use roadstead_replication::{PeerReport, SiteReport, SiteStatus};
 use roadstead_storage_driver::Driver;
 use roadstead_telemetry::metrics::{Metrics, PeerFigures};
-use roadstead_util::system_clock;
-use tokio_util::sync::CancellationToken;
+use roadstead_util::{Supervisor, system_clock};
 
 /// As often as an idle leader saves the status.
 const INTERVAL: Duration = Duration::from_secs(5);
 
 /// Does nothing without peers, or if the metrics are not served.
-pub(super) fn start(backend: &Backend, metrics: &Metrics, drain: &CancellationToken) {
+pub(super) fn start(backend: &Backend, metrics: &Metrics, workers: &Supervisor) {
     let debug = backend.config.http.debug.as_ref();
     let is_served = debug.is_some_and(|debug| debug.metrics_path.is_some());
     let settings = backend.config.replication.clone();
     if let Some(settings) = settings.filter(|it| is_served && !it.peers.is_empty()) {
         let watching = watch(settings, Arc::clone(&backend.store), metrics.clone());
-        tokio::spawn(drain.clone().run_until_cancelled_owned(watching));
+        workers.spawn("replication metrics", watching);
     }
 }
 

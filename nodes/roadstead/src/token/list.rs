@@ -3,9 +3,9 @@
 use std::time::SystemTime;
 
 use roadstead_logins::{TokenList, TokenOwner};
-use roadstead_metadata_client::{AccessTokenId, AccessTokenRecord, Timestamp};
+use roadstead_metadata_client::{AccessTokenId, AccessTokenRecord};
+use roadstead_util::TimeFormat::{Day, Second};
 use serde_json::{Value, json};
-use time::OffsetDateTime;
 
 const HEAD: [&str; 8] = [
     "ID",
@@ -70,8 +70,10 @@ pub(super) fn text(rows: &[ListedToken<'_>]) -> String {
             token.name.clone(),
             token.owner.clone().unwrap_or_else(dash),
             row.state.to_owned(),
-            token.expires.map_or_else(|| "never".to_owned(), day),
-            record.last_used.map_or_else(dash, day),
+            token
+                .expires
+                .map_or_else(|| "never".to_owned(), |at| Day.of(at)),
+            record.last_used.map_or_else(dash, |at| Day.of(at)),
             token.actions.join(","),
             token.repositories.join(" "),
         ]
@@ -101,11 +103,11 @@ pub(super) fn json(rows: &[ListedToken<'_>]) -> Value {
             "needs_review": row.needs_review,
             "repositories": token.repositories,
             "actions": token.actions,
-            "created": second(record.created),
+            "created": Second.of(record.created),
             "created_by": token.creator,
-            "expires": token.expires.map(second),
-            "last_used": record.last_used.map(day),
-            "revoked": record.revoked.as_ref().map(|revoked| second(revoked.at)),
+            "expires": token.expires.map(|at| Second.of(at)),
+            "last_used": record.last_used.map(|at| Day.of(at)),
+            "revoked": record.revoked.as_ref().map(|revoked| Second.of(revoked.at)),
             "revoked_by": record.revoked.as_ref().map(|revoked| &revoked.by),
         })
     });
@@ -126,19 +128,4 @@ fn state(record: &AccessTokenRecord, is_orphaned: bool, now: SystemTime) -> &'st
 
 fn dash() -> String {
     "-".to_owned()
-}
-
-fn day(at: Timestamp) -> String {
-    let date = OffsetDateTime::from(SystemTime::from(at)).date();
-    format!(
-        "{:04}-{:02}-{:02}",
-        date.year(),
-        u8::from(date.month()),
-        date.day()
-    )
-}
-
-fn second(at: Timestamp) -> String {
-    let (hour, minute, second) = OffsetDateTime::from(SystemTime::from(at)).to_hms();
-    format!("{}T{hour:02}:{minute:02}:{second:02}Z", day(at))
 }

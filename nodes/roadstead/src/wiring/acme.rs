@@ -1,12 +1,11 @@
 //! `letsencrypt`: orders a certificate, and serves it as soon as it is issued.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use roadstead_acme::{
-    Acme, AcmeOptions, AcmeStorage, CertificateEvent, ChallengeMethod, ChallengeResponses,
-    CopySource,
+    Acme, AcmeOptions, AcmeStorage, CertificateEvent, ChallengeMethod, CopySource,
 };
 use roadstead_config::{
     CertificateSource, Challenge, ClusterSettings, LetsEncryptSettings, TlsSettings,
@@ -14,48 +13,14 @@ use roadstead_config::{
 use roadstead_http_server::{self as http_server, Router};
 use roadstead_listen::ServerTls;
 use roadstead_metadata_client::Metadata;
-use roadstead_telemetry::metrics::{GatewayMetrics, Metrics};
-use roadstead_util::system_clock;
+use roadstead_telemetry::metrics::CertificateMetrics;
+use roadstead_util::{Supervisor, system_clock};
 use roadstead_wiring::acme::{cache, external_account, secret};
-use tokio::task::JoinHandle;
-use tokio_util::sync::CancellationToken;
 
 use super::side_server;
 
 /// Time limit for giving up the right to order, so that another process need not wait for it.
-const LEAVE_WITHIN: Duration = Duration::from_secs(2);
-
-/// Metrics of certificates, of a registry or a gateway.
-pub(crate) trait CertificateCounter: Clone + Send + Sync + 'static {
-    fn expires(&self, name: &str, at: SystemTime);
-    fn ordered(&self, is_issued: bool);
-}
-
-impl CertificateCounter for Metrics {
-    fn expires(&self, name: &str, at: SystemTime) {
-        self.certificate_expires(name, at);
-    }
-
-    fn ordered(&self, is_issued: bool) {
-        self.certificate_ordered(is_issued);
-    }
-}
-
-impl CertificateCounter for GatewayMetrics {
-    fn expires(&self, name: &str, at: SystemTime) {
-        self.certificate_expires(name, at);
-    }
-
-    fn ordered(&self, is_issued: bool) {
-        self.certificate_ordered(is_issued);
-    }
-}
-
-/// The task that renews a certificate until the drain.
-pub(crate) struct CertificateRenewal {
-    answers: ChallengeResponses,
-    renewing: JoinHandle<()>,
-}
+pub(crate) const LEAVE_WITHIN: Duration = Duration::from_secs(2);
 
 /// The cluster of a process.
 pub(crate) struct Cluster<'a> {
@@ -86,13 +51,14 @@ fn storage(
 }
 
 /// If `letsencrypt` is the source of the certificate, starts its renewal, and the server for HTTP-01 if one is configured.
+/// Returns the routes for HTTP-01.
 pub(crate) async fn start(
     setting: &'static str,
     tls: Option<(&TlsSettings, &ServerTls)>,
     cluster: Option<Cluster<'_>>,
-    metrics: impl CertificateCounter,
-    drain: &CancellationToken,
-) -> Result<Option<CertificateRenewal>> {
+    metrics: CertificateMetrics,
+    workers: &Supervisor,
+) -> Result<Option<Router>> {
     let Some((CertificateSource::LetsEncrypt(settings), tls)) =
         tls.map(|(settings, tls)| (&settings.identity, tls))
     else {
@@ -124,29 +90,11 @@ pub(crate) async fn start(
     };
     let acme = Acme::build(options, tls.clone()).await.context(setting)?;
     let answers = acme.answers();
+    let router = http_server::acme_challenge_router(Arc::new(move |token| answers.get(token)));
+    let drain = &workers.stop;
     if let Some(address) = &settings.challenge_addr {
-        let router = router(answers.clone());
-        side_server::serve("letsencrypt.challengeaddr", address, router, drain).await?;
+        side_server::serve("letsencrypt.challengeaddr", address, router.clone(), drain).await?;
     }
-    let renewing = tokio::spawn(acme.run(drain.clone()));
-    Ok(Some(CertificateRenewal { answers, renewing }))
-}
-
-fn router(answers: ChallengeResponses) -> Router {
-    http_server::acme_challenge_router(Arc::new(move |token| answers.get(token)))
-}
-
-impl CertificateRenewal {
-    /// The routes for HTTP-01.
-    pub(crate) fn router(&self) -> Router {
-        router(self.answers.clone())
-    }
-
-    /// To be called after the drain has begun.
-    pub(crate) async fn leave(self) {
-        let left = tokio::time::timeout(LEAVE_WITHIN, self.renewing).await;
-        if let Ok(Err(error)) = left {
-            tracing::error!(%error, "the renewal of the certificate failed");
-        }
-    }
+    workers.spawn_graceful("certificate renewal", acme.run(drain.clone()));
+    Ok(Some(router))
 }

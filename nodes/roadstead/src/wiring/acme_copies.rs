@@ -10,8 +10,8 @@ use roadstead_gateway::{Gateway, StateFile};
 use roadstead_metadata_client::{RemoteMetadata, SealedRecords};
 use roadstead_storage_driver::Driver;
 use roadstead_storage_driver::layout::own;
+use roadstead_util::FailureStreak;
 use tokio::time::sleep;
-use tokio_util::sync::CancellationToken;
 
 /// The longest time for which a member holds a request for a change.
 const WAIT: Duration = Duration::from_secs(5);
@@ -35,27 +35,22 @@ pub(crate) struct MemberCopies(pub(crate) Arc<RemoteMetadata>);
 pub(crate) struct NodeCopies(pub(crate) Arc<Gateway>);
 
 impl KeptCopy {
-    /// Updates the copy until the drain.
-    pub(crate) fn keep(&self, metadata: &Arc<RemoteMetadata>, drain: &CancellationToken) {
-        let following = Box::pin(self.clone().follow(Arc::clone(metadata)));
-        let drain = drain.clone();
-        tokio::spawn(async move { drain.run_until_cancelled(following).await });
-    }
-
+    /// Keeps the copy up to date.
     /// Writes are not fenced. A process that was paused may write an old state, and then gets the newer one at once.
-    async fn follow(self, metadata: Arc<RemoteMetadata>) {
-        let (mut known, mut has_failed) = (None, false);
+    pub(crate) async fn follow(self, metadata: Arc<RemoteMetadata>) {
+        let (mut known, failures) = (None, FailureStreak::default());
         loop {
             match metadata.certificates(known, WAIT).await {
-                Ok(Some(records)) => match self.save(&records).await {
-                    Ok(()) => (known, has_failed) = (Some(records.version), false),
-                    Err(error) => {
-                        if !std::mem::replace(&mut has_failed, true) {
-                            tracing::warn!(%error, "could not save the ACME state for a start without the metadata service");
-                        }
-                        sleep(RETRY_AFTER).await;
+                Ok(Some(records)) => {
+                    let saved = self.save(&records).await;
+                    if let Some(error) = failures.first(&saved) {
+                        tracing::warn!(%error, "could not save the ACME state for a start without the metadata service");
                     }
-                },
+                    match saved {
+                        Ok(()) => known = Some(records.version),
+                        Err(_) => sleep(RETRY_AFTER).await,
+                    }
+                }
                 Ok(None) => {}
                 Err(error) => {
                     tracing::debug!(%error, "the copy of the ACME state is not updated");

@@ -6,22 +6,21 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use roadstead_api::health::{file, storage, tcp};
 use roadstead_api::{Health, HealthCheck, HealthProbe};
 use roadstead_check::PushTrial;
-use roadstead_config::{CheckSchedule, Config, HttpCheck};
+use roadstead_config::{CheckSchedule, HttpCheck};
 use roadstead_content::Backend;
 use roadstead_http_client::{Client, ClientOptions, ServerUrl, TlsTrust};
 use roadstead_objects::ObjectDriver;
-use tokio_util::sync::CancellationToken;
+use roadstead_util::Supervisor;
 
 /// Runs the health checks until the drain.
 pub(crate) fn start(
-    config: &Config,
     backend: &Backend,
     bucket: Option<ObjectDriver>,
     state: &Health,
-    drain: &CancellationToken,
+    workers: &Supervisor,
 ) {
-    watch_pushes(backend, bucket, state, drain);
-    let health = &config.health;
+    watch_pushes(backend, bucket, state, workers);
+    let health = &backend.config.health;
     let check = |name: String, schedule: CheckSchedule, probe: HealthProbe| HealthCheck {
         name,
         debug_name: None,
@@ -55,14 +54,16 @@ pub(crate) fn start(
             ..check(name, settings.schedule, http(settings))
         }
     }));
-    tokio::spawn(state.clone().watch(checks, drain.clone()));
+    for check in checks {
+        workers.spawn("health check", state.clone().watch(check));
+    }
 }
 
 fn watch_pushes(
     backend: &Backend,
     bucket: Option<ObjectDriver>,
     health: &Health,
-    drain: &CancellationToken,
+    workers: &Supervisor,
 ) {
     let Some(trial) = PushTrial::of(&backend.config.storage, bucket) else {
         return;
@@ -73,9 +74,9 @@ fn watch_pushes(
     };
     let report = move |refusal| health.set_push_refusal(refusal);
     // The process waits for it at its end, so that the trial removes its objects.
-    backend
-        .background
-        .spawn(trial.watch(may_write, report, drain.clone()));
+    let workers = workers.clone().tracked_by(backend.background.clone());
+    let trying = trial.watch(may_write, report, workers.stop.clone());
+    workers.spawn_graceful("push trial", trying);
 }
 
 /// Requests a URL with HEAD and compares the status. Redirects are not followed, since their status counts.

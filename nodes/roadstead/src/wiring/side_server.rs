@@ -6,6 +6,7 @@ use anyhow::{Result, ensure};
 use roadstead_config::HostPort;
 use roadstead_http_server::{self as http_server, Readiness, Router};
 use roadstead_listen::{Listener, ServerTls};
+use roadstead_util::spawn_worker;
 use tokio_util::sync::CancellationToken;
 
 use super::listeners;
@@ -47,11 +48,6 @@ pub(crate) fn spawn(listeners: Vec<Listener>, router: Router, drain: Cancellatio
         node: None,
         workers: None,
     };
-    tokio::spawn(http_server::serve(
-        listeners,
-        None::<ServerTls>,
-        router,
-        options,
-        drain,
-    ));
+    let serving = http_server::serve(listeners, None::<ServerTls>, router, options, drain);
+    spawn_worker("side server", serving);
 }

@@ -12,6 +12,7 @@ use roadstead_metadata_client::{
 use roadstead_storage_driver::claim::{Claim, ClaimLease, Claimant, ClaimedDriver, Liveness};
 use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{Driver, Put, StoreError, StorePath};
+use roadstead_util::FailureStreak;
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
@@ -176,16 +177,15 @@ fn liveness(driver: &DriverKind) -> Liveness {
 
 /// The id of the cluster. The first process that asks creates it.
 async fn identify(metadata: &dyn Metadata) -> Result<ClusterId> {
-    let mut is_logged = false;
+    let failures = FailureStreak::default();
     loop {
         let id = ClusterId(*Uuid::new_v4().as_bytes());
         let identify = Command::Cluster(ClusterCommand::Identify { id });
         match metadata.propose(identify).await {
             Ok(Outcome::Cluster(ClusterOutcome::Identified { id })) => return Ok(id),
             Ok(other) => bail!("cluster.metadata: unexpected answer {other:?}"),
-            Err(error) if !is_logged => {
+            Err(error) if failures.begin() => {
                 tracing::warn!(%error, "waiting for the metadata service");
-                is_logged = true;
             }
             Err(error) => tracing::debug!(%error, "the metadata service is not available yet"),
         }

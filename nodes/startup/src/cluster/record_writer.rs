@@ -8,6 +8,7 @@ use roadstead_config::AuthSettings;
 use roadstead_content::Backend;
 use roadstead_metadata_client::{AccessTokens, ClusterView, Node};
 use roadstead_storage_driver::Put;
+use roadstead_util::{FailureStreak, spawn_worker};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -43,7 +44,7 @@ pub(super) struct RecordWriter {
     tokens_read: Option<u64>,
     /// Whether the records of other keys are yet to be removed: those of a replaced `cluster.secret`.
     removes_other_keys: bool,
-    is_failing: bool,
+    failures: FailureStreak,
     next_check: Instant,
 }
 
@@ -56,7 +57,7 @@ impl RecordWriter {
             secrets: secrets.0.subscribe(),
             tokens: RecordContent::default(),
             tokens_read: None,
-            is_failing: false,
+            failures: FailureStreak::default(),
             next_check: Instant::now(),
         }
     }
@@ -72,7 +73,7 @@ impl RecordWriter {
         }
         self.save().await;
         self.next_check = Instant::now() + SHORT_CHECK_INTERVAL;
-        tokio::spawn(async move {
+        spawn_worker("cold-start records", async move {
             loop {
                 self.wait_for_change().await;
                 self.save().await;
@@ -133,16 +134,13 @@ impl RecordWriter {
             .as_ref()
             .map_or(SHORT_CHECK_INTERVAL, |()| CHECK_INTERVAL);
         self.next_check = Instant::now() + pause;
-        if let Err(error) = &saved
-            && !self.is_failing
-        {
+        if let Some(error) = self.failures.first(&saved) {
             tracing::warn!(
                 error = format!("{error:#}"),
                 "could not update roadstead/cold-start in the storage, which nodes need to start without a quorum; trying again"
             );
         }
-        self.is_failing = saved.is_err();
-        self.removes_other_keys &= self.is_failing;
+        self.removes_other_keys &= saved.is_err();
     }
 
     async fn try_save(&self, secrets: RecordContent) -> Result<()> {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{Driver, StoreError, StorePath};
+use roadstead_util::Supervisor;
 
 use super::MARK_BYTES;
 
@@ -14,16 +15,14 @@ const EVERY: Duration = Duration::from_secs(5);
 /// Rewrites missing files until the process ends.
 pub(super) fn keep(store: Arc<dyn Driver>, store_id: String, cluster_id: String) {
     let marks = [(own::STORE_ID, store_id), (own::CLUSTER_ID, cluster_id)];
-    drop(tokio::spawn(async move {
-        loop {
-            tokio::time::sleep(EVERY).await;
+    let (workers, state) = (Supervisor::default(), (store, marks));
+    workers.every("storage marks", EVERY, state, async |(store, marks)| {
             for (path, mark) in &marks {
                 if let Err(error) = rewrite(&*store, path, mark).await {
                     tracing::debug!(%error, path = path.as_str(), "could not rewrite the id of the storage");
                 }
             }
-        }
-    }));
+        });
 }
 
 /// All nodes with a lease have the same marks.

@@ -4,6 +4,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use roadstead_oci::{Algorithm, Digest};
+use roadstead_util::spawn_worker;
 use tokio::time::sleep;
 
 use crate::cache::SharedCache;
@@ -19,8 +20,8 @@ const PROBE: u64 = 64 * 1024;
 /// The tasks end with the cache.
 pub(crate) fn start(cache: &Arc<SharedCache>) {
     let weak = Arc::downgrade(cache);
-    tokio::spawn(verify_pinned(Weak::clone(&weak)));
-    tokio::spawn(async move {
+    spawn_worker("pinned blobs", verify_pinned(Weak::clone(&weak)));
+    spawn_worker("disk cache", async move {
         loop {
             sleep(INTERVAL).await;
             let Some(cache) = weak.upgrade() else { return };

@@ -13,6 +13,7 @@ use roadstead_storage_driver::{
     ScannedEntry, StagedUpload, Stat, StillAllowed, StoreError, StoreHealth, StorePath,
     UploadStore, UploadWriter, UrlMethod, budget,
 };
+use roadstead_util::spawn_worker;
 
 use crate::failure::optional;
 use crate::retries::{guarded, probe};
@@ -50,7 +51,7 @@ impl ObjectDriver {
     /// Arms the circuit breaker, until the runtime ends. For servers: a command rather waits for its store.
     pub fn watch_health(&self) {
         let service = Arc::clone(&self.service);
-        tokio::spawn(async move {
+        spawn_worker("circuit breaker", async move {
             let breaker = &service.connection().breaker;
             breaker.watch(|| probe(&*service)).await;
         });

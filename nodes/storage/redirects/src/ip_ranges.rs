@@ -9,7 +9,7 @@ use http_body_util::{BodyExt as _, Limited};
 use ipnet::IpNet;
 use roadstead_config::IpRangeSettings;
 use roadstead_http_client::{Client, ClientOptions, ServerUrl, TlsTrust};
-use roadstead_util::{Backoff, error_chain};
+use roadstead_util::{Backoff, error_chain, spawn_worker};
 use serde::Deserialize;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -45,7 +45,7 @@ impl IpRanges {
     /// Starts the task, which ends after the result is dropped.
     pub(crate) async fn start(settings: &IpRangeSettings) -> Self {
         let (sender, mut receiver) = watch::channel(Vec::new());
-        tokio::spawn(keep_current(settings.clone(), sender));
+        spawn_worker("AWS IP ranges", keep_current(settings.clone(), sender));
         let _still_fetching = timeout(FIRST_LIST_WAIT, receiver.changed()).await;
         Self(receiver)
     }

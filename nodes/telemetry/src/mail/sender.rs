@@ -11,7 +11,7 @@ use lettre::transport::smtp::client::{CertificateStore, Tls, TlsParameters};
 use lettre::transport::smtp::extension::ClientId;
 use lettre::{Message, SmtpTransport, Transport as _};
 use roadstead_config::{MailHook, Secret};
-use roadstead_util::Backoff;
+use roadstead_util::{Backoff, FailureStreak};
 
 use super::MailError;
 use super::message::MailMessage;
@@ -87,22 +87,21 @@ impl SmtpSender {
 
     /// Sends mails until the queue is closed, or is closing while the server fails.
     pub(super) fn run(self, queue: &MailQueue) {
-        let (mut is_failing, mut backoff) = (false, BACKOFF);
+        let (failures, mut backoff) = (FailureStreak::default(), BACKOFF);
         while let Some((mail, unmailed)) = queue.next() {
             match self.send(&mail, unmailed) {
                 Ok(()) => {
                     queue.sent(unmailed);
-                    if is_failing {
+                    if failures.end() {
                         tracing::info!("log.hooks: the mail server accepts mails again");
                     }
-                    (is_failing, backoff) = (false, BACKOFF);
+                    backoff.reset();
                 }
                 Err(failed) => {
                     let (SendFailure::Transient(error) | SendFailure::Permanent(error)) = &failed;
-                    if !is_failing {
+                    if failures.begin() {
                         tracing::warn!(error, "log.hooks: could not send a mail");
                     }
-                    is_failing = true;
                     match failed {
                         SendFailure::Permanent(_) => queue.lost(),
                         SendFailure::Transient(_) if queue.pause(backoff.next_delay()) => {}

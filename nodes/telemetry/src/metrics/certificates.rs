@@ -11,8 +11,8 @@ use roadstead_util::unix_seconds;
 use super::labels::{Labels, labels};
 use super::registration::{Register as _, gauge_value};
 
-#[derive(Debug)]
-pub(super) struct CertificateMetrics {
+#[derive(Debug, Clone)]
+pub struct CertificateMetrics {
     expiry: Family<Labels, Gauge>,
     issued: Counter,
     failed: Counter,
@@ -36,12 +36,13 @@ impl CertificateMetrics {
         }
     }
 
-    pub(super) fn expires(&self, name: &str, at: SystemTime) {
+    /// `name` is the configured file or host.
+    pub fn expires(&self, name: &str, at: SystemTime) {
         let expiry = self.expiry.get_or_create(&labels(&[("certificate", name)]));
         expiry.set(gauge_value(unix_seconds(at)));
     }
 
-    pub(super) fn ordered(&self, succeeded: bool) {
+    pub fn ordered(&self, succeeded: bool) {
         if succeeded {
             &self.issued
         } else {

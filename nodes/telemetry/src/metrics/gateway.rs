@@ -167,14 +167,8 @@ impl GatewayMetrics {
         self.0.memory.set(gauge_value(bytes));
     }
 
-    /// When a certificate expires. `name` is the configured file or host.
-    pub fn certificate_expires(&self, name: &str, at: SystemTime) {
-        self.0.certificates.expires(name, at);
-    }
-
-    /// Counts a certificate order.
-    pub fn certificate_ordered(&self, succeeded: bool) {
-        self.0.certificates.ordered(succeeded);
+    pub fn certificates(&self) -> CertificateMetrics {
+        self.0.certificates.clone()
     }
 
     /// All metrics in the format of [`CONTENT_TYPE`](super::CONTENT_TYPE).

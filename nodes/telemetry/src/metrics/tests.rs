@@ -69,7 +69,9 @@ fn all_observed() -> Metrics {
         leader_changes: 1,
         clock_offset: -400,
     });
-    metrics.certificate_expires("/certs/a.pem", UNIX_EPOCH + Duration::from_secs(4));
+    metrics
+        .certificates()
+        .expires("/certs/a.pem", UNIX_EPOCH + Duration::from_secs(4));
     metrics.watch_access_log(&AccessLog::to_standard_output().unwrap());
     metrics
 }
@@ -252,7 +254,7 @@ proptest! {
     fn any_configured_name_is_one_label(name in prop_oneof![any::<String>(), "(\"|\\\\|\n|,le=\"1|\\}| ){0,8}"]) {
         let metrics = metrics();
         metrics.endpoint(&name).answered(StatusCode::IM_A_TEAPOT);
-        metrics.certificate_expires(&name, UNIX_EPOCH);
+        metrics.certificates().expires(&name, UNIX_EPOCH);
         // A carriage return does not end a line in this format, but `lines` would remove one before a newline.
         let exposition = Exposition::read(&metrics.render().replace('\r', "\u{1}"));
         let name = name.replace('\r', "\u{1}");

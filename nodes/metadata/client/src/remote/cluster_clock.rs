@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime};
 use roadstead_machine::Timestamp;
 use roadstead_proto::metadata::v1::cluster_client::ClusterClient;
 use roadstead_proto::metadata::v1::{NodeClock, StatusRequest};
-use roadstead_util::{Clock, millis, system_clock};
+use roadstead_util::{Clock, FailureStreak, millis, system_clock};
 use tokio::time::{sleep, timeout};
 
 use super::RemoteMetadata;
@@ -108,16 +108,14 @@ impl RemoteMetadata {
     pub async fn follow_clocks(self: Arc<Self>, address: String) -> impl Future<Output = ()> {
         let _repeated = timeout(FIRST_WITHIN, self.compare_clocks(Some(&address))).await;
         async move {
-            let mut was_wrong = false;
+            let failures = FailureStreak::default();
             loop {
                 self.compare_clocks(Some(&address)).await;
-                let problem = clock_problem(&address, self.clock_offset());
-                match &problem {
-                    Some(problem) if !was_wrong => tracing::warn!("the {problem}"),
-                    None if was_wrong => tracing::info!("this node's clock is right again"),
+                match clock_problem(&address, self.clock_offset()) {
+                    Some(problem) if failures.begin() => tracing::warn!("the {problem}"),
+                    None if failures.end() => tracing::info!("this node's clock is right again"),
                     _ => {}
                 }
-                was_wrong = problem.is_some();
                 sleep(COMPARE_EVERY).await;
             }
         }

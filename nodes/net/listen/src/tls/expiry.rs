@@ -4,8 +4,7 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use super::TlsOptions;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
+use roadstead_util::TimeFormat;
 
 /// Ninety-day certificates are renewed thirty days before they expire: with fourteen days left, the renewal has failed.
 const SOON: Duration = Duration::from_hours(14 * 24);
@@ -40,9 +39,7 @@ impl Expiry {
 
     fn warn(self, path: &Path, not_after: SystemTime) {
         let certificate = path.display();
-        let not_after = OffsetDateTime::from(not_after)
-            .format(&Rfc3339)
-            .unwrap_or_default();
+        let not_after = TimeFormat::Exact.of(not_after);
         match self {
             Self::Later => {}
             Self::Soon => {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use roadstead_garbage::NodeFiles;
 use roadstead_metadata_client::{
     ClusterView, CollectionRun, CollectionState, MemberAnswer, StatusResponse, Timestamp,
     wrong_clocks,
@@ -107,7 +108,7 @@ fn reports(api: &Api, view: &ClusterView, mut published: NodeReports) -> Reports
     let mut reports = Reports::new();
     for node in view.nodes.values() {
         let report = own.take_if(|_| Some(node.epoch) == epoch);
-        let report = report.or_else(|| published.remove(&node_reports::key(node)));
+        let report = report.or_else(|| published.remove(&NodeFiles::lease_name(node)));
         reports.push((node.address.clone(), report.unwrap_or_default()));
     }
     reports.extend(own.map(|own| (String::new(), own)));

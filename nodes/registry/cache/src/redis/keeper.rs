@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_config::RedisServers;
-use roadstead_util::{Backoff, jitter};
+use roadstead_util::{Backoff, FailureStreak, jitter};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
@@ -46,7 +46,7 @@ async fn keep(
 ) {
     let mut first_attempt = Some(first_attempt);
     let mut backoff = BACKOFF;
-    let mut is_logged = false;
+    let failures = FailureStreak::default();
     for number in 0.. {
         match connect_checked(&mut options, &link).await {
             Ok(connection) => {
@@ -57,7 +57,8 @@ async fn keep(
                     "redis is used: {}",
                     connect::description(&options.settings.servers)
                 );
-                is_logged = true;
+                // The link logs the loss of this connection.
+                failures.begin();
                 let since = Instant::now();
                 let _timed_out = first_attempt.take().map(|done| done.send(()));
                 link.lost.notified().await;
@@ -66,7 +67,7 @@ async fn keep(
                 }
             }
             Err(error) => {
-                if !std::mem::replace(&mut is_logged, true) {
+                if failures.begin() {
                     let servers = connect::description(&options.settings.servers);
                     tracing::warn!(%error, "redis cannot be used: {servers}; continuing without it, and trying again");
                 }

@@ -12,6 +12,7 @@ use roadstead_metadata_client::{
 use roadstead_oci::Algorithm;
 use roadstead_storage_driver::{FileStore as _, MemoryDriver, Put, UploadStore as _};
 use roadstead_util::{Clock, system_clock};
+use tokio_util::sync::CancellationToken;
 
 use super::*;
 use crate::content::Content;

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use roadstead_metadata_client::{Command, Metadata, Outcome, Segment};
-use tokio_util::sync::CancellationToken;
 
 use super::Uploads;
 use crate::error::RegistryError;
@@ -33,10 +32,10 @@ impl UnresolvedSegments {
 }
 
 impl Uploads {
-    /// Resolves segments until cancelled.
-    pub async fn resolve_segments(&self, cancelled: CancellationToken) {
-        let pause = || tokio::time::sleep(RETRY_INTERVAL);
-        while cancelled.run_until_cancelled(pause()).await.is_some() {
+    /// Resolves segments for ever.
+    pub async fn resolve_segments(&self) {
+        loop {
+            tokio::time::sleep(RETRY_INTERVAL).await;
             match self.resolve_once().await {
                 Ok(0) => {}
                 Ok(segments) => {

@@ -3,6 +3,7 @@
 use proptest::prelude::*;
 use roadstead_oci::Algorithm;
 use serde::Deserialize;
+use time::format_description::well_known::Rfc3339;
 use time::macros::datetime;
 
 use super::*;

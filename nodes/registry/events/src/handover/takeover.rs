@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{Driver, Put, StoreError};
-use roadstead_util::Backoff;
+use roadstead_util::{Backoff, FailureStreak};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -51,7 +51,7 @@ pub(super) struct Takeover<'a> {
     taken: HashMap<(String, Series), Vec<Range<u64>>>,
     /// The logged number of events of each unknown queue.
     orphans: BTreeMap<String, u64>,
-    is_failing: bool,
+    failures: FailureStreak,
 }
 
 /// The result of a search.
@@ -70,7 +70,7 @@ impl<'a> Takeover<'a> {
             store: &*handover.options.store,
             taken: HashMap::new(),
             orphans: BTreeMap::new(),
-            is_failing: false,
+            failures: FailureStreak::default(),
         }
     }
 
@@ -103,14 +103,11 @@ impl<'a> Takeover<'a> {
         }
     }
 
-    fn report(&mut self, found: Result<Found, HandoverError>) -> Found {
-        let has_failed = std::mem::replace(&mut self.is_failing, found.is_err());
-        found.unwrap_or_else(|error| {
-            if !has_failed {
-                tracing::warn!(%error, "notifications: cannot take over the events of stopped nodes; retrying");
-            }
-            Found::Unfinished
-        })
+    fn report(&self, found: Result<Found, HandoverError>) -> Found {
+        if let Some(error) = self.failures.first(&found) {
+            tracing::warn!(%error, "notifications: cannot take over the events of stopped nodes; retrying");
+        }
+        found.unwrap_or(Found::Unfinished)
     }
 
     async fn search(&mut self) -> Result<Found, HandoverError> {

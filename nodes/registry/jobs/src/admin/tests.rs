@@ -25,7 +25,7 @@ use super::mailbox::post_command;
 use super::{AdminCommand, AdminReply, Requester};
 use crate::retention::RetentionCommand;
 use crate::scheduler::StopReason;
-use crate::tasks::{Jobs, RunningJobs};
+use crate::tasks::Jobs;
 
 const SOON: Duration = Duration::from_mins(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -37,7 +37,7 @@ struct TestRegistry {
     metadata: Arc<LocalMetadata>,
     dispatcher: Dispatcher,
     cancelled: CancellationToken,
-    jobs: RunningJobs,
+    jobs: roadstead_util::Supervisor,
 }
 
 fn collect(dry_run: bool, delete_untagged: bool) -> AdminCommand {

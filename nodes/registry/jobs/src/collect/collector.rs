@@ -204,7 +204,8 @@ impl Collector {
     /// cancelled. Saves when mirrored images were last used.
     pub(crate) async fn follow(self, cancelled: CancellationToken) {
         let (lease, metrics) = (self.lease.clone(), self.metrics.clone());
-        let collections = self.state.follow(lease, metrics, cancelled.clone());
+        let collections =
+            cancelled.run_until_cancelled(Box::pin(self.state.follow(lease, metrics)));
         tokio::join!(collections, self.evictor.keep_reporting(&cancelled));
     }
 }

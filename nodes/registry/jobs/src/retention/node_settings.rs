@@ -3,9 +3,10 @@
 //! ```text
 //! /roadstead/retention/nodes/<epoch>-<joined>      the fingerprint of the node with this lease
 //! ```
-//! A node without a file is not compared: it is read-only, or of an earlier release.
+//! A node without a file is not compared: it is read-only.
 
 use roadstead_content::RegistryError;
+use roadstead_garbage::{Departed, NodeFiles};
 use roadstead_metadata_client::{Node, Nodes};
 use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{Driver, StoreError, StorePath};
@@ -13,10 +14,13 @@ use roadstead_storage_driver::{Driver, StoreError, StorePath};
 use super::Retention;
 use super::fingerprint::RetentionFingerprint;
 
-const LIMIT: usize = 4096;
+const FILES: NodeFiles = NodeFiles {
+    directory: own::RETENTION_NODES,
+    limit: 4096,
+};
 
 fn file_of(node: &Node) -> Result<StorePath, StoreError> {
-    Ok(own::RETENTION_NODES.join(&format!("{}-{}", node.epoch, node.joined.0))?)
+    Ok(FILES.directory.join(&NodeFiles::lease_name(node))?)
 }
 
 /// A sentence for each node whose settings for retention differ from those of the oldest one.
@@ -24,12 +28,14 @@ pub async fn retention_differences(
     store: &dyn Driver,
     nodes: &Nodes,
 ) -> Result<Vec<String>, StoreError> {
+    let files: Vec<_> = nodes.values().map(file_of).collect::<Result<_, _>>()?;
+    let decode = |content: &[u8]| std::str::from_utf8(content).ok()?.parse().ok();
+    let mut published = FILES.read(store, &files, decode).await?;
     let mut nodes: Vec<&Node> = nodes.values().collect();
     nodes.sort_unstable_by_key(|node| node.epoch);
     let mut known: Vec<(&str, RetentionFingerprint)> = Vec::new();
     for node in nodes {
-        let content = store.get_optional(&file_of(node)?, LIMIT).await?;
-        let read = content.and_then(|it| std::str::from_utf8(&it).ok()?.parse().ok());
+        let read = published.remove(&NodeFiles::lease_name(node)).flatten();
         known.extend(read.map(|settings| (node.address.as_str(), settings)));
     }
     let Some(((oldest, own), others)) = known.split_first() else {
@@ -47,26 +53,19 @@ impl Retention {
     /// Publishes the settings of this node, which has the lease of this epoch, and removes those of nodes that have left.
     pub(super) async fn publish_settings(&self, epoch: u64) -> Result<(), RegistryError> {
         let store = self.store();
-        // Before the nodes are read: a file's node is among them, or has left.
         let published = store.list_paths(&own::RETENTION_NODES).await?;
         if published.is_empty() && self.settings().is_none() {
             return Ok(());
         }
         let nodes = self.content.backend.metadata.cluster_view().await?.nodes;
-        let live = nodes.values().map(file_of);
-        let live = live.collect::<Result<Vec<_>, _>>()?;
-        let (others, left): (Vec<_>, Vec<_>) =
-            published.into_iter().partition(|it| live.contains(it));
+        let departed = Departed::NotAmong(&nodes);
         if let Some(own) = nodes.values().find(|node| node.epoch == epoch)
-            && (self.settings().is_some() || !others.is_empty())
+            && (self.settings().is_some() || !published.iter().all(|it| departed.includes(it)))
         {
-            let content = self.fingerprint().to_string().into();
-            store.put_one(&file_of(own)?, content).await?;
+            let (name, content) = (NodeFiles::lease_name(own), self.fingerprint().to_string());
+            FILES.publish(store, &name, content.into()).await?;
         }
-        for path in left {
-            store.remove_if_exists(&path).await?;
-        }
-        Ok(())
+        Ok(departed.remove(store, &published).await?)
     }
 
     /// [`retention_differences`] in the cluster of this node.

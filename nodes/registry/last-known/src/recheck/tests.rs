@@ -10,15 +10,11 @@ use roadstead_util::system_clock;
 use super::*;
 use crate::saver::{StartListing, StartListings};
 
-#[derive(Debug)]
-struct NoNames;
-
-impl StartListing for NoNames {
-    fn names(&self) -> Option<Vec<String>> {
-        None
+fn no_names() -> StartListing {
+    StartListing {
+        names: Box::new(|| None),
+        restore: Box::new(|_| {}),
     }
-
-    fn restore(&self, _names: &[String]) {}
 }
 
 async fn keeper() -> Keeper {
@@ -26,9 +22,9 @@ async fn keeper() -> Keeper {
     let opening = Content::open(Arc::new(MemoryDriver::new()), metadata, Config::default());
     let content = Box::pin(opening).await.unwrap();
     let listings = StartListings {
-        tokens: Box::new(NoNames),
-        short_names: Box::new(NoNames),
-        mirror_logins: Box::new(NoNames),
+        tokens: no_names(),
+        short_names: no_names(),
+        mirror_logins: no_names(),
     };
     Keeper::new(&content, LastKnownMetrics::default(), listings)
 }

@@ -10,6 +10,7 @@ use roadstead_metadata_client::{
 };
 use roadstead_storage_driver::StoreError;
 use roadstead_storage_driver::claim::Doorbell;
+use roadstead_util::FailureStreak;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -39,7 +40,7 @@ const OWNER_REMOVED: &str = "the registry: the owner was removed from the htpass
 impl AccessTokenCache {
     /// `begun` is dropped after the first attempt.
     pub(super) async fn keep(&self, users: &AccountSource, begun: oneshot::Sender<()>) {
-        let (mut begun, mut is_failing) = (Some(begun), false);
+        let (mut begun, failures) = (Some(begun), FailureStreak::default());
         loop {
             let kept = self.keep_once(users).await;
             drop(begun.take());
@@ -48,12 +49,9 @@ impl AccessTokenCache {
                 Ok(false) if self.0.is_writable && !self.known().lacks_log() => CHECK_INTERVAL,
                 Ok(false) | Err(_) => SHORT_CHECK_INTERVAL,
             };
-            if let Err(error) = &kept
-                && !is_failing
-            {
+            if let Some(error) = failures.first(&kept) {
                 tracing::warn!(%error, "could not bring the access tokens of the storage and the metadata service in step; trying again");
             }
-            is_failing = kept.is_err();
             let checked = Instant::now();
             let is_left = |doorbell: &Doorbell| doorbell.may_leave_to_leader(checked);
             while timeout(pause, self.0.changed.notified()).await.is_err()

@@ -5,15 +5,14 @@
 //! blob, 1 for a manifest). Content expires `ttl` after it was fetched.
 
 use std::collections::HashMap;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use roadstead_garbage::ManifestKey;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name};
 use roadstead_storage_driver::{Driver, StoreError, StorePath};
+use roadstead_util::parse_time;
 use serde::Deserialize;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 const STATE: &str = "/scheduler-state.json";
 
@@ -61,8 +60,7 @@ fn parse(content: &[u8], ttl: Duration) -> Option<HashMap<ManifestKey, Timestamp
     let uses = entries.iter().filter_map(|(key, entry)| {
         let (repository, digest) = key.split_once('@')?;
         let (repository, digest): (Name, Digest) = (repository.parse().ok()?, digest.parse().ok()?);
-        let expiry = OffsetDateTime::parse(&entry.expiry, &Rfc3339).ok()?;
-        let fetched = Timestamp::from(SystemTime::from(expiry)).minus(ttl);
+        let fetched = Timestamp::from(parse_time(&entry.expiry)?).minus(ttl);
         Some((ManifestKey::mirrored(&repository, &digest), fetched))
     });
     Some(uses.collect())

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use roadstead_config::Config;
-use roadstead_garbage::{is_superseded, new_node_file};
+use roadstead_garbage::{Departed, NodeFiles};
 use roadstead_storage_driver::layout::own::MIRROR_SIZES;
-use roadstead_storage_driver::{Driver, JsonRecord, StoreError, StorePath};
+use roadstead_storage_driver::{Driver, StoreError, StorePath};
 use roadstead_util::system_clock;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
@@ -26,8 +26,11 @@ const INTERVAL: Duration = Duration::from_mins(1);
 /// Interval in a directory.
 const SHORT_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Bytes of a file: some hundred for each mirror.
-const FILE_LIMIT: usize = 1 << 20;
+/// A file has some hundred bytes for each mirror.
+const FILES: NodeFiles = NodeFiles {
+    directory: MIRROR_SIZES,
+    limit: 1 << 20,
+};
 
 /// By the prefix of the mirror.
 type Reports = BTreeMap<String, MirrorReport>;
@@ -112,23 +115,17 @@ impl MirrorCaches {
         });
         let reports: Reports = reports.collect();
         if reports != own.reports {
-            let record = JsonRecord::new(new_node_file(&MIRROR_SIZES, self.now())?, FILE_LIMIT);
-            record.save(store, &reports).await?;
-            if let Some(former) = own.file.replace(record.path) {
+            let name = NodeFiles::timed_name(self.now());
+            let content = serde_json::to_vec(&reports).unwrap_or_default();
+            let file = FILES.publish(store, &name, content).await?;
+            if let Some(former) = own.file.replace(file) {
                 store.remove_if_exists(&former).await?;
             }
             own.reports = reports;
         }
-        for file in &others {
-            if own
-                .file
-                .as_ref()
-                .is_some_and(|own| is_superseded(file, own, self.now()))
-            {
-                store.remove_if_exists(file).await?;
-            }
-        }
-        Ok(())
+        let Some(file) = &own.file else { return Ok(()) };
+        let departed = Departed::MergedInto(file, self.now());
+        departed.remove(store, &others).await
     }
 
     async fn merge_reports(
@@ -137,13 +134,11 @@ impl MirrorCaches {
         files: &[StorePath],
     ) -> Result<(), StoreError> {
         let mut reports: BTreeMap<String, Vec<MirrorReport>> = BTreeMap::new();
-        for path in files {
-            let content = store.get_optional(path, FILE_LIMIT).await?;
-            // A file of a newer release may have another format.
-            let report = content.and_then(|it| serde_json::from_slice::<Reports>(&it).ok());
-            for (mirror, report) in report.into_iter().flatten() {
-                reports.entry(mirror).or_default().push(report);
-            }
+        // A file of a newer release may have another format.
+        let decode = |content: &[u8]| serde_json::from_slice(content).ok();
+        let read = FILES.read::<Reports>(store, files, decode).await?;
+        for (mirror, report) in read.into_values().flatten().flatten() {
+            reports.entry(mirror).or_default().push(report);
         }
         for mirror in &self.mirrors {
             let others = reports.get(&mirror.prefix).map_or(&[][..], Vec::as_slice);

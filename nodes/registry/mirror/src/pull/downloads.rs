@@ -10,11 +10,11 @@ use roadstead_content::{Backend, Content, FoundBlob, RegistryError};
 use roadstead_oci::{Digest, Hasher, Name};
 use roadstead_storage_driver::{Driver, Optional as _, layout};
 use roadstead_upstream::{BlobDownload, PullError};
+use roadstead_util::Supervisor;
 
 use super::WAIT_WITHOUT_CACHED;
 use super::claims::FetchClaims;
 use super::store_gate::StoreGate;
-use super::tasks::MirrorTasks;
 use super::transfer::{ArrivingBlob, Transfers};
 use super::unstored::UnstoredBlob;
 use super::upstream_blob::UpstreamBlob;
@@ -68,7 +68,7 @@ pub enum DownloadEvent<'a> {
 pub struct Downloads {
     pub(super) content: Arc<Content>,
     pub(super) kind: &'static str,
-    pub(super) tasks: MirrorTasks,
+    pub(super) tasks: Supervisor,
     pub(super) transfers: Arc<Transfers>,
     pub(super) gate: StoreGate,
     pub(super) claims: FetchClaims,
@@ -81,7 +81,7 @@ impl Downloads {
         Arc::new(Self {
             content: Arc::clone(content),
             kind,
-            tasks: MirrorTasks::new(backend.background.clone()),
+            tasks: Supervisor::default().tracked_by(backend.background.clone()),
             transfers: Arc::default(),
             gate: StoreGate::new(backend.clone(), kind),
             claims: FetchClaims::new(backend.clone()),
@@ -99,7 +99,7 @@ impl Downloads {
 
     /// Ends all downloads.
     pub fn stop(&self) {
-        self.tasks.stop();
+        self.tasks.stop.cancel();
     }
 }
 
@@ -147,7 +147,7 @@ impl RemoteBlobs {
                 self.confirm_blob(digest).await?;
                 let (this, digest) = (self.clone(), digest.clone());
                 let shared = Arc::clone(&transfer);
-                self.downloads.tasks.spawn(async move {
+                self.downloads.tasks.spawn("blob link", async move {
                     if shared.ends_stored().await {
                         this.link_blob(&digest).await;
                     }

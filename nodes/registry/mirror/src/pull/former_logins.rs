@@ -11,9 +11,9 @@ use roadstead_content::Backend;
 use roadstead_oci::Name;
 use roadstead_storage_driver::layout::own::{MIRROR_FETCHED, MIRROR_LOGINS, MIRROR_PUBLIC};
 use roadstead_storage_driver::{StoreError, StorePath};
+use roadstead_util::Supervisor;
 
 use super::Mirrors;
-use super::tasks::MirrorTasks;
 
 /// No component of a repository's name begins like this.
 const FILE: &str = "_login";
@@ -40,7 +40,7 @@ struct RecordedLogins {
 
 impl FormerLogins {
     /// Reads and updates the files. If the store does not allow that now, it is done later.
-    pub(super) async fn open(backend: &Backend, tasks: &MirrorTasks) -> Self {
+    pub(super) async fn open(backend: &Backend, tasks: &Supervisor) -> Self {
         let this = Self {
             backend: backend.clone(),
             found: Arc::default(),
@@ -48,7 +48,7 @@ impl FormerLogins {
         };
         if backend.store.health().is_failing() || !Box::pin(this.update()).await {
             let later = this.clone();
-            tasks.spawn(async move {
+            tasks.spawn("former logins", async move {
                 later.backend.store.health().until_working().await;
                 while !Box::pin(later.update()).await {
                     tokio::time::sleep(PAUSE).await;

@@ -154,7 +154,8 @@ impl MirroredRepository {
     /// Concurrent callers share the requests.
     async fn upstream_tags(&self) -> Result<TagList, PullError> {
         let (this, calls) = (self.clone(), &self.mirror.tag_lists.calls);
-        let spawn = |task| self.mirror.shared.downloads.tasks.spawn(task);
+        let tasks = &self.mirror.shared.downloads.tasks;
+        let spawn = |task| tasks.spawn("mirrored list", task);
         let call = || async move { this.request_tags().await };
         let listed = calls.join(self.name.clone(), spawn, call);
         listed.wait().await.unwrap_or_else(|| Err(stopping()))

@@ -94,7 +94,8 @@ impl MirroredRepository {
         let (this, wanted) = (self.clone(), digest.clone());
         let key = (self.name.clone(), digest.clone());
         let calls = &self.mirror.manifest_pulls;
-        let spawn = |task| self.mirror.shared.downloads.tasks.spawn(task);
+        let tasks = &self.mirror.shared.downloads.tasks;
+        let spawn = |task| tasks.spawn("mirrored manifest", task);
         let pulled = calls.join(
             key,
             spawn,

@@ -102,7 +102,8 @@ impl MirroredRepository {
         let (this, wanted) = (self.clone(), tag.clone());
         let key = (self.name.clone(), tag.clone());
         let calls = &self.mirror.tag_checks;
-        let spawn = |task| self.mirror.shared.downloads.tasks.spawn(task);
+        let tasks = &self.mirror.shared.downloads.tasks;
+        let spawn = |task| tasks.spawn("mirrored tag", task);
         let checked = calls.join(key, spawn, || async move {
             this.compare_tag(&wanted, is_forced).await
         });

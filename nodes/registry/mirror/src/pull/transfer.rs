@@ -96,7 +96,7 @@ impl Transfers {
         };
         let tasks = &repository.downloads.tasks;
         let download = Download::new(repository.clone(), registered);
-        tasks.spawn_to_end(|stopping| download.run(stopping));
+        tasks.spawn_graceful("download", download.run(tasks.stop.clone()));
         transfer
     }
 

@@ -8,10 +8,9 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use roadstead_objects::escaped;
+use roadstead_util::TimeFormat::Second;
 use serde::Deserialize;
 use sha2::Sha256;
-use time::OffsetDateTime;
-use time::macros::format_description;
 use tokio::sync::Mutex;
 
 use super::VERSION;
@@ -121,8 +120,8 @@ impl SignedResource<'_> {
             key,
             ..
         } = self;
-        let (permission, expiry) = (self.letter(), in_seconds(self.expires));
-        let start = in_seconds(self.starts);
+        let (permission, expiry) = (self.letter(), Second.of(self.expires));
+        let start = Second.of(self.starts);
         format!("{permission}\n{start}\n{expiry}\n/blob/{account}/{container}/{key}")
     }
 
@@ -134,8 +133,8 @@ impl SignedResource<'_> {
     }
 
     fn query(&self, holder: &str, signature: &str) -> String {
-        let (permission, expiry) = (self.letter(), escaped(&in_seconds(self.expires)));
-        let (start, signature) = (escaped(&in_seconds(self.starts)), escaped(signature));
+        let (permission, expiry) = (self.letter(), escaped(&Second.of(self.expires)));
+        let (start, signature) = (escaped(&Second.of(self.starts)), escaped(signature));
         format!("sv={VERSION}&sr=b&sp={permission}&st={start}&se={expiry}{holder}&sig={signature}")
     }
 }
@@ -147,13 +146,6 @@ fn signature(key: &[u8], text: &str) -> String {
     };
     mac.update(text.as_bytes());
     BASE64_STANDARD.encode(mac.finalize().into_bytes())
-}
-
-/// In the form that signatures have.
-pub(super) fn in_seconds(time: SystemTime) -> String {
-    let format = format_description!("[year]-[month]-[day]T[hour]:[minute]:[second]Z");
-    let time = OffsetDateTime::from(time);
-    time.format(&format).unwrap_or_default()
 }
 
 impl std::fmt::Debug for SasSigner {

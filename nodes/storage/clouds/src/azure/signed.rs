@@ -4,6 +4,7 @@ use async_trait::async_trait;
 use http::{HeaderValue, Method};
 use roadstead_objects::{Failure, SignatureValidity};
 use roadstead_storage_driver::UrlMethod;
+use roadstead_util::TimeFormat;
 
 use super::AzureService;
 use super::sas::{self, DelegationKey, Permission, SasSigner, SignedResource};
@@ -49,8 +50,8 @@ impl AzureService {
         let expires = valid.since + sas::KEY_VALID;
         let body = format!(
             "<?xml version=\"1.0\" encoding=\"utf-8\"?><KeyInfo><Start>{}</Start><Expiry>{}</Expiry></KeyInfo>",
-            sas::in_seconds(valid.since - sas::BACKDATED * 2),
-            sas::in_seconds(expires)
+            TimeFormat::Second.of(valid.since - sas::BACKDATED * 2),
+            TimeFormat::Second.of(expires)
         );
         let url = format!("{}/?restype=service&comp=userdelegationkey", self.url);
         let call = Call::new(Method::POST, url).body(body.into());

@@ -1,12 +1,9 @@
 //! The answers of Google Cloud Storage, in JSON.
 
-use std::time::SystemTime;
-
 use roadstead_objects::{Failure, ListPage, ObjectInfo};
+use roadstead_util::parse_time;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use crate::client::{Answer, decode_md5};
 
@@ -31,14 +28,12 @@ struct Object {
 impl Object {
     fn into_info(self, what: &str) -> Result<ObjectInfo, Failure> {
         let size = self.size.parse();
-        let modified = self.updated.as_deref();
-        let modified = modified.and_then(|text| OffsetDateTime::parse(text, &Rfc3339).ok());
         Ok(ObjectInfo {
             key: self.name,
             size: size
                 .map_err(|_invalid| Failure::invalid(what, "the answer has no valid size"))?,
             version: self.generation,
-            modified: modified.map(SystemTime::from),
+            modified: self.updated.as_deref().and_then(parse_time),
             md5: self.md5_hash.as_deref().and_then(decode_md5),
         })
     }

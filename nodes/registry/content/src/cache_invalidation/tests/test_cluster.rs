@@ -116,11 +116,11 @@ impl TestCluster {
     fn follow(&self, node: &Node) {
         let metrics = Metrics::new("1", system_clock()()).collection();
         let (registry, cancelled) = (Arc::clone(&node.registry), self.cancelled.clone());
-        tokio::spawn(async move {
+        roadstead_util::Supervisor::until(&cancelled).spawn("collections", async move {
             registry
                 .backend
                 .collection
-                .follow(registry.backend.lease.clone(), metrics, cancelled)
+                .follow(registry.backend.lease.clone(), metrics)
                 .await;
         });
     }
