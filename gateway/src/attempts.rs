@@ -51,6 +51,8 @@ struct AttemptRecord {
     is_refused: bool,
     /// A node could not read from its storage: a degraded one may still know the content.
     has_missed: bool,
+    /// The last attempt got no response within this setting.
+    timed_out: Option<&'static str>,
     /// Nodes that are avoided if another one serves the request.
     failing: Vec<Arc<UpstreamNode>>,
 }
@@ -132,7 +134,7 @@ impl<'c> Attempts<'c> {
     pub(crate) async fn next(&mut self) -> Result<SelectedNode, Response<Body>> {
         let is_retry = self.failed > 0;
         if is_retry && self.failed >= self.gateway.options.settings.retries.tries {
-            return Err(responses::retries_exhausted());
+            return Err(self.exhausted());
         }
         let selected = if !is_retry || Box::pin(self.pause_for_retry()).await {
             let selected = self.gateway.pool.pick(&self.criteria, &self.tried).await;
@@ -142,7 +144,7 @@ impl<'c> Attempts<'c> {
             })?
         } else {
             let degraded = self.pick_degraded();
-            degraded.ok_or_else(responses::retries_exhausted)?
+            degraded.ok_or_else(|| self.exhausted())?
         };
         if is_retry {
             self.gateway.telemetry.metrics.retried();
@@ -151,6 +153,12 @@ impl<'c> Attempts<'c> {
         self.tried.push(Arc::clone(selected.node()));
         self.call.stats.record_try(selected.node());
         Ok(selected)
+    }
+
+    /// The response for the client when no further attempt is made.
+    fn exhausted(&self) -> Response<Body> {
+        let timed_out = self.record.lock().timed_out;
+        timed_out.map_or_else(responses::retries_exhausted, responses::timed_out)
     }
 
     /// Returns whether deadline and budget allow a retry.
@@ -202,6 +210,7 @@ impl<'c> Attempts<'c> {
         let share = {
             let mut record = self.record.lock();
             record.is_refused = false;
+            record.timed_out = None;
             record.deadline.share(may_hand_over)
         };
         share.write(request.headers_mut());
@@ -210,7 +219,7 @@ impl<'c> Attempts<'c> {
         match &mut sent {
             Ok(response) => self.record_response(node, response, began),
             Err(error) if matches!(error.cause, ErrorCause::TimedOut) => {
-                self.record.lock().deadline.spend(timeout);
+                self.record_timeout(&node, timeout);
             }
             Err(error) if matches!(error.cause, ErrorCause::Busy(_)) => {
                 self.record.lock().failing.push(node);
@@ -218,6 +227,23 @@ impl<'c> Attempts<'c> {
             Err(_lost_node) => {}
         }
         sent
+    }
+
+    fn record_timeout(&self, node: &UpstreamNode, timeout: Duration) {
+        let setting = if self.criteria.writes {
+            "gateway.timeouts.commit"
+        } else {
+            "gateway.timeouts.answer"
+        };
+        let (node, seconds) = (node.name(), timeout.as_secs());
+        tracing::warn!(
+            node,
+            seconds,
+            "a node did not answer within {setting}; check the node and its storage, or raise the timeout"
+        );
+        let mut record = self.record.lock();
+        record.deadline.spend(timeout);
+        record.timed_out = Some(setting);
     }
 
     fn record_response(

@@ -78,6 +78,11 @@ pub(crate) fn retries_exhausted() -> Response<Body> {
     unavailable("no registry node could answer", RETRY_AFTER)
 }
 
+pub(crate) fn timed_out(setting: &str) -> Response<Body> {
+    let detail = format!("no registry node could answer within {setting}");
+    unavailable(&detail, RETRY_AFTER)
+}
+
 /// The answer to a request that is not admitted.
 pub(crate) fn refused(refusal: Refusal, is_blob: bool) -> Response<Body> {
     let (code, message) = (Refusal::code(is_blob), refusal.message());

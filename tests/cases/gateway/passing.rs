@@ -180,3 +180,23 @@ fn a_drain_finishes_open_requests_and_accepts_no_new_ones() {
     assert!(first.len() + rest.len() > bytes.len());
     assert_eq!(gateway.stop().code(), Some(0));
 }
+
+#[test]
+fn a_read_that_times_out_names_the_setting() {
+    use roadstead_mock_http::{MockServer, Response};
+    let node = MockServer::start(|request| match request.path() {
+        "/v2/app/tags/list" => Response::none().stalled(),
+        _ => Response::json(200, "{}"),
+    });
+    let mut gateway = Gateway::open(
+        &[node.addr()],
+        "  timeouts: {answer: 1s}\n  retries: {tries: 1}\n",
+    );
+    gateway.wait_until(node.addr(), "up");
+    let answer = gateway.client().get("/v2/app/tags/list").expect_status(503);
+    let cause = "answer within gateway.timeouts.answer";
+    assert!(answer.text().contains(cause), "{}", answer.text());
+    gateway
+        .process()
+        .wait_for_log("a warning", SOON, |log| log.find(cause));
+}
