@@ -8,11 +8,10 @@ use bytes::Bytes;
 use futures::TryStreamExt as _;
 use futures::future::try_join_all;
 use roadstead_config::RequiredPlatforms;
-use roadstead_content::{
-    Content, RegistryError, RepositoryFilter, RepositoryNames, references, revisions,
-};
+use roadstead_content::{Content, RegistryError, RepositoryFilter, RepositoryNames, references};
 use roadstead_oci::{Digest, Hasher, Name, References, Tag};
-use roadstead_storage_driver::{ScanContent, StoreError, layout};
+use roadstead_repository::{read_revisions, read_tags};
+use roadstead_storage_driver::StoreError;
 
 use crate::error::{ArchiveError, found, refusal, refuse};
 use crate::image::{Image, ManifestSource, Part, PartKind, Repository, Root, parts_of};
@@ -147,18 +146,9 @@ impl StoreSource<'_> {
     /// The oldest tag comes first, so that an import keeps their order for retention.
     async fn repository(&self, name: Name) -> Result<Repository, RegistryError> {
         let (store, selection) = (&*self.content.backend.store, &self.options.selection);
-        let read = ScanContent::Unless(layout::LINK_LIMIT, &|_name| None);
-        let tags = store
-            .scan(&layout::tags(&name), layout::CURRENT_LINK, read)
-            .await?;
-        let tags = tags.into_iter().filter_map(|entry| {
-            let (tag, file) = (entry.name.parse::<Tag>().ok()?, entry.file?);
-            let digest = layout::link_target(&file.content?)?;
-            Some((
-                (self.push_time)((&name, &tag, &digest), file.modified),
-                tag,
-                digest,
-            ))
+        let tags = read_tags(store, &name).await?.into_iter().filter_map(|it| {
+            let (tag, digest, time) = it.valid()?;
+            Some(((self.push_time)((&name, &tag, &digest), time), tag, digest))
         });
         let mut tags: Vec<_> = tags.collect();
         tags.sort_unstable();
@@ -171,7 +161,7 @@ impl StoreSource<'_> {
         if !repository.has_selected() && !self.options.untagged {
             return Ok(repository);
         }
-        let mut manifests = revisions(store, &name).await?;
+        let mut manifests = read_revisions(store, &name).await?;
         manifests.retain(|(it, _)| !self.options.deleted.contains(&(name.clone(), it.clone())));
         manifests.sort();
         let is_linked = |digest: &Digest| manifests.binary_search_by(|it| it.0.cmp(digest)).is_ok();

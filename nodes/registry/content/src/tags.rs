@@ -11,9 +11,8 @@ mod undeletable;
 use bytes::Bytes;
 use roadstead_cache::TagChange;
 use roadstead_oci::{Digest, Name, Tag};
-use roadstead_storage_driver::{
-    DirectoryEntry, Expected, FileVersion, Optional as _, StoreError, StorePath, layout,
-};
+use roadstead_repository::list_tags;
+use roadstead_storage_driver::{Expected, FileVersion, StoreError, StorePath, layout};
 
 use crate::backend::admission::revision;
 use crate::backend::removal::end_announced_removal;
@@ -23,8 +22,8 @@ use crate::missing::Missing;
 use immutable::TagCreations;
 use restorable::RestorableTags;
 
-/// Directory entries that are checked together.
-const STEP: usize = 1000;
+/// Tags that a request lists before it needs a slot.
+const SHORT_LIST: usize = 1000;
 
 /// A page of a list.
 #[derive(Debug, PartialEq, Eq)]
@@ -75,52 +74,22 @@ impl Tags {
         last: Option<&str>,
         limit: usize,
     ) -> Result<Page<Tag>, RegistryError> {
-        self.check_repository(name).await?;
         let wanted = if limit == 0 {
             0
         } else {
             limit.saturating_add(1)
         };
-        let (mut tags, mut after) = (Vec::new(), last.map(str::to_owned));
-        let (mut step, slot) = (wanted.min(STEP), self.backend.slots.long_list());
-        while tags.len() < wanted {
-            let directory = layout::tags(name);
-            let entries = self.backend.store.list(&directory, after.as_deref(), step);
-            let entries = entries.await.optional()?.unwrap_or_default();
-            let Some(end) = entries.last() else { break };
-            let is_long = entries.len() >= step;
-            after = Some(end.name.clone());
-            for batch in entries.chunks(STEP) {
-                tags.extend(self.complete_tags(name, batch).await?);
-            }
-            step = wanted.saturating_sub(tags.len());
-            if is_long && step > 0 {
-                slot.acquire().await?;
-            }
+        let (store, slot) = (&*self.backend.store, self.backend.slots.long_list());
+        let mut tags = list_tags(store, name, last, wanted.min(SHORT_LIST + 1)).await?;
+        if tags.is_empty() {
+            self.check_repository(name).await?;
+        } else if tags.len() > SHORT_LIST && tags.len() < wanted {
+            slot.acquire().await?;
+            let after = tags.last().map(Tag::as_str);
+            let rest = list_tags(store, name, after, wanted - tags.len()).await?;
+            tags.extend(rest);
         }
         Ok(Page::cut(tags, limit))
-    }
-
-    /// Without a current link, a tag is not complete: a push is writing it, or was interrupted.
-    async fn complete_tags(
-        &self,
-        name: &Name,
-        entries: &[DirectoryEntry],
-    ) -> Result<Vec<Tag>, RegistryError> {
-        let tags: Vec<Tag> = entries
-            .iter()
-            .filter_map(|entry| entry.name.parse().ok())
-            .collect();
-        let names: Vec<&str> = tags.iter().map(Tag::as_str).collect();
-        let complete = self
-            .backend
-            .store
-            .which_hold(&layout::tags(name), layout::CURRENT_LINK, &names)
-            .await?;
-        let tags = tags.into_iter().zip(complete);
-        Ok(tags
-            .filter_map(|(tag, complete)| complete.then_some(tag))
-            .collect())
     }
 
     /// Removes a tag. The manifest stays, with its other tags.

@@ -11,7 +11,8 @@ use std::sync::Arc;
 use futures::{StreamExt as _, TryFutureExt as _, stream};
 use parking_lot::Mutex;
 use roadstead_oci::{Digest, Name, Tag};
-use roadstead_storage_driver::{Driver, ScanContent, StoreError, StorePath, layout};
+use roadstead_repository::read_tags;
+use roadstead_storage_driver::{Driver, StoreError, StorePath};
 
 use crate::listing::{ListedImage, Listing};
 use crate::peer::Peer;
@@ -179,11 +180,7 @@ fn leave_out_removed(
 }
 
 async fn local_tags(store: &dyn Driver, name: &Name) -> Result<HashMap<Tag, Digest>, StoreError> {
-    let (directory, read) = (layout::tags(name), ScanContent::All(layout::LINK_LIMIT));
-    let entries = store.scan(&directory, layout::CURRENT_LINK, read).await?;
-    let tags = entries.into_iter().filter_map(|entry| {
-        let digest = layout::link_target(&entry.file?.content?)?;
-        Some((entry.name.parse().ok()?, digest))
-    });
+    let tags = read_tags(store, name).await?.into_iter();
+    let tags = tags.filter_map(|entry| entry.tag().zip(entry.target));
     Ok(tags.collect())
 }

@@ -3,6 +3,6 @@
 mod revisions;
 mod tags;
 
-pub use revisions::read_revisions;
+pub use revisions::{last_change, read_revisions, revisions_like};
 
-pub use tags::{TagEntry, read_tags};
+pub use tags::{TagEntry, list_tags, read_tags, tag_names, tag_names_of_each};

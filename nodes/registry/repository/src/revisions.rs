@@ -3,7 +3,7 @@
 use std::time::SystemTime;
 
 use roadstead_oci::{Algorithm, Digest, Name};
-use roadstead_storage_driver::{Driver, ScanContent, StoreError, layout};
+use roadstead_storage_driver::{Driver, Optional as _, ScanContent, StoreError, layout};
 
 /// The manifests of a repository, with the times of their links.
 pub async fn read_revisions(
@@ -20,4 +20,29 @@ pub async fn read_revisions(
         }));
     }
     Ok(found)
+}
+
+/// The first SHA-256 digests whose hex digits begin like this. Their links are not looked for.
+pub async fn revisions_like(
+    store: &dyn Driver,
+    name: &Name,
+    beginning: &str,
+    limit: usize,
+) -> Result<Vec<Digest>, StoreError> {
+    let directory = layout::revisions(name).join(Algorithm::Sha256.as_str())?;
+    let entries = store.list(&directory, Some(beginning), limit).await;
+    let entries = entries.optional()?.unwrap_or_default();
+    let matching = entries.iter().filter(|it| it.name.starts_with(beginning));
+    let digests = matching.filter_map(|it| Digest::from_parts(Algorithm::Sha256, &it.name).ok());
+    Ok(digests.collect())
+}
+
+/// When a tag or a manifest last came or went. `None` in a bucket, which has no times of directories.
+pub async fn last_change(
+    store: &dyn Driver,
+    name: &Name,
+) -> Result<Option<SystemTime>, StoreError> {
+    let manifests = layout::revisions(name).join(Algorithm::Sha256.as_str())?;
+    let tagged = store.modified(&layout::tags(name)).await?;
+    Ok(tagged.max(store.modified(&manifests).await?))
 }

@@ -18,14 +18,15 @@ mod tag_times;
 mod tagged_images;
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use roadstead_content::{
     Backend, Content, RegistryError, RepositorySubjects, UsageCounter, UsageReport, UsageTracker,
 };
 use roadstead_oci::{Digest, Name};
 use roadstead_replication::Records;
-use roadstead_storage_driver::{StorePath, layout};
+use roadstead_repository::{last_change, tag_names_of_each};
+use roadstead_storage_driver::layout;
 use roadstead_tag_rules::is_attachment;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
@@ -112,9 +113,7 @@ impl Browser {
         names: Vec<Name>,
         usage: &UsageReport,
     ) -> Result<Vec<RepositoryRow>, RegistryError> {
-        let directories: Vec<StorePath> = names.iter().map(layout::tags).collect();
-        let store = &self.backend.store;
-        let tags = store.list_each(&directories, COUNTED_TAGS).await?;
+        let tags = tag_names_of_each(&*self.backend.store, &names, COUNTED_TAGS).await?;
         let counts = tags.iter().map(|tags| Amount {
             counted: tags.iter().filter(|it| !is_attachment(&it.name)).count(),
             more: tags.len() >= COUNTED_TAGS,
@@ -126,7 +125,7 @@ impl Browser {
         let mut has_times = true;
         for (name, tags) in names.into_iter().zip(counts) {
             let changed = if has_times {
-                self.changed(&name).await?
+                last_change(&*self.backend.store, &name).await?
             } else {
                 None
             };
@@ -140,15 +139,5 @@ impl Browser {
             });
         }
         Ok(rows)
-    }
-
-    /// When a tag or a manifest last came or went.
-    async fn changed(&self, name: &Name) -> Result<Option<SystemTime>, RegistryError> {
-        let mut newest = None;
-        let manifests = layout::revisions(name).join("sha256").ok();
-        for directory in std::iter::once(layout::tags(name)).chain(manifests) {
-            newest = newest.max(self.backend.store.modified(&directory).await?);
-        }
-        Ok(newest)
     }
 }

@@ -6,7 +6,7 @@ use roadstead_oci::{Digest, Name, Tag};
 const SHORTEST_DIGEST: usize = 7;
 
 /// The beginnings of `sha256` digests can be found; others only whole.
-pub(crate) const SHORTENED: &str = "sha256";
+const SHORTENED: &str = "sha256";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SearchQuery {

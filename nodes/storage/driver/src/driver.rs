@@ -7,7 +7,6 @@
 mod bulk;
 mod fenced;
 mod files;
-mod scan;
 mod uploads;
 
 pub use bulk::{BulkReads, ScanContent, ScannedEntry, ScannedFile};

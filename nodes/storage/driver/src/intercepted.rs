@@ -336,14 +336,15 @@ impl<I: Interceptor> BulkReads for Intercepted<I> {
         self.run(call, self.driver.which_exist(paths)).await
     }
 
-    async fn which_hold(
+    async fn list_holding(
         &self,
         directory: &StorePath,
         file: &str,
-        names: &[&str],
-    ) -> Result<Vec<bool>, StoreError> {
-        let call = self.other(Op::WhichHold, names.len());
-        self.run(call, self.driver.which_hold(directory, file, names))
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<Vec<(String, bool)>, StoreError> {
+        let listed = self.driver.list_holding(directory, file, after, limit);
+        self.measure(self.one(Op::List, directory), listed, |it| (it.len(), 0))
             .await
     }
 

@@ -66,7 +66,6 @@ pub enum Operation {
     Sweep,
     GetEach,
     WhichExist,
-    WhichHold,
     AreStillThere,
     ListEach,
     Scan,

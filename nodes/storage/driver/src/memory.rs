@@ -1,5 +1,6 @@
 //! The `inmemory` driver, for trials and tests. Its content ends with the process.
 
+mod bulk_reads;
 mod fenced_writes;
 mod upload_store;
 
@@ -14,7 +15,7 @@ use futures::StreamExt as _;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::driver::{
-    BulkReads, ByteStream, DirectoryEntry, FileContent, FileStore, FileVersion, OpenFile, Put, Stat,
+    ByteStream, DirectoryEntry, FileContent, FileStore, FileVersion, OpenFile, Put, Stat,
 };
 use crate::{StoreError, StorePath};
 
@@ -259,8 +260,6 @@ impl FileStore for MemoryDriver {
         }
     }
 }
-
-impl BulkReads for MemoryDriver {}
 
 #[cfg(test)]
 mod tests {

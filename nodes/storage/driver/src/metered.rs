@@ -35,7 +35,7 @@ impl Interceptor for CallTimer {
 fn action(operation: Operation) -> Option<&'static str> {
     use Operation as Op;
     Some(match operation {
-        Op::Stat | Op::Versions | Op::WhichExist | Op::WhichHold => "Stat",
+        Op::Stat | Op::Versions | Op::WhichExist => "Stat",
         Op::Get | Op::GetSettled | Op::GetEach => "GetContent",
         Op::Open | Op::OpenStaged => "Reader",
         Op::Put | Op::PutNew | Op::PutFenced | Op::Ensure => "PutContent",

@@ -84,7 +84,7 @@ fn requests(call: &DriverCall<'_>) -> Option<u64> {
     let count = call.count as u64;
     match call.operation {
         Op::Stat | Op::Get | Op::List | Op::Scan => Some(1),
-        Op::GetEach | Op::WhichExist | Op::WhichHold | Op::ListEach => Some(count),
+        Op::GetEach | Op::WhichExist | Op::ListEach => Some(count),
         Op::RemoveFenced => Some(count * REMOVAL),
         Op::GetSettled
         | Op::Open

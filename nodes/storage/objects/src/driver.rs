@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::{StreamExt as _, TryFutureExt as _, stream};
+use futures::TryFutureExt as _;
 use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{
     BulkReads, DirectoryEntry, Expected, FencedPut, FencedWrites, FencingToken, FileStore,
@@ -19,8 +19,8 @@ use crate::failure::optional;
 use crate::retries::{guarded, probe};
 use crate::stage::ObjectStage;
 use crate::{
-    AT_ONCE, Failure, FailureCause, ObjectInfo, ObjectKeys, ObjectService, PutCondition,
-    all_ordered, all_unordered, fence, list, publish, read, remove, replace, scan,
+    Failure, FailureCause, ObjectInfo, ObjectKeys, ObjectService, PutCondition, all_ordered,
+    all_unordered, fence, list, publish, read, remove, replace, scan,
 };
 
 /// A bucket or container of an object store.
@@ -316,13 +316,16 @@ impl UploadStore for ObjectDriver {
 
 #[async_trait]
 impl BulkReads for ObjectDriver {
-    async fn get_each(
+    async fn list_holding(
         &self,
-        paths: &[StorePath],
+        directory: &StorePath,
+        file: &str,
+        after: Option<&str>,
         limit: usize,
-    ) -> Result<Vec<Result<Bytes, StoreError>>, StoreError> {
-        let reads: Vec<_> = paths.iter().map(|path| self.get(path, limit)).collect();
-        Ok(stream::iter(reads).buffered(AT_ONCE).collect().await)
+    ) -> Result<Vec<(String, bool)>, StoreError> {
+        let prefix = self.keys().directory(directory);
+        let listed = list::holding(self.service(), &prefix, file, after, limit);
+        self.read(listed.map_err(Failure::into_error)).await
     }
 
     async fn scan(

@@ -3,13 +3,17 @@
 use std::collections::BTreeSet;
 use std::time::SystemTime;
 
-use roadstead_storage_driver::{DirectoryEntry, StoreError, StorePath};
+use roadstead_storage_driver::{DirectoryEntry, StoreError, StorePath, layout};
 
+use crate::failure::optional;
 use crate::names::ListedNames;
 use crate::{Failure, ListPage, ObjectInfo, ObjectListing, ObjectService, all_unordered};
 
 /// Additional keys per request: for the directory itself, the previous name, and directories out of order.
 const MARGIN: usize = 8;
+
+/// After a page that ends with so many keys of one tag's history, the rest of that history is skipped.
+const LONG_HISTORY: usize = 100;
 
 /// Stores send empty pages while they skip deleted keys. This many in a row would be ten million of those.
 const MOST_EMPTY_PAGES: u32 = 10_000;
@@ -46,6 +50,9 @@ pub(crate) struct ListPages<'a> {
     next: Option<String>,
     progress: ListProgress,
     is_complete: bool,
+    skips_histories: bool,
+    /// A key behind the long history in which the last page ended.
+    skip_to: Option<String>,
 }
 
 impl<'a> ListPages<'a> {
@@ -60,6 +67,16 @@ impl<'a> ListPages<'a> {
             next: None,
             progress: ListProgress::default(),
             is_complete: false,
+            skips_histories: false,
+            skip_to: None,
+        }
+    }
+
+    /// The keys with this prefix, in search of the same file in each directory: a tag's link needs no whole history.
+    pub(crate) fn with_file(service: &'a dyn ObjectService, prefix: &str, file: &str) -> Self {
+        Self {
+            skips_histories: file == layout::CURRENT_LINK,
+            ..Self::below(service, prefix.to_owned())
         }
     }
 
@@ -74,8 +91,10 @@ impl<'a> ListPages<'a> {
         if self.is_complete {
             return Ok(None);
         }
-        let listed = self.service.list(&self.listing, self.next.as_deref());
-        let mut page = listed.await?;
+        let mut page = self.request().await?;
+        if self.skips_histories {
+            self.skip_to = end_of_long_history(&self.listing.prefix, &page.objects);
+        }
         if let Some(next) = &page.next {
             let is_empty = page.objects.is_empty() && page.directories.is_empty();
             self.progress
@@ -85,6 +104,30 @@ impl<'a> ListPages<'a> {
         self.is_complete = self.next.is_none();
         Ok(Some(page))
     }
+
+    async fn request(&mut self) -> Result<ListPage, Failure> {
+        if let Some(end) = self.skip_to.take() {
+            let mut later = self.listing.clone();
+            later.after = Some(end.clone());
+            let page = self.service.list(&later, None).await?;
+            // Some stores begin at the first key all the same.
+            self.skips_histories = page.objects.last().is_none_or(|it| it.key >= end);
+            if self.skips_histories {
+                self.listing = later;
+                return Ok(page);
+            }
+        }
+        self.service.list(&self.listing, self.next.as_deref()).await
+    }
+}
+
+fn end_of_long_history(tags: &str, page: &[ObjectInfo]) -> Option<String> {
+    let (tag, _) = page.last()?.key.strip_prefix(tags)?.split_once('/')?;
+    let history = format!("{tags}{tag}/{}", layout::INDEXES);
+    let earlier = page.iter().nth_back(LONG_HISTORY)?;
+    let is_long = earlier.key.strip_prefix(&history)?.starts_with('/');
+    // `0` is the character after the slash.
+    is_long.then(|| history + "0")
 }
 
 /// The first key with this prefix, if one request finds it. The cheapest request whose failure tells its reason: the
@@ -172,6 +215,40 @@ async fn entries(
         names.add_directories(missed.into_iter().flatten());
     }
     Ok((!(is_absent && pages.is_complete)).then(|| names.entries(limit)))
+}
+
+/// The first directories that have this file. A listing without a delimiter shows the files themselves.
+pub(crate) async fn holding(
+    service: &dyn ObjectService,
+    prefix: &str,
+    file: &str,
+    after: Option<&str>,
+    limit: usize,
+) -> Result<Vec<(String, bool)>, Failure> {
+    let mut names = ListedNames::new(prefix, after);
+    let mut pages = ListPages::with_file(service, prefix, file).after(after);
+    // Most tags have two keys. If these have more, full pages follow.
+    pages.listing.page_size = Some(limit.saturating_mul(2).saturating_add(MARGIN));
+    while names.len() < limit
+        && let Some(page) = pages.next_page().await?
+    {
+        pages.listing.page_size = None;
+        let found = page.objects.iter().filter_map(|object| {
+            let (_, inner) = object.key.strip_prefix(prefix)?.split_once('/')?;
+            object.key.strip_suffix(file).filter(|_| inner == file)
+        });
+        names.add(std::iter::empty(), found);
+    }
+    if !pages.is_complete {
+        let checks = names.missed().into_iter().map(|name| async move {
+            let found = optional(service.head(&format!("{prefix}{name}/{file}")).await);
+            found.map(|found| found.map(|_| name))
+        });
+        let missed = all_unordered(checks.collect()).await?;
+        names.add_directories(missed.into_iter().flatten());
+    }
+    let entries = names.entries(limit).into_iter();
+    Ok(entries.map(|entry| (entry.name, true)).collect())
 }
 
 /// The staging keys of objects older than `before`, incomplete ones included.

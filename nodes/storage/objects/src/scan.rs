@@ -1,7 +1,11 @@
 //! Finding the same file in many directories: a listing without a delimiter returns all files, a thousand at a time.
+//!
+//! Links are seldom read. The listing has the MD5 of each, and keys that end in `<algorithm>/<hex>/link` name the digests
+//! that it may hold. Only a match proves anything: each other file is read.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
+use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use md5::{Digest as _, Md5};
 use roadstead_storage_driver::{ScanContent, ScannedEntry, ScannedFile, StoreError, StorePath};
@@ -9,8 +13,8 @@ use roadstead_storage_driver::{ScanContent, ScannedEntry, ScannedFile, StoreErro
 use crate::list::ListPages;
 use crate::{AT_ONCE, Failure, ObjectInfo, ObjectService, read};
 
-/// Files read at a time, of one directory.
-const READ_AT_ONCE: usize = 1024;
+/// Files read at a time. In a store that lists no MD5s, a client's deletion waits for all tags.
+const READ_AT_ONCE: usize = 64;
 
 /// The same file in all directories, as [`BulkReads::scan`](roadstead_storage_driver::BulkReads::scan) returns it.
 pub(crate) async fn scan(
@@ -20,51 +24,62 @@ pub(crate) async fn scan(
     read: ScanContent<'_>,
 ) -> Result<Vec<ScannedEntry>, StoreError> {
     let mut scan = ObjectScan {
-        directory,
         file,
-        read,
-        leaves: Vec::new(),
-        at: BTreeMap::new(),
-        unread: Vec::new(),
+        limit: read.limit(),
+        ..ObjectScan::default()
     };
     let prefix = service.bucket().keys.directory(directory);
-    let mut pages = ListPages::below(service, prefix.clone());
-    while let Some(page) = pages.next_page().await.map_err(Failure::into_error)? {
-        for object in &page.objects {
-            if let Some(rest) = object.key.strip_prefix(&prefix) {
-                scan.add(rest, object);
-            }
-        }
-    }
-    scan.finish(service).await
+    let listed = scan.list(service, &prefix).await;
+    listed.map_err(Failure::into_error)?;
+    scan.read_rest(service, directory).await
 }
 
 /// The result of a scan, collected from all keys below a directory.
+#[derive(Default)]
 struct ObjectScan<'a> {
-    directory: &'a StorePath,
     file: &'a str,
-    read: ScanContent<'a>,
+    limit: Option<usize>,
     leaves: Vec<ScannedEntry>,
     /// The index of each name in `leaves`. Keys with one name need not be adjacent: `a.b/` comes between `a` and `a/`.
     at: BTreeMap<String, usize>,
-    unread: Vec<UnreadFile>,
-}
-
-/// A file whose content is still to be read.
-#[derive(Debug)]
-struct UnreadFile {
-    at: usize,
-    path: StorePath,
-    limit: usize,
+    /// The leaves whose content is still unknown, by its listed MD5.
+    unread: HashMap<Option<[u8; 16]>, Vec<usize>>,
 }
 
 impl ObjectScan<'_> {
+    async fn list(&mut self, service: &dyn ObjectService, prefix: &str) -> Result<(), Failure> {
+        let mut pages = ListPages::with_file(service, prefix, self.file);
+        while let Some(page) = pages.next_page().await? {
+            for object in &page.objects {
+                self.add(object.key.strip_prefix(prefix).unwrap_or_default(), object);
+                self.try_digest_of(&object.key);
+            }
+        }
+        let Some(repository) = prefix.strip_suffix("/_manifests/tags/") else {
+            return Ok(());
+        };
+        // A tag without a history points to one of the manifests. They are listed while that may save requests.
+        let mut pages = ListPages::below(service, format!("{repository}/_manifests/revisions/"));
+        let mut cost = AT_ONCE;
+        while cost < self.unread_with_md5()
+            && let Some(page) = pages.next_page().await?
+        {
+            cost += 1;
+            for object in &page.objects {
+                self.try_digest_of(&object.key);
+            }
+        }
+        Ok(())
+    }
+
+    fn unread_with_md5(&self) -> usize {
+        let listed = self.unread.iter().filter(|(md5, _)| md5.is_some());
+        listed.map(|(_, leaves)| leaves.len()).sum()
+    }
+
     /// Adds an object by its key below the directory.
     fn add(&mut self, rest: &str, object: &ObjectInfo) {
-        let (name, inner) = match rest.split_once('/') {
-            None => (rest, None),
-            Some((name, inner)) => (name, Some(inner)),
-        };
+        let (name, inner) = rest.split_once('/').unwrap_or((rest, ""));
         // Web consoles create an object with the directory's own key.
         if name.is_empty() {
             return;
@@ -78,60 +93,64 @@ impl ObjectScan<'_> {
                 file: None,
             });
         }
-        self.leaves[at].is_directory |= inner.is_some();
-        if inner != Some(self.file) {
-            return;
+        let leaf = &mut self.leaves[at];
+        leaf.is_directory |= name != rest;
+        if inner == self.file && leaf.file.is_none() {
+            leaf.file = Some(ScannedFile {
+                size: object.size,
+                modified: object.modified,
+                content: None,
+            });
+            if self.limit.is_some_and(|limit| object.size <= limit as u64) {
+                self.unread.entry(object.md5).or_default().push(at);
+            }
         }
-        let mut found = ScannedFile {
-            size: object.size,
-            modified: object.modified,
-            content: None,
-        };
-        let limit = match self.read {
-            ScanContent::Nothing => None,
-            ScanContent::All(limit) | ScanContent::Unless(limit, _) => Some(limit),
-        };
-        if let ScanContent::Unless(_, guess) = self.read
-            && let Some(guess) = guess(name)
-            && guess.len() as u64 == found.size
-            && object
-                .md5
-                .is_some_and(|md5| md5[..] == Md5::digest(&guess)[..])
-        {
-            found.content = Some(guess);
-        } else if let Some(limit) = limit.filter(|limit| found.size <= *limit as u64)
-            && let Ok(path) = self.directory.join(&format!("{name}/{}", self.file))
-        {
-            self.unread.push(UnreadFile { at, path, limit });
-        }
-        self.leaves[at].file = Some(found);
     }
 
-    /// Reads the remaining files.
-    async fn finish(self, service: &dyn ObjectService) -> Result<Vec<ScannedEntry>, StoreError> {
-        let Self {
-            mut leaves, unread, ..
-        } = self;
-        for some in unread.chunks(READ_AT_ONCE) {
-            let reads = some.iter().map(|one| {
-                let reading = read::whole(service, &one.path, one.limit);
-                async { (one.at, reading.await) }
-            });
-            let reads: Vec<_> = reads.collect();
-            let mut reads = stream::iter(reads).buffer_unordered(AT_ONCE);
-            while let Some((at, content)) = reads.next().await {
-                match content {
-                    Ok(content) => {
-                        if let Some(file) = &mut leaves[at].file {
-                            file.content = Some(content);
-                        }
+    /// Fills in the files that hold the digest which this key names. A link that a script wrote may end in a newline.
+    fn try_digest_of(&mut self, key: &str) {
+        let mut parts = key.rsplit('/');
+        let [Some("link"), Some(hex), Some(algorithm)] = [(); 3].map(|()| parts.next()) else {
+            return;
+        };
+        for ending in ["", "\n"] {
+            if self.unread.is_empty() {
+                return;
+            }
+            let content = Bytes::from([algorithm, ":", hex, ending].concat());
+            let md5: [u8; 16] = Md5::digest(&content).into();
+            for at in self.unread.remove(&Some(md5)).unwrap_or_default() {
+                match &mut self.leaves[at].file {
+                    Some(file) if file.size == content.len() as u64 => {
+                        file.content = Some(content.clone());
                     }
-                    Err(StoreError::NotFound(_)) => leaves[at].file = None,
-                    Err(StoreError::TooLarge { .. }) => {}
-                    Err(error) => return Err(error),
+                    _ => self.unread.entry(None).or_default().push(at),
                 }
             }
         }
-        Ok(leaves)
+    }
+
+    async fn read_rest(
+        mut self,
+        service: &dyn ObjectService,
+        directory: &StorePath,
+    ) -> Result<Vec<ScannedEntry>, StoreError> {
+        let unread = self.unread.into_values().flatten().filter_map(|at| {
+            let path = directory.join(&format!("{}/{}", self.leaves[at].name, self.file));
+            Some((at, path.ok()?, self.limit?))
+        });
+        let unread: Vec<(usize, StorePath, usize)> = unread.collect();
+        let mut reads = stream::iter(unread)
+            .map(|(at, path, limit)| async move { (at, read::whole(service, &path, limit).await) })
+            .buffer_unordered(READ_AT_ONCE);
+        while let Some((at, content)) = reads.next().await {
+            match (content, &mut self.leaves[at].file) {
+                (Ok(content), Some(file)) => file.content = Some(content),
+                (Err(StoreError::NotFound(_)), file) => *file = None,
+                (Ok(_) | Err(StoreError::TooLarge { .. }), _) => {}
+                (Err(error), _) => return Err(error),
+            }
+        }
+        Ok(self.leaves)
     }
 }

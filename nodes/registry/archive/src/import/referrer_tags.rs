@@ -6,8 +6,9 @@ use std::hash::BuildHasher;
 
 use bytes::Bytes;
 use futures::future::try_join_all;
-use roadstead_content::{Content, RepositoryNames, UsageScope, revisions};
+use roadstead_content::{Content, RepositoryNames, UsageScope};
 use roadstead_oci::{Algorithm, Child, Descriptor, Digest, Manifest, MediaType, Name, Tag};
+use roadstead_repository::{read_revisions, tag_names};
 use roadstead_storage_driver::layout;
 use roadstead_tag_rules::subject_of;
 use serde_json::{Value, json};
@@ -38,7 +39,10 @@ pub async fn tag_referrers(
         if content.backend.mirrored.contains(&name) {
             continue;
         }
-        let manifests = revisions(store, &name).await?.into_iter().map(|it| it.0);
+        let manifests = read_revisions(store, &name)
+            .await?
+            .into_iter()
+            .map(|it| it.0);
         let manifests = manifests.filter(|it| !deleted.contains(&(name.clone(), it.clone())));
         let mut repository = SignedRepository {
             content,
@@ -118,8 +122,7 @@ impl SignedRepository<'_> {
 
     /// Each with its referrers, and those that only a tag names: their referrers may have been deleted.
     async fn subjects(&self) -> Result<Vec<(Digest, Vec<Digest>)>, ArchiveError> {
-        let store = &self.content.backend.store;
-        let tags = store.list_or_empty(&layout::tags(self.name)).await?;
+        let tags = tag_names(&*self.content.backend.store, self.name, None, usize::MAX).await?;
         let tags = tags.iter().filter(|it| !it.name.contains('.'));
         let named = tags.filter_map(|it| subject_of(&it.name.parse().ok()?));
         let mut subjects: BTreeMap<_, _> = named.map(|it| (it, Vec::new())).collect();

@@ -3,17 +3,16 @@
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 
-use futures::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::{Mutex, MutexGuard};
 use roadstead_cache::CacheKey;
 use roadstead_oci::{Digest, Name, Tag};
-use roadstead_storage_driver::{Expected, Optional as _, StorePath, layout};
+use roadstead_repository::read_tags;
+use roadstead_storage_driver::{Expected, StorePath, layout};
 use tokio::sync::{RwLock, RwLockReadGuard};
 
 use super::Manifests;
 use crate::backend::ContentChange;
 use crate::backend::admission::revision;
-use crate::backend::links::link_digest;
 use crate::backend::removal::end_announced_removal;
 use crate::cache_invalidation::AnnouncedRemoval;
 use crate::error::RegistryError;
@@ -107,15 +106,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock()
 }
 
-/// Tags in one listing: a file system may read the whole directory for each.
-const PAGE: usize = 50_000;
-
 /// Tags that are removed in one step.
 const STEP: usize = 1000;
-
-/// Tags that are read by one call, and the number of calls at a time.
-const READ: usize = 64;
-const AT_ONCE: usize = 4;
 
 impl Manifests {
     /// Removes a manifest from the repository, and the tags that point to it. `untagged` gets the removed tags, even if
@@ -191,50 +183,15 @@ impl Manifests {
     /// step at most.
     async fn remove_tags(&self, deletion: &Deletion) -> Result<(), RegistryError> {
         let Deletion { name, digest, .. } = deletion;
-        let (directory, mut after) = (layout::tags(name), None);
-        loop {
-            let page = self.backend.store.list(&directory, after.as_deref(), PAGE);
-            let page = page.await.optional()?.unwrap_or_default();
-            let Some(last) = page.last() else {
-                return Ok(());
-            };
-            after = Some(last.name.clone());
-            let tags = page.iter().filter_map(|entry| entry.name.parse().ok());
-            let tags = self.tags_pointing_to(name, digest, tags.collect()).await?;
-            for batch in tags.chunks(STEP) {
-                let _locked = self.deletions.of(name).write().await;
-                self.remove_unmoved_tags(deletion, batch).await?;
-            }
+        let mut tags = read_tags(&*self.backend.store, name).await?;
+        tags.retain(|entry| entry.target.as_ref() == Some(digest));
+        let mut tags: Vec<Tag> = tags.into_iter().filter_map(|it| it.tag()).collect();
+        tags.sort_unstable();
+        for batch in tags.chunks(STEP) {
+            let _locked = self.deletions.of(name).write().await;
+            self.remove_unmoved_tags(deletion, batch).await?;
         }
-    }
-
-    /// Those of `tags` that point to the manifest.
-    async fn tags_pointing_to(
-        &self,
-        name: &Name,
-        digest: &Digest,
-        tags: Vec<Tag>,
-    ) -> Result<Vec<Tag>, RegistryError> {
-        let lookups: Vec<_> = tags
-            .chunks(READ)
-            .map(|batch| async move {
-                let links = batch.iter().map(|tag| layout::tag_current(name, tag));
-                let links: Vec<StorePath> = links.collect();
-                let got = self
-                    .backend
-                    .store
-                    .get_each(&links, layout::LINK_LIMIT)
-                    .await?;
-                let mut found = Vec::new();
-                for ((tag, link), got) in batch.iter().zip(&links).zip(got) {
-                    if link_digest(link, got)?.as_ref() == Some(digest) {
-                        found.push(tag.clone());
-                    }
-                }
-                Ok::<_, RegistryError>(found)
-            })
-            .collect();
-        stream::iter(lookups).buffered(AT_ONCE).try_concat().await
+        Ok(())
     }
 
     async fn remove_unmoved_tags(

@@ -2,8 +2,9 @@
 //! for clients there, too: the image may have been pushed before.
 
 use roadstead_oci::{Name, Tag};
+use roadstead_repository::list_tags;
 
-use super::{STEP, Tags};
+use super::Tags;
 use crate::error::RegistryError;
 use crate::mirror_scope::mirror_scope;
 
@@ -37,21 +38,12 @@ impl Tags {
 
     /// The immutable tags that the repository has.
     pub async fn immutable_tags(&self, name: &Name) -> Result<Vec<Tag>, RegistryError> {
-        let (mut found, mut after) = (Vec::new(), None);
-        let mut has_more = self.backend.immutable.has_repository(name);
-        while has_more {
-            let page = match self.list(name, after.as_ref().map(Tag::as_str), STEP).await {
-                Err(RegistryError::NameUnknown(_)) => break,
-                page => page?,
-            };
-            (after, has_more) = (page.items.last().cloned(), page.more);
-            found.extend(
-                page.items
-                    .into_iter()
-                    .filter(|it| self.is_protected(name, it)),
-            );
+        if !self.backend.immutable.has_repository(name) {
+            return Ok(Vec::new());
         }
-        Ok(found)
+        let mut tags = list_tags(&*self.backend.store, name, None, usize::MAX).await?;
+        tags.retain(|tag| self.is_protected(name, tag));
+        Ok(tags)
     }
 
     /// Those of them that may not be deleted.

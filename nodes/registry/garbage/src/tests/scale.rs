@@ -265,6 +265,15 @@ impl UploadStore for SimulatedStore {
 
 #[async_trait]
 impl BulkReads for SimulatedStore {
+    async fn list_holding(
+        &self,
+        path: &StorePath,
+        _file: &str,
+        _after: Option<&str>,
+        _limit: usize,
+    ) -> Result<Vec<(String, bool)>> {
+        panic!("{path} is listed by pages")
+    }
     async fn get_each(&self, paths: &[StorePath], _limit: usize) -> Result<Vec<Result<Bytes>>> {
         self.reads.fetch_add(paths.len() as u64, Ordering::Relaxed);
         let manifest = |path: &StorePath| match parts(path).as_slice() {

@@ -4,8 +4,9 @@ use std::collections::{HashMap, HashSet};
 
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use roadstead_content::{RegistryError, revisions};
+use roadstead_content::RegistryError;
 use roadstead_oci::{Algorithm, Digest, Name};
+use roadstead_repository::{TagEntry, read_revisions, read_tags};
 use roadstead_storage_driver::{ScanContent, StoreError, layout};
 
 use crate::keeper::Keeper;
@@ -35,8 +36,8 @@ impl Keeper {
     ) -> Result<(), RegistryError> {
         let stamp = self.stamp();
         // The tags come first: a push writes them last.
-        let mut links = self.listed_tags(name).await?;
-        let manifests = revisions(&*self.backend().store, name).await?;
+        let tags = read_tags(&*self.backend().store, name).await?;
+        let manifests = read_revisions(&*self.backend().store, name).await?;
         let manifests: HashSet<Digest> = manifests.into_iter().map(|(digest, _)| digest).collect();
         survey
             .manifests
@@ -55,6 +56,9 @@ impl Keeper {
             }
         }
         survey.blobs = self.listed_blobs(name, survey).await?;
+        let tags = tags.into_iter().filter_map(TagEntry::valid);
+        let tags = tags.map(|(tag, target, _)| (Link::Tag(tag), Some(target)));
+        let mut links: HashMap<_, _> = tags.collect();
         links.extend(manifests.into_iter().map(|it| (Link::Manifest(it), None)));
         links.extend(survey.blobs.keys().map(|it| (Link::Blob(it.clone()), None)));
         survey.links = links.len();
@@ -101,28 +105,6 @@ impl Keeper {
                 self.book.deny(stamp, name, &link);
             }
         }
-    }
-
-    async fn listed_tags(&self, name: &Name) -> Result<HashMap<Link, Option<Digest>>, StoreError> {
-        // A bucket's listing shows whether a tag still has this content.
-        let noted = |tag: &str| {
-            let note = self.book.get(name, &Link::Tag(tag.parse().ok()?))?;
-            Some(Bytes::from(note.target?.to_string()))
-        };
-        let (directory, read) = (
-            layout::tags(name),
-            ScanContent::Unless(layout::LINK_LIMIT, &noted),
-        );
-        let entries = self
-            .backend()
-            .store
-            .scan(&directory, layout::CURRENT_LINK, read)
-            .await?;
-        let tags = entries.into_iter().filter_map(|entry| {
-            let target = layout::link_target(&entry.file?.content?)?;
-            Some((Link::Tag(entry.name.parse().ok()?), Some(target)))
-        });
-        Ok(tags.collect())
     }
 
     /// A reference alone grants nothing: the repository must have the link.

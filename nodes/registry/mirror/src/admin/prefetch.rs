@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use futures::{StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream};
+use futures::{FutureExt as _, StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream};
 use roadstead_oci::{Child, Digest, Manifest, Reference, Shape};
-use roadstead_util::format_size;
+use roadstead_util::{format_size, walk_children_first};
 
 use super::platform::{WantedPlatform, images_of};
 use super::{
@@ -78,8 +78,7 @@ impl MirroredRepository {
         } else {
             platforms
         };
-        let (mut blobs, mut pending) = (BTreeMap::new(), vec![root]);
-        while let Some(digest) = pending.pop() {
+        let read = |digest: Digest| async move {
             let (found, _) = self.manifest_by_digest(&digest).await?;
             self.record_pull(&digest);
             let reference = Reference::Digest(digest);
@@ -89,16 +88,16 @@ impl MirroredRepository {
             let manifest = Manifest::parse(&found.content, None);
             let manifest = manifest.map_err(roadstead_content::RegistryError::from)?;
             if let Shape::Index { .. } = manifest.shape {
-                pending.extend(chosen_images(&found.content, wanted)?);
-                continue;
+                return Ok((Vec::new(), chosen_images(&found.content, wanted)?));
             }
-            for child in manifest.children() {
-                if let Child::Blob(blob) = child {
-                    blobs.insert(blob.digest.clone(), blob.size);
-                }
-            }
-        }
-        Ok(blobs)
+            let blobs = manifest.children().into_iter().filter_map(|it| match it {
+                Child::Blob(blob) => Some((blob.digest.clone(), blob.size)),
+                Child::Manifest(_) | Child::Foreign(_) => None,
+            });
+            Ok((blobs.collect(), Vec::new()))
+        };
+        let blobs = walk_children_first(&root, |it| read(it).boxed()).await?;
+        Ok(blobs.into_iter().flatten().collect())
     }
 
     /// Downloads a blob, if the mirror does not have it.

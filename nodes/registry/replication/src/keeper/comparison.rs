@@ -8,11 +8,12 @@ use std::time::{Duration, SystemTime};
 
 use futures::future::try_join_all;
 use futures::{StreamExt as _, stream};
-use roadstead_content::{RegistryError, RepositoryFilter, RepositoryNames, references, revisions};
+use roadstead_content::{RegistryError, RepositoryFilter, RepositoryNames, references};
 use roadstead_garbage::MirrorScope;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Algorithm, Digest, Name};
-use roadstead_storage_driver::{Optional as _, ScanContent, StoreError, layout};
+use roadstead_repository::{TagEntry, read_revisions, read_tags};
+use roadstead_storage_driver::{Optional as _, StoreError, layout};
 
 use super::{AT_ONCE, Keeper, LINES, Step};
 use crate::record::{ImageKey, Key, Record, now};
@@ -86,24 +87,10 @@ impl Keeper {
     /// The tags, the manifests without a tag, and the recorded links that are absent.
     async fn links(&self, name: &Name) -> Result<Vec<ListedLink>, RegistryError> {
         let (records, store) = (&self.site.records, &*self.backend().store);
-        let recorded = |tag: &str| {
-            let record = records.get(name, &Key::Tag(tag.parse().ok()?));
-            Some(record.digest()?.to_string().into())
-        };
-        let manifests = revisions(store, name).await?;
-        let read = ScanContent::Unless(layout::LINK_LIMIT, &recorded);
-        let tags = store
-            .scan(&layout::tags(name), layout::CURRENT_LINK, read)
-            .await?;
-        let tags = tags.into_iter().filter_map(|entry| {
-            let file = entry.file?;
-            let digest = layout::link_target(&file.content?)?;
-            Some((
-                Key::Tag(entry.name.parse().ok()?),
-                Some(digest),
-                file.modified,
-            ))
-        });
+        let manifests = read_revisions(store, name).await?;
+        let tags = read_tags(store, name).await?;
+        let tags = tags.into_iter().filter_map(TagEntry::valid);
+        let tags = tags.map(|(tag, digest, time)| (Key::Tag(tag), Some(digest), time));
         let mut links: Vec<_> = tags.collect();
         let mut absent = BTreeSet::from_iter(records.table().keys(name));
         let tagged: HashSet<&Digest> = links.iter().filter_map(|it| it.1.as_ref()).collect();

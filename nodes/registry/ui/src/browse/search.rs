@@ -6,11 +6,12 @@ use futures::future::try_join_all;
 use parking_lot::Mutex;
 use roadstead_content::{RegistryError, RepositoryFilter};
 use roadstead_oci::{Digest, Name, Reference};
-use roadstead_storage_driver::{Optional as _, StorePath, layout};
+use roadstead_repository::revisions_like;
+use roadstead_storage_driver::{StorePath, layout};
 use tokio::time::{Instant, timeout};
 
 use super::{Browser, ROWS};
-use crate::search_query::{SHORTENED, SearchQuery};
+use crate::search_query::SearchQuery;
 
 /// A search without an index reads every name. After this time it shows what it found, and can be continued.
 const WITHIN: Duration = Duration::from_secs(2);
@@ -242,18 +243,9 @@ impl Browser {
         name: &Name,
         query: &SearchQuery,
     ) -> Result<Vec<Digest>, RegistryError> {
-        let directory = layout::revisions(name).join(SHORTENED).ok();
-        let Some((beginning, directory)) = query.digest_beginning.as_deref().zip(directory) else {
-            return Ok(query.digest.iter().cloned().collect());
-        };
-        let listing = self
-            .backend
-            .store
-            .list(&directory, Some(beginning), SAME_BEGINNING);
-        let entries = listing.await.optional()?.unwrap_or_default();
-        let matching = entries.iter().filter(|it| it.name.starts_with(beginning));
-        Ok(matching
-            .filter_map(|it| format!("{SHORTENED}:{}", it.name).parse().ok())
-            .collect())
+        Ok(match &query.digest_beginning {
+            Some(hex) => revisions_like(&*self.backend.store, name, hex, SAME_BEGINNING).await?,
+            None => query.digest.iter().cloned().collect(),
+        })
     }
 }

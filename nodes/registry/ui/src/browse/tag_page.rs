@@ -8,7 +8,8 @@ use std::time::Duration;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_content::{ImageHolds, RegistryError, RepositoryGraph, untagged_images};
 use roadstead_oci::{Digest, Name, Reference, Tag};
-use roadstead_storage_driver::{DirectoryEntry, Optional as _, layout};
+use roadstead_repository::tag_names;
+use roadstead_storage_driver::DirectoryEntry;
 use roadstead_tag_rules::subject_of;
 
 use super::image_list::{ImageList, ListedImage};
@@ -305,9 +306,7 @@ impl Browser {
         after: Option<&str>,
         limit: usize,
     ) -> Result<Vec<DirectoryEntry>, RegistryError> {
-        let directory = layout::tags(name);
-        let names = self.backend.store.list(&directory, after, limit).await;
-        Ok(names.optional()?.unwrap_or_default())
+        Ok(tag_names(&*self.backend.store, name, after, limit).await?)
     }
 
     /// The images of the next tags, without marks. With the `first` names, the page is wanted at once.

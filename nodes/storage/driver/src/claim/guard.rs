@@ -129,7 +129,6 @@ fn writes(operation: Operation) -> bool {
         | Op::Staged
         | Op::Scan
         | Op::WhichExist
-        | Op::WhichHold
         | Op::AreStillThere
         | Op::Settle
         | Op::Versions

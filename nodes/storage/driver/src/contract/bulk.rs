@@ -53,14 +53,17 @@ pub(super) async fn of_directories(driver: &dyn Driver) {
 
 /// Uses the files of [`of_directories`].
 async fn holding(driver: &dyn Driver) {
-    let names = ["0000", "0139", "file", "long", "none", "nowhere", "other"];
-    let holds = driver.which_hold(&path("/l"), "in/link", &names).await;
-    assert_eq!(
-        holds.expect("each name is checked"),
-        [true, true, false, true, false, false, false]
-    );
-    let absent = driver.which_hold(&path("/absent"), "link", &["a"]).await;
-    assert_eq!(absent.expect("an absent directory"), [false]);
+    for (directory, after, limit, expected) in [
+        ("/l", None, 2, &["0000", "0001"][..]),
+        ("/l", Some("deeper"), 9, &["long"]),
+        ("/absent", None, 1, &[]),
+    ] {
+        let directory = path(directory);
+        let listed = driver.list_holding(&directory, "in/link", after, limit);
+        let listed = listed.await.expect("a listing").into_iter();
+        let holding: Vec<_> = listed.filter(|it| it.1).map(|it| it.0).collect();
+        assert_eq!(holding, expected, "{directory} after {after:?}");
+    }
 }
 
 /// Uses the files of [`of_directories`].

@@ -1,13 +1,14 @@
-//! Many reads in one call. The defaults read one by one; a driver overrides those for which its store has a cheaper way.
+//! Many reads in one call. Calls about given paths have defaults, with a request for each path. Calls about a whole
+//! directory have none: a bucket must answer them by listings.
 
 use std::time::SystemTime;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 
+use super::FileStore;
 use super::files::DirectoryEntry;
-use super::{FileStore, scan};
 use crate::{Optional as _, StoreError, StorePath};
 
 /// Requests to a store at a time.
@@ -22,11 +23,7 @@ pub trait BulkReads: FileStore {
         paths: &[StorePath],
         limit: usize,
     ) -> Result<Vec<Result<Bytes, StoreError>>, StoreError> {
-        let mut all = Vec::with_capacity(paths.len());
-        for path in paths {
-            all.push(self.get(path, limit).await);
-        }
-        Ok(all)
+        each(paths, |path| self.get(path, limit).map(Ok)).await
     }
 
     /// Which of these files and directories exist.
@@ -37,22 +34,16 @@ pub trait BulkReads: FileStore {
         .await
     }
 
-    /// Which of these names of a directory, in byte order, have a file of that path in them. For files that go only together
-    /// with their name, as a tag's do: a driver may answer from what it saw moments ago.
-    async fn which_hold(
+    /// Names as [`list`](FileStore::list) gives them, and whether each has a file of that path in it; none for an absent
+    /// directory. A driver may pass over names without the file. For files that go only together with their name, as a
+    /// tag's do: a driver may answer from what it saw moments ago.
+    async fn list_holding(
         &self,
         directory: &StorePath,
         file: &str,
-        names: &[&str],
-    ) -> Result<Vec<bool>, StoreError> {
-        let files = names.iter().map(|name| {
-            format!("{}/{name}/{file}", directory.as_str().trim_end_matches('/')).parse()
-        });
-        let files: Result<Vec<StorePath>, _> = files.collect();
-        // Listed names are valid in a path, and so is the caller's `file`.
-        let files = files.map_err(|_malformed| StoreError::NotFound(directory.clone()))?;
-        self.which_exist(&files).await
-    }
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<Vec<(String, bool)>, StoreError>;
 
     /// Whether files that existed moments ago still do, where another process may have removed them and a check costs next to
     /// nothing. A store that would need a request answers yes.
@@ -80,9 +71,7 @@ pub trait BulkReads: FileStore {
         directory: &StorePath,
         file: &str,
         read: ScanContent<'_>,
-    ) -> Result<Vec<ScannedEntry>, StoreError> {
-        scan::one_by_one(self, directory, file, read).await
-    }
+    ) -> Result<Vec<ScannedEntry>, StoreError>;
 }
 
 /// Sends the same request for each path, [`CONCURRENCY`] at a time.
@@ -109,6 +98,16 @@ pub enum ScanContent<'a> {
     /// name.
     #[debug("Unless")]
     Unless(usize, &'a (dyn Fn(&str) -> Option<Bytes> + Send + Sync)),
+}
+
+impl ScanContent<'_> {
+    /// The size of the longest file that is read.
+    pub fn limit(self) -> Option<usize> {
+        match self {
+            Self::Nothing => None,
+            Self::All(limit) | Self::Unless(limit, _) => Some(limit),
+        }
+    }
 }
 
 /// A name in a directory, and the requested file in it.

@@ -8,8 +8,8 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::FilesystemDriver;
 use super::tree::scan;
-use crate::driver::{BulkReads, DirectoryEntry, ScanContent, ScannedEntry};
-use crate::{StoreError, StorePath};
+use crate::driver::{BulkReads, DirectoryEntry, FileStore as _, ScanContent, ScannedEntry};
+use crate::{Optional as _, StoreError, StorePath};
 
 /// Directories checked by one thread at a time, and threads at a time.
 const BATCH: usize = 128;
@@ -36,18 +36,19 @@ impl BulkReads for FilesystemDriver {
         stream::iter(batches).buffered(THREADS).try_concat().await
     }
 
-    async fn which_hold(
+    async fn list_holding(
         &self,
         directory: &StorePath,
         file: &str,
-        names: &[&str],
-    ) -> Result<Vec<bool>, StoreError> {
-        let (directory, file): (_, Arc<str>) = (directory.clone(), file.into());
-        let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
-        let (names, at) = (Arc::new(names), (directory.clone(), Arc::clone(&file)));
-        let wanted = Arc::clone(&names);
-        let mut known = self
-            .on_disk(move |tree| Ok(tree.known_to_hold(&at.0, &at.1, &wanted)))
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<Vec<(String, bool)>, StoreError> {
+        let listed = self.list(directory, after, limit).await.optional()?;
+        let names: Vec<String> = listed.into_iter().flatten().map(|it| it.name).collect();
+        let file: Arc<str> = file.into();
+        let at = (directory.clone(), Arc::clone(&file));
+        let (mut known, names) = self
+            .on_disk(move |tree| Ok((tree.known_to_hold(&at.0, &at.1, &names), names)))
             .await?;
         let unknown: Vec<usize> = (0..names.len()).filter(|at| !known[*at]).collect();
         let batches = unknown.chunks(BATCH).map(|some| {
@@ -60,7 +61,7 @@ impl BulkReads for FilesystemDriver {
         for (at, holds) in unknown.into_iter().zip(results) {
             known[at] = holds;
         }
-        Ok(known)
+        Ok(names.into_iter().zip(known).collect())
     }
 
     async fn are_still_there(&self, paths: &[StorePath]) -> Result<bool, StoreError> {
@@ -98,10 +99,7 @@ impl BulkReads for FilesystemDriver {
         read: ScanContent<'_>,
     ) -> Result<Vec<ScannedEntry>, StoreError> {
         let (path, file): (_, Arc<str>) = (directory.clone(), file.into());
-        let limit = match read {
-            ScanContent::Nothing => None,
-            ScanContent::All(limit) | ScanContent::Unless(limit, _) => Some(limit),
-        };
+        let limit = read.limit();
         let Some((opened, names)) = self.on_disk(move |tree| tree.names(&path)).await? else {
             return Ok(Vec::new());
         };

@@ -167,8 +167,9 @@ async fn a_missing_root_is_an_error_not_an_absent_file() {
     let root = directory.path().join("root");
     let driver = FilesystemDriver::open(&root).unwrap();
     driver.put(write("/tags/a/link")).await.unwrap();
+    driver.put(write("/tags/b/else")).await.unwrap();
     fs::rename(&root, directory.path().join("elsewhere")).unwrap();
-    let held = driver.which_hold(&path("/tags"), "link", &["a", "b"]).await;
+    let held = driver.list_holding(&path("/tags"), "link", None, 2).await;
     assert!(matches!(held, Err(StoreError::Vanished)), "{held:?}");
 }
 
@@ -184,12 +185,11 @@ async fn a_removed_file_leaves_the_cache() {
     });
     driver.put(writes.collect()).await.unwrap();
     fs::create_dir(directory.path().join("tags/half")).unwrap();
-    let asked: Vec<&str> = names.iter().map(String::as_str).chain(["half"]).collect();
     let held = async || {
         let tags = path("/tags");
         driver.list(&tags, None, 1).await.unwrap();
-        let held = driver.which_hold(&tags, "current/link", &asked).await;
-        held.unwrap().into_iter().filter(|held| *held).count()
+        let held = driver.list_holding(&tags, "current/link", None, 400).await;
+        held.unwrap().into_iter().filter(|(_, held)| *held).count()
     };
     for removed in 0..3 {
         // Longer than names are taken to be changing.

@@ -16,36 +16,17 @@ use super::*;
 use crate::content::Content;
 use crate::manifests::push::ManifestPush;
 
-/// Stops in one call, after it has read.
+/// Stops once, after the tags were read.
 #[derive(Debug)]
 struct Stopping {
-    at: Moment,
     armed: Mutex<bool>,
     reached: Notify,
     go_on: Notify,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-enum Moment {
-    /// After this file was read.
-    Read(StorePath),
-    /// After the end of this directory was listed.
-    ListedToTheEnd(StorePath),
-}
-
 impl Interceptor for Stopping {
-    async fn after(&self, call: &DriverCall<'_>, stats: &CallStats) {
-        let is_there = match &self.at {
-            Moment::Read(file) => {
-                matches!(call.operation, Operation::Get | Operation::GetEach)
-                    && call.paths.contains(file)
-            }
-            Moment::ListedToTheEnd(directory) => {
-                call.operation == Operation::List
-                    && call.paths.contains(directory)
-                    && stats.names == 0
-            }
-        };
+    async fn after(&self, call: &DriverCall<'_>, _stats: &CallStats) {
+        let is_there = call.operation == Operation::Scan && call.paths == [layout::tags(&name())];
         if is_there && std::mem::take(&mut *lock(&self.armed)) {
             self.reached.notify_one();
             self.go_on.notified().await;
@@ -76,9 +57,8 @@ fn manifest(which: &str) -> (Bytes, Digest) {
 }
 
 impl Fixture {
-    async fn stopping_at(at: Moment) -> Self {
+    async fn new() -> Self {
         let stopping = Stopping {
-            at,
             armed: Mutex::new(false),
             reached: Notify::new(),
             go_on: Notify::new(),
@@ -137,8 +117,7 @@ impl Fixture {
 
 #[tokio::test]
 async fn a_tag_that_moved_while_its_first_manifest_was_deleted_stays() {
-    let moment = Moment::Read(layout::tag_current(&name(), &tag("moves")));
-    let fixture = Fixture::stopping_at(moment).await;
+    let fixture = Fixture::new().await;
     fixture.push("moves", "first").await;
     fixture
         .delete_with("first", fixture.push("moves", "second"))
@@ -148,7 +127,7 @@ async fn a_tag_that_moved_while_its_first_manifest_was_deleted_stays() {
 
 #[tokio::test]
 async fn a_tag_pushed_during_a_deletion_does_not_outlive_its_manifest() {
-    let fixture = Fixture::stopping_at(Moment::ListedToTheEnd(layout::tags(&name()))).await;
+    let fixture = Fixture::new().await;
     fixture.push("b", "same").await;
     fixture.push("c", "other").await;
     fixture.delete_with("same", fixture.push("a", "same")).await;
