@@ -53,7 +53,7 @@ const ALLOWED: &str = "
     roadstead: acme api archive auth cache check config content disk-cache events garbage gateway http-client http-server jobs last-known listen logins metadata-client metadata-server mirror objects oci pem redirects replication sharing startup repository storage-driver tag-rules telemetry verify wiring
     gateway: admission config http-server metadata-client oci pem telemetry
     powercut:
-    bench:
+    bench: mock-http
     mock-http:
     models: machine oci replication
     tests: config metadata-client mock-http oci powercut

@@ -8,6 +8,7 @@ mod endpoints;
 mod faults;
 pub(crate) mod last_known;
 mod listings;
+mod many_tags;
 mod reference;
 mod retries;
 pub(crate) mod sharing;

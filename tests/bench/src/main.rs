@@ -9,6 +9,7 @@ mod door;
 mod figures;
 mod greedy;
 mod http;
+mod large;
 mod link;
 mod machine;
 mod measure;
@@ -141,6 +142,11 @@ fn main() -> Result<()> {
         .into_iter()
         .partition(|row| matches!(row.work, Work::Replication(_)));
     samples.extend(between_sites(&options, &bench, &sites, &mut notes)?);
+    let (large, chosen): (Vec<Row>, Vec<Row>) = chosen
+        .into_iter()
+        .partition(|row| matches!(row.work, Work::Large(..)));
+    let large = (large.as_slice(), rounds(&options));
+    samples.extend(large::measure(&bench, large, &programs, &mut notes));
     if !chosen.is_empty() {
         let images = images(&options, &bench, &chosen, &programs)?;
         let rows = (chosen.as_slice(), rounds(&options));

@@ -270,9 +270,11 @@ impl Bench {
             Work::Images(flow) => work::images(server, flow, PUSHERS, time),
             Work::Failover => cluster::failover(server, &self.roadstead, round),
             Work::Greedy => neighbour::measure(target, self.sizes, time, self.is_quick),
-            Work::Start | Work::Mix { .. } | Work::Production(_) | Work::Replication(_) => {
-                Ok(WorkDone::default())
-            }
+            Work::Start
+            | Work::Mix { .. }
+            | Work::Production(_)
+            | Work::Large(..)
+            | Work::Replication(_) => Ok(WorkDone::default()),
         }
     }
 
@@ -423,6 +425,7 @@ fn path(row: &Row, program: &ServerKind, seeds: &Seeds, sizes: Sizes) -> String 
         | Work::Handshakes { .. }
         | Work::IdleConnections
         | Work::Production(_)
+        | Work::Large(..)
         | Work::Replication(_)
         | Work::Mix { .. } => "/v2/".to_owned(),
     }

@@ -2,6 +2,7 @@
 
 mod table;
 
+use crate::large::LargeRequest;
 use crate::production::Scenario;
 use crate::replication;
 use crate::seeds::NeededSeeds;
@@ -96,6 +97,8 @@ pub(crate) enum Work {
     ProxiedManifest {
         tls: bool,
     },
+    /// In a repository with so many tags.
+    Large(LargeRequest, usize),
     Production(Scenario),
     Replication(replication::Scenario),
 }

@@ -12,6 +12,7 @@ fn every_row_of_one_node_and_of_proxies_is_measured() {
     let (elsewhere, here): (Vec<&String>, Vec<&String>) = rows
         .iter()
         .filter(|row| !row.starts_with("production-") && !row.starts_with("replication-"))
+        .filter(|row| !row.starts_with("large-"))
         .partition(|row| row.starts_with("s3-") || row.starts_with("cluster-"));
     assert!(here.len() > 15 && elsewhere.len() > 5, "{rows:?}");
     let here: Vec<&str> = here.into_iter().map(String::as_str).collect();
@@ -21,6 +22,14 @@ fn every_row_of_one_node_and_of_proxies_is_measured() {
 #[test]
 fn every_row_of_buckets_is_measured() {
     measured(&["s3-"]);
+}
+
+#[test]
+fn every_request_about_a_large_repository_is_measured() {
+    let home = tempfile::tempdir().expect("a directory");
+    let (printed, _) = run(&["large-2k-"], home.path());
+    let counted = printed.matches("roadstead cluster, 2,000 tags");
+    assert_eq!(counted.count(), 5, "{printed}");
 }
 
 #[test]

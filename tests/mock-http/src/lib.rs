@@ -3,12 +3,14 @@
 //! Each connection has a thread, so the server needs no runtime, and a paused clock does not affect it. Request bodies
 //! need a `Content-Length`.
 
+mod bucket;
 mod request;
 mod response;
 mod server;
 #[cfg(test)]
 mod tests;
 
+pub use bucket::{BucketOptions, MockBucket};
 pub use request::Request;
 pub use response::Response;
 pub use server::{Connection, MockServer};

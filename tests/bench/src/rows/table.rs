@@ -1,12 +1,23 @@
 //! All rows, in the order of the report.
 
 use super::{ImageStore, RequestKind, Row, Unit, Work};
+use crate::large::LargeRequest;
 use crate::production::Scenario;
 use crate::replication;
 use crate::work::PushMethod;
 
 /// Connections for small requests.
 const MANY: usize = 32;
+
+const fn tags(name: &'static str, what: &'static str, request: LargeRequest, tags: usize) -> Row {
+    Row {
+        name,
+        what,
+        unit: Unit::Answer,
+        work: Work::Large(request, tags),
+        place: ImageStore::Bucket,
+    }
+}
 
 const fn ask(
     name: &'static str,
@@ -376,5 +387,65 @@ pub(crate) const ROWS: &[Row] = &[
         "a site on a bucket starts, and compares unchanged tags with its peer",
         Unit::Start,
         replication::Scenario::Comparison,
+    ),
+    tags(
+        "large-2k-tags",
+        "2,000 tags in a bucket: the tag list",
+        LargeRequest::TagList,
+        2_000,
+    ),
+    tags(
+        "large-2k-delete",
+        "2,000 tags in a bucket: a deletion by digest",
+        LargeRequest::Deletion,
+        2_000,
+    ),
+    tags(
+        "large-2k-referrers",
+        "2,000 tags in a bucket: the first referrers of an image",
+        LargeRequest::FirstReferrers,
+        2_000,
+    ),
+    tags(
+        "large-2k-later",
+        "2,000 tags in a bucket: later referrers of an image",
+        LargeRequest::LaterReferrers,
+        2_000,
+    ),
+    tags(
+        "large-2k-quota",
+        "2,000 tags in a bucket: the first push under a quota",
+        LargeRequest::PushUnderQuota,
+        2_000,
+    ),
+    tags(
+        "large-20k-tags",
+        "20,000 tags in a bucket: the tag list",
+        LargeRequest::TagList,
+        20_000,
+    ),
+    tags(
+        "large-20k-delete",
+        "20,000 tags in a bucket: a deletion by digest",
+        LargeRequest::Deletion,
+        20_000,
+    ),
+    tags(
+        "large-20k-referrers",
+        "20,000 tags in a bucket: the first referrers of an image",
+        LargeRequest::FirstReferrers,
+        20_000,
+    ),
+    tags(
+        "large-20k-later",
+        "20,000 tags in a bucket: later referrers of an image",
+        LargeRequest::LaterReferrers,
+        20_000,
+    ),
+    tags(
+        "large-20k-quota",
+        "20,000 tags in a bucket: the first push under a quota",
+        LargeRequest::PushUnderQuota,
+        20_000,
     ),
 ];

@@ -1,0 +1,184 @@
+//! Requests about a repository with many tags cost listings, and no request for each tag.
+
+use roadstead_mock_http::{BucketOptions, MockBucket};
+use roadstead_oci::{Algorithm, Digest};
+use roadstead_tests::{Image, Options, Registry, Seaweed, registry, seaweed};
+use serde_json::json;
+
+use super::{SOON, serve};
+use crate::cluster::nodes::Cluster;
+
+const LAYOUT: &str = "root/docker/registry/v2";
+const MANIFESTS: &str = "root/docker/registry/v2/repositories/app/_manifests";
+
+fn manifest(number: usize) -> (String, Digest) {
+    let text = format!(
+        r#"{{"schemaVersion":2,"mediaType":"application/vnd.oci.image.index.v1+json","manifests":[],"annotations":{{"n":"{number}"}}}}"#
+    );
+    let digest = Digest::of(Algorithm::Sha256, text.as_bytes());
+    (text, digest)
+}
+
+fn current(tag: &str) -> String {
+    format!("{MANIFESTS}/tags/{tag}/current/link")
+}
+
+fn history(tag: &str, digest: &Digest) -> String {
+    format!("{MANIFESTS}/tags/{tag}/index/sha256/{}/link", digest.hex())
+}
+
+/// Each tag has a manifest of its own. Every third has no history, and every fifth link ends in a newline.
+fn filled(options: BucketOptions, tags: usize) -> MockBucket {
+    let bucket = MockBucket::start(options);
+    for number in 0..tags {
+        let ((text, digest), tag) = (manifest(number), format!("v{number}"));
+        let (hex, ending) = (digest.hex(), if number % 5 == 0 { "\n" } else { "" });
+        let shard = hex.split_at(2).0;
+        bucket.put(&format!("{LAYOUT}/blobs/sha256/{shard}/{hex}/data"), text);
+        bucket.put(
+            &format!("{MANIFESTS}/revisions/sha256/{hex}/link"),
+            digest.as_str(),
+        );
+        bucket.put(&current(&tag), format!("{digest}{ending}"));
+        if number % 3 != 0 {
+            bucket.put(&history(&tag, &digest), digest.as_str());
+        }
+    }
+    bucket
+}
+
+fn storage(bucket: &MockBucket) -> String {
+    seaweed::storage(&bucket.server.addr().to_string(), "root")
+}
+
+fn serve_mock(bucket: &MockBucket, yaml: &str) -> Registry {
+    Registry::roadstead(Options::default().storage(storage(bucket)).yaml(yaml))
+}
+
+/// Counts the requests about images, without the server's periodic checks.
+#[track_caller]
+fn within<T>(bucket: &MockBucket, most: usize, work: impl FnOnce() -> T) -> T {
+    let before = bucket.server.log().len();
+    let result = work();
+    let mut sent = bucket.server.log().split_off(before);
+    sent.retain(|it| it.contains("docker"));
+    assert!(
+        sent.len() <= most,
+        "{} requests, at last {:?}",
+        sent.len(),
+        sent.last()
+    );
+    result
+}
+
+fn by_digest(number: usize) -> String {
+    format!("/v2/app/manifests/{}", manifest(number).1)
+}
+
+#[test]
+fn a_tag_list_costs_listings_and_skips_a_long_history() {
+    let bucket = filled(BucketOptions::default(), 1500);
+    for number in 0..20_000 {
+        bucket.put(&history("v5", &manifest(number).1), "");
+    }
+    let registry = serve_mock(&bucket, "");
+    let app = registry.repository("app");
+    let tags = within(&bucket, 6, || app.tags());
+    assert!(tags.len() == 1500 && tags.is_sorted());
+    let page = within(&bucket, 1, || {
+        app.client().get("/v2/app/tags/list?n=2&last=v7")
+    });
+    assert_eq!(page.json()["tags"], json!(["v70", "v700"]));
+}
+
+#[test]
+fn a_deletion_at_a_node_costs_listings() {
+    let bucket = filled(BucketOptions::default(), 1000);
+    bucket.put(&current("alias"), manifest(15).1.as_str());
+    let mut cluster = Cluster::start(0);
+    cluster.store_in(storage(&bucket));
+    cluster.add();
+    let app = cluster.node(0).repository("app");
+    within(&bucket, 40, || app.client().delete(&by_digest(15))).expect_status(202);
+    let tags = app.tags();
+    assert!(tags.len() == 999 && !tags.iter().any(|it| it == "alias" || it == "v15"));
+}
+
+#[test]
+fn a_deletion_beside_undeletable_tags_reads_only_their_images() {
+    let bucket = filled(BucketOptions::default(), 300);
+    let rule = "immutable: [{repositories: [app], tags: ['v29*'], deletable: false}]\n";
+    let registry = serve_mock(&bucket, rule);
+    let refused = within(&bucket, 30, || registry.client().delete(&by_digest(299)));
+    assert!(refused.text().contains("v299"), "{}", refused.text());
+    within(&bucket, 50, || registry.client().delete(&by_digest(7))).expect_status(202);
+}
+
+#[test]
+fn a_store_without_checksums_or_start_keys_gives_the_same_tags() {
+    let options = BucketOptions {
+        is_encrypted: true,
+        ignores_start: true,
+        ..BucketOptions::default()
+    };
+    let bucket = filled(options, 6);
+    for number in 0..2100 {
+        bucket.put(&history("v1", &manifest(number).1), "");
+    }
+    // Its history names only the former image.
+    bucket.put(&current("v2"), manifest(5).1.as_str());
+    let registry = serve_mock(&bucket, "");
+    registry.client().delete(&by_digest(5)).expect_status(202);
+    assert_eq!(registry.repository("app").tags(), ["v0", "v1", "v3", "v4"]);
+}
+
+/// Amazon lists `a-b/` before `a/`, and `SeaweedFS` after it.
+#[test]
+fn pages_have_the_order_of_names_and_no_torn_tags() {
+    let (bucket, seaweed) = (filled(BucketOptions::default(), 0), Seaweed::start());
+    let put = |key: String| {
+        bucket.put(&key, manifest(0).1.as_str());
+        seaweed.write(&key, manifest(0).1.as_str().as_bytes());
+    };
+    let mut tags = Vec::from(["a", "a-b", "a.b", "a0", "b"].map(str::to_owned));
+    tags.extend((0..30).flat_map(|it| [format!("a-b.{it}"), format!("c.{it}")]));
+    tags.sort();
+    for tag in &tags {
+        put(current(tag));
+    }
+    for (tag, length) in [("a-a", 1), ("c", 1), ("a.b", 150)] {
+        for number in 0..length {
+            put(history(tag, &manifest(number).1));
+        }
+    }
+    for registry in [serve_mock(&bucket, ""), serve(&seaweed, "root")] {
+        for size in [1, 7, 66] {
+            let mut last = "";
+            for expected in tags.chunks(size) {
+                let page = registry
+                    .client()
+                    .get(&format!("/v2/app/tags/list?n={size}&last={last}"));
+                assert_eq!(page.json()["tags"], json!(expected), "after {last}");
+                last = &expected[expected.len() - 1];
+            }
+        }
+    }
+}
+
+#[test]
+fn an_export_of_one_image_reads_no_other() {
+    let bucket = filled(BucketOptions::default(), 300);
+    let registry = serve_mock(&bucket, "");
+    let (app, image) = (registry.repository("app"), Image::new(1).build());
+    let signature = Image::new(2).subject(image.root()).build();
+    app.push("one", &image);
+    app.push("signature", &signature);
+    let referrers = format!("/v2/app/referrers/{}", image.root().digest);
+    app.client().get(&referrers).expect_status(200);
+    let home = tempfile::tempdir().expect("a directory");
+    let export = registry::command().args(["export", "--repositories", "app:one", "--config"]);
+    let export = export.arg(registry.config()).arg(home.path().join("out"));
+    within(&bucket, 100, || export.deadline(SOON).ok());
+    let file = format!("out/blobs/{}", signature.root().digest).replace(':', "/");
+    assert!(home.path().join(file).is_file());
+}

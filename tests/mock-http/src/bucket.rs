@@ -1,0 +1,219 @@
+//! An S3 bucket in memory, which is filled without requests. It has no multipart uploads, and checks no signatures.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use httpdate::fmt_http_date;
+use md5::{Digest as _, Md5};
+use parking_lot::Mutex;
+use percent_encoding::percent_decode_str;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+use crate::{MockServer, Request, Response};
+
+#[derive(Debug, Clone, Copy, Default)]
+pub struct BucketOptions {
+    /// Before each response.
+    pub delay: Duration,
+    /// Entity tags look like MD5s and are none, as with SSE-KMS.
+    pub is_encrypted: bool,
+    /// Each listing begins at the first key, as in some Azure accounts.
+    pub ignores_start: bool,
+}
+
+#[derive(Debug)]
+pub struct MockBucket {
+    pub server: MockServer,
+    objects: Arc<Mutex<Objects>>,
+}
+
+#[derive(Debug)]
+struct Objects {
+    options: BucketOptions,
+    by_key: BTreeMap<String, Object>,
+}
+
+#[derive(Debug)]
+struct Object {
+    content: Vec<u8>,
+    etag: String,
+    modified: SystemTime,
+}
+
+impl MockBucket {
+    #[expect(clippy::disallowed_methods, reason = "there is no runtime to stall")]
+    pub fn start(options: BucketOptions) -> Self {
+        let by_key = BTreeMap::new();
+        let objects = Arc::new(Mutex::new(Objects { options, by_key }));
+        let served = Arc::clone(&objects);
+        let server = MockServer::start(move |request| {
+            std::thread::sleep(options.delay);
+            let response = served.lock().respond(request).keep_alive();
+            let response = response.header("Date", fmt_http_date(now()));
+            response.header("x-amz-request-id", "1")
+        });
+        Self { server, objects }
+    }
+
+    pub fn put(&self, key: &str, content: impl Into<Vec<u8>>) {
+        self.objects.lock().put(key, content.into());
+    }
+}
+
+impl Objects {
+    fn put(&mut self, key: &str, content: Vec<u8>) -> String {
+        let salt = if self.options.is_encrypted { key } else { "" };
+        let md5 = Md5::new().chain_update(salt).chain_update(&content);
+        let etag = format!("\"{:032x}\"", u128::from_be_bytes(md5.finalize().into()));
+        let object = Object {
+            content,
+            etag: etag.clone(),
+            modified: now(),
+        };
+        self.by_key.insert(key.to_owned(), object);
+        etag
+    }
+
+    fn respond(&mut self, request: &Request) -> Response {
+        let key = key_of(request.path());
+        let object = self.by_key.get(&key);
+        let differs = |wanted: &str| object.is_none_or(|it| it.etag != wanted);
+        match request.method.as_str() {
+            _ if has_expired(request) == Some(true) => error(403, "AccessDenied"),
+            _ if request.header("if-match").is_some_and(differs) => {
+                error(412, "PreconditionFailed")
+            }
+            "PUT" if object.is_some() && request.header("if-none-match").is_some() => {
+                error(412, "PreconditionFailed")
+            }
+            "GET"
+                if request
+                    .query()
+                    .split('&')
+                    .any(|it| it.starts_with("uploads")) =>
+            {
+                xml("ListMultipartUploadsResult", "")
+            }
+            "GET" if key.is_empty() => self.list(request),
+            "GET" | "HEAD" => {
+                object.map_or_else(|| error(404, "NoSuchKey"), |it| read(request, it))
+            }
+            "PUT" => self.write(&key, request),
+            "DELETE" => {
+                self.by_key.remove(&key);
+                Response::new(204)
+            }
+            "POST" if key.is_empty() => {
+                for named in request.text().split("<Key>").skip(1) {
+                    self.by_key
+                        .remove(named.split('<').next().unwrap_or_default());
+                }
+                xml("DeleteResult", "")
+            }
+            _ => error(501, "NotImplemented"),
+        }
+    }
+
+    fn write(&mut self, key: &str, request: &Request) -> Response {
+        let Some(source) = request.header("x-amz-copy-source") else {
+            return Response::new(200).header("ETag", self.put(key, request.body.clone()));
+        };
+        let Some(source) = self.by_key.get(&key_of(source)) else {
+            return error(404, "NoSuchKey");
+        };
+        let etag = self.put(key, source.content.clone());
+        xml("CopyObjectResult", &format!("<ETag>{etag}</ETag>"))
+    }
+
+    fn list(&self, request: &Request) -> Response {
+        let field = |name| request.field(name).unwrap_or_default();
+        let (prefix, is_delimited) = (field("prefix"), field("delimiter") == "/");
+        let mut last = field("continuation-token").max(field("marker"));
+        if !self.options.ignores_start {
+            last = last.max(field("start-after"));
+        }
+        let mut left = field("max-keys").parse().unwrap_or(1000_usize).min(1000);
+        let mut page = String::new();
+        for (key, object) in self.by_key.range(prefix.clone().max(last.clone())..) {
+            let Some(rest) = key.strip_prefix(&prefix) else {
+                break;
+            };
+            let directory = rest.split_once('/').filter(|_| is_delimited);
+            let entry = directory.map_or_else(|| key.clone(), |it| format!("{prefix}{}/", it.0));
+            if entry <= last {
+                continue;
+            }
+            if left == 0 {
+                let next = ["NextContinuationToken", "NextMarker"]
+                    .map(|it| format!("<{it}>{last}</{it}>"));
+                page.extend(next);
+                return xml(
+                    "ListBucketResult",
+                    &(page + "<IsTruncated>true</IsTruncated>"),
+                );
+            }
+            let (size, etag, time) = (object.content.len(), &object.etag, rfc3339(object.modified));
+            let _infallible = match directory {
+                Some(_) => write!(
+                    page,
+                    "<CommonPrefixes><Prefix>{entry}</Prefix></CommonPrefixes>"
+                ),
+                None => write!(
+                    page,
+                    "<Contents><Key>{key}</Key><Size>{size}</Size><ETag>{etag}</ETag><LastModified>{time}</LastModified></Contents>"
+                ),
+            };
+            (last, left) = (entry, left - 1);
+        }
+        xml(
+            "ListBucketResult",
+            &(page + "<IsTruncated>false</IsTruncated>"),
+        )
+    }
+}
+
+fn read(request: &Request, object: &Object) -> Response {
+    let (range, size) = (request.header("range"), object.content.len());
+    let range = range.and_then(|it| it.strip_prefix("bytes=")?.split_once('-'));
+    let (first, last) = range.unwrap_or_default();
+    let end = last.parse().map_or(size, |it: usize| size.min(it + 1));
+    let part = object.content.get(first.parse().unwrap_or(0_usize)..end);
+    Response::new(if range.is_some() { 206 } else { 200 })
+        .header("ETag", &object.etag)
+        .header("Last-Modified", fmt_http_date(object.modified))
+        .body(part.unwrap_or_default())
+}
+
+/// `None` unless the request is signed in its URL.
+fn has_expired(request: &Request) -> Option<bool> {
+    let lifetime = Duration::from_secs(request.field("X-Amz-Expires")?.parse().ok()?);
+    Some(request.field("X-Amz-Date")? < rfc3339(now() - lifetime).replace(['-', ':'], ""))
+}
+
+/// The path without the bucket's name.
+fn key_of(path: &str) -> String {
+    let path = percent_decode_str(path).decode_utf8_lossy();
+    let parts = path.trim_start_matches('/').split_once('/');
+    parts.unwrap_or_default().1.to_owned()
+}
+
+fn xml(root: &str, inner: &str) -> Response {
+    Response::new(200).body(format!("<{root}>{inner}</{root}>"))
+}
+
+fn error(status: u16, code: &str) -> Response {
+    Response::new(status).body(format!("<Error><Code>{code}</Code></Error>"))
+}
+
+fn rfc3339(time: SystemTime) -> String {
+    OffsetDateTime::from(time).format(&Rfc3339).expect("a date")
+}
+
+/// In whole seconds.
+fn now() -> SystemTime {
+    let since = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    SystemTime::UNIX_EPOCH + Duration::from_secs(since.as_secs())
+}
