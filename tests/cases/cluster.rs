@@ -19,6 +19,7 @@ mod hot_tags;
 mod idle;
 mod moved;
 pub(crate) mod nodes;
+mod outdated;
 mod users;
 
 use roadstead_oci::{Algorithm, Digest};

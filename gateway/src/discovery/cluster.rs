@@ -28,9 +28,6 @@ const RESOLVE_FALLBACK_EVERY: Duration = Duration::from_secs(2);
 /// The name that nodes report for a registry without authentication.
 const NO_AUTHENTICATION: &str = "none";
 
-/// The releases whose nodes give no proof of their membership.
-const WITHOUT_PROOFS: [&str; 2] = ["0.1.0", "1.0.0"];
-
 /// The nodes of a cluster. While the metadata service is unreachable, the last list stays valid.
 #[derive(Debug)]
 pub struct ClusterNodes {
@@ -272,9 +269,9 @@ fn list(view: &ClusterView) -> NodeList {
     }
 }
 
+/// Nodes of 1.0.0 give no proof of their membership. Older ones are asked for one, and so get no requests.
 fn gives_proofs(version: &str) -> bool {
-    let number = version.split('+').next().unwrap_or_default();
-    !WITHOUT_PROOFS.contains(&number)
+    roadstead_util::release_number(version) != "1.0.0"
 }
 
 /// The response to requests without credentials, by the kind of `auth`.

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use roadstead_acme::CopySource;
@@ -59,8 +60,7 @@ async fn serve(config: &Config, settings: &GatewaySettings, log: LogHandle) -> R
         ),
         access_log: log::start_access_log(&config.log)?,
     };
-    let remote = metadata::is_cluster(config).then(|| metadata::client(config, BUDGET));
-    let remote = remote.transpose()?.map(Arc::new);
+    let remote = cluster_client(config).await?;
     let nodes = nodes(config, settings, remote.as_ref());
     let connector = UpstreamConnector::load(config, settings).context("gateway.upstreamtls")?;
     if let Some(client_tls) = connector.tls.clone() {
@@ -97,6 +97,17 @@ async fn serve(config: &Config, settings: &GatewaySettings, log: LogHandle) -> R
         tracing::info!("stopped: nothing was cut off");
     }
     Ok(ExitCode::SUCCESS)
+}
+
+async fn cluster_client(config: &Config) -> Result<Option<Arc<RemoteMetadata>>> {
+    /// Members that hang delay a start without a quorum by this time.
+    const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+    if !metadata::is_cluster(config) {
+        return Ok(None);
+    }
+    let remote = metadata::client(config, BUDGET)?;
+    remote.check_releases(ANSWER_WITHIN).await?;
+    Ok(Some(Arc::new(remote)))
 }
 
 /// Serves metrics at `gateway.debug.addr`, and redirects to HTTPS at `gateway.redirect.addr`.

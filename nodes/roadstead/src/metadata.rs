@@ -3,13 +3,14 @@
 use std::net::Ipv6Addr;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
 use roadstead_check::Role;
 use roadstead_config::{HostPort, ListenAddr, MetadataMember};
 use roadstead_listen::BindError;
-use roadstead_metadata_client::read_state;
 use roadstead_metadata_client::transport::ClusterIdentity;
+use roadstead_metadata_client::{BUDGET, RemoteMetadata, boot_clock, read_state};
 use roadstead_metadata_server::{MemberOptions, Server};
 use roadstead_telemetry::log::LogHandle;
 use roadstead_util::system_clock;
@@ -41,6 +42,11 @@ async fn run_member(
     let drain = signals.drain.clone();
     signals.ignore_hangups("a metadata member has nothing to reload");
     let (id, addr) = (member.id, member.addr);
+    let others = member.peers.iter().filter(|(other, _)| **other != id);
+    let others = others.map(|(_, addr)| addr.clone()).collect();
+    let group = RemoteMetadata::over(Arc::new(identity.clone()), others, BUDGET, boot_clock())?;
+    group.check_releases(BUDGET).await?;
+    drop(group);
     let options = MemberOptions {
         id,
         dir: member.dir,

@@ -19,9 +19,9 @@ pub type HasEnded = Arc<dyn Fn(NodeId) -> bool + Send + Sync>;
 const SILENT_FOR: Duration = Duration::from_secs(5);
 
 /// A request that a process sent just before it was killed may arrive this much later.
-const LATE_BY: Duration = Duration::from_millis(500);
+pub(crate) const LATE_BY: Duration = Duration::from_millis(500);
 
-/// Leaders of earlier releases do not report when they heard a node. Within this time they end the lease of a node that
+/// A new leader has heard no node yet. Within this time it ends the lease of a node that
 /// has stopped, even across one election.
 const ENDED_WITHIN: Duration = LEASE
     .saturating_add(LEASE_MARGIN)

@@ -18,7 +18,7 @@ use crate::address::{AddressHolder, HasEnded, wait_for_address};
 use crate::boot_clock::BootClock;
 use crate::lease::Lease;
 use crate::secrets::SigningSecrets;
-use crate::setting_change::{ChangeHooks, OutdatedMembers};
+use crate::setting_change::ChangeHooks;
 use crate::{Metadata, Unavailable};
 use changes::{differs, is_rolling_change};
 
@@ -95,8 +95,6 @@ pub enum JoinError {
         settings: Vec<String>,
         steps: String,
     },
-    #[error(transparent)]
-    Outdated(#[from] OutdatedMembers),
     #[error("the cluster has reached its limit of nodes")]
     Full,
     #[error(
@@ -270,8 +268,8 @@ impl LeaseKeeper {
         let own = self.description.fingerprint.authentication.clone();
         let in_force = self.metadata.cluster_view().await?.authentication;
         let in_force = in_force.unwrap_or_else(|| own.clone());
-        let outdated = self.check_change(&own, &in_force).await?;
-        let brings_auth = is_rolling_change(&own, &in_force) && outdated.is_none();
+        self.check_rejoin(&own, &in_force)?;
+        let brings_auth = is_rolling_change(&own, &in_force);
         let sent_at = (self.elapsed)();
         match self
             .metadata
@@ -300,10 +298,9 @@ impl LeaseKeeper {
                 }
                 Ok(remarks)
             }
-            Outcome::Cluster(ClusterOutcome::Refused { settings }) => match outdated {
-                Some(outdated) if settings == ["auth"] => Err(outdated.into()),
-                _ => Err(differs(settings, &own, &in_force)),
-            },
+            Outcome::Cluster(ClusterOutcome::Refused { settings }) => {
+                Err(differs(settings, &own, &in_force))
+            }
             Outcome::Cluster(ClusterOutcome::Full) => Err(JoinError::Full),
             Outcome::Cluster(ClusterOutcome::Overtaken) => Err(Unavailable::because(
                 "another node joined at this address at the same time",

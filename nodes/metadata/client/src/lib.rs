@@ -62,9 +62,7 @@ pub use roadstead_proto::metadata::v1::{
 };
 pub use sealed_records::SealedRecords;
 pub use secrets::{SigningSecret, SigningSecrets};
-pub use setting_change::{
-    AuthStatus, ChangeHooks, OutdatedMembers, PreviousSecret, outdated_members,
-};
+pub use setting_change::{AuthStatus, ChangeHooks, PreviousSecret};
 pub use tag_relay::{
     ChangedTag, MAX_CHANGED_TAGS, TAG_LEASE, TAG_LEASE_WAIT, TagUpdate, follow_tags, relay_tags,
 };

@@ -5,6 +5,7 @@ mod cluster_clock;
 mod group_client;
 mod last_known;
 mod leader_clock;
+mod releases;
 mod retry;
 
 use std::collections::BTreeSet;
@@ -136,7 +137,6 @@ impl RemoteMetadata {
             }
         };
         self.clock.set(answer.present);
-        // Members of earlier releases ignore deferred commands, whose proposers then get no answer.
         for (proposer, outcome) in proposers.into_iter().zip(&answer.deferred) {
             let _proposer_gone = proposer.send(received(outcome));
         }

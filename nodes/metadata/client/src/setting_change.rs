@@ -1,5 +1,4 @@
-//! A node's side of a change of `http.secret` or `auth`: whether the members know the commands, and the steps that a
-//! refused node names.
+//! A node's side of a change of `http.secret` or `auth`, and the steps that a refused node names.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -7,8 +6,6 @@ use std::time::Duration;
 
 use roadstead_machine::{SecretId, is_weaker_auth};
 use tokio::time::Instant;
-
-use crate::{Metadata, Unavailable};
 
 /// The connection between a node's lease keeper and the rest of the node, for changes of settings.
 #[derive(Debug, Clone, Default)]
@@ -52,47 +49,6 @@ pub struct PreviousSecret {
     pub id: SecretId,
     /// Receives whether the node has to sign with it, before each renewal of the lease.
     pub signs: Arc<dyn Fn(bool) + Send + Sync>,
-}
-
-/// Members of an earlier release, which would stop at a command that changes a setting.
-#[derive(Debug, Clone, thiserror::Error)]
-#[error(
-    "a change of {setting} needs a newer release on the members of the metadata service at {}. Upgrade them one at a time, then try again",
-    addresses.join(", ")
-)]
-pub struct OutdatedMembers {
-    setting: &'static str,
-    addresses: Vec<String>,
-}
-
-/// The members that are too old for a change of this setting. A minority that does not answer is not awaited: an old
-/// member among it stops when it returns, and the others keep the quorum.
-pub async fn outdated_members(
-    metadata: &dyn Metadata,
-    setting: &'static str,
-) -> Result<Option<OutdatedMembers>, Unavailable> {
-    let answers = metadata.members().await;
-    let statuses = || {
-        let all = answers.iter();
-        all.filter_map(|(addr, answer)| Some((addr, answer.as_ref().ok()?)))
-    };
-    let old = statuses().filter(|(_, status)| status.changes.is_none());
-    let addresses: Vec<String> = old.map(|(addr, _)| addr.clone()).collect();
-    if !addresses.is_empty() {
-        return Ok(Some(OutdatedMembers { setting, addresses }));
-    }
-    let newest = statuses().max_by_key(|(_, status)| status.applied);
-    let has_quorum = newest.is_some_and(|(_, newest)| {
-        let voters = || newest.members.iter().filter(|member| member.voter);
-        let answering = voters().filter(|voter| statuses().any(|(_, it)| it.id == voter.id));
-        answering.count() * 2 > voters().count()
-    });
-    // A service in this process has no members.
-    if has_quorum || answers.is_empty() {
-        Ok(None)
-    } else {
-        Err(Unavailable::because("too few members report their release"))
-    }
 }
 
 /// How to change the refused settings. `auth` has the kind of this node, and that of the cluster.

@@ -33,7 +33,6 @@ pub(crate) struct VoterState {
     /// When the member last heard its leader, voted, or started.
     heard: Option<Instant>,
     membership: Membership<u64, Member>,
-    membership_log: Option<LogId>,
 }
 
 impl VoterState {
@@ -48,7 +47,6 @@ impl VoterState {
                 last_log: data.borrow().last_log,
                 heard: state.vote_last_modified(),
                 membership: membership.membership().clone(),
-                membership_log: *membership.log_id(),
             }
         });
         reading.await.ok()

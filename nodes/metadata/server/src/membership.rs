@@ -72,6 +72,7 @@ impl MembershipAdmin {
     /// Adds a blank member.
     pub(crate) async fn add(&self, id: u64, addr: String) -> Result<(), Status> {
         let lock = self.lock_changes().await?;
+        self.network.ask_release(&addr).await;
         let found = Self::identify(&self.network, &addr).await;
         let found = found.map_err(|status| {
             let reason = status.message();

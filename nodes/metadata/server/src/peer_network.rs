@@ -5,6 +5,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use futures::stream;
 use openraft::error::{
     Fatal, NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable,
@@ -19,11 +20,13 @@ use parking_lot::Mutex;
 use roadstead_metadata_client::transport::{Connect, MemberConnection};
 use roadstead_proto::PEER_MESSAGE_BYTES;
 use roadstead_proto::metadata::v1 as wire;
+use roadstead_proto::metadata::v1::cluster_client::ClusterClient;
 use roadstead_proto::metadata::v1::peer_client::PeerClient;
 use roadstead_telemetry::metrics::MemberMetrics;
+use roadstead_util::{OutdatedProcess, is_outdated};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::time::sleep_until;
+use tokio::time::{sleep, sleep_until, timeout};
 use tonic::Status;
 
 use crate::commit_notice::SentCommands;
@@ -32,13 +35,19 @@ use crate::lagging_follower::{FollowerLag, is_just_behind};
 #[cfg(test)]
 use crate::simulation::{Mutant, is};
 use crate::store::MemberStore;
-use crate::types::{Member, TypeConfig, Vote, decode, encode};
+use crate::types::{Member, Raft, TypeConfig, Vote, decode, encode};
 
 /// Pause between attempts to reach an unavailable member.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 
 /// Bytes of a snapshot in one message.
 const PIECE: usize = 1 << 20;
+
+/// An outdated member takes part until it is asked, which costs an election at most: its raft is the same.
+const RELEASE_EVERY: Duration = Duration::from_secs(1);
+
+/// A connection and a round trip on a busy machine.
+const RELEASE_WITHIN: Duration = Duration::from_secs(2);
 
 type CallError = RPCError<u64, Member, RaftError<u64>>;
 
@@ -56,12 +65,18 @@ pub(crate) struct PeerNetwork {
     store: MemberStore,
     metrics: MemberMetrics,
     connections: Arc<Mutex<HashMap<(String, Lane), MemberConnection>>>,
+    /// The ids of the members from before 1.0.0, by address. They get no raft call, and theirs are refused.
+    outdated: Arc<Mutex<HashMap<String, u64>>>,
     pub(crate) contacts: Contacts,
 }
 
 pub(crate) fn addressee(id: u64, member: &Member) -> wire::Addressee {
     let incarnation = member.incarnation.to_vec();
     wire::Addressee { id, incarnation }
+}
+
+fn refusal_of(member: u64) -> Status {
+    Status::invalid_argument(OutdatedProcess(format!("member {member}")).to_string())
 }
 
 impl PeerNetwork {
@@ -75,6 +90,7 @@ impl PeerNetwork {
             store,
             metrics,
             connections: Arc::default(),
+            outdated: Arc::default(),
             contacts: Contacts::default(),
         }
     }
@@ -97,11 +113,55 @@ impl PeerNetwork {
         Ok(made)
     }
 
+    /// Asks the member at an address for its release. Without an answer, the last one counts.
+    pub(crate) async fn ask_release(&self, addr: &str) -> Option<()> {
+        let mut member = ClusterClient::new(self.connection(addr, Lane::Raft).ok()?);
+        let asking = timeout(
+            RELEASE_WITHIN,
+            member.status(wire::StatusRequest::default()),
+        );
+        let status = asking.await.ok()?.ok()?.into_inner();
+        let mut outdated = self.outdated.lock();
+        if !is_outdated(&status.version) {
+            outdated.remove(addr);
+        } else if outdated.insert(addr.to_owned(), status.id).is_none() {
+            tracing::error!(addr, "{}", refusal_of(status.id).message());
+        }
+        Some(())
+    }
+
+    /// Keeps the releases of the other members known, since raft's calls name none. Never ends.
+    pub(crate) async fn follow_releases(self, raft: Raft) {
+        loop {
+            let metrics = raft.server_metrics().borrow().clone();
+            let others = metrics
+                .membership_config
+                .nodes()
+                .filter(|it| *it.0 != metrics.id);
+            let others: Vec<String> = others.map(|(_, member)| member.addr.clone()).collect();
+            self.outdated.lock().retain(|addr, _| others.contains(addr));
+            join_all(others.iter().map(|addr| self.ask_release(addr))).await;
+            sleep(RELEASE_EVERY).await;
+        }
+    }
+
+    /// Refuses a raft call with the vote of an outdated member.
+    pub(crate) fn check_caller(&self, vote: &Vote) -> Result<(), Status> {
+        let caller = vote.leader_id.node_id;
+        if self.outdated.lock().values().any(|id| *id == caller) {
+            return Err(refusal_of(caller));
+        }
+        Ok(())
+    }
+
     pub(crate) fn peer(
         &self,
         addr: &str,
         lane: Lane,
     ) -> Result<PeerClient<MemberConnection>, Status> {
+        if let Some(id) = self.outdated.lock().get(addr) {
+            return Err(refusal_of(*id));
+        }
         Ok(PeerClient::new(self.connection(addr, lane)?)
             .max_decoding_message_size(PEER_MESSAGE_BYTES)
             .max_encoding_message_size(PEER_MESSAGE_BYTES))
@@ -142,10 +202,8 @@ impl PeerConnection {
         Ok(wire::RaftRequest { to, request })
     }
 
-    fn client(&self) -> Result<PeerClient<MemberConnection>, CallError> {
-        self.network
-            .peer(&self.addr, Lane::Raft)
-            .map_err(|status| away(&status))
+    fn client(&self) -> Result<PeerClient<MemberConnection>, Status> {
+        self.network.peer(&self.addr, Lane::Raft)
     }
 }
 
@@ -195,7 +253,7 @@ impl RaftNetwork<TypeConfig> for PeerConnection {
         _option: RPCOption,
     ) -> Result<VoteResponse<u64>, CallError> {
         let request = self.request(&rpc)?;
-        answer(self.client()?.vote(request).await)
+        answer(async { self.client()?.vote(request).await }.await)
     }
 
     async fn full_snapshot(
@@ -205,7 +263,7 @@ impl RaftNetwork<TypeConfig> for PeerConnection {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<u64>, StreamingError<TypeConfig, Fatal<u64>>> {
-        let sent = tokio::time::timeout(option.hard_ttl(), self.send(vote, snapshot));
+        let sent = timeout(option.hard_ttl(), self.send(vote, snapshot));
         let unreachable = |status: &Status| {
             StreamingError::Unreachable(Unreachable::new(&AnyError::error(status.message())))
         };
@@ -231,7 +289,7 @@ impl PeerConnection {
     ) -> Result<AppendEntriesResponse<u64>, CallError> {
         let (contacts, id) = (&self.network.contacts, self.to.id);
         contacts.record_append(id, &self.addr);
-        let mut called = self.client()?.append(request).await;
+        let mut called = async { self.client()?.append(request).await }.await;
         match &mut called {
             Ok(response) => {
                 let callers = response.get_mut().callers.take();

@@ -51,7 +51,7 @@ pub(crate) struct RaftMember {
     settings: MemberSettings,
     pub(crate) store: MemberStore,
     pub(crate) raft: Raft,
-    network: PeerNetwork,
+    pub(crate) network: PeerNetwork,
     callers: Callers,
     last_known: LastKnownState,
     metrics: MemberMetrics,

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::InterceptorLayer;
 
 use crate::monitor::MemberMonitor;
-use crate::raft_member::{MemberSettings, RaftMember};
+use crate::raft_member::{MemberSettings, RaftMember, spawn_until};
 use crate::store::{MemberStore, MemberStoreError};
 
 /// Name of the database in the member's directory.
@@ -134,6 +134,8 @@ impl Server {
         let _stop_helpers = stop.clone().drop_guard();
         let member = self.member;
         let proposer = member.start_helpers(&stop);
+        let (network, raft) = (member.network.clone(), member.raft.clone());
+        spawn_until(&stop, network.follow_releases(raft));
         let serving = tonic::transport::Server::builder()
             .layer(InterceptorLayer::new(SecretUse::of(&self.identity)))
             .add_routes(member.routes(proposer.clone(), &stop))

@@ -44,7 +44,7 @@ struct RelayTable {
 struct Follower {
     acknowledged: u64,
     trusts_until: Instant,
-    /// So it relays its own changes, too. Nodes of earlier releases do neither.
+    /// So it relays its own changes, too. A node that a leader of 1.0.0 has admitted may do neither.
     has_polled: bool,
 }
 

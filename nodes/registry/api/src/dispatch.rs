@@ -72,8 +72,13 @@ async fn respond(
     path: PathMatch,
     body: Incoming,
 ) -> Response<Body> {
-    if record_gateway(api, &request, &path) && acme_state::is_requested(&request) {
-        return Box::pin(acme_state::answer(api)).await;
+    if let Some(report) = gateway_report(api, &request, &path) {
+        if !api.gateways.record(report) {
+            return responses::outdated_gateway();
+        }
+        if acme_state::is_requested(&request) {
+            return Box::pin(acme_state::answer(api)).await;
+        }
     }
     if api.is_out_of_service(&path) {
         return error::unhealthy();
@@ -131,17 +136,12 @@ async fn respond(
     write(api, request, endpoint, body).await
 }
 
-/// Gateways report their state with each health check. Returns whether the request has a valid report.
-fn record_gateway(api: &Api, request: &ApiRequest, path: &PathMatch) -> bool {
-    if matches!(path, PathMatch::Endpoint(ApiEndpoint::Base))
-        && let Some(key) = &api.options.receipts
-        && let Some(value) = request.headers.get(GATEWAY_REPORT)
-        && let Some(report) = GatewayReport::read(value, key, api.options.telemetry.now())
-    {
-        api.gateways.record(report);
-        return true;
-    }
-    false
+/// Gateways report their state with each health check.
+fn gateway_report(api: &Api, request: &ApiRequest, path: &PathMatch) -> Option<GatewayReport> {
+    let is_check = matches!(path, PathMatch::Endpoint(ApiEndpoint::Base));
+    let key = api.options.receipts.as_ref().filter(|_| is_check)?;
+    let value = request.headers.get(GATEWAY_REPORT)?;
+    GatewayReport::read(value, key, api.options.telemetry.now())
 }
 
 impl Api {

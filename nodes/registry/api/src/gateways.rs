@@ -6,6 +6,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use roadstead_http_server::GatewayReport;
 use roadstead_ui::GatewayStatus;
+use roadstead_util::{OutdatedProcess, is_outdated};
 use tokio::time::Instant;
 
 /// Far more than a cluster has, also while all of them are replaced.
@@ -23,11 +24,17 @@ type GatewayReports = BTreeMap<String, (Instant, GatewayReport)>;
 pub(crate) struct Gateways(Mutex<GatewayReports>);
 
 impl Gateways {
-    pub(crate) fn record(&self, report: GatewayReport) {
-        let mut reports = self.recent();
-        if reports.len() < MAX_GATEWAYS || reports.contains_key(&report.name) {
+    /// Returns whether this node works with the gateway's release.
+    pub(crate) fn record(&self, report: GatewayReport) -> bool {
+        let (mut reports, is_refused) = (self.recent(), is_outdated(&report.version));
+        let known = reports.get(&report.name).map(|(_, known)| &known.version);
+        if reports.len() < MAX_GATEWAYS || known.is_some() {
+            if is_refused && known != Some(&report.version) {
+                tracing::error!("{}", OutdatedProcess(format!("gateway {}", report.name)));
+            }
             reports.insert(report.name.clone(), (Instant::now(), report));
         }
+        !is_refused
     }
 
     pub(crate) fn states(&self) -> Vec<GatewayStatus> {

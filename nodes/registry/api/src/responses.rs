@@ -88,6 +88,14 @@ pub(crate) fn set_digest(response: &mut Response<Body>, digest: &Digest) {
     set(response, CONTENT_DIGEST, digest.as_str());
 }
 
+/// Fails the health check of a gateway from before 1.0.0, which logs the status.
+pub(crate) fn outdated_gateway() -> Response<Body> {
+    plain(
+        StatusCode::UPGRADE_REQUIRED,
+        "upgrade through 1.0.0, or stop the cluster\n",
+    )
+}
+
 pub(crate) fn page_not_found() -> Response<Body> {
     plain(StatusCode::NOT_FOUND, "404 page not found\n")
 }

@@ -172,9 +172,8 @@ impl Backend {
     /// The backend of one of several nodes that serve the same store: it writes only while it holds this lease.
     #[must_use]
     pub fn with_lease(self, lease: Lease) -> Self {
-        let (held, invalidation) = (lease.clone(), self.collection.invalidation().clone());
-        let holds =
-            move || held.is_unlimited() || (held.is_held() && invalidation.is_cache_trusted());
+        let held = lease.clone();
+        let holds = move || held.is_held();
         self.cache.trust_while(TrustedWhile::new(holds));
         Self { lease, ..self }
     }

@@ -11,7 +11,6 @@ mod announced_removal;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -45,8 +44,6 @@ struct InvalidationState {
     metadata: Arc<dyn Metadata>,
     cache: Cache,
     in_flight: InFlightRequests,
-    /// Every node that holds a lease announces its deletions. Nodes of earlier versions do not.
-    all_nodes_announce: AtomicBool,
     progress: Mutex<Progress>,
     /// The last state that has been applied to the cache.
     applied: watch::Sender<Arc<InvalidationUpdate>>,
@@ -72,7 +69,6 @@ impl CacheInvalidation {
             metadata,
             cache,
             in_flight,
-            all_nodes_announce: AtomicBool::new(false),
             progress: Mutex::default(),
             applied: watch::Sender::default(),
             pauses: PauseDetector::default(),
@@ -81,11 +77,6 @@ impl CacheInvalidation {
 
     pub(crate) fn pauses(&self) -> &PauseDetector {
         &self.0.pauses
-    }
-
-    /// Whether a node that holds a lease may trust its cache.
-    pub(crate) fn is_cache_trusted(&self) -> bool {
-        self.0.all_nodes_announce.load(Ordering::SeqCst)
     }
 
     fn applied(&self) -> Arc<InvalidationUpdate> {
@@ -118,16 +109,8 @@ impl CacheInvalidation {
         if let Some(generation) = generation.filter(|new| state.redis_generation == Some(*new)) {
             cache.set_generation(generation, voided);
         }
-        self.set_applied(state);
-        Ok(())
-    }
-
-    fn set_applied(&self, state: InvalidationUpdate) {
-        let all_announce = !state.has_unannounced_node;
-        self.0
-            .all_nodes_announce
-            .store(all_announce, Ordering::SeqCst);
         self.0.applied.send_replace(Arc::new(state));
+        Ok(())
     }
 
     /// Removes objects from the cache, and keeps them out of it until the returned removals end.
@@ -155,9 +138,6 @@ impl CacheInvalidation {
         if progress.lease_count != lease_count || state.version <= before.version {
             return;
         }
-        if state.has_unannounced_node {
-            self.0.all_nodes_announce.store(false, Ordering::SeqCst);
-        }
         match &state.settled {
             None => self.0.cache.clear(),
             Some(settled) => {
@@ -184,7 +164,7 @@ impl CacheInvalidation {
         {
             self.0.cache.replace_generation(generation);
         }
-        self.set_applied(state);
+        self.0.applied.send_replace(Arc::new(state));
     }
 
     /// Applies and acknowledges the deletions of other nodes and their changes of tags, for ever.

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use anyhow::{Result, bail};
 use roadstead_metadata_client::{
     AUTH_ALLOWED_FOR, ClusterCommand, ClusterOutcome, Command, Metadata as _, Outcome,
-    RemoteMetadata, is_weaker_auth, outdated_members,
+    RemoteMetadata, is_weaker_auth,
 };
 use roadstead_util::system_clock;
 use serde_json::json;
@@ -13,9 +13,6 @@ use serde_json::json;
 use crate::output::{Output, rfc3339};
 
 pub(super) async fn run(remote: &RemoteMetadata, kind: &str, output: &Output) -> Result<ExitCode> {
-    if let Some(outdated) = outdated_members(remote, "auth").await? {
-        return Err(outdated.into());
-    }
     let allow = ClusterCommand::AllowAuth {
         kind: kind.to_owned(),
     };

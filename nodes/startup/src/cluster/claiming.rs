@@ -7,7 +7,8 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use bytes::Bytes;
 use roadstead_config::{Config, DriverKind};
 use roadstead_metadata_client::{
-    ClusterCommand, ClusterId, ClusterOutcome, Command, Metadata, NodeId, Outcome, RemoteMetadata,
+    BUDGET, ClusterCommand, ClusterId, ClusterOutcome, Command, Metadata, NodeId, Outcome,
+    RemoteMetadata,
 };
 use roadstead_storage_driver::claim::{Claim, ClaimLease, Claimant, ClaimedDriver, Liveness};
 use roadstead_storage_driver::layout::own;
@@ -40,7 +41,10 @@ pub(super) struct StorageClaiming {
 
 impl StorageClaiming {
     pub(super) async fn run(self, claimed: oneshot::Sender<Claim>) -> Result<JoiningNode> {
+        self.remote.check_releases(BUDGET).await?;
         let cluster = identify(&*self.remote).await?;
+        // The members may have started only now.
+        self.remote.check_releases(BUDGET).await?;
         self.remote.set_cluster(cluster);
         let last = self.start.as_ref().and_then(BucketStart::postponed);
         let last = last.filter(|last| last.cluster == cluster.to_string());

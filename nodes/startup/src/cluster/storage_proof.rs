@@ -4,11 +4,10 @@
 //! ```text
 //! /roadstead/joins/<node>.asks       written by the joining node
 //! /roadstead/joins/<node>.seen       written by a serving node
-//! /roadstead/joins/<node>.answers    this serving node answers; those of earlier releases do not
+//! /roadstead/joins/<node>.answers    this serving node answers
 //! /roadstead/joins/<node>.listens    the same in a bucket, where it looks only after a ring of the doorbell
 //! ```
-//! While only nodes of earlier releases serve, a renewal or an answer of their claim is the proof. A joining node of a
-//! release that does not ring takes that way, too, since it does not know `.listens`.
+//! The last two are for joining nodes of 1.0.0: without them, they accept a renewal of the claim, which a replica shows, too.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,7 +15,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use roadstead_metadata_client::{Metadata, NodeId, Nodes};
-use roadstead_storage_driver::claim::{Addressee, Doorbell, OwnerProbe};
+use roadstead_storage_driver::claim::{Addressee, Doorbell};
 use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{Driver, Put, StoreError};
 use tokio::time::{Instant, sleep, timeout};
@@ -69,25 +68,20 @@ impl StorageProof {
         }
     }
 
-    /// To be called before this node renews the claim: it would take its own renewals for those of others.
+    /// To be called before this node writes the claim.
     pub(super) async fn before_joining(&mut self) -> Result<()> {
-        let mut probe = None;
-        let proved = self.prove(Some(&mut probe)).await;
-        if let Some(probe) = probe {
-            let _or_the_next_owner = probe.end(&*self.store).await;
-        }
-        self.witnesses = proved?;
+        self.witnesses = self.prove().await?;
         Ok(())
     }
 
     /// Of nodes that joined an empty cluster at the same time, the later ones prove that they share the first one's
     /// storage.
     pub(super) async fn after_joining(&self) -> Result<()> {
-        self.prove(None).await.map(drop)
+        self.prove().await.map(drop)
     }
 
-    /// Returns the earlier nodes that share the storage. `probe` allows the proof by the claim.
-    async fn prove(&self, mut probe: Option<&mut Option<OwnerProbe>>) -> Result<BTreeSet<NodeId>> {
+    /// Returns the earlier nodes that share the storage.
+    async fn prove(&self) -> Result<BTreeSet<NodeId>> {
         let (mut silent, mut since) = (BTreeSet::new(), Instant::now());
         let mut rung: Option<Instant> = None;
         let proved = loop {
@@ -101,7 +95,7 @@ impl StorageProof {
             if others.is_empty() || !others.is_disjoint(&self.witnesses) {
                 break Some(others);
             }
-            let is_answered = self.is_answered(&others, probe.as_deref_mut()).await;
+            let is_answered = self.is_answered().await;
             if is_answered.with_context(|| self.setting.clone())? {
                 break Some(others);
             }
@@ -154,30 +148,13 @@ impl StorageProof {
     }
 
     /// Asks, unless the question is there.
-    async fn is_answered(
-        &self,
-        others: &BTreeSet<NodeId>,
-        probe: Option<&mut Option<OwnerProbe>>,
-    ) -> Result<bool> {
-        let files = self.files().await?;
-        let has = |node: &NodeId, kind: &str| files.contains(&format!("{node}.{kind}"));
-        if has(&self.node, SEEN) {
-            return Ok(true);
+    async fn is_answered(&self) -> Result<bool, StoreError> {
+        let (files, question) = (self.files().await?, format!("{}.{ASKS}", self.node));
+        let is_seen = files.contains(&format!("{}.{SEEN}", self.node));
+        if !is_seen && !files.contains(&question) {
+            self.write(&question).await?;
         }
-        if !has(&self.node, ASKS) {
-            self.write(&format!("{}.{ASKS}", self.node)).await?;
-        }
-        // A replica shows the renewals of a claim, too: they count only if no node can answer.
-        let answers = |node| has(node, ANSWERS) || has(node, LISTENS);
-        match probe.filter(|_| !others.iter().any(answers)) {
-            None => Ok(false),
-            Some(Some(probe)) => Ok(probe.is_alive(&*self.store).await?),
-            Some(none) => {
-                let host = crate::host_name();
-                *none = Some(OwnerProbe::begin(&*self.store, &host).await?);
-                Ok(false)
-            }
-        }
+        Ok(is_seen)
     }
 
     /// Answers joining nodes until the process ends.

@@ -20,7 +20,6 @@
 mod doorbell;
 mod guard;
 mod lease;
-mod probe;
 mod question;
 mod record;
 
@@ -35,7 +34,6 @@ pub use doorbell::{Addressee, Doorbell, IDLE_CHECK_INTERVAL};
 pub use guard::{ClaimGuard, ClaimedDriver};
 pub use lease::ClaimLease;
 use lease::UnreadName;
-pub use probe::OwnerProbe;
 use question::LivenessQuestion;
 use record::ClaimRecord;
 
@@ -264,7 +262,7 @@ impl Claim {
         };
         match record::read(&*self.store).await? {
             Some(other) if other.instance != record.instance => {
-                // Servers of earlier releases ask no questions: they take a name that is not renewed for a dead server's.
+                // Servers of commit 542cfdd ask no questions: they take a name that is not renewed for a dead server's.
                 // They read it with each beat, and end when it has changed.
                 let took_blindly = record.answers && !other.answers && self.lease.is_valid();
                 if !took_blindly {
@@ -272,11 +270,12 @@ impl Claim {
                 }
                 tracing::warn!(
                     host = other.host,
-                    "an older roadstead claimed the storage while this server uses it: taking the claim back, the older server stops"
+                    "an older roadstead claimed the storage while this server uses it: taking the claim back, the older server stops; \
+                     upgrade through 1.0.0, or stop the cluster"
                 );
             }
             Some(found) if found.answers && record.answers => return Ok(()),
-            // An operator may have removed the name, or a node of an earlier release has renewed it.
+            // An operator may have removed the name, or a refused node of that commit has renewed it.
             Some(_) | None => {}
         }
         Ok(record::write(&*self.store, &record).await?)

@@ -5,7 +5,7 @@ use tokio::time::timeout;
 
 use super::{JoinError, LeaseKeeper, NodeDescription, RENEW_WITHIN, Renewal};
 use crate::Unavailable;
-use crate::setting_change::{OutdatedMembers, outdated_members, steps};
+use crate::setting_change::steps;
 
 impl LeaseKeeper {
     /// Asks for a renewal, and follows the changes of settings in the answer.
@@ -69,35 +69,17 @@ impl LeaseKeeper {
         Ok(())
     }
 
-    /// Refuses a change of settings that must not be proposed. Returns the members that are too old for a change of
-    /// `auth`, if the older command may be tried: that succeeds when no other node runs.
-    pub(super) async fn check_change(
-        &self,
-        own: &str,
-        in_force: &str,
-    ) -> Result<Option<OutdatedMembers>, JoinError> {
-        // The cluster has changed since this process last held a lease: it must not take the change back, unless it is stricter.
+    /// If `auth` has changed since this process last held a lease, it must not take the change back, unless it is stricter.
+    pub(super) fn check_rejoin(&self, own: &str, in_force: &str) -> Result<(), JoinError> {
         let is_rejoin = self.epoch != 0;
         if own != in_force && is_rejoin && !self.brings_auth && !is_weaker_auth(in_force, own) {
             self.supersede();
             return Err(differs(vec!["auth".to_owned()], own, in_force));
         }
-        let has_previous = self.hooks.changes.previous_secret.is_some();
-        if !is_rolling_change(own, in_force) && !has_previous {
-            return Ok(None);
-        }
-        // The members have taken the newer command from this process before.
-        if is_rejoin && (has_previous || self.brings_auth) {
-            return Ok(None);
-        }
-        let setting = if has_previous { "http.secret" } else { "auth" };
-        match outdated_members(&*self.metadata, setting).await? {
-            Some(outdated) if has_previous => Err(outdated.into()),
-            outdated => Ok(outdated),
-        }
+        Ok(())
     }
 
-    /// An unchanged configuration uses the command that members of earlier releases know.
+    /// Only `JoinChanging` lets a node differ from those that run.
     pub(super) fn join_command(&self, over: u64, brings_auth: bool) -> Command {
         let NodeDescription {
             address,
@@ -127,7 +109,7 @@ impl LeaseKeeper {
 }
 
 /// Whether a node's kind of `auth` can replace the one in force while other nodes run. A weaker one needs all nodes
-/// stopped, and so no other command than in earlier releases.
+/// stopped.
 pub(super) fn is_rolling_change(own: &str, in_force: &str) -> bool {
     own != in_force && !is_weaker_auth(own, in_force)
 }

@@ -24,9 +24,8 @@ struct Service {
     is_away: AtomicBool,
     renewals: AtomicU64,
     proposed: Mutex<Vec<Command>>,
-    /// When each node renewed its lease; `None` as from a leader of an earlier release.
+    /// When each node renewed its lease; `None` as from a leader that has heard none.
     heard: Mutex<Option<BTreeMap<NodeId, Instant>>>,
-    members: Mutex<Vec<MemberAnswer>>,
 }
 
 impl Service {
@@ -37,7 +36,6 @@ impl Service {
             renewals: AtomicU64::new(0),
             proposed: Mutex::default(),
             heard: Mutex::new(Some(BTreeMap::new())),
-            members: Mutex::default(),
         })
     }
 
@@ -92,7 +90,7 @@ impl Metadata for Service {
         Ok(fleet)
     }
     async fn members(&self) -> Vec<MemberAnswer> {
-        self.members.lock().unwrap().clone()
+        Vec::new()
     }
     async fn secrets(&self) -> Result<SigningSecrets, Unavailable> {
         self.there()?.secrets().await

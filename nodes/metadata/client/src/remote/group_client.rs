@@ -263,10 +263,6 @@ impl GroupClient {
 
     /// Takes over the members that the leader reports.
     pub(super) fn set_members(&self, members: Vec<String>) {
-        // Earlier releases report none.
-        if members.is_empty() {
-            return;
-        }
         let mut state = self.state.lock();
         if state.members != members {
             let kept = |addr: &String| members.contains(addr) || self.configured.contains(addr);

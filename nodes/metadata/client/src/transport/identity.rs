@@ -161,24 +161,6 @@ impl ClusterIdentity {
         self
     }
 
-    /// Names its key neither as a client nor as a server, like earlier releases.
-    pub(super) fn of_earlier_release(secret: &[u8]) -> Self {
-        let identity = Self::from_secret(secret).unwrap();
-        let (keys, crypto) = (
-            identity.secret_keys().unwrap(),
-            provider::default_provider(),
-        );
-        let crypto = Arc::new(crypto);
-        let pinned = PinnedKey::new(Arc::clone(&keys), Arc::clone(&crypto)).without_authorities();
-        let server = server(&crypto)
-            .unwrap()
-            .with_client_cert_verifier(Arc::new(pinned))
-            .with_cert_resolver(Arc::<SecretKeys>::clone(&keys));
-        let mut client = ClientConfig::clone(&identity.client);
-        client.enable_sni = false;
-        Self::of(server, client, Some(keys))
-    }
-
     /// Presents the certificate of one secret, and signs with the key of another.
     pub(super) fn with_stolen_certificate(of: &[u8], mine: &[u8]) -> Self {
         let crypto = provider::default_provider();

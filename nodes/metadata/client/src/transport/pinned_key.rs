@@ -33,12 +33,6 @@ impl PinnedKey {
         }
     }
 
-    #[cfg(test)]
-    pub(super) fn without_authorities(mut self) -> Self {
-        self.authorities.clear();
-        self
-    }
-
     fn check(&self, certificate: &CertificateDer<'_>) -> Result<(), Error> {
         let presented = public_key(certificate).ok_or(CertificateError::BadEncoding)?;
         if self.keys.all().any(|key| key.public == presented) {

@@ -1,7 +1,7 @@
 //! The keys that are derived from `cluster.secret` and `cluster.previoussecret`, and the choice of one for a connection.
 //!
 //! Each side names its keys: the client in the server name, the server as the authorities that it accepts. Each side then
-//! presents the newest key that the other has named. Earlier releases name none, and get the oldest.
+//! presents the newest key that the other has named, or else its oldest.
 
 use std::sync::Arc;
 

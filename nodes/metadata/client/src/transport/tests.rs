@@ -122,7 +122,6 @@ async fn two_processes_connect_if_they_have_one_secret_in_common() {
     const NEXT: &[u8] = b"and then a third secret";
     let of = |secret, previous| ClusterIdentity::from_secrets(secret, previous).unwrap();
     let processes = [
-        (vec![SECRET], ClusterIdentity::of_earlier_release(SECRET)),
         (vec![SECRET], of(SECRET, None)),
         (vec![NEW, SECRET], of(NEW, Some(SECRET))),
         (vec![NEW], of(NEW, None)),

@@ -6,17 +6,16 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use openraft::CommittedLeaderId;
-use openraft::raft::{VoteRequest, VoteResponse};
 use roadstead_proto::metadata::v1 as wire;
 use tokio::time::timeout;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::VoterState;
 use crate::membership::MembershipAdmin;
 use crate::peer_network::{Lane, PeerNetwork, addressee};
 #[cfg(test)]
 use crate::simulation::{Mutant, is};
-use crate::types::{EncodingError, LogId, Member, Raft, Vote, decode, encode};
+use crate::types::{LogId, Member, Raft};
 
 /// A member grants pre-votes this long after the lease of its leader: later than a single lost heartbeat would cause, and
 /// a little before the first member asks.
@@ -61,7 +60,7 @@ pub(super) async fn ask_all(
     };
     let mut answers = FuturesUnordered::new();
     for (voter, member) in state.voters().filter(|(voter, _)| *voter != id) {
-        let asking = ask(network, state, &member.addr, question(voter, member));
+        let asking = ask(network, &member.addr, question(voter, member));
         answers.push(async move { (voter, timeout(ANSWER_WITHIN, asking).await) });
     }
     let (mut granted, mut both_ways) = (BTreeSet::from([id]), BTreeSet::from([id]));
@@ -89,30 +88,13 @@ fn is_quorum(state: &VoterState, members: &BTreeSet<u64>) -> bool {
     state.membership.get_joint_config().iter().all(is_majority)
 }
 
-/// A member of an earlier release knows no pre-vote. It gets a request for a vote that is lower than any other, and its
-/// refusal shows its own vote and log. That vote stays committed until its leader falls silent.
 async fn ask(
     network: &PeerNetwork,
-    state: &VoterState,
     addr: &str,
     question: wire::PreVoteRequest,
 ) -> Result<wire::PreVoteResponse, Status> {
-    let (mut peer, to) = (network.peer(addr, Lane::Raft)?, question.to.clone());
-    match peer.pre_vote(question).await {
-        Err(status) if status.code() == Code::Unimplemented => {}
-        answer => return answer.map(tonic::Response::into_inner),
-    }
-    let unfit = |error: EncodingError| Status::internal(error.to_string());
-    let request = encode(&VoteRequest::new(Vote::default(), None)).map_err(unfit)?;
-    let refusal = peer.vote(wire::RaftRequest { to, request }).await?;
-    let refusal: VoteResponse<u64> = decode(&refusal.into_inner().response).map_err(unfit)?;
-    // Without the last change of the group it may take itself for a learner, which never gives up its leader.
-    let has_leader = refusal.vote.is_committed() && refusal.last_log_id >= state.membership_log;
-    Ok(wire::PreVoteResponse {
-        granted: !has_leader && state.last_log >= refusal.last_log_id,
-        has_leader,
-        reaches_caller: true,
-    })
+    let mut peer = network.peer(addr, Lane::Raft)?;
+    Ok(peer.pre_vote(question).await?.into_inner())
 }
 
 /// Whether this member would vote for the caller now.

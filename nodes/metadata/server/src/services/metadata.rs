@@ -7,14 +7,14 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use futures::{Stream, stream};
 use roadstead_machine::{
-    ClusterOutcome, CollectionStamp, FormatError, Machine, NodeId, Outcome, Session, SessionId,
-    Timestamp, decode_command, decode_outcome, encode_access_tokens, encode_collection,
-    encode_invalidated, encode_nodes, encode_outcome, encode_session_status,
+    ClusterCommand, ClusterOutcome, CollectionStamp, Command, FormatError, Machine, NodeId,
+    Outcome, Session, SessionId, Timestamp, decode_command, encode_access_tokens,
+    encode_collection, encode_invalidated, encode_nodes, encode_outcome, encode_session_status,
 };
 use roadstead_metadata_client::{MAX_DEFERRED, SealedRecords, SigningSecrets};
 use roadstead_proto::metadata::v1 as wire;
 use roadstead_proto::metadata::v1::metadata_server::Metadata;
-use roadstead_util::{Clock, millis};
+use roadstead_util::{Clock, OutdatedProcess, is_outdated, millis};
 use tokio::time::{Instant, sleep};
 use tonic::{Request, Response, Status, Streaming};
 
@@ -63,11 +63,19 @@ impl MetadataService {
     }
 
     /// Logs an encoded command. The encoded outcome is empty if the deadline had passed.
-    async fn log(&self, encoded: &[u8], until: Timestamp) -> Result<Vec<u8>, Status> {
+    async fn log(
+        &self,
+        encoded: &[u8],
+        until: Timestamp,
+        relays_tags: bool,
+    ) -> Result<Vec<u8>, Status> {
         if encoded.len() > COMMAND_BYTES {
             return Err(Status::out_of_range("the command is too large"));
         }
         let command = decode_command(encoded).map_err(invalid)?;
+        if !relays_tags || joins_outdated(&command) {
+            return refuse_outdated(&command);
+        }
         let proposed = self.proposer.propose(command, encoded.len(), until).await;
         let outcome = proposed.map_err(|refusal| status_of(&refusal))?;
         let encoded = outcome.as_ref().map(encode_outcome).transpose();
@@ -100,11 +108,26 @@ impl MetadataService {
     }
 }
 
-fn has_joined(outcome: &[u8]) -> bool {
-    matches!(
-        decode_outcome(outcome),
-        Ok(Outcome::Cluster(ClusterOutcome::Joined { .. }))
-    )
+/// The last builds before 1.0.0 relay tags already.
+fn joins_outdated(command: &Command) -> bool {
+    use ClusterCommand::{Join, JoinChanging, JoinOver};
+    match command {
+        Command::Cluster(
+            Join { version, .. } | JoinOver { version, .. } | JoinChanging { version, .. },
+        ) => is_outdated(version),
+        _ => false,
+    }
+}
+
+/// Answers without a log entry. A starting node retries after any error, but ends at this outcome, and prints it.
+fn refuse_outdated(command: &Command) -> Result<Vec<u8>, Status> {
+    let refusal = OutdatedProcess("the caller of the metadata service".to_owned());
+    let Command::Cluster(_) = command else {
+        return Err(invalid(refusal));
+    };
+    tracing::warn!("{refusal}");
+    let settings = vec![refusal.to_string()];
+    encode_outcome(&Outcome::Cluster(ClusterOutcome::Refused { settings })).map_err(internal)
 }
 
 fn session_id(bytes: &[u8]) -> Result<SessionId, Status> {
@@ -149,13 +172,9 @@ impl Metadata for MetadataService {
         let until = Timestamp(if until == 0 { u64::MAX } else { until });
         // All are queued at once and in this order, so that they share a log entry.
         let commands = deferred.iter().chain([&command]);
-        let proposals = commands.map(|command| self.log(command, until));
+        let proposals = commands.map(|command| self.log(command, until, relays_tags));
         let mut outcomes = try_join_all(proposals).await?;
         let outcome = outcomes.pop().unwrap_or_default();
-        if !relays_tags && has_joined(&outcome) {
-            // A node of an earlier release: before it may move a tag, all others must have stopped trusting theirs.
-            self.tags.relay(Vec::new()).await?;
-        }
         Ok(Response::new(wire::ProposeResponse {
             outcome,
             present: self.present(),
@@ -248,6 +267,10 @@ impl Metadata for MetadataService {
             (machine.nodes().clone(), machine.secret_since(), change)
         };
         let (nodes, secret_since, change) = self.read(known).await?;
+        if let Some(node) = nodes.get(&node).filter(|node| is_outdated(&node.version)) {
+            let name = format!("the node at {}", node.address);
+            return Err(invalid(OutdatedProcess(name)));
+        }
         let renewal = self.leases.renew(node, epoch, received_at, &nodes);
         Ok(Response::new(wire::RenewResponse {
             held: renewal.is_some(),

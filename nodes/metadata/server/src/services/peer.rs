@@ -1,7 +1,7 @@
 //! Raft calls from other members. Each call names the incarnation of the receiver's disk. A member that lost its disk
 //! refuses them, so it never votes without the log that it had acknowledged.
 
-use openraft::raft::{AppendEntriesResponse, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
 use openraft::storage::Snapshot;
 use roadstead_proto::metadata::v1 as wire;
 use roadstead_proto::metadata::v1::peer_server::Peer;
@@ -15,7 +15,7 @@ use crate::peer_network::PeerNetwork;
 #[cfg(test)]
 use crate::simulation::{Mutant, is};
 use crate::store::MemberStore;
-use crate::types::{Raft, SnapshotMeta, Vote, decode, encode};
+use crate::types::{Raft, SnapshotMeta, TypeConfig, Vote, decode, encode};
 
 /// Bytes of a snapshot at most: it is held in memory.
 const SNAPSHOT_BYTES: usize = 1 << 30;
@@ -92,7 +92,8 @@ impl Peer for PeerService {
         &self,
         request: Request<wire::RaftRequest>,
     ) -> Result<Response<wire::RaftResponse>, Status> {
-        let rpc = self.received(request)?;
+        let rpc: AppendEntriesRequest<TypeConfig> = self.received(request)?;
+        self.network.check_caller(&rpc.vote)?;
         let appended = self.raft.append_entries(rpc).await.map_err(failed)?;
         if !matches!(appended, AppendEntriesResponse::HigherVote(_)) {
             self.network.contacts.record_call_from_leader();
@@ -116,8 +117,9 @@ impl Peer for PeerService {
         &self,
         request: Request<wire::RaftRequest>,
     ) -> Result<Response<wire::RaftResponse>, Status> {
-        let rpc = self.received(request)?;
-        // openraft's lease binds only followers. Members of earlier releases ask without a pre-vote.
+        let rpc: VoteRequest<u64> = self.received(request)?;
+        self.network.check_caller(&rpc.vote)?;
+        // openraft's lease binds only followers, and a request may arrive long after its pre-vote.
         if let Some(state) = VoterState::of(&self.raft).await
             && state.leads
         {
@@ -135,6 +137,7 @@ impl Peer for PeerService {
         let first = first.ok_or_else(|| Status::invalid_argument("an empty snapshot"))?;
         self.check(first.to.as_ref())?;
         let (vote, meta): (Vote, SnapshotMeta) = parse(&first.request)?;
+        self.network.check_caller(&vote)?;
         let mut snapshot = Box::new(first.content);
         while let Some(piece) = pieces.message().await? {
             if snapshot.len() + piece.content.len() > SNAPSHOT_BYTES {

@@ -126,10 +126,7 @@ impl LinkCache {
     /// A node with a lease must not have a link in its cache whose removal was answered.
     pub(super) fn check(&self, name: &str) {
         let (known, stored) = (self.0.known.lock(), self.0.store.lock());
-        let is_silent = self.0.told.borrow().has_unannounced_node;
-        if let Some(link) = known.believed.intersection(&stored.gone).next()
-            && !is_silent
-        {
+        if let Some(link) = known.believed.intersection(&stored.gone).next() {
             truth::violated(format_args!("{name} still caches the removed link {link}"));
         }
     }
@@ -187,11 +184,9 @@ impl LinkCache {
             let link = chance::within(0..LINKS);
             self.0.known.lock().asking = Some((link, self.0.store.has(link)));
             sleep(chance::millis(1..100)).await;
-            let is_silent = self.0.told.borrow().has_unannounced_node;
             let mut known = self.0.known.lock();
             if let Some((link, true)) = known.asking.take()
                 && lease.is_held()
-                && !is_silent
                 && !known.pending.contains(&link)
             {
                 known.believed.insert(link);

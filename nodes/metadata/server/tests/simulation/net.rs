@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use http::{Request, Response, Uri};
+use http::{Request, Response};
 use http_body_util::{BodyExt as _, Full};
 use parking_lot::{Mutex, MutexGuard};
 use roadstead_metadata_client::transport::{Connect, InvalidAddress, MemberConnection, Transport};
@@ -87,8 +87,6 @@ struct State {
     faults: NetworkFaults,
     /// Messages of past faults may arrive until then.
     held_until: Instant,
-    /// Members that know no pre-vote.
-    earlier: BTreeSet<String>,
     /// Calls that were sent, by receiver.
     calls: BTreeMap<String, u32>,
 }
@@ -105,7 +103,6 @@ impl Net {
             blocked: BTreeMap::new(),
             faults: NetworkFaults::calm(),
             held_until: Instant::now(),
-            earlier: BTreeSet::new(),
             calls: BTreeMap::new(),
         })))
     }
@@ -165,11 +162,6 @@ impl Net {
         state.faults == NetworkFaults::calm() && !is_late
     }
 
-    /// From now on the member answers a pre-vote as an unknown call.
-    pub(super) fn hide_pre_vote(&self, address: &str) {
-        self.state().earlier.insert(address.to_owned());
-    }
-
     pub(super) fn calls_to(&self, address: &str) -> u32 {
         self.state().calls.get(address).copied().unwrap_or(0)
     }
@@ -208,7 +200,7 @@ impl Net {
         !is_cut && !chance::percent(lost)
     }
 
-    async fn deliver(self, from: Process, to: String, mut request: Request<Full<Bytes>>) -> Answer {
+    async fn deliver(self, from: Process, to: String, request: Request<Full<Bytes>>) -> Answer {
         let lost = || BoxError::from(Status::unavailable("the connection broke"));
         if from.crashed.is_cancelled() {
             return Err(lost());
@@ -218,9 +210,6 @@ impl Net {
         if matches!(block, Some(Block::Drop)) || !self.travels(&from.name, &to).await {
             sleep(chance::millis(GIVEN_UP)).await;
             return Err(lost());
-        }
-        if self.state().earlier.contains(&to) && request.uri().path().ends_with("/PreVote") {
-            *request.uri_mut() = Uri::from_static("/roadstead.metadata.v1.Peer/Unknown");
         }
         let listening = self.state().listening.get(&to).cloned();
         let listening = listening.filter(|_| block.is_none());

@@ -142,31 +142,13 @@ fn a_follower_that_cannot_be_called_flaps_or_returns_causes_no_election() {
 }
 
 #[test]
-fn members_of_an_earlier_release_keep_a_working_leader_and_replace_a_lost_one() {
+fn a_member_that_skips_the_pre_vote_and_cannot_be_called_wins_no_election() {
     play(&[3], 0, async |scene| {
-        let (leader, upgraded, other) = (scene.leader().0, scene.follower(1), scene.follower(2));
-        for earlier in [leader, other] {
-            scene.world.downgrade(earlier);
-        }
-        scene.disturb_with(upgraded).await;
-        // The other follower misses the entries of a node, so only the upgraded member can win.
-        scene.block_calls(&scene.address(leader), other);
-        scene.world.start_nodes(1);
-        scene.pass(Duration::from_millis(800)).await;
-        scene.world.members[leader].crash(false);
-        scene.pass(LONG / 2).await;
-        assert_eq!(scene.leader().0, upgraded);
-    });
-}
-
-#[test]
-fn a_member_of_an_earlier_release_that_cannot_be_called_wins_no_election() {
-    play(&[3], 0, async |scene| {
-        let (before, earlier) = (scene.leader(), scene.follower(1));
-        scene.world.downgrade(earlier);
-        scene.block_all_calls(earlier);
+        let (before, follower) = (scene.leader(), scene.follower(1));
+        scene.world.skip_pre_vote(follower);
+        scene.block_all_calls(follower);
         scene.pass(LONG).await;
-        assert!(scene.world.members[earlier].term() > Some(before.1));
+        assert!(scene.world.members[follower].term() > Some(before.1));
         assert_eq!(scene.leader(), before);
     });
 }

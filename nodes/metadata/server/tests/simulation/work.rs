@@ -65,7 +65,7 @@ fn exclusion(command: &Command) -> Option<&'static str> {
             | ClusterCommand::Identify { .. }
             | ClusterCommand::ReplaceSecret { .. } => None,
             ClusterCommand::Join { .. } | ClusterCommand::RotateSecret { .. } => {
-                Some("only earlier releases send it")
+                Some("only logs from before 1.0.0 have it")
             }
             ClusterCommand::Drain { .. } => Some("only sets a flag"),
             ClusterCommand::JoinChanging { .. }

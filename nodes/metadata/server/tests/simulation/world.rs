@@ -118,10 +118,9 @@ impl World {
         }
     }
 
-    /// Lets a member act as an earlier release until it restarts: openraft's timer starts its elections.
-    pub(super) fn downgrade(&self, at: usize) {
+    /// Lets a member skip the pre-vote until it restarts: openraft's timer starts its elections.
+    pub(super) fn skip_pre_vote(&self, at: usize) {
         let member = &self.members[at];
-        self.net.hide_pre_vote(&member.address);
         let running = member.running.as_ref().expect("a running member");
         running.member.raft.runtime_config().elect(true);
     }

@@ -2,7 +2,6 @@
 
 pub(crate) mod test_cluster;
 
-use roadstead_metadata_client::{ClusterCommand, ConfigFingerprint, NodeId};
 use roadstead_oci::{Reference, Tag};
 use roadstead_storage_driver::{StoreError, layout};
 
@@ -310,44 +309,4 @@ async fn a_removal_whose_lease_expired_is_announced_again() {
         Err(RegistryError::BlobUnknown { .. })
     ));
     assert!(!other.has("blob").await);
-}
-
-#[tokio::test]
-async fn no_node_trusts_its_cache_beside_a_node_of_an_earlier_version() {
-    let cluster = TestCluster::new();
-    let one = cluster.start(1).await;
-    one.push("blob").await;
-    let warm = async || one.has("blob").await && cluster.count_requests(one.has("blob")).await == 0;
-    until("the blob is cached", warm).await;
-    // A node of an earlier version, which does not announce its deletions.
-    let join = Command::Cluster(ClusterCommand::Join {
-        node: NodeId([2; 16]),
-        address: "2:5000".to_owned(),
-        version: "0".to_owned(),
-        fingerprint: ConfigFingerprint {
-            store: "s".to_owned(),
-            secret: None,
-            authentication: "none".to_owned(),
-            redis: None,
-        },
-    });
-    cluster.metadata.propose(join).await.unwrap();
-    until("the store is read", async || {
-        cluster.count_requests(one.has("blob")).await > 0
-    })
-    .await;
-    let link = layout::layer_link(&name(), &digest("blob"));
-    cluster.store.remove(&link).await.unwrap();
-    assert!(!one.has("blob").await);
-    let leave = Command::Cluster(ClusterCommand::Leave {
-        node: NodeId([2; 16]),
-        epoch: 2,
-    });
-    cluster.metadata.propose(leave).await.unwrap();
-    one.push("another").await;
-    until("the new blob is cached", async || {
-        one.has("another").await && cluster.count_requests(one.has("another")).await == 0
-    })
-    .await;
-    assert!(!one.has("blob").await);
 }

@@ -19,7 +19,7 @@ pub const IDLE_CHECK_INTERVAL: Duration = Duration::from_mins(5);
 /// The server that has to look.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Addressee {
-    /// The server that takes commands. A node of an earlier release may remove the question first: ring again while waiting.
+    /// The server that takes commands. It may fail after it has removed the question: ring again while waiting.
     Leader,
     AnyServer,
 }

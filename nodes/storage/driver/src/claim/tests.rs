@@ -243,7 +243,7 @@ async fn an_answer_in_the_last_moment_keeps_the_claim() {
     assert!(timeout(BEAT * 2, first.keep()).await.is_err(), "still held");
 }
 
-/// Servers of the previous release renew their claim, and take one that is not renewed for a dead server's.
+/// Servers of commit 542cfdd renew their claim, and take one that is not renewed for a dead server's.
 #[tokio::test(start_paused = true)]
 async fn a_server_of_the_previous_release_ends_when_its_claim_is_taken_back() {
     let store = store();
@@ -268,7 +268,7 @@ async fn a_server_of_the_previous_release_ends_when_its_claim_is_taken_back() {
     kept.abort();
 }
 
-/// Nodes of a cluster share a claim. Those of the previous release renew it, and nodes of both keep it.
+/// Nodes of a cluster share a claim. Those of commit 542cfdd renew it, and nodes of both keep it.
 #[tokio::test(start_paused = true)]
 async fn nodes_of_two_releases_keep_one_claim() {
     let store = store();

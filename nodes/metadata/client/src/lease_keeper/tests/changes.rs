@@ -3,7 +3,7 @@
 use roadstead_machine::SecretId;
 
 use super::*;
-use crate::{PreviousSecret, StatusResponse};
+use crate::PreviousSecret;
 
 /// Joins as node `n`, with the generated secret as the previous one or without.
 async fn join(
@@ -26,24 +26,12 @@ async fn join(
 }
 
 #[tokio::test(start_paused = true)]
-async fn members_of_an_earlier_release_get_no_new_command() {
+async fn a_weaker_auth_needs_all_other_nodes_stopped() {
     let service = Service::new();
-    let old = ("meta-1:7000".to_owned(), Ok(StatusResponse::default()));
-    service.members.lock().unwrap().push(old);
-    join(&service, 1, "none", false).await.unwrap();
-    for (auth, has_previous) in [("none", true), ("htpasswd", false)] {
-        let refused = join(&service, 2, auth, has_previous).await.unwrap_err();
-        let told = refused.to_string();
-        assert!(told.contains("at meta-1:7000. Upgrade them"), "{told}");
-    }
     join(&service, 1, "htpasswd", false).await.expect("alone");
     let told = join(&service, 2, "none", false).await.unwrap_err();
     assert!(told.to_string().contains("stop all nodes"), "{told}");
     join(&service, 1, "none", false).await.expect("alone");
-    for command in service.proposed.lock().unwrap().iter() {
-        let is_known = matches!(command, Command::Cluster(ClusterCommand::JoinOver { .. }));
-        assert!(is_known, "{command:?}");
-    }
 }
 
 #[tokio::test(start_paused = true)]
