@@ -20,7 +20,6 @@ mod renewal_info;
 mod service;
 mod store;
 
-use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -78,11 +77,12 @@ pub enum ChallengeMethod {
 }
 
 /// Where account, order and certificate are stored.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
 pub enum AcmeStorage {
     /// A file, or a directory. Several processes may share it.
     Path(PathBuf),
     /// The metadata service of a cluster, encrypted with a key that is derived from this secret.
+    #[debug("Cluster")]
     Cluster {
         metadata: Arc<dyn Metadata>,
         secret: Vec<u8>,
@@ -126,15 +126,6 @@ impl ExternalAccountBinding {
         let key = URL_SAFE_NO_PAD.decode(self.key.trim_end_matches('='));
         let key = key.map_err(|_encoding| AcmeError::ExternalKey)?;
         Ok(ExternalAccountKey::new(self.key_id.clone(), &key))
-    }
-}
-
-impl fmt::Debug for AcmeStorage {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Path(path) => f.debug_tuple("Path").field(path).finish(),
-            Self::Cluster { .. } => f.debug_struct("Cluster").finish_non_exhaustive(),
-        }
     }
 }
 

@@ -73,10 +73,7 @@ impl Acme {
         }
         let authorities = options.directory_ca.clone();
         let trust = tokio::task::spawn_blocking(move || trust(authorities.as_deref()));
-        let ended = |ended: tokio::task::JoinError| DocumentStoreError::Unavailable {
-            reason: ended.to_string(),
-        };
-        let trust = trust.await.map_err(ended)??;
+        let trust = trust.await.map_err(DocumentStoreError::Task)??;
         let store = open_store(&options).await?;
         let inner = Arc::new(AcmeService {
             store,
@@ -150,11 +147,7 @@ fn trust(directory_ca: Option<&Path>) -> Result<TlsTrust, AcmeError> {
 async fn open_store(options: &AcmeOptions) -> Result<Box<dyn DocumentStore>, DocumentStoreError> {
     match options.storage.clone() {
         AcmeStorage::Path(path) => {
-            let opened = tokio::task::spawn_blocking(move || DocumentFile::open(&path)).await;
-            let opened = opened.unwrap_or_else(|ended| {
-                let reason = ended.to_string();
-                Err(DocumentStoreError::Unavailable { reason })
-            });
+            let opened = tokio::task::spawn_blocking(move || DocumentFile::open(&path)).await?;
             Ok(Box::new(opened?))
         }
         AcmeStorage::Cluster {

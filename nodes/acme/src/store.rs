@@ -80,6 +80,10 @@ pub enum DocumentStoreError {
     /// A later attempt may succeed.
     #[error("{reason}")]
     Unavailable { reason: String },
+    #[error(transparent)]
+    Task(#[from] tokio::task::JoinError),
+    #[error(transparent)]
+    Metadata(#[from] roadstead_metadata_client::Unavailable),
     #[error("the ACME state cannot be written: {0}")]
     Unwritable(String),
     /// Another process wrote it with another `encryptionkey` or `cluster.secret`.

@@ -118,10 +118,7 @@ fn exposition(sources: DebugSources) -> roadstead_api::MetricsText {
             metrics.set_mirror_space(&mirror.mirror, &mirror.upstream, space);
         }
         let stats = registry.content.backend.cache.stats();
-        metrics.set_cache_size(
-            stats.descriptor_bytes + stats.manifest_bytes,
-            stats.evictions,
-        );
+        metrics.set_cache_size(stats.bytes, stats.evictions);
         metrics.render()
     })
 }

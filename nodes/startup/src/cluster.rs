@@ -30,7 +30,6 @@ use uuid::Uuid;
 use super::storage::{self, BucketStart, OpenStorage, SharedStorage};
 use claiming::StorageClaiming;
 pub use cold_start::{ColdNode, ColdStart};
-use metadata_gate::MetadataGate;
 use record_writer::RecordWriter;
 use start_records::SecretsCopy;
 use storage_proof::StorageProof;
@@ -38,7 +37,6 @@ use user_comparison::UserComparison;
 
 mod claiming;
 mod cold_start;
-mod metadata_gate;
 mod node_id;
 mod record_writer;
 mod start_records;
@@ -100,7 +98,7 @@ pub async fn open(config: &Config) -> Result<OpenStorage> {
     } = storage::shared(config).await?;
     let bucket = start.as_ref().map(|start| start.driver.clone());
     let (claim_lease, (claimed, claim)) = (ClaimLease::pending(), oneshot::channel());
-    let gate = Arc::new(MetadataGate::closed(Arc::clone(&remote)));
+    let gate = Arc::new(remote.closed());
     let mut cold_start = ColdStart::watch(config, &remote, &driver, first_check);
     let id = node_id::new()?;
     let claiming = StorageClaiming {

@@ -5,6 +5,7 @@ mod buffers;
 mod bytes;
 mod clock;
 mod error_chain;
+mod forward_writes;
 mod masking;
 mod plural;
 mod private_file;

@@ -1,11 +1,12 @@
 //! The section `cluster`: the credentials of a process, and its client of the metadata service.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use roadstead_config::{ClusterCredentials, ClusterSettings, Config};
 use roadstead_metadata_client::transport::{ClusterIdentity, IdentityFiles};
-use roadstead_metadata_client::{RemoteMetadata, RemoteOptions, boot_clock};
+use roadstead_metadata_client::{RemoteMetadata, boot_clock};
 
 /// Whether the configuration names a metadata service.
 pub fn is_cluster(config: &Config) -> bool {
@@ -15,12 +16,10 @@ pub fn is_cluster(config: &Config) -> bool {
 
 /// A client of the metadata service, which retries a call for the time `budget`.
 pub fn client(config: &Config, budget: Duration) -> Result<RemoteMetadata> {
-    let options = RemoteOptions {
-        members: members(config)?,
-        identity: identity(config.cluster.as_ref())?,
-        budget,
-    };
-    Ok(RemoteMetadata::build(options, boot_clock())?)
+    let members = members(config)?;
+    let identity = Arc::new(identity(config.cluster.as_ref())?);
+    let client = RemoteMetadata::over(identity, members, budget, boot_clock());
+    Ok(client?)
 }
 
 /// The credentials of a process of the cluster. They are mandatory.

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use roadstead_metadata_client::transport::ClusterIdentity;
 use roadstead_metadata_client::{
-    BUDGET, Command as Proposal, Metadata as _, Outcome, RemoteMetadata, RemoteOptions, Segment,
-    SessionId, SessionOrigin, Timestamp, boot_clock,
+    BUDGET, Command as Proposal, Metadata as _, Outcome, RemoteMetadata, Segment, SessionId,
+    SessionOrigin, Timestamp, boot_clock,
 };
 use roadstead_oci::{Algorithm, Hasher};
 use roadstead_tests::process::Process;
@@ -182,12 +182,8 @@ impl Group {
 
 /// A client of these members.
 pub(crate) fn remote_of(members: Vec<String>) -> Arc<RemoteMetadata> {
-    let options = RemoteOptions {
-        members,
-        identity: ClusterIdentity::from_secret(SECRET.as_bytes()).expect("an identity"),
-        budget: BUDGET,
-    };
-    Arc::new(RemoteMetadata::build(options, boot_clock()).expect("a client"))
+    let identity = Arc::new(ClusterIdentity::from_secret(SECRET.as_bytes()).expect("an identity"));
+    Arc::new(RemoteMetadata::over(identity, members, BUDGET, boot_clock()).expect("a client"))
 }
 
 /// A writer that sends each proposal after the response to the previous one, and retries without a response.

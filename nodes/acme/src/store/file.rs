@@ -102,11 +102,7 @@ impl DocumentFile {
         work: impl FnOnce(&mut LockedFile) -> Result<T, DocumentStoreError> + Send + 'static,
     ) -> Result<T, DocumentStoreError> {
         let file = Arc::clone(&self.file);
-        let worked = spawn_blocking(move || work(&mut file.lock()));
-        worked.await.unwrap_or_else(|ended| {
-            let reason = ended.to_string();
-            Err(DocumentStoreError::Unavailable { reason })
-        })
+        spawn_blocking(move || work(&mut file.lock())).await?
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use roadstead_metadata_client::{
     CertificateCommand, CertificateOutcome, CertificateStatus, Command, Metadata, NodeId, Outcome,
-    RecordId, Unavailable,
+    RecordId,
 };
 
 use super::DocumentStoreError;
@@ -119,10 +119,7 @@ impl RecordClient {
         command: CertificateCommand,
     ) -> Result<CertificateOutcome, DocumentStoreError> {
         let proposed = self.metadata.propose(Command::Certificates(command)).await;
-        let unavailable = |error: Unavailable| DocumentStoreError::Unavailable {
-            reason: error.to_string(),
-        };
-        match proposed.map_err(unavailable)? {
+        match proposed? {
             Outcome::Certificates(outcome) => Ok(outcome),
             other => Err(DocumentStoreError::Unavailable {
                 reason: format!("the metadata service answered {other:?}"),

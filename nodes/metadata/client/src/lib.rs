@@ -44,17 +44,15 @@ pub use lease_keeper::{
     SecretsHook,
 };
 pub use local::{LocalMetadata, LogLocation, LogOpenError, read_state};
-pub use metered::{MeteredMetadata, ProposalMeter, ProposalSample};
+pub use metered::{ProposalMeter, ProposalSample};
 pub use remote::{
-    AdminError, BUDGET, CLOCKS_APART, CLUSTER, LEADER, LastKnown, RemoteMetadata, RemoteOptions,
-    RemoteStats, wrong_clocks,
+    AdminError, BUDGET, CLOCKS_APART, CLUSTER, LEADER, LastKnown, RemoteMetadata, RemoteStats,
+    wrong_clocks,
 };
 pub use roadstead_machine::{
-    AUTH_ALLOWED_FOR, MAX_ACCESS_TOKEN_TEXT, MAX_ACCESS_TOKENS, NO_AUTH, SecretId, is_weaker_auth,
-};
-pub use roadstead_machine::{
+    AUTH_ALLOWED_FOR, MAX_ACCESS_TOKEN_TEXT, MAX_ACCESS_TOKENS, NO_AUTH, SecretId,
     decode_access_tokens, decode_command, decode_nodes, decode_outcome, encode_access_tokens,
-    encode_command, encode_nodes, encode_outcome,
+    encode_command, encode_nodes, encode_outcome, is_weaker_auth,
 };
 pub use roadstead_proto::metadata::v1::{
     Certificate, DropTagsRequest, Member, PollTagsRequest, PollTagsResponse, RelayPosition,
@@ -83,6 +81,9 @@ pub trait Metadata: Send + Sync + fmt::Debug {
         due.cancelled().await;
         self.propose(command).await
     }
+
+    /// Reports each later proposal of this client. Only the first call has an effect.
+    fn measure(&self, _meter: ProposalMeter) {}
 
     /// The status of a recorded session; never older than any earlier answer to this client.
     async fn session(&self, id: SessionId) -> Result<Option<SessionStatus>, Unavailable>;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::RwLock;
 use roadstead_machine::{
     AccessTokens, CollectionStamp, CollectionState, Command, InvalidationUpdate, Machine, NodeId,
     Outcome, Segment, Session, SessionId, SessionStatus, Timestamp,
@@ -18,9 +18,10 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use crate::deferred::{DeferredProposals, QueuedProposal};
+use crate::deferred::QueuedProposal;
 pub use crate::journal::LogLocation;
 use crate::journal::{Journal, JournalError};
+use crate::metered::{ProposalMeter, Proposals};
 use writer::{JournalWriter, StateVersions};
 
 use crate::{ClusterView, MemberAnswer, Metadata, Renewal, SigningSecrets, Unavailable};
@@ -62,11 +63,11 @@ pub fn read_state(path: &Path) -> Result<Vec<u8>, LogOpenError> {
 #[debug("LocalMetadata")]
 pub struct LocalMetadata {
     machine: Arc<RwLock<Machine>>,
-    proposals: mpsc::Sender<Vec<QueuedProposal>>,
-    deferred: DeferredProposals,
+    queue: mpsc::Sender<Vec<QueuedProposal>>,
+    proposals: Proposals,
     clock: Clock,
     published: watch::Receiver<StateVersions>,
-    writer: Mutex<Option<std::thread::JoinHandle<()>>>,
+    writer: std::thread::JoinHandle<()>,
 }
 
 impl LocalMetadata {
@@ -98,20 +99,20 @@ impl LocalMetadata {
             .map_err(|error| failed(error.into()))?;
         Ok(Self {
             machine,
-            proposals,
-            deferred: DeferredProposals::default(),
+            queue: proposals,
+            proposals: Proposals::default(),
             clock,
             published,
-            writer: Mutex::new(Some(thread)),
+            writer: thread,
         })
     }
 
     async fn propose_now(&self, command: Command) -> Result<Outcome, Unavailable> {
         let (answer, outcome) = oneshot::channel();
-        let mut proposals = self.deferred.take();
+        let mut proposals = self.proposals.deferred.take();
         proposals.push((command, answer));
         let stopped = || Unavailable::because("it has stopped");
-        let queued = self.proposals.send(proposals).await;
+        let queued = self.queue.send(proposals).await;
         queued.map_err(|_stopped| stopped())?;
         outcome.await.map_err(|_stopped| stopped())?
     }
@@ -138,9 +139,8 @@ impl LocalMetadata {
 
     /// Stops the writing thread and closes the log; blocks until all queued proposals are written.
     pub fn close(self) {
-        drop(self.proposals);
-        let writer = self.writer.lock().take();
-        if writer.is_some_and(|writer| writer.join().is_err()) {
+        drop(self.queue);
+        if self.writer.join().is_err() {
             tracing::error!("the thread that writes the metadata log has failed");
         }
     }
@@ -149,10 +149,8 @@ impl LocalMetadata {
 #[async_trait]
 impl Metadata for LocalMetadata {
     async fn propose(&self, command: Command) -> Result<Outcome, Unavailable> {
-        match self.deferred.defer_finish(&command).await {
-            Some(outcome) => outcome,
-            None => self.propose_now(command).await,
-        }
+        let send = |command| self.propose_now(command);
+        self.proposals.propose(command, None, send).await
     }
 
     async fn propose_by(
@@ -160,14 +158,17 @@ impl Metadata for LocalMetadata {
         command: Command,
         due: &CancellationToken,
     ) -> Result<Outcome, Unavailable> {
-        match self.deferred.defer(&command, due.cancelled()).await {
-            Some(outcome) => outcome,
-            None => self.propose_now(command).await,
-        }
+        let send = |command| self.propose_now(command);
+        self.proposals.propose(command, Some(due), send).await
+    }
+
+    fn measure(&self, meter: ProposalMeter) {
+        let _first = self.proposals.meter.set(meter);
     }
 
     async fn session(&self, id: SessionId) -> Result<Option<SessionStatus>, Unavailable> {
-        self.deferred.flush(id, |it| self.propose_now(it)).await?;
+        let send = |command| self.propose_now(command);
+        self.proposals.deferred.flush(id, send).await?;
         Ok(self.read(|machine| machine.session(id).map(Session::status)))
     }
 

@@ -1,22 +1,15 @@
 //! Measures the proposals of a metadata service.
 
-use std::fmt;
-use std::sync::Arc;
+use std::pin::pin;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use async_trait::async_trait;
-use roadstead_machine::{
-    AccessTokens, CollectionStamp, CollectionState, Command, InvalidationUpdate, NodeId, Outcome,
-    Segment, SessionId, SessionStatus, Timestamp,
-};
-use roadstead_util::Clock;
+use roadstead_machine::{Command, Outcome};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::{
-    ClusterView, DropTagsRequest, MemberAnswer, Metadata, PollTagsRequest, PollTagsResponse,
-    Renewal, SigningSecrets, Unavailable,
-};
+use crate::Unavailable;
+use crate::deferred::DeferredProposals;
 
 /// One proposal: the labels of its command and outcome, and its duration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,141 +27,50 @@ pub type ProposalMeter = Arc<dyn Fn(ProposalSample) + Send + Sync>;
 /// Outcome label of a failed proposal.
 const UNAVAILABLE: &str = "unavailable";
 
-pub struct MeteredMetadata {
-    metadata: Arc<dyn Metadata>,
-    meter: ProposalMeter,
+/// The steps of a proposal that the local and the remote service share.
+#[derive(Default)]
+pub(crate) struct Proposals {
+    pub(crate) deferred: DeferredProposals,
+    pub(crate) meter: OnceLock<ProposalMeter>,
 }
 
-impl MeteredMetadata {
-    pub fn new(metadata: Arc<dyn Metadata>, meter: ProposalMeter) -> Self {
-        Self { metadata, meter }
-    }
-
-    fn record(
-        &self,
-        command: &'static str,
-        outcome: &Result<Outcome, Unavailable>,
-        took: Duration,
-    ) {
-        (self.meter)(ProposalSample {
-            command,
-            outcome: outcome.as_ref().map_or(UNAVAILABLE, Outcome::name),
-            sessions: outcome.as_ref().map_or(0, Outcome::sessions),
-            took,
-        });
-    }
-}
-
-impl fmt::Debug for MeteredMetadata {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("MeteredMetadata")
-            .field(&self.metadata)
-            .finish()
-    }
-}
-
-#[async_trait]
-#[deny(clippy::missing_trait_methods)]
-impl Metadata for MeteredMetadata {
-    async fn propose(&self, command: Command) -> Result<Outcome, Unavailable> {
-        let (name, begun) = (command.name(), Instant::now());
-        let outcome = self.metadata.propose(command).await;
-        self.record(name, &outcome, begun.elapsed());
-        outcome
-    }
-
-    /// Measures the time after the command was due, which is none if it was logged before.
-    async fn propose_by(
+impl Proposals {
+    /// Calls `send`, unless another proposal takes the command along. Measures the time after the command was due.
+    pub(crate) async fn propose<F: Future<Output = Result<Outcome, Unavailable>>>(
         &self,
         command: Command,
-        due: &CancellationToken,
+        due: Option<&CancellationToken>,
+        send: impl FnOnce(Command) -> F,
     ) -> Result<Outcome, Unavailable> {
         let name = command.name();
-        let mut proposal = self.metadata.propose_by(command, due);
-        let early = due.run_until_cancelled(&mut proposal).await;
+        let mut proposal = pin!(async {
+            let taken_along = match due {
+                Some(due) => self.deferred.defer(&command, due.cancelled()).await,
+                None => self.deferred.defer_finish(&command).await,
+            };
+            match taken_along {
+                Some(outcome) => outcome,
+                None => send(command).await,
+            }
+        });
+        let early = match due {
+            Some(due) => due.run_until_cancelled(&mut proposal).await,
+            None => None,
+        };
         let begun = Instant::now();
         let outcome = match early {
             Some(outcome) => outcome,
             None => proposal.await,
         };
-        self.record(name, &outcome, begun.elapsed());
+        if let Some(meter) = self.meter.get() {
+            meter(ProposalSample {
+                command: name,
+                outcome: outcome.as_ref().map_or(UNAVAILABLE, Outcome::name),
+                sessions: outcome.as_ref().map_or(0, Outcome::sessions),
+                took: begun.elapsed(),
+            });
+        }
         outcome
-    }
-
-    async fn session(&self, id: SessionId) -> Result<Option<SessionStatus>, Unavailable> {
-        self.metadata.session(id).await
-    }
-
-    async fn segments(&self, id: SessionId) -> Result<Vec<Segment>, Unavailable> {
-        self.metadata.segments(id).await
-    }
-
-    async fn open_sessions(&self) -> Result<usize, Unavailable> {
-        self.metadata.open_sessions().await
-    }
-
-    async fn is_fresh(&self, opened: Timestamp) -> Result<bool, Unavailable> {
-        self.metadata.is_fresh(opened).await
-    }
-
-    async fn unheld(&self, staging_keys: Vec<String>) -> Result<Vec<String>, Unavailable> {
-        self.metadata.unheld(staging_keys).await
-    }
-
-    async fn renew(&self, node: NodeId, epoch: u64) -> Result<Renewal, Unavailable> {
-        self.metadata.renew(node, epoch).await
-    }
-
-    async fn cluster_view(&self) -> Result<ClusterView, Unavailable> {
-        self.metadata.cluster_view().await
-    }
-
-    async fn members(&self) -> Vec<MemberAnswer> {
-        self.metadata.members().await
-    }
-
-    async fn secrets(&self) -> Result<SigningSecrets, Unavailable> {
-        self.metadata.secrets().await
-    }
-
-    async fn collection(
-        &self,
-        known: Option<CollectionStamp>,
-        wait: Duration,
-    ) -> Result<Option<CollectionState>, Unavailable> {
-        self.metadata.collection(known, wait).await
-    }
-
-    async fn invalidations(
-        &self,
-        known: Option<u64>,
-        wait: Duration,
-    ) -> Result<Option<InvalidationUpdate>, Unavailable> {
-        self.metadata.invalidations(known, wait).await
-    }
-
-    async fn access_tokens(
-        &self,
-        known: Option<u64>,
-        wait: Duration,
-    ) -> Result<Option<AccessTokens>, Unavailable> {
-        self.metadata.access_tokens(known, wait).await
-    }
-
-    async fn poll_tags(&self, poll: PollTagsRequest) -> Result<PollTagsResponse, Unavailable> {
-        self.metadata.poll_tags(poll).await
-    }
-
-    async fn drop_tags(&self, tags: DropTagsRequest) -> Result<(), Unavailable> {
-        self.metadata.drop_tags(tags).await
-    }
-
-    fn clock(&self) -> Clock {
-        self.metadata.clock()
-    }
-
-    async fn now(&self) -> Result<Timestamp, Unavailable> {
-        self.metadata.now().await
     }
 }
 
@@ -177,17 +79,17 @@ mod tests {
     use std::sync::Mutex;
 
     use super::*;
-    use crate::{LocalMetadata, LogLocation, SessionOrigin};
+    use crate::{LocalMetadata, LogLocation, Metadata as _, SessionId, SessionOrigin, Timestamp};
     use roadstead_oci::{Algorithm, Hasher};
     use roadstead_util::system_clock;
 
     #[tokio::test]
     async fn each_proposal_is_measured_with_its_outcome() {
-        let local = LocalMetadata::open(LogLocation::Memory, system_clock()).unwrap();
+        let metered = LocalMetadata::open(LogLocation::Memory, system_clock()).unwrap();
         let samples = Arc::new(Mutex::new(Vec::new()));
         let sink = Arc::clone(&samples);
         let meter: ProposalMeter = Arc::new(move |decision| sink.lock().unwrap().push(decision));
-        let metered = MeteredMetadata::new(Arc::new(local), meter);
+        metered.measure(meter);
         let secret = vec![1; 32];
         let adopted = metered.propose(Command::AdoptSecret { secret }).await;
         assert!(adopted.is_ok());

@@ -10,6 +10,7 @@ mod retry;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -22,6 +23,7 @@ use roadstead_machine::{
 use roadstead_proto::metadata::v1 as wire;
 use roadstead_util::{Clock, random_bytes};
 use tokio_util::sync::CancellationToken;
+use tonic::Status;
 
 use self::cluster_clock::ClusterClock;
 pub use self::cluster_clock::{CLOCKS_APART, wrong_clocks};
@@ -32,23 +34,12 @@ use self::leader_clock::LeaderClock;
 pub use self::retry::LEADER;
 use self::retry::admin_error;
 use crate::boot_clock::BootClock;
-use crate::deferred::DeferredProposals;
 use crate::lease_keeper::RENEW_WITHIN;
-use crate::transport::{ClusterIdentity, Connect, InvalidAddress};
+use crate::metered::{ProposalMeter, Proposals};
+use crate::transport::{Connect, InvalidAddress};
 use crate::{
     ClusterView, MemberAnswer, Metadata, Renewal, SigningSecret, SigningSecrets, Unavailable,
 };
-
-/// Members, credentials and retry budget.
-#[derive(Debug, Clone)]
-pub struct RemoteOptions {
-    /// `host:port` of members, of which at least one must be running at the first call. The leader then reports the
-    /// current members.
-    pub members: Vec<String>,
-    pub identity: ClusterIdentity,
-    /// Time for one call with its retries. An election takes less.
-    pub budget: Duration,
-}
 
 /// Longer than two elections, shorter than registry clients wait.
 pub const BUDGET: Duration = Duration::from_secs(10);
@@ -66,26 +57,28 @@ pub struct RemoteStats {
 #[derive(derive_more::Debug)]
 #[debug("RemoteMetadata")]
 pub struct RemoteMetadata {
-    group: GroupClient,
-    clock: LeaderClock,
+    group: Arc<GroupClient>,
+    clock: Arc<LeaderClock>,
+    is_open: AtomicBool,
     cluster_clock: Arc<ClusterClock>,
-    deferred: DeferredProposals,
+    proposals: Proposals,
     budget: Duration,
+}
+
+/// One attempt of a call with a single response. Each attempt makes its request anew.
+macro_rules! unary {
+    ($method:ident, $request:expr) => {
+        |mut member: MemberClient| {
+            let request = $request;
+            async move { Ok(member.$method(request).await?.into_inner()) }
+        }
+    };
 }
 
 impl RemoteMetadata {
     /// Builds the client without connecting, so that a node can start while the service is away. Must be called in a
-    /// runtime.
-    pub fn build(options: RemoteOptions, elapsed: BootClock) -> Result<Self, InvalidAddress> {
-        let RemoteOptions {
-            members,
-            identity,
-            budget,
-        } = options;
-        Self::over(Arc::new(identity), members, budget, elapsed)
-    }
-
-    /// As [`Self::build`], with any connector.
+    /// runtime. One of `members` must run at the first call; the leader then reports the current ones. `budget` is the time
+    /// for one call with its retries.
     pub fn over(
         connector: Arc<dyn Connect>,
         members: Vec<String>,
@@ -93,12 +86,43 @@ impl RemoteMetadata {
         elapsed: BootClock,
     ) -> Result<Self, InvalidAddress> {
         Ok(Self {
-            group: GroupClient::new(members, connector)?,
+            group: Arc::new(GroupClient::new(members, connector)?),
             cluster_clock: Arc::new(ClusterClock::new(Arc::clone(&elapsed))),
-            clock: LeaderClock::new(elapsed),
-            deferred: DeferredProposals::default(),
+            clock: Arc::new(LeaderClock::new(elapsed)),
+            is_open: AtomicBool::new(true),
+            proposals: Proposals::default(),
             budget,
         })
+    }
+
+    /// A second client on the same connections, whose calls to the leader fail until [`Self::open`]. A node must first know
+    /// that the service is the one of its storage: it could copy access tokens to another cluster, or accept those of another.
+    #[must_use]
+    pub fn closed(&self) -> Self {
+        Self {
+            group: Arc::clone(&self.group),
+            clock: Arc::clone(&self.clock),
+            is_open: AtomicBool::new(false),
+            cluster_clock: Arc::clone(&self.cluster_clock),
+            proposals: Proposals::default(),
+            budget: self.budget,
+        }
+    }
+
+    pub fn open(&self) {
+        self.is_open.store(true, Ordering::Release);
+    }
+
+    fn leader(&self) -> Result<&GroupClient, Unavailable> {
+        let open = self.is_open.load(Ordering::Acquire).then_some(&*self.group);
+        open.ok_or_else(|| Unavailable::because("this node has not joined yet"))
+    }
+
+    async fn call<T, F>(&self, ask: impl Fn(MemberClient) -> F) -> Result<T, Unavailable>
+    where
+        F: Future<Output = Result<T, Status>>,
+    {
+        self.leader()?.call(self.budget, Duration::ZERO, ask).await
     }
 
     /// From now on only members of this cluster answer. A member that lost its disk may have formed a new group.
@@ -115,18 +139,16 @@ impl RemoteMetadata {
         let encode = |command: &Command| encode_command(command).map_err(Unavailable::because);
         // A delayed attempt must not take effect after this call has failed: no caller would see its result.
         let until = self.leader_time().await?.plus(self.budget).0;
-        let (deferred, proposers): (Vec<_>, Vec<_>) = self.deferred.take().into_iter().unzip();
+        let (deferred, proposers): (Vec<_>, Vec<_>) =
+            self.proposals.deferred.take().into_iter().unzip();
         let request = wire::ProposeRequest {
             command: encode(&repeatable(command)?)?,
             until,
             deferred: deferred.iter().map(encode).collect::<Result<_, _>>()?,
             relays_tags: true,
         };
-        let propose = |mut member: MemberClient| {
-            let request = request.clone();
-            async move { Ok(member.propose(request).await?.into_inner()) }
-        };
-        let answer = match self.group.call(self.budget, propose).await {
+        let propose = unary!(propose, request.clone());
+        let answer = match self.call(propose).await {
             Ok(answer) => answer,
             Err(error) => {
                 // Their budget is spent as well.
@@ -145,14 +167,12 @@ impl RemoteMetadata {
 
     /// The leader's current time.
     async fn leader_time(&self) -> Result<Timestamp, Unavailable> {
+        self.leader()?;
         if let Some(now) = self.clock.now() {
             return Ok(now);
         }
-        let ask = |mut member: MemberClient| async move {
-            let answer = member.present(wire::PresentRequest {}).await?;
-            Ok(answer.into_inner().present)
-        };
-        let present = self.group.call(self.budget, ask).await?;
+        let ask = unary!(present, wire::PresentRequest {});
+        let present = self.call(ask).await?.present;
         self.clock.set(present);
         Ok(Timestamp(present))
     }
@@ -194,10 +214,8 @@ fn repeatable(command: Command) -> Result<Command, Unavailable> {
 #[async_trait]
 impl Metadata for RemoteMetadata {
     async fn propose(&self, command: Command) -> Result<Outcome, Unavailable> {
-        match self.deferred.defer_finish(&command).await {
-            Some(outcome) => outcome,
-            None => self.propose_now(command).await,
-        }
+        let send = |command| self.propose_now(command);
+        self.proposals.propose(command, None, send).await
     }
 
     async fn propose_by(
@@ -206,20 +224,24 @@ impl Metadata for RemoteMetadata {
         due: &CancellationToken,
     ) -> Result<Outcome, Unavailable> {
         let command = repeatable(command)?;
-        match self.deferred.defer(&command, due.cancelled()).await {
-            Some(outcome) => outcome,
-            None => self.propose_now(command).await,
-        }
+        let send = |command| self.propose_now(command);
+        self.proposals.propose(command, Some(due), send).await
+    }
+
+    fn measure(&self, meter: ProposalMeter) {
+        let _first = self.proposals.meter.set(meter);
     }
 
     async fn session(&self, id: SessionId) -> Result<Option<SessionStatus>, Unavailable> {
-        self.deferred.flush(id, |it| self.propose_now(it)).await?;
-        let ask = |mut member: MemberClient| async move {
-            let session = id.0.to_vec();
-            let reply = member.session(wire::SessionRequest { session }).await?;
-            Ok(reply.into_inner())
-        };
-        let answer = self.group.call(self.budget, ask).await?;
+        let send = |command| self.propose_now(command);
+        self.proposals.deferred.flush(id, send).await?;
+        let ask = unary!(
+            session,
+            wire::SessionRequest {
+                session: id.0.to_vec()
+            }
+        );
+        let answer = self.call(ask).await?;
         self.clock.set(answer.present);
         if answer.standing.is_empty() {
             return Ok(None);
@@ -230,31 +252,25 @@ impl Metadata for RemoteMetadata {
 
     async fn segments(&self, id: SessionId) -> Result<Vec<Segment>, Unavailable> {
         let ask = |member| calls::segments(member, id);
-        self.group.call(self.budget, ask).await
+        self.call(ask).await
     }
 
     async fn open_sessions(&self) -> Result<usize, Unavailable> {
-        let ask = |mut member: MemberClient| async move {
-            let reply = member.open_sessions(wire::OpenSessionsRequest {}).await?;
-            Ok(reply.into_inner())
-        };
-        let answer = self.group.call(self.budget, ask).await?;
+        let ask = unary!(open_sessions, wire::OpenSessionsRequest {});
+        let answer = self.call(ask).await?;
         self.clock.set(answer.present);
         Ok(usize::try_from(answer.sessions).unwrap_or(usize::MAX))
     }
 
     async fn is_fresh(&self, opened: Timestamp) -> Result<bool, Unavailable> {
+        self.leader()?;
         // Nearly every session is seconds old. The machine checks its age again with the first command.
         let surely = opened..opened.plus(EMPTY_SESSION_LIFETIME / 2);
         if self.clock.now().is_some_and(|now| surely.contains(&now)) {
             return Ok(true);
         }
-        let ask = |mut member: MemberClient| async move {
-            let opened = opened.0;
-            let reply = member.is_fresh(wire::IsFreshRequest { opened }).await?;
-            Ok(reply.into_inner())
-        };
-        let answer = self.group.call(self.budget, ask).await?;
+        let ask = unary!(is_fresh, wire::IsFreshRequest { opened: opened.0 });
+        let answer = self.call(ask).await?;
         self.clock.set(answer.present);
         Ok(answer.fresh)
     }
@@ -262,18 +278,20 @@ impl Metadata for RemoteMetadata {
     async fn unheld(&self, staging_keys: Vec<String>) -> Result<Vec<String>, Unavailable> {
         let staging_keys = Arc::new(staging_keys);
         let ask = |member| calls::unheld(member, Arc::clone(&staging_keys));
-        self.group.call(self.budget, ask).await
+        self.call(ask).await
     }
 
     async fn renew(&self, node: NodeId, epoch: u64) -> Result<Renewal, Unavailable> {
-        let ask = |mut member: MemberClient| async move {
-            let node = node.0.to_vec();
-            let reply = member.renew(wire::RenewRequest { node, epoch }).await?;
-            Ok(reply.into_inner())
-        };
+        let ask = unary!(
+            renew,
+            wire::RenewRequest {
+                node: node.0.to_vec(),
+                epoch
+            }
+        );
         // The lease keeper gives up after this time, and would not log the reason of a later failure.
         let budget = self.budget.min(RENEW_WITHIN);
-        let answer = self.group.call(budget, ask).await?;
+        let answer = self.leader()?.call(budget, Duration::ZERO, ask).await?;
         self.clock.set(answer.present);
         self.group.set_members(answer.members);
         Ok(if answer.held {
@@ -289,10 +307,8 @@ impl Metadata for RemoteMetadata {
     }
 
     async fn cluster_view(&self) -> Result<ClusterView, Unavailable> {
-        let ask = |mut member: MemberClient| async move {
-            Ok(member.nodes(wire::NodesRequest {}).await?.into_inner())
-        };
-        let answer = self.group.call(self.budget, ask).await?;
+        let ask = unary!(nodes, wire::NodesRequest {});
+        let answer = self.call(ask).await?;
         self.clock.set(answer.present);
         self.group.set_members(answer.members);
         let renewed = answer.heard.into_iter().filter_map(|one| {
@@ -311,11 +327,8 @@ impl Metadata for RemoteMetadata {
     }
 
     async fn secrets(&self) -> Result<SigningSecrets, Unavailable> {
-        let ask = |mut member: MemberClient| async move {
-            let reply = member.secrets(wire::SecretsRequest {}).await?;
-            Ok(reply.into_inner())
-        };
-        let answer = self.group.call(self.budget, ask).await?;
+        let ask = unary!(secrets, wire::SecretsRequest {});
+        let answer = self.call(ask).await?;
         self.clock.set(answer.present);
         let all = answer.secrets.into_iter().map(|one| SigningSecret {
             bytes: one.secret,
@@ -334,7 +347,7 @@ impl Metadata for RemoteMetadata {
         wait: Duration,
     ) -> Result<Option<CollectionState>, Unavailable> {
         let ask = |member| calls::collection(member, known, wait);
-        self.group.call_long(self.budget, wait, ask).await
+        self.leader()?.call(self.budget, wait, ask).await
     }
 
     async fn invalidations(
@@ -343,7 +356,7 @@ impl Metadata for RemoteMetadata {
         wait: Duration,
     ) -> Result<Option<InvalidationUpdate>, Unavailable> {
         let ask = |member| calls::invalidations(member, known, wait);
-        self.group.call_long(self.budget, wait, ask).await
+        self.leader()?.call(self.budget, wait, ask).await
     }
 
     async fn access_tokens(
@@ -352,26 +365,21 @@ impl Metadata for RemoteMetadata {
         wait: Duration,
     ) -> Result<Option<AccessTokens>, Unavailable> {
         let ask = |member| calls::access_tokens(member, known, wait);
-        self.group.call_long(self.budget, wait, ask).await
+        self.leader()?.call(self.budget, wait, ask).await
     }
 
     async fn poll_tags(
         &self,
         poll: wire::PollTagsRequest,
     ) -> Result<wire::PollTagsResponse, Unavailable> {
-        let ask = |mut member: MemberClient| async move {
-            Ok(member.poll_tags(poll).await?.into_inner())
-        };
+        let ask = unary!(poll_tags, poll);
         let wait = Duration::from_millis(poll.wait);
-        self.group.call_long(self.budget, wait, ask).await
+        self.leader()?.call(self.budget, wait, ask).await
     }
 
     async fn drop_tags(&self, tags: wire::DropTagsRequest) -> Result<(), Unavailable> {
-        let ask = |mut member: MemberClient| {
-            let tags = tags.clone();
-            async move { member.drop_tags(tags).await.map(drop) }
-        };
-        self.group.call(self.budget, ask).await
+        let ask = unary!(drop_tags, tags.clone());
+        self.call(ask).await.map(drop)
     }
 
     fn clock(&self) -> Clock {
@@ -392,15 +400,12 @@ pub struct AdminError(pub String);
 /// Administration of the group.
 impl RemoteMetadata {
     /// The status of each configured member, and of further members that those report.
-    pub async fn status(&self) -> Vec<(String, Result<wire::StatusResponse, AdminError>)> {
+    pub async fn status(&self) -> Vec<MemberAnswer> {
         self.status_within(group_client::STATUS_WITHIN).await
     }
 
     /// The same, with this time for each answer.
-    pub async fn status_within(
-        &self,
-        within: Duration,
-    ) -> Vec<(String, Result<wire::StatusResponse, AdminError>)> {
+    pub async fn status_within(&self, within: Duration) -> Vec<MemberAnswer> {
         let mut all = self.ask_each(self.group.members(), within).await;
         let answers = all.iter().filter_map(|(_, answer)| answer.as_ref().ok());
         let known = answers.flat_map(|status| status.members.iter().map(|member| &member.addr));
@@ -418,7 +423,7 @@ impl RemoteMetadata {
         &self,
         members: impl IntoIterator<Item = String>,
         within: Duration,
-    ) -> Vec<(String, Result<wire::StatusResponse, AdminError>)> {
+    ) -> Vec<MemberAnswer> {
         let queries = members.into_iter().map(async |addr| {
             let answer = self.group.ask_status(&addr, within).await;
             (addr, answer.map_err(|status| admin_error(&status)))

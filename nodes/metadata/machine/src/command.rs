@@ -1,7 +1,5 @@
 //! The commands of the machine, and their outcomes.
 
-use std::fmt;
-
 use roadstead_oci::{Digest, HashState};
 use serde::{Deserialize, Serialize};
 
@@ -20,7 +18,7 @@ pub struct LogEntry {
     pub command: Command,
 }
 
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]
 pub enum Command {
     /// Adds a durable segment, if the session's offset is still `from`.
     Append {
@@ -49,6 +47,7 @@ pub enum Command {
     },
     /// Proposes the secret that signs tokens; the first proposal wins.
     AdoptSecret {
+        #[debug(skip)]
         secret: Vec<u8>,
     },
     /// Records a session that has received nothing yet, so that it outlives its token.
@@ -82,7 +81,7 @@ pub enum Command {
     AccessTokens(AccessTokenCommand),
 }
 
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]
 pub enum Outcome {
     /// The session's offset is now `offset`.
     Appended {
@@ -112,6 +111,7 @@ pub enum Outcome {
         segments: Vec<Segment>,
     },
     Secret {
+        #[debug(skip)]
         secret: Vec<u8>,
     },
     /// The segment's staging key was renounced: its bytes are deleted, or about to be.
@@ -179,72 +179,13 @@ impl Outcome {
             Self::AccessTokens(outcome) => outcome.name(),
         }
     }
-}
 
-impl Outcome {
     /// How many upload sessions changed or ended.
     pub fn sessions(&self) -> usize {
         match self {
             Self::Appended { .. } | Self::Sealed { again: false, .. } => 1,
             Self::Discarded { sessions, .. } => *sessions,
             _ => 0,
-        }
-    }
-}
-
-impl fmt::Debug for Command {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Append {
-                origin,
-                from,
-                segment,
-                ..
-            } => write!(f, "Append({origin:?} from {from}: {segment:?})"),
-            Self::Seal {
-                origin,
-                at,
-                tail,
-                digest,
-            } => write!(f, "Seal({origin:?} at {at} + {tail:?} = {digest})"),
-            Self::Finish { session } => write!(f, "Finish({session})"),
-            Self::Cancel { origin } | Self::CancelOnce { origin, .. } => {
-                write!(f, "Cancel({origin:?})")
-            }
-            Self::Purge { idle_since } => write!(f, "Purge({idle_since:?})"),
-            Self::AdoptSecret { .. } => f.write_str("AdoptSecret"),
-            Self::Abandon { origin, at } => write!(f, "Abandon({origin:?} at {at})"),
-            Self::Open { origin, .. } => write!(f, "Open({origin:?})"),
-            Self::Renounce { staging_keys } => write!(f, "Renounce({staging_keys:?})"),
-            Self::Cluster(command) => write!(f, "{command:?}"),
-            Self::Collect(command) => write!(f, "{command:?}"),
-            Self::Certificates(command) => write!(f, "{command:?}"),
-            Self::Invalidation(command) => write!(f, "{command:?}"),
-            Self::AccessTokens(command) => write!(f, "{command:?}"),
-        }
-    }
-}
-
-impl fmt::Debug for Outcome {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Appended { offset } => write!(f, "Appended({offset})"),
-            Self::Sealed { segments, again } => write!(f, "Sealed({segments:?}, again: {again})"),
-            Self::Completed { digest } => write!(f, "Completed({digest})"),
-            Self::Conflict { offset } => write!(f, "Conflict({offset})"),
-            Self::UnknownSession => f.write_str("UnknownSession"),
-            Self::TooManySegments => f.write_str("TooManySegments"),
-            Self::Discarded { sessions, segments } => {
-                write!(f, "Discarded({sessions}, {segments:?})")
-            }
-            Self::Secret { .. } => f.write_str("Secret"),
-            Self::Renounced => f.write_str("Renounced"),
-            Self::Unheld { staging_keys } => write!(f, "Unheld({staging_keys:?})"),
-            Self::Cluster(outcome) => write!(f, "{outcome:?}"),
-            Self::Collect(outcome) => write!(f, "{outcome:?}"),
-            Self::Certificates(outcome) => write!(f, "{outcome:?}"),
-            Self::Invalidation(outcome) => write!(f, "{outcome:?}"),
-            Self::AccessTokens(outcome) => write!(f, "{outcome:?}"),
         }
     }
 }

@@ -1,12 +1,12 @@
 //! The state machine, and `apply`, its only transition.
 
-mod earlier;
 mod uploads;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use crate::access_tokens::AccessTokens;
 use crate::certificates::CertificateRecords;
@@ -17,7 +17,6 @@ use crate::invalidation::Invalidations;
 use crate::renounced::Renounced;
 use crate::session::{Session, SessionId};
 use crate::time::Timestamp;
-pub(crate) use earlier::{MachineV1, MachineV2, MachineV3};
 
 /// How long an upload session without any byte lives. It has no record, only its token.
 pub const EMPTY_SESSION_LIFETIME: Duration = Duration::from_hours(1);
@@ -33,7 +32,7 @@ pub const REMEMBER_FOR: Duration = Duration::from_hours(1);
 pub const MAX_SEGMENTS: usize = 100_000;
 
 /// The replicated state.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, derive_more::Debug)]
 #[debug("Machine({now:?}, {sessions:?}, {cluster:?})")]
 pub struct Machine {
     /// The latest time in the log. An older entry (a clock was set back) counts as this.
@@ -183,12 +182,6 @@ impl Machine {
         &self.cluster.changes
     }
 
-    /// This state with the field that version 8 lacks.
-    pub(crate) fn with_changes(mut self, changes: Changes) -> Self {
-        self.cluster.changes = changes;
-        self
-    }
-
     /// The state of garbage collection.
     pub fn collection(&self) -> &CollectionState {
         &self.collection
@@ -209,13 +202,18 @@ impl Machine {
         &self.access_tokens
     }
 
-    /// This state with the fields that version 4 lacks.
-    pub(crate) fn with(self, invalidations: Invalidations, access_tokens: AccessTokens) -> Self {
-        Self {
-            invalidations,
-            access_tokens,
-            ..self
-        }
+    /// Reads a snapshot of any version: each appended fields to the one before.
+    pub(crate) fn read(version: u8, mut bytes: &[u8]) -> postcard::Result<Self> {
+        let (mut state, bytes) = (Self::default(), &mut bytes);
+        (state.now, state.sessions, state.forget, state.secret) = take(bytes, true)?;
+        (state.cluster, state.renounced) = take(bytes, version >= 2)?;
+        state.collection = take(bytes, version >= 3)?;
+        state.certificates = take(bytes, version >= 4)?;
+        state.invalidations = take(bytes, version >= 5)?;
+        let tokens: AccessTokens = take(bytes, version >= 6)?;
+        state.access_tokens = tokens.with_groups(take(bytes, version >= 8)?);
+        state.cluster.changes = take(bytes, version >= 9)?;
+        Ok(state)
     }
 
     /// Every staging key that a session holds. Other staged bytes are garbage.
@@ -240,6 +238,15 @@ impl Machine {
             staging_keys: unheld.into_iter().collect(),
         }
     }
+}
+
+/// The next fields of a snapshot; blank ones if its version lacks them.
+fn take<T: DeserializeOwned + Default>(bytes: &mut &[u8], is_there: bool) -> postcard::Result<T> {
+    let mut value = T::default();
+    if is_there {
+        (value, *bytes) = postcard::take_from_bytes(bytes)?;
+    }
+    Ok(value)
 }
 
 #[cfg(test)]

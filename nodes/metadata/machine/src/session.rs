@@ -9,7 +9,10 @@ use serde::{Deserialize, Serialize};
 use crate::Timestamp;
 
 /// A session's id: the 16 bytes of a UUID.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, derive_more::Debug,
+)]
+#[debug("{self}")]
 pub struct SessionId(pub [u8; 16]);
 
 impl SessionId {
@@ -33,12 +36,6 @@ impl fmt::Display for SessionId {
             write!(f, "{byte:02x}")?;
         }
         Ok(())
-    }
-}
-
-impl fmt::Debug for SessionId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
     }
 }
 

@@ -5,12 +5,12 @@
 
 use serde::Serialize;
 
-use crate::access_tokens::{AccessTokenCommand, AccessTokens, OwnerGroups};
-use crate::cluster::{Changes, ClusterCommand, Nodes};
+use crate::access_tokens::{AccessTokenCommand, AccessTokens};
+use crate::cluster::{ClusterCommand, Nodes};
 use crate::collection::{CollectCommand, CollectionState};
 use crate::command::{Command, LogEntry, Outcome};
-use crate::invalidation::{InvalidationUpdate, Invalidations};
-use crate::machine::{Machine, MachineV1, MachineV2, MachineV3};
+use crate::invalidation::InvalidationUpdate;
+use crate::machine::Machine;
 use crate::session::SessionStatus;
 
 /// The newest version of each encoding.
@@ -123,37 +123,8 @@ impl Machine {
     }
 
     pub fn decode(bytes: &[u8]) -> Result<Self, FormatError> {
-        match split(bytes, MACHINE)? {
-            (1, rest) => Ok(postcard::from_bytes::<MachineV1>(rest)?.into()),
-            (2, rest) => Ok(postcard::from_bytes::<MachineV2>(rest)?.into()),
-            (3, rest) => Ok(postcard::from_bytes::<MachineV3>(rest)?.into()),
-            (4, rest) => Ok(postcard::from_bytes(rest)?),
-            (5, rest) => {
-                let (machine, invalidations) = postcard::from_bytes::<(Self, Invalidations)>(rest)?;
-                Ok(machine.with(invalidations, AccessTokens::default()))
-            }
-            (6 | 7, rest) => {
-                let (machine, invalidations, tokens) =
-                    postcard::from_bytes::<(Self, Invalidations, AccessTokens)>(rest)?;
-                Ok(machine.with(invalidations, tokens))
-            }
-            (8, rest) => {
-                let (machine, invalidations, tokens, groups) =
-                    postcard::from_bytes::<(Self, Invalidations, AccessTokens, OwnerGroups)>(rest)?;
-                Ok(machine.with(invalidations, tokens.with_groups(groups)))
-            }
-            (_, rest) => {
-                let (machine, invalidations, tokens, groups, changes) = postcard::from_bytes::<(
-                    Self,
-                    Invalidations,
-                    AccessTokens,
-                    OwnerGroups,
-                    Changes,
-                )>(rest)?;
-                let machine = machine.with(invalidations, tokens.with_groups(groups));
-                Ok(machine.with_changes(changes))
-            }
-        }
+        let (version, rest) = split(bytes, MACHINE)?;
+        Ok(Self::read(version, rest)?)
     }
 }
 

@@ -116,19 +116,7 @@ async fn caught_up(raft: &Raft, others: &[u64]) -> Option<u64> {
         let best = others.iter().copied().max_by_key(has)?;
         Some((best, has(&best) >= metrics.last_log_index))
     };
-    let all = async {
-        loop {
-            let now = best(&seen.borrow_and_update());
-            if let Some((id, true)) = now {
-                return Some(id);
-            }
-            if seen.changed().await.is_err() {
-                return None;
-            }
-        }
-    };
-    match timeout(CATCH_UP_WITHIN, all).await {
-        Ok(found) => found,
-        Err(_elapsed) => best(&raft.metrics().borrow()).map(|(id, _)| id),
-    }
+    let complete = seen.wait_for(|metrics| matches!(best(metrics), Some((_, true))));
+    let _in_time = timeout(CATCH_UP_WITHIN, complete).await.is_ok();
+    best(&seen.borrow()).map(|(id, _)| id)
 }

@@ -13,7 +13,6 @@ use tonic::Status;
 use crate::peer_network::{Lane, PeerNetwork};
 use crate::propose::{LeaderError, refusal};
 use crate::read_barrier::ReadBarrier;
-use crate::services::status_of;
 #[cfg(test)]
 use crate::simulation::{Mutant, is};
 use crate::types::{Incarnation, Member, Raft, RaftMetrics};
@@ -153,7 +152,7 @@ impl MembershipAdmin {
         }
         tracing::info!(id, addr = member.addr, "adding a member");
         let added = self.raft.add_learner(id, member.clone(), false).await;
-        let added = added.map_err(|error| status_of(&refusal(&error)))?;
+        let added = added.map_err(|error| refusal(&error))?;
         drop(lock);
         self.wait_for_log(id, added.log_id.index).await?;
         let _lock = self.lock_changes().await?;
@@ -166,7 +165,7 @@ impl MembershipAdmin {
             self.check_quorum(&voters).await?;
             let voter = ChangeMembers::AddVoterIds(BTreeSet::from([id]));
             let changed = self.raft.change_membership(voter, false).await;
-            changed.map_err(|error| status_of(&refusal(&error)))?;
+            changed.map_err(|error| refusal(&error))?;
             tracing::info!(id, "a member has become a voter");
         }
         Ok(())
@@ -237,12 +236,11 @@ impl MembershipAdmin {
         let lock = timeout(LOCKED_WITHIN, Arc::clone(&self.lock).lock_owned()).await;
         let busy = |_elapsed| Status::unavailable("another change of the group is under way");
         let lock = lock.map_err(busy)?;
-        let leads = self.reads.confirm().await;
-        leads.map_err(|refusal| status_of(&refusal))?;
+        self.reads.confirm().await?;
         // A leader that has removed itself leads until openraft's next tick, but must not change the group again.
         let me = self.raft.metrics().borrow().id;
         if self.member(me).is_none() {
-            return Err(status_of(&LeaderError::NotLeader(None)));
+            return Err(LeaderError::NotLeader(None).into());
         }
         Ok(lock)
     }
@@ -252,12 +250,12 @@ impl MembershipAdmin {
         if self.voters().contains(&id) {
             let change = ChangeMembers::RemoveVoters(ids.clone());
             let changed = self.raft.change_membership(change, false).await;
-            changed.map_err(|error| status_of(&refusal(&error)))?;
+            changed.map_err(|error| refusal(&error))?;
         }
         if self.member(id).is_some() {
             let change = ChangeMembers::RemoveNodes(ids);
             let changed = self.raft.change_membership(change, false).await;
-            changed.map_err(|error| status_of(&refusal(&error)))?;
+            changed.map_err(|error| refusal(&error))?;
         }
         tracing::info!(id, "removed a member");
         Ok(())

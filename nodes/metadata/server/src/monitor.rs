@@ -11,27 +11,13 @@ use crate::types::Raft;
 #[derive(Clone, derive_more::Debug)]
 #[debug("MemberMonitor")]
 pub struct MemberMonitor {
-    raft: Raft,
-    store: MemberStore,
-    metrics: MemberMetrics,
-    contacts: Contacts,
+    pub(crate) raft: Raft,
+    pub(crate) store: MemberStore,
+    pub(crate) metrics: MemberMetrics,
+    pub(crate) contacts: Contacts,
 }
 
 impl MemberMonitor {
-    pub(crate) fn new(
-        raft: Raft,
-        store: MemberStore,
-        metrics: MemberMetrics,
-        contacts: Contacts,
-    ) -> Self {
-        Self {
-            raft,
-            store,
-            metrics,
-            contacts,
-        }
-    }
-
     /// Metrics in Prometheus' text format.
     pub fn metrics(&self) -> String {
         self.metrics.render(&self.status())

@@ -6,9 +6,11 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use openraft::TryAsRef;
 use openraft::error::{ForwardToLeader, RaftError};
 use roadstead_machine::{Command, LogEntry, Outcome, Timestamp};
+use roadstead_metadata_client::LEADER;
 use roadstead_telemetry::metrics::MemberMetrics;
 use roadstead_util::{Clock, spawn_worker};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
+use tonic::Status;
 
 #[cfg(test)]
 use crate::simulation::{Mutant, is};
@@ -36,6 +38,20 @@ pub(crate) enum LeaderError {
 impl LeaderError {
     pub(crate) fn forward(to: Option<&Member>) -> Self {
         Self::NotLeader(to.map(|member| member.addr.clone()))
+    }
+}
+
+/// A trailer names the leader if it is known.
+impl From<LeaderError> for Status {
+    fn from(refusal: LeaderError) -> Self {
+        let LeaderError::NotLeader(leader) = &refusal else {
+            return Self::unavailable(refusal.to_string());
+        };
+        let mut status = Self::failed_precondition(refusal.to_string());
+        if let Some(addr) = leader.as_ref().and_then(|addr| addr.parse().ok()) {
+            status.metadata_mut().insert(LEADER, addr);
+        }
+        status
     }
 }
 

@@ -85,13 +85,12 @@ impl RaftMember {
 
     /// Metrics and health, also while the member runs.
     pub(crate) fn monitor(&self) -> MemberMonitor {
-        let (raft, store) = (self.raft.clone(), self.store.clone());
-        MemberMonitor::new(
-            raft,
-            store,
-            self.metrics.clone(),
-            self.network.contacts.clone(),
-        )
+        MemberMonitor {
+            raft: self.raft.clone(),
+            store: self.store.clone(),
+            metrics: self.metrics.clone(),
+            contacts: self.network.contacts.clone(),
+        }
     }
 
     /// Starts the member's background tasks, until `stop`.

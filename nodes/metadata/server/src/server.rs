@@ -7,13 +7,13 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use roadstead_metadata_client::boot_clock;
 use roadstead_metadata_client::transport::{ClusterIdentity, SecretUse, incoming};
-use roadstead_util::Clock;
+use roadstead_util::{Clock, Supervisor};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tonic::service::InterceptorLayer;
 
 use crate::monitor::MemberMonitor;
-use crate::raft_member::{MemberSettings, RaftMember, spawn_until};
+use crate::raft_member::{MemberSettings, RaftMember};
 use crate::store::{MemberStore, MemberStoreError};
 
 /// Name of the database in the member's directory.
@@ -86,23 +86,16 @@ impl Server {
         {
             return Err(MemberStartError::ImportTooLarge(state.len()));
         }
-        let MemberOptions {
-            id,
-            dir,
-            peers,
-            identity,
-            clock,
-            import,
-        } = options;
-        let path = dir.join(FILE);
+        let (id, identity) = (options.id, options.identity);
+        let path = options.dir.join(FILE);
         let store = MemberStore::open(&path, id);
         let store = store.map_err(|source| MemberStartError::Store { path, source })?;
         let settings = MemberSettings {
             id,
-            peers,
-            clock,
+            peers: options.peers,
+            clock: options.clock,
             elapsed: boot_clock(),
-            import,
+            import: options.import,
         };
         let connector = Arc::new(identity.clone());
         Ok(Self {
@@ -135,7 +128,7 @@ impl Server {
         let member = self.member;
         let proposer = member.start_helpers(&stop);
         let (network, raft) = (member.network.clone(), member.raft.clone());
-        spawn_until(&stop, network.follow_releases(raft));
+        Supervisor::until(&stop).spawn("releases", network.follow_releases(raft));
         let serving = tonic::transport::Server::builder()
             .layer(InterceptorLayer::new(SecretUse::of(&self.identity)))
             .add_routes(member.routes(proposer.clone(), &stop))

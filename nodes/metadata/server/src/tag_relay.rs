@@ -15,7 +15,6 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tonic::Status;
 
 use crate::read_barrier::ReadBarrier;
-use crate::services::status_of;
 use crate::store::MemberStore;
 use crate::types::Raft;
 
@@ -168,8 +167,7 @@ impl TagRelay {
 
     /// Has a quorum confirm this leader, and begins a table if its term is new.
     async fn lead(&self) -> Result<Leadership, Status> {
-        let confirmed = self.reads.confirm().await;
-        confirmed.map_err(|refusal| status_of(&refusal))?;
+        self.reads.confirm().await?;
         let (leadership, leader) = {
             let metrics = self.raft.metrics();
             let metrics = metrics.borrow();

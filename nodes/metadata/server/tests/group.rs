@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use roadstead_metadata_client::transport::{ClusterIdentity, Connect as _};
 use roadstead_metadata_client::{
-    BUDGET, Command, Metadata as _, Outcome, RemoteMetadata, RemoteOptions, Segment, SessionId,
-    SessionOrigin, Timestamp, boot_clock,
+    BUDGET, Command, Metadata as _, Outcome, RemoteMetadata, Segment, SessionId, SessionOrigin,
+    Timestamp, boot_clock,
 };
 use roadstead_metadata_server::{MemberFailure, MemberOptions, Server};
 use roadstead_oci::{Algorithm, Hasher};
@@ -80,12 +80,8 @@ async fn listen() -> (TcpListener, String) {
 }
 
 fn remote(members: Vec<String>) -> Arc<RemoteMetadata> {
-    let options = RemoteOptions {
-        members,
-        identity: identity(),
-        budget: BUDGET * 3,
-    };
-    Arc::new(RemoteMetadata::build(options, boot_clock()).expect("a client"))
+    let identity = Arc::new(identity());
+    Arc::new(RemoteMetadata::over(identity, members, BUDGET * 3, boot_clock()).expect("a client"))
 }
 
 fn append(opened: Timestamp, from: u64) -> Command {

@@ -1,17 +1,15 @@
 //! Opens connections for hyper's client: direct or through a proxy, with TLS where the URL has it.
 
 use std::future::Future;
-use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use http::Uri;
 use http::uri::Scheme;
-use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper_rustls::{HttpsConnector, MaybeHttpsStream};
+use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::proxy::{SocksV5, Tunnel};
-use hyper_util::client::legacy::connect::{Connected, Connection, HttpConnector};
 use hyper_util::rt::TokioIo;
 use roadstead_util::error_chain;
 use tokio::net::TcpStream;
@@ -30,6 +28,8 @@ const TCP_KEEPALIVE: Duration = Duration::from_secs(30);
 
 type Tcp = HttpConnector<Resolver>;
 type Opening<S> = Pin<Box<dyn Future<Output = Result<S, BoxError>> + Send>>;
+/// A connection to a host or to a proxy.
+type RoutedStream = MaybeHttpsStream<TokioIo<TcpStream>>;
 type LimitedStream = TokioIo<ResponseLimit<TokioIo<MaybeHttpsStream<RoutedStream>>>>;
 
 /// Connects to the host of a URL.
@@ -79,12 +79,12 @@ impl Service<Uri> for Connector {
     fn call(&mut self, url: Uri) -> Self::Future {
         let (route, limit) = (self.route.clone(), self.response_limit);
         Box::pin(async move {
+            let proxy = route.proxies.proxy_for(&url);
+            let to_proxy = proxy.is_some_and(|proxy| route.is_read_by(&proxy, &url));
             let tls = route.trust.config_for(&url).await?;
             let stream = HttpsConnector::from((route, tls)).call(url).await?;
-            Ok(TokioIo::new(ResponseLimit::new(
-                TokioIo::new(stream),
-                limit,
-            )))
+            let limited = ResponseLimit::new(TokioIo::new(stream), limit, to_proxy);
+            Ok(TokioIo::new(limited))
         })
     }
 }
@@ -110,10 +110,7 @@ impl Service<Uri> for ConnectionRoute {
     fn call(&mut self, url: Uri) -> Self::Future {
         let Some(proxy) = self.proxies.proxy_for(&url) else {
             let connecting = self.tcp.call(url);
-            return Box::pin(async move {
-                let stream = connecting.await?;
-                Ok(RoutedStream::new(MaybeHttpsStream::Http(stream), false))
-            });
+            return Box::pin(async move { Ok(MaybeHttpsStream::Http(connecting.await?)) });
         };
         let route = self.clone();
         Box::pin(async move {
@@ -139,35 +136,40 @@ impl Service<Uri> for ConnectionRoute {
 }
 
 impl ConnectionRoute {
-    /// Connects by way of the proxy: an HTTP proxy reads requests for `http` URLs itself, unless a tunnel is wanted; anything
-    /// else goes through a tunnel.
+    /// An HTTP proxy reads requests for `http` URLs itself, unless a tunnel is wanted; anything else goes through a tunnel.
+    fn is_read_by(&self, proxy: &OutgoingProxy, url: &Uri) -> bool {
+        !is_socks(proxy.intercept.uri()) && !is_https(url) && !self.tunnel_http
+    }
+
+    /// Connects by way of the proxy.
     async fn through(self, proxy: &OutgoingProxy, url: &Uri) -> Result<RoutedStream, BoxError> {
         let address = proxy.intercept.uri();
         let host = with_port(url, if is_https(url) { 443 } else { 80 })?;
-        if address
-            .scheme_str()
-            .is_some_and(|scheme| scheme.starts_with("socks"))
-        {
+        if is_socks(address) {
             let mut socks = SocksV5::new(with_port(address, 1080)?, self.tcp);
             if let Some((user, password)) = proxy.intercept.raw_auth() {
                 socks = socks.with_auth(user.to_owned(), password.to_owned());
             }
             let tunnel = socks.call(host).await;
             let tunnel = tunnel.map_err(|error| error.to_string())?;
-            return Ok(RoutedStream::new(MaybeHttpsStream::Http(tunnel), false));
+            return Ok(MaybeHttpsStream::Http(tunnel));
         }
+        let is_read = self.is_read_by(proxy, url);
         let tls = self.trust.config_for(address).await?;
         let mut to_proxy = HttpsConnector::from((self.tcp, tls));
-        if !is_https(url) && !self.tunnel_http {
-            let stream = to_proxy.call(address.clone()).await?;
-            return Ok(RoutedStream::new(stream, true));
+        if is_read {
+            return to_proxy.call(address.clone()).await;
         }
         let mut tunnel = Tunnel::new(address.clone(), to_proxy);
         if let Some(login) = proxy.login() {
             tunnel = tunnel.with_auth(login.clone());
         }
-        Ok(RoutedStream::new(tunnel.call(host).await?, false))
+        Ok(tunnel.call(host).await?)
     }
+}
+
+fn is_socks(url: &Uri) -> bool {
+    url.scheme_str().is_some_and(|it| it.starts_with("socks"))
 }
 
 fn is_https(url: &Uri) -> bool {
@@ -183,66 +185,6 @@ fn with_port(url: &Uri, default: u16) -> Result<Uri, http::Error> {
         .scheme(scheme)
         .authority(format!("{host}:{port}"));
     builder.path_and_query("/").build()
-}
-
-/// A connection to a host or to a proxy.
-#[derive(Debug)]
-pub(crate) struct RoutedStream {
-    stream: MaybeHttpsStream<TokioIo<TcpStream>>,
-    /// The peer is a proxy that reads the requests: they contain whole URLs.
-    to_proxy: bool,
-}
-
-impl RoutedStream {
-    fn new(stream: MaybeHttpsStream<TokioIo<TcpStream>>, to_proxy: bool) -> Self {
-        Self { stream, to_proxy }
-    }
-}
-
-impl Connection for RoutedStream {
-    fn connected(&self) -> Connected {
-        self.stream.connected().proxy(self.to_proxy)
-    }
-}
-
-impl Read for RoutedStream {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        into: ReadBufCursor<'_>,
-    ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_read(context, into)
-    }
-}
-
-impl Write for RoutedStream {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(context, bytes)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(context)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(context, bytes)
-    }
 }
 
 #[cfg(test)]

@@ -30,7 +30,8 @@ pub struct Variables {
 pub struct Proxies(Variables);
 
 /// A proxy with its credentials.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("{self}")]
 pub struct OutgoingProxy {
     pub(crate) intercept: Intercept,
 }
@@ -148,12 +149,6 @@ fn address(text: &str) -> String {
 impl fmt::Display for OutgoingProxy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&shown(&self.intercept))
-    }
-}
-
-impl fmt::Debug for OutgoingProxy {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{self}")
     }
 }
 

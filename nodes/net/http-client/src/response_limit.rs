@@ -20,15 +20,18 @@ pub(crate) struct ResponseLimit<S> {
     stream: S,
     limit: u64,
     left: u64,
+    /// The peer is a proxy that reads the requests: they contain whole URLs.
+    to_proxy: bool,
     large: LargeBuffers,
 }
 
 impl<S> ResponseLimit<S> {
-    pub(crate) fn new(stream: S, limit: u64) -> Self {
+    pub(crate) fn new(stream: S, limit: u64, to_proxy: bool) -> Self {
         Self {
             stream,
             limit,
             left: limit,
+            to_proxy,
             large: LargeBuffers::new(LARGE_READS),
         }
     }
@@ -60,6 +63,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for ResponseLimit<S> {
 }
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for ResponseLimit<S> {
+    roadstead_util::forward_writes!(stream: is_write_vectored, poll_flush, poll_shutdown);
+
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -68,18 +73,6 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for ResponseLimit<S> {
         let written = Pin::new(&mut self.stream).poll_write(context, bytes);
         self.restart(&written);
         written
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(context)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
     }
 
     fn poll_write_vectored(
@@ -95,6 +88,6 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for ResponseLimit<S> {
 
 impl<S: Connection> Connection for ResponseLimit<S> {
     fn connected(&self) -> Connected {
-        self.stream.connected()
+        self.stream.connected().proxy(self.to_proxy)
     }
 }

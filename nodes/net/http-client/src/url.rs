@@ -12,7 +12,8 @@ use http_body_util::Full;
 use percent_encoding::percent_decode_str;
 
 /// An absolute `http` or `https` URL. Prints without credentials and query, which may be secret.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("{self}")]
 pub struct ServerUrl {
     uri: Uri,
     credentials: Option<HeaderValue>,
@@ -81,12 +82,6 @@ impl fmt::Display for ServerUrl {
         let scheme = self.uri.scheme_str().unwrap_or_default();
         let host = self.uri.authority().map_or("", Authority::as_str);
         write!(f, "{scheme}://{host}{}", self.uri.path())
-    }
-}
-
-impl fmt::Debug for ServerUrl {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{self}")
     }
 }
 

@@ -10,7 +10,6 @@
 mod gateway_report;
 pub(crate) mod node_proof;
 
-use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use hmac::{Hmac, KeyInit as _, Mac as _};
@@ -48,7 +47,8 @@ pub struct ReceiptKey {
 }
 
 /// The parts of a request that a receipt covers.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, derive_more::Debug)]
+#[debug("ReceiptRequest({method}, {target})")]
 pub struct ReceiptRequest<'a> {
     pub method: &'a Method,
     /// Path and query.
@@ -155,16 +155,6 @@ fn bytes(hex: &str) -> Option<Vec<u8>> {
     (hex.len() == 64)
         .then(|| digits.map(byte).collect())
         .flatten()
-}
-
-/// Omits the headers.
-impl fmt::Debug for ReceiptRequest<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ReceiptRequest")
-            .field("method", self.method)
-            .field("target", &self.target)
-            .finish_non_exhaustive()
-    }
 }
 
 #[cfg(test)]

@@ -277,6 +277,8 @@ impl AsyncRead for SendfileStream {
 }
 
 impl AsyncWrite for SendfileStream {
+    roadstead_util::forward_writes!(stream: poll_shutdown);
+
     fn poll_write(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -316,10 +318,6 @@ impl AsyncWrite for SendfileStream {
             this.unwritten.record(&flushed);
         }
         flushed
-    }
-
-    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.get_mut().stream).poll_shutdown(context)
     }
 }
 

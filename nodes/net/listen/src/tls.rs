@@ -14,7 +14,6 @@ mod sni;
 mod suites;
 mod supplied;
 
-use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -71,7 +70,8 @@ impl TlsOptions {
 }
 
 /// A TLS server and its current certificate. Clones share it.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("ServerTls({:?})", self.0.options)]
 pub struct ServerTls(Arc<ServerTlsState>);
 
 struct ServerTlsState {
@@ -111,11 +111,5 @@ impl ServerTls {
     fn serve(&self, serving_config: ServingConfig) {
         let mut served = self.0.served.write();
         *served = Arc::new(serving_config);
-    }
-}
-
-impl fmt::Debug for ServerTls {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("ServerTls").field(&self.0.options).finish()
     }
 }

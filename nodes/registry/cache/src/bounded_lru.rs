@@ -66,10 +66,6 @@ impl<K: Hash + Eq, V> BoundedLru<K, V> {
         self.weight
     }
 
-    pub(crate) fn len(&self) -> usize {
-        self.entries.len()
-    }
-
     pub(crate) fn evicted(&self) -> u64 {
         self.evicted
     }
@@ -110,7 +106,7 @@ mod tests {
             map.insert(key, (), 0);
         }
         assert_eq!(map.get(&0), None);
-        assert_eq!(map.len(), 2);
+        assert_eq!(map.entries.len(), 2);
     }
 
     proptest! {

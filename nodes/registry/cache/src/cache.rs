@@ -38,7 +38,7 @@ struct CacheTiers {
 impl Cache {
     /// Waits a moment for Redis, if it is configured, and goes on without it.
     pub async fn build(options: CacheOptions, observer: CacheObserver) -> Self {
-        let generation = Arc::new(RedisGeneration::new(options.generation, observer.clone()));
+        let generation = Arc::new(RedisGeneration::new(options.generation));
         let redis = match options.redis {
             Some(redis) => {
                 let redis = RedisTier::build(redis, Arc::clone(&generation), observer.clone());
@@ -46,7 +46,7 @@ impl Cache {
             }
             None => None,
         };
-        let memory = MemoryTier::new(options.descriptors, options.manifest_bytes, options.trusted);
+        let memory = MemoryTier::new(options.descriptors, options.manifest_bytes);
         Self(Arc::new(CacheTiers {
             memory: Arc::new(memory),
             has_descriptors: options.descriptors.is_some() || redis.is_some(),
@@ -63,9 +63,9 @@ impl Cache {
     /// A cache of manifests' bytes alone, with this limit.
     pub fn of_manifests(bytes: usize) -> Self {
         let observer = CacheObserver::default();
-        let generation = RedisGeneration::new(GenerationSource::Random, observer.clone());
+        let generation = RedisGeneration::new(GenerationSource::Random);
         Self(Arc::new(CacheTiers {
-            memory: Arc::new(MemoryTier::new(None, bytes, true)),
+            memory: Arc::new(MemoryTier::new(None, bytes)),
             redis: None,
             generation: Arc::new(generation),
             trusted_while: TrustedWhile::default(),
@@ -107,7 +107,7 @@ impl Cache {
             observer,
             ..
         } = &*self.0;
-        if !self.0.has_descriptors || !memory.is_trusted() || !self.0.is_trusted() {
+        if !self.0.has_descriptors || !self.0.is_trusted() {
             return None;
         }
         let began = Instant::now();
@@ -197,11 +197,6 @@ impl Cache {
     /// Removes the bytes of all manifests, so that damage to their files shows.
     pub fn clear_manifests(&self) {
         self.0.memory.clear_manifests();
-    }
-
-    /// Sets whether this process knows of every deletion in the store from now on. If not, the cache finds no content.
-    pub fn trust(&self, trusted: bool) {
-        self.0.memory.trust(trusted);
     }
 
     /// Adds a condition for trust, which is checked each time. Only the first call has an effect.

@@ -2,8 +2,6 @@
 
 use parking_lot::Mutex;
 
-use crate::observer::{CacheObservation, CacheObserver};
-
 /// The origin of new generations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum GenerationSource {
@@ -19,7 +17,6 @@ pub enum GenerationSource {
 pub(crate) struct RedisGeneration {
     source: GenerationSource,
     state: Mutex<GenerationState>,
-    observer: CacheObserver,
 }
 
 #[derive(Debug)]
@@ -29,14 +26,10 @@ struct GenerationState {
 }
 
 impl RedisGeneration {
-    pub(crate) fn new(source: GenerationSource, observer: CacheObserver) -> Self {
+    pub(crate) fn new(source: GenerationSource) -> Self {
         let current = source.next();
         let state = Mutex::new(GenerationState { current, voided: 0 });
-        Self {
-            source,
-            state,
-            observer,
-        }
+        Self { source, state }
     }
 
     pub(crate) fn current(&self) -> Option<u64> {
@@ -67,8 +60,6 @@ impl RedisGeneration {
         let mut state = self.state.lock();
         state.current = self.source.next();
         state.voided += 1;
-        drop(state);
-        self.observer.notify(CacheObservation::GenerationVoided);
     }
 }
 
@@ -88,13 +79,13 @@ mod tests {
 
     #[test]
     fn a_voided_generation_is_replaced() {
-        let random = RedisGeneration::new(GenerationSource::Random, CacheObserver::default());
+        let random = RedisGeneration::new(GenerationSource::Random);
         let before = random.current();
         random.void();
         assert!(before.is_some() && random.current().is_some());
         assert_ne!(random.current(), before);
 
-        let set = RedisGeneration::new(GenerationSource::Caller, CacheObserver::default());
+        let set = RedisGeneration::new(GenerationSource::Caller);
         assert_eq!(set.current(), None);
         set.replace(6);
         assert_eq!(set.current(), None, "nothing to replace");

@@ -29,19 +29,15 @@ pub struct Ticket {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
-    pub descriptors: usize,
-    pub descriptor_bytes: usize,
-    pub manifests: usize,
-    pub manifest_bytes: usize,
-    pub hits: u64,
-    pub misses: u64,
+    pub bytes: usize,
     pub evictions: u64,
 }
 
 #[derive(Debug)]
 pub(crate) struct MemoryTier {
     descriptors: Mutex<DescriptorCache>,
-    manifests: Mutex<ManifestCache>,
+    /// The bytes of manifests. They match their digest, so that no entry ever becomes stale.
+    manifests: Mutex<BoundedLru<Digest, TypedManifest>>,
 }
 
 /// The descriptors of content, by repository.
@@ -49,8 +45,6 @@ pub(crate) struct MemoryTier {
 struct DescriptorCache {
     /// `None` if descriptors are not cached.
     entries: Option<BoundedLru<CacheKey, CachedDescriptor>>,
-    /// This process knows of every deletion.
-    trusted: bool,
     /// Counts removals.
     clock: u64,
     /// The time when all entries were removed.
@@ -63,39 +57,22 @@ struct DescriptorCache {
     removing: HashMap<CacheKey, usize>,
     /// The same for repositories whose manifests are being removed: any of their tags may go.
     untagging: HashMap<Name, usize>,
-    hits: u64,
-    misses: u64,
-}
-
-/// The bytes of manifests. They match their digest, so that no entry ever becomes stale.
-#[derive(Debug)]
-struct ManifestCache {
-    entries: BoundedLru<Digest, TypedManifest>,
-    hits: u64,
-    misses: u64,
 }
 
 impl MemoryTier {
-    pub(crate) fn new(descriptors: Option<Descriptors>, manifests: usize, trusted: bool) -> Self {
+    pub(crate) fn new(descriptors: Option<Descriptors>, manifests: usize) -> Self {
         let entries = descriptors.map(|limits| BoundedLru::new(limits.bytes, limits.count));
         Self {
             descriptors: Mutex::new(DescriptorCache {
                 entries,
-                trusted,
                 clock: 1,
                 cleared: 0,
                 tags_dropped: 0,
                 removed: vec![0; GROUPS].into(),
                 removing: HashMap::new(),
                 untagging: HashMap::new(),
-                hits: 0,
-                misses: 0,
             }),
-            manifests: Mutex::new(ManifestCache {
-                entries: BoundedLru::new(manifests, None),
-                hits: 0,
-                misses: 0,
-            }),
+            manifests: Mutex::new(BoundedLru::new(manifests, None)),
         }
     }
 
@@ -107,21 +84,7 @@ impl MemoryTier {
     }
 
     pub(crate) fn get(&self, key: &CacheKey) -> Option<CachedDescriptor> {
-        let descriptors = &mut *self.descriptors.lock();
-        if descriptors.entries.is_none() || !descriptors.trusted {
-            return None;
-        }
-        let found = descriptors
-            .entries
-            .as_mut()
-            .and_then(|entries| entries.get(key).cloned());
-        let count = if found.is_some() {
-            &mut descriptors.hits
-        } else {
-            &mut descriptors.misses
-        };
-        *count += 1;
-        found
+        self.descriptors.lock().entries.as_mut()?.get(key).cloned()
     }
 
     /// Whether content that the store returned after the ticket still exists.
@@ -135,9 +98,7 @@ impl MemoryTier {
         let descriptors = self.descriptors.lock();
         let [repository, tag] = groups.map(|group| descriptors.removed[group]);
         let all = descriptors.cleared.max(descriptors.tags_dropped);
-        descriptors.trusted
-            && ticket.clock > all.max(repository).max(tag)
-            && !descriptors.untagging.contains_key(name)
+        ticket.clock > all.max(repository).max(tag) && !descriptors.untagging.contains_key(name)
     }
 
     pub(crate) fn drop_tag(&self, name: &Name, tag: &Tag) {
@@ -195,30 +156,11 @@ impl MemoryTier {
     }
 
     pub(crate) fn clear_manifests(&self) {
-        self.manifests.lock().entries.clear();
-    }
-
-    pub(crate) fn is_trusted(&self) -> bool {
-        self.descriptors.lock().trusted
-    }
-
-    pub(crate) fn trust(&self, trusted: bool) {
-        let descriptors = &mut *self.descriptors.lock();
-        descriptors.trusted = trusted;
-        // Also when trust begins: this process may have missed a deletion before.
-        descriptors.clear();
+        self.manifests.lock().clear();
     }
 
     pub(crate) fn manifest(&self, digest: &Digest) -> Option<TypedManifest> {
-        let manifests = &mut *self.manifests.lock();
-        let found = manifests.entries.get(digest).cloned();
-        let count = if found.is_some() {
-            &mut manifests.hits
-        } else {
-            &mut manifests.misses
-        };
-        *count += 1;
-        found
+        self.manifests.lock().get(digest).cloned()
     }
 
     /// The caller has checked the bytes against the digest.
@@ -230,36 +172,22 @@ impl MemoryTier {
         };
         let weight = bytes.len() + manifest.media_type.len() + digest.hex().len();
         let manifests = &mut *self.manifests.lock();
-        manifests.entries.insert(digest.clone(), manifest, weight);
+        manifests.insert(digest.clone(), manifest, weight);
     }
 
     pub(crate) fn stats(&self) -> Stats {
-        let descriptors = self.descriptors.lock();
-        let mut stats = Stats {
-            hits: descriptors.hits,
-            misses: descriptors.misses,
-            ..Stats::default()
-        };
-        if let Some(entries) = &descriptors.entries {
-            stats.descriptors = entries.len();
-            stats.descriptor_bytes = entries.bytes();
-            stats.evictions = entries.evicted();
+        let (descriptors, manifests) = (self.descriptors.lock(), self.manifests.lock());
+        let descriptors = descriptors.entries.as_ref();
+        Stats {
+            bytes: manifests.bytes() + descriptors.map_or(0, BoundedLru::bytes),
+            evictions: manifests.evicted() + descriptors.map_or(0, BoundedLru::evicted),
         }
-        drop(descriptors);
-        let manifests = self.manifests.lock();
-        stats.manifests = manifests.entries.len();
-        stats.manifest_bytes = manifests.entries.bytes();
-        stats.hits += manifests.hits;
-        stats.misses += manifests.misses;
-        stats.evictions += manifests.entries.evicted();
-        stats
     }
 }
 
 impl DescriptorCache {
     fn is_current(&self, ticket: Ticket, key: &CacheKey) -> bool {
-        self.trusted
-            && ticket.clock > self.cleared
+        ticket.clock > self.cleared
             && ticket.clock > self.removed[group(key)]
             && !self.removing.contains_key(key)
     }
@@ -290,7 +218,7 @@ fn count_down<K: Hash + Eq>(counts: &mut HashMap<K, usize>, key: &K) {
     }
 }
 
-fn group(key: &impl Hash) -> usize {
+pub(crate) fn group(key: &impl Hash) -> usize {
     let mut hasher = DefaultHasher::new();
     key.hash(&mut hasher);
     usize::try_from(hasher.finish() % GROUPS as u64).unwrap_or(0)

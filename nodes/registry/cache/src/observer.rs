@@ -30,8 +30,6 @@ pub enum CacheObservation {
     Operation(CacheTier, &'static str, Duration),
     /// A connection to Redis was made or lost.
     Redis { up: bool },
-    /// The entries in Redis are void: one of them may describe deleted content.
-    GenerationVoided,
 }
 
 impl CacheObserver {

@@ -19,9 +19,6 @@ pub struct CacheOptions {
     /// Redis, through which processes share the descriptors of blobs.
     pub redis: Option<RedisOptions>,
     /// Whether this process knows of every deletion in the store. If not, the cache finds no content.
-    /// [`Cache::trust`](crate::Cache::trust) changes it at runtime.
-    pub trusted: bool,
-    /// A further condition for trust, which is checked each time.
     pub trusted_while: TrustedWhile,
     pub generation: GenerationSource,
     /// Answers pulls from recent reads. `None` for a store that costs next to nothing to read.
@@ -42,7 +39,7 @@ pub struct LeaseOptions {
 
 /// Reports whether this process still has the store for itself; must not block. When the condition holds again, earlier
 /// entries are valid again. If another process may have deleted content meanwhile, use
-/// [`Cache::trust`](crate::Cache::trust) instead.
+/// [`Cache::clear`](crate::Cache::clear) as well.
 #[derive(Clone, derive_more::Debug)]
 #[debug("TrustedWhile")]
 pub struct TrustedWhile(Arc<dyn Fn() -> bool + Send + Sync>);
@@ -88,7 +85,6 @@ impl Default for CacheOptions {
             // A few thousand manifests of typical size.
             manifest_bytes: 16 << 20,
             redis: None,
-            trusted: true,
             trusted_while: TrustedWhile::default(),
             generation: GenerationSource::Random,
             leases: None,

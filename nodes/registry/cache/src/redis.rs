@@ -11,7 +11,6 @@ mod kind;
 mod link;
 mod trial;
 
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 
 use roadstead_config::RedisServers;
@@ -21,7 +20,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::content::{CacheKey, CachedDescriptor};
 use crate::generation::RedisGeneration;
-use crate::memory::{MemoryTier, Ticket};
+use crate::memory::{MemoryTier, Ticket, group};
 use crate::observer::{CacheObservation, CacheObserver, CacheTier};
 use crate::options::{RedisOptions, RedisTimeLimits};
 use link::{RedisFault, RedisLink};
@@ -174,10 +173,7 @@ impl RedisTier {
     }
 
     async fn lock(&self, key: &CacheKey) -> MutexGuard<'_, ()> {
-        let mut hasher = DefaultHasher::new();
-        key.hash(&mut hasher);
-        let group = usize::try_from(hasher.finish() % LOCKS as u64).unwrap_or(0);
-        self.locks[group].lock().await
+        self.locks[group(key) % LOCKS].lock().await
     }
 
     fn notify_operation(&self, operation: &'static str, began: Instant) {

@@ -2,7 +2,6 @@
 
 mod trial;
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -46,6 +45,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const API_VERSION: &str = "docker-distribution-api-version";
 
 /// Sends requests to one registry.
+#[derive(derive_more::Debug)]
+#[debug("{base}")]
 pub(crate) struct Exchange {
     client: Client,
     /// The URL of the registry, up to `/v2/`.
@@ -407,10 +408,4 @@ fn base_and_prefix(url: &ServerUrl) -> Result<(String, String), InvalidUpstream>
         (before, _) => (before.unwrap_or(path), String::new()),
     };
     Ok((format!("{server}{}", path.trim_end_matches('/')), prefix))
-}
-
-impl fmt::Debug for Exchange {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.base)
-    }
 }

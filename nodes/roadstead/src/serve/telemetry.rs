@@ -74,9 +74,7 @@ impl Telemetry {
             metrics.observe_proposal(decision.command, decision.outcome, decision.took);
             metrics.count_decided_sessions(decision.command, decision.sessions);
         };
-        Arc::new(roadstead_metadata_client::MeteredMetadata::new(
-            metadata,
-            Arc::new(meter),
-        ))
+        metadata.measure(Arc::new(meter));
+        metadata
     }
 }

@@ -35,7 +35,10 @@ pub(crate) async fn build(
             is_alone: role == ServerRole::Alone,
         });
     }
-    if let Some(lease) = lease {
+    if config.storage.read_only {
+        // A read-only registry does not keep others from deleting.
+        options.trusted_while = TrustedWhile::new(|| false);
+    } else if let Some(lease) = lease {
         options.trusted_while = TrustedWhile::new(move || lease.is_held());
     }
     match config.storage.cache {
@@ -47,11 +50,7 @@ pub(crate) async fn build(
 }
 
 fn options(config: &Config) -> Result<CacheOptions> {
-    let default = CacheOptions {
-        // A read-only registry does not keep others from deleting.
-        trusted: !config.storage.read_only,
-        ..CacheOptions::default()
-    };
+    let default = CacheOptions::default();
     Ok(match (config.storage.cache, &config.redis) {
         (None, _) => default,
         (Some(CacheKind::InMemory { size }), _) => CacheOptions {
@@ -87,6 +86,5 @@ fn observer(metrics: Metrics) -> CacheObserver {
             metrics.observe_cache_operation(cache, operation, took);
         }
         CacheObservation::Redis { up } => metrics.cache_redis_up(up),
-        CacheObservation::GenerationVoided => {}
     })
 }

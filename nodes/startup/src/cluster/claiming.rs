@@ -17,7 +17,6 @@ use roadstead_util::FailureStreak;
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
-use super::metadata_gate::MetadataGate;
 use super::start_records::SecretsCopy;
 use super::storage_proof::StorageProof;
 use super::{JoiningNode, MARK_BYTES, RETRY_INTERVAL, storage_marks};
@@ -33,7 +32,8 @@ pub(super) struct StorageClaiming {
     pub(super) config: Config,
     pub(super) remote: Arc<RemoteMetadata>,
     pub(super) driver: Arc<dyn Driver>,
-    pub(super) gate: Arc<MetadataGate>,
+    /// The registry's client, which is closed until the storage is claimed.
+    pub(super) gate: Arc<RemoteMetadata>,
     pub(super) lease: ClaimLease,
     pub(super) secrets: SecretsCopy,
     pub(super) start: Option<BucketStart>,

@@ -7,7 +7,6 @@
 //! ```
 //! The highest version counts, so a late write of a paused node changes nothing. `<key>` is the id of the encryption key.
 
-use std::fmt;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, Result};
@@ -35,7 +34,8 @@ const KEY_LABEL: &[u8] = b"cold start, 1\n";
 /// Three times the hashes of the 10,000 valid tokens that a cluster can have.
 const RECORD_BYTES: usize = 1 << 20;
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, derive_more::Display)]
+#[display("{kind}.{cluster}.{version}.{last}")]
 pub(super) struct RecordName {
     pub(super) kind: String,
     pub(super) cluster: String,
@@ -69,13 +69,6 @@ impl RecordName {
 
     pub(super) fn path(&self) -> Result<StorePath, StoreError> {
         Ok(own::COLD_START.join(&self.to_string())?)
-    }
-}
-
-impl fmt::Display for RecordName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (kind, cluster) = (&self.kind, &self.cluster);
-        write!(f, "{kind}.{cluster}.{}.{}", self.version, self.last)
     }
 }
 

@@ -133,20 +133,8 @@ impl GroupClient {
         connections.collect()
     }
 
-    /// Calls the leader, and retries until it answers or the budget is spent.
+    /// Calls the leader, which may hold the call open for `waits`, and retries until it answers or the budget is spent.
     pub(super) async fn call<T, F>(
-        &self,
-        budget: Duration,
-        ask: impl Fn(MemberClient) -> F,
-    ) -> Result<T, Unavailable>
-    where
-        F: Future<Output = Result<T, Status>>,
-    {
-        self.call_long(budget, Duration::ZERO, ask).await
-    }
-
-    /// As [`Self::call`], for a call that the leader may hold open for `waits`.
-    pub(super) async fn call_long<T, F>(
         &self,
         budget: Duration,
         waits: Duration,

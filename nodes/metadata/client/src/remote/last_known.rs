@@ -108,7 +108,7 @@ impl RemoteMetadata {
             }
             Ok(whole)
         };
-        let whole = self.group.call_long(self.budget, wait, ask).await?;
+        let whole = self.leader()?.call(self.budget, wait, ask).await?;
         if whole.is_empty() {
             return Ok(None);
         }

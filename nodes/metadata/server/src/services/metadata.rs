@@ -22,7 +22,7 @@ use crate::callers::Callers;
 use crate::leases::Leases;
 use crate::propose::Proposer;
 use crate::read_barrier::ReadBarrier;
-use crate::services::{LastKnownState, status_of};
+use crate::services::LastKnownState;
 use crate::store::MemberStore;
 use crate::tag_relay::TagRelay;
 
@@ -76,16 +76,14 @@ impl MetadataService {
         if !relays_tags || joins_outdated(&command) {
             return refuse_outdated(&command);
         }
-        let proposed = self.proposer.propose(command, encoded.len(), until).await;
-        let outcome = proposed.map_err(|refusal| status_of(&refusal))?;
+        let outcome = self.proposer.propose(command, encoded.len(), until).await?;
         let encoded = outcome.as_ref().map(encode_outcome).transpose();
         Ok(encoded.map_err(internal)?.unwrap_or_default())
     }
 
     /// Reads the state after everything that was acknowledged before is applied.
     async fn read<T>(&self, read: impl FnOnce(&Machine) -> T) -> Result<T, Status> {
-        let confirmed = self.reads.confirm().await;
-        confirmed.map_err(|refusal| status_of(&refusal))?;
+        self.reads.confirm().await?;
         Ok(self.store.read(read))
     }
 

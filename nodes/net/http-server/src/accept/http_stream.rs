@@ -219,6 +219,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for HttpStream<S> {
 }
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for HttpStream<S> {
+    roadstead_util::forward_writes!(stream: is_write_vectored, poll_flush, poll_shutdown);
+
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -243,17 +245,5 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for HttpStream<S> {
         }
         ready!(self.poll_writable(context))?;
         Pin::new(&mut self.stream).poll_write_vectored(context, slices)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }

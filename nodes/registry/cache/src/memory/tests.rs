@@ -9,7 +9,7 @@ fn key(number: u32) -> CacheKey {
 }
 
 fn memory() -> MemoryTier {
-    MemoryTier::new(Some(Descriptors::default()), 1 << 20, true)
+    MemoryTier::new(Some(Descriptors::default()), 1 << 20)
 }
 
 fn seven() -> CachedDescriptor {
@@ -22,8 +22,7 @@ fn inserted_content_is_found() {
     assert_eq!(memory.get(&key), None);
     assert!(memory.insert(memory.ticket(), &key, &seven()));
     assert_eq!(memory.get(&key), Some(seven()));
-    let stats = memory.stats();
-    assert_eq!((stats.hits, stats.misses, stats.descriptors), (1, 1, 1));
+    assert!(memory.stats().bytes > 0);
 }
 
 #[test]
@@ -65,22 +64,6 @@ fn content_stays_out_until_its_last_removal_ends() {
 }
 
 #[test]
-fn without_trust_no_content_is_found_or_kept() {
-    let (memory, key) = (memory(), key(1));
-    let ticket = memory.ticket();
-    assert!(memory.insert(ticket, &key, &seven()));
-    memory.trust(false);
-    assert_eq!(memory.get(&key), None);
-    let untrusted = memory.ticket();
-    assert!(!memory.insert(untrusted, &key, &seven()));
-    memory.trust(true);
-    assert_eq!(memory.get(&key), None, "inserted before");
-    assert!(!memory.insert(ticket, &key, &seven()));
-    assert!(!memory.insert(untrusted, &key, &seven()));
-    assert!(memory.insert(memory.ticket(), &key, &seven()));
-}
-
-#[test]
 fn clearing_voids_all_earlier_tickets() {
     let (memory, key) = (memory(), key(1));
     let before = memory.ticket();
@@ -89,14 +72,14 @@ fn clearing_voids_all_earlier_tickets() {
 }
 
 #[test]
-fn manifests_are_bounded_in_bytes_and_need_no_trust() {
-    let memory = MemoryTier::new(None, 64 << 10, false);
+fn manifests_are_bounded_in_bytes() {
+    let memory = MemoryTier::new(None, 64 << 10);
     let manifests: Vec<Bytes> = (0..100_u8).map(|n| vec![n; 4000].into()).collect();
     let digest = |bytes: &Bytes| Digest::of(Algorithm::CANONICAL, bytes);
     for bytes in &manifests {
         memory.insert_manifest(&digest(bytes), bytes);
         let stats = memory.stats();
-        assert!(stats.manifest_bytes <= 64 << 10, "{stats:?}");
+        assert!(stats.bytes <= 64 << 10, "{stats:?}");
     }
     assert_eq!(memory.manifest(&digest(&manifests[0])), None);
     assert_eq!(
@@ -108,7 +91,7 @@ fn manifests_are_bounded_in_bytes_and_need_no_trust() {
 
 #[test]
 fn descriptors_can_be_disabled() {
-    let (memory, key) = (MemoryTier::new(None, 0, true), key(1));
+    let (memory, key) = (MemoryTier::new(None, 0), key(1));
     assert!(memory.insert(memory.ticket(), &key, &seven()));
     assert_eq!(memory.get(&key), None);
 }
@@ -138,7 +121,7 @@ enum Step {
     Push {
         key: u32,
     },
-    Trust(bool),
+    Clear,
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
@@ -150,7 +133,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         key.clone().prop_map(|key| Step::Remove { key }),
         key.clone().prop_map(|key| Step::EndRemoval { key }),
         key.prop_map(|key| Step::Push { key }),
-        any::<bool>().prop_map(Step::Trust),
+        Just(Step::Clear),
     ];
     proptest::collection::vec(step, 0..60)
 }
@@ -186,7 +169,7 @@ proptest! {
                 }
                 Step::Remove { .. } | Step::EndRemoval { .. } => {}
                 Step::Push { key } => stored[at(key)] = true,
-                Step::Trust(trusted) => memory.trust(trusted),
+                Step::Clear => memory.clear(),
             }
             for number in 0..3 {
                 if memory.get(&key(number)).is_some() {
@@ -199,7 +182,7 @@ proptest! {
 
 #[test]
 fn a_manifest_is_cached_with_its_media_type() {
-    let memory = MemoryTier::new(None, 64 << 10, false);
+    let memory = MemoryTier::new(None, 64 << 10);
     for (text, media_type) in [
         (r#"{"mediaType":"text/x-own"}"#, "text/x-own"),
         (

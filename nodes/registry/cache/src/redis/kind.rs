@@ -1,8 +1,6 @@
 //! Detects the kind of server at an address: a single server, a node of a cluster, and a sentinel all accept
 //! connections.
 
-use std::fmt;
-
 use redis::aio::MultiplexedConnection;
 use redis::{ErrorKind, RedisError, RedisResult, ServerErrorKind, Value, cmd};
 use roadstead_config::{HostPort, RedisServers};
@@ -23,26 +21,13 @@ pub(super) enum ServerKind {
     Sentinel(Vec<String>),
 }
 
-#[derive(Debug)]
+#[derive(Debug, derive_more::Display, derive_more::From)]
 pub(super) enum RedisUnusable {
+    #[from]
     Failed(RedisError),
     /// The server is of another kind than the configuration says.
+    #[display("{_0} {_1}")]
     WrongKind(HostPort, String),
-}
-
-impl From<RedisError> for RedisUnusable {
-    fn from(error: RedisError) -> Self {
-        Self::Failed(error)
-    }
-}
-
-impl fmt::Display for RedisUnusable {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Failed(error) => error.fmt(f),
-            Self::WrongKind(addr, reason) => write!(f, "{addr} {reason}"),
-        }
-    }
 }
 
 /// Looks up keys that do not exist. A server may refuse that for other reasons, such as missing rights.

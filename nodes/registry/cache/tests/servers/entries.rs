@@ -106,10 +106,9 @@ async fn without_trust_redis_proves_nothing() {
     let server = Server::start(&[]).await;
     let (cache, key) = (node(redis(at(server.port)), 7).await, key("a blob"));
     insert(&cache, &key).await;
-    cache.trust(false);
-    assert_eq!(cache.find(cache.ticket(), &key).await, None);
-    cache.trust(true);
     assert_eq!(cache.find(cache.ticket(), &key).await, Some(seven()));
+    cache.trust_while(roadstead_cache::TrustedWhile::new(|| false));
+    assert_eq!(cache.find(cache.ticket(), &key).await, None);
 }
 
 #[tokio::test]

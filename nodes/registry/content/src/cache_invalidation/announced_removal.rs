@@ -1,6 +1,5 @@
 //! The removal of a link that all nodes know of before it happens.
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +21,8 @@ const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(30);
 const LATE_REMOVAL: Duration = Duration::from_mins(1);
 
 #[must_use = "call `end` after the removal"]
+#[derive(derive_more::Debug)]
+#[debug("AnnouncedRemoval({version})")]
 pub(crate) struct AnnouncedRemoval {
     invalidation: CacheInvalidation,
     lease: Lease,
@@ -184,13 +185,5 @@ impl Drop for AnnouncedRemoval {
             };
             runtime.spawn(unfinished.end_late());
         }
-    }
-}
-
-impl fmt::Debug for AnnouncedRemoval {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("AnnouncedRemoval")
-            .field(&self.version)
-            .finish()
     }
 }

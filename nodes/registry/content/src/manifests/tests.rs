@@ -195,7 +195,7 @@ async fn an_untrusted_cache_asks_the_store_for_existence() {
     let descriptors = Some(Descriptors::default());
     let untrusted = CacheOptions {
         descriptors,
-        trusted: false,
+        trusted_while: roadstead_cache::TrustedWhile::new(|| false),
         ..CacheOptions::default()
     };
     for options in [CacheOptions::default(), untrusted] {

@@ -1,6 +1,5 @@
 //! A connection that the kernel encrypts.
 
-use std::fmt;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -11,6 +10,8 @@ use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 
 /// Reads and writes plain text.
+#[derive(derive_more::Debug)]
+#[debug("KernelTlsStream({socket:?})")]
 pub struct KernelTlsStream {
     socket: TcpStream,
     /// Handles alerts, and holds the plain text that came with the handshake.
@@ -31,14 +32,6 @@ impl KernelTlsStream {
     pub fn socket_to_write(&mut self) -> &mut TcpStream {
         self.is_flushed = false;
         &mut self.socket
-    }
-}
-
-/// Without the plain text.
-impl fmt::Debug for KernelTlsStream {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut fields = f.debug_struct("KernelTlsStream");
-        fields.field("socket", &self.socket).finish_non_exhaustive()
     }
 }
 

@@ -156,7 +156,7 @@ async fn nothing_is_trusted_without_the_claim_or_in_a_read_only_registry() {
         ..CacheOptions::default()
     };
     let read_only = CacheOptions {
-        trusted: false,
+        trusted_while: TrustedWhile::new(|| false),
         ..CacheOptions::default()
     };
     for options in [claimed, read_only] {
