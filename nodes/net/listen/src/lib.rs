@@ -2,8 +2,7 @@
 //!
 //! This crate knows neither HTTP servers nor configuration files. [`bind()`] creates [`Listener`]s from an address, or
 //! from sockets that systemd passes on ([`SystemdSockets`]). A listener accepts a [`Stream`] with its [`Peer`].
-//! [`ServerTls`] serves a certificate that can be replaced while the server runs. [`read_prefix`] tells protocols apart
-//! on any stream.
+//! [`ServerTls`] serves a certificate that can be replaced while the server runs.
 
 mod bind;
 mod listener;
@@ -13,11 +12,9 @@ mod tls;
 
 pub use bind::{BindError, BindOptions, SystemdSockets, bind};
 pub use listener::{Listener, Peer};
-pub use prefixed_stream::{
-    HTTP2_PREFACE, PrefixError, PrefixedStream, identifies_http, read_prefix,
-};
+pub use prefixed_stream::PrefixedStream;
 pub use stream::Stream;
 pub use tls::{
-    AcceptError, ChallengeCertificate, ClientCertificate, KernelTlsStream, PLAIN_HTTP_ANSWER,
-    PlainHttp, RecordReader, ServerTls, SuppliedCertificate, TlsError, TlsOptions, TlsStream,
+    AcceptError, ChallengeCertificate, KernelTlsStream, PLAIN_HTTP_ANSWER, PlainHttp, RecordReader,
+    ServerTls, SuppliedCertificate, TlsError, TlsOptions, TlsStream,
 };

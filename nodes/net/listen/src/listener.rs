@@ -21,11 +21,12 @@ enum Socket {
 }
 
 /// The other end of a connection.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, derive_more::Display)]
 pub enum Peer {
     /// A TCP client. An IPv4 client of a dual-stack socket has its IPv4 address.
     Tcp(SocketAddr),
     /// A local process, over a unix socket.
+    #[display("unix")]
     Unix,
 }
 
@@ -35,15 +36,6 @@ impl Peer {
         match self {
             Self::Tcp(address) => Some(address),
             Self::Unix => None,
-        }
-    }
-}
-
-impl fmt::Display for Peer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Tcp(address) => address.fmt(f),
-            Self::Unix => f.write_str("unix"),
         }
     }
 }

@@ -23,7 +23,6 @@ use roadstead_config::{CertificateFiles, CertificateSource, TlsSettings};
 use tokio::sync::Mutex;
 
 pub use accept::{AcceptError, PLAIN_HTTP_ANSWER, PlainHttp, TlsStream};
-pub use client_auth::ClientCertificate;
 pub use error::TlsError;
 pub use kernel::{KernelTlsStream, RecordReader};
 pub use supplied::{ChallengeCertificate, SuppliedCertificate};

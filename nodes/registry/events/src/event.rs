@@ -1,6 +1,5 @@
 //! Events, and their envelope in exactly the CNCF registry's format.
 
-use std::fmt;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
@@ -47,7 +46,8 @@ pub struct Event {
 }
 
 /// The kind of an event.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, derive_more::Display)]
+#[display("{}", self.as_str())]
 #[serde(rename_all = "lowercase")]
 pub enum EventKind {
     /// A manifest or a blob was pushed.
@@ -69,12 +69,6 @@ impl EventKind {
             Self::Mount => "mount",
             Self::Delete => "delete",
         }
-    }
-}
-
-impl fmt::Display for EventKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
     }
 }
 

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use http::header::{ACCEPT, ACCEPT_ENCODING, AUTHORIZATION, USER_AGENT};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri};
 use http_body_util::Empty;
+use parking_lot::Mutex;
 use roadstead_config::MirrorSettings;
 use roadstead_http_client::{
     Client, ClientOptions, Incoming, RequestError, ServerUrl, TlsTrust, drain, redirect_target,
@@ -16,16 +17,14 @@ use roadstead_http_client::{
 use roadstead_oci::Name;
 
 use crate::access::{Access, Audience, Authorizer};
-use crate::allowance::Allowances;
+use crate::allowance::remaining_pulls;
 use crate::bandwidth::Bandwidth;
 use crate::challenge::AuthChallenge;
 use crate::login::Login;
 use crate::origin::{Origin, OtherHost};
 use crate::realm::RealmRule;
 use crate::secrets::SentSecrets;
-use crate::{
-    InvalidUpstream, PullAllowance, PullError, PullIdentity, REQUEST_TIMEOUT, refusal, within,
-};
+use crate::{InvalidUpstream, PullError, PullIdentity, REQUEST_TIMEOUT, refusal, within};
 
 pub use trial::LoginTrial;
 
@@ -55,7 +54,8 @@ pub(crate) struct Exchange {
     pub(crate) prefix: String,
     origin: Origin,
     authorizer: Authorizer,
-    allowances: Allowances,
+    /// The pulls that the registry last allowed to the configured identity.
+    pub(crate) allowance: Mutex<Option<u64>>,
     /// `None`: the client's own.
     agent: Option<HeaderValue>,
     pub(crate) bandwidth: Option<Arc<Bandwidth>>,
@@ -139,15 +139,10 @@ impl Exchange {
             base,
             prefix,
             origin,
-            allowances: Allowances::default(),
+            allowance: Mutex::default(),
             agent: agent.map(HeaderValue::from_static),
             bandwidth: settings.bandwidth.map(Bandwidth::new).map(Arc::new),
         })
-    }
-
-    /// The pulls that the registry still allows.
-    pub(crate) fn allowance(&self, identity: PullIdentity) -> Option<PullAllowance> {
-        self.allowances.get(self.identity(identity))
     }
 
     /// The identity that counts: without a login there is only one.
@@ -346,9 +341,11 @@ impl Exchange {
             }
         };
         let response = within(REQUEST_TIMEOUT, sending).await?;
-        if audience.server == self.origin {
-            self.allowances
-                .record(audience.identity, response.headers());
+        if audience.server == self.origin
+            && audience.identity == self.identity(PullIdentity::Configured)
+            && let Some(pulls) = remaining_pulls(response.headers())
+        {
+            *self.allowance.lock() = Some(pulls);
         }
         Ok(response)
     }

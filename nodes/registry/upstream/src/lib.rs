@@ -26,7 +26,6 @@ use std::time::Duration;
 
 use roadstead_config::MirrorSettings;
 
-pub use allowance::PullAllowance;
 pub use blob::BlobDownload;
 pub use error::{InvalidUpstream, PullError};
 pub use exchange::LoginTrial;
@@ -68,8 +67,8 @@ impl UpstreamRegistry {
     }
 
     /// The pulls that the registry still allows, by its last response. `None` if it has set no limit.
-    pub fn allowance(&self, identity: PullIdentity) -> Option<PullAllowance> {
-        self.exchange.allowance(identity)
+    pub fn allowance(&self) -> Option<u64> {
+        *self.exchange.allowance.lock()
     }
 }
 

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
-use roadstead_metadata_client::{LocalMetadata, LogLocation};
+use roadstead_metadata_client::{LocalMetadata, LogLocation, LogOpenError};
 use roadstead_util::system_clock;
 
 use super::{SESSIONS, default_directory};
@@ -26,14 +26,14 @@ impl SessionDirectory {
         let opened = Self::open_at(path.clone());
         match (opened, named) {
             (Ok(directory), _) => Ok(Some(directory)),
-            (Err(Unopened::InUse), _) => bail!(
+            (Err(error), _) if error.downcast_ref().is_some_and(LogOpenError::is_in_use) => bail!(
                 "metadata.dir: {} is in use by another roadstead; give each its own directory",
                 path.display()
             ),
-            (Err(Unopened::Failed(error)), Some(_)) => {
+            (Err(error), Some(_)) => {
                 Err(error).with_context(|| format!("metadata.dir: {}", path.display()))
             }
-            (Err(Unopened::Failed(error)), None) => {
+            (Err(error), None) => {
                 tracing::warn!(
                     "uploads in progress will not survive a restart: {} cannot be used ({error:#}); name a directory in \
                      metadata.dir",
@@ -44,30 +44,15 @@ impl SessionDirectory {
         }
     }
 
-    fn open_at(path: PathBuf) -> Result<Self, Unopened> {
+    fn open_at(path: PathBuf) -> Result<Self> {
         std::fs::create_dir_all(&path)?;
-        let metadata =
-            match LocalMetadata::open(LogLocation::File(path.join(SESSIONS)), system_clock()) {
-                Err(error) if error.is_in_use() => return Err(Unopened::InUse),
-                opened => opened.map_err(anyhow::Error::from)?,
-            };
+        let metadata = LocalMetadata::open(LogLocation::File(path.join(SESSIONS)), system_clock())?;
         let owner = owner(&path.join(OWNER))?;
         Ok(Self {
             path,
             metadata,
             owner,
         })
-    }
-}
-
-enum Unopened {
-    InUse,
-    Failed(anyhow::Error),
-}
-
-impl<E: Into<anyhow::Error>> From<E> for Unopened {
-    fn from(error: E) -> Self {
-        Self::Failed(error.into())
     }
 }
 

@@ -21,11 +21,6 @@ impl TlsRefusal {
     pub(super) fn take(&self) -> Option<ConnectFailure> {
         self.0.lock().take()
     }
-
-    fn record(&self, error: &io::Error, auth: PeerAuth) {
-        let failure = ConnectFailure::of_alert(error, auth);
-        *self.0.lock() = failure;
-    }
 }
 
 #[derive(Debug)]
@@ -53,7 +48,7 @@ impl AsyncRead for RefusalStream {
     ) -> Poll<io::Result<()>> {
         let read = Pin::new(&mut self.stream).poll_read(context, buffer);
         if let Poll::Ready(Err(error)) = &read {
-            self.refusal.record(error, self.auth);
+            *self.refusal.0.lock() = ConnectFailure::of_alert(error, self.auth);
         }
         read
     }

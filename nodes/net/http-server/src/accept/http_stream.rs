@@ -11,12 +11,15 @@ use std::time::Duration;
 
 use axum::body::Bytes;
 use bytes::Buf as _;
-use roadstead_listen::{HTTP2_PREFACE, Peer, identifies_http};
+use roadstead_listen::Peer;
 use roadstead_util::LargeBuffers;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 
 use super::header_limit::{HEADER_BYTES, HeaderLimit};
 use super::read_ahead::ReadAhead;
+
+/// The HTTP/2 connection preface (RFC 9113, section 3.4).
+const HTTP2_PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// HTTP/1: the library's largest reads, of which it holds two and the handler one.
 const LARGE_READS: usize = 3 * HEADER_BYTES;
@@ -121,7 +124,7 @@ impl<S: AsyncRead + Unpin> HttpStream<S> {
     pub(super) async fn detect_http2(&mut self, within: Duration) -> Option<bool> {
         let reading = async {
             let mut received = self.prefix.to_vec();
-            while !identifies_http(&received) {
+            while received.len() < HTTP2_PREFACE.len() && HTTP2_PREFACE.starts_with(&received) {
                 let mut more = [0; HTTP2_PREFACE.len()];
                 let free = more.len().saturating_sub(received.len());
                 let read = self.stream.read(&mut more[..free]).await.ok()?;

@@ -1,21 +1,18 @@
 //! The TLS handshake, and the connection after it.
 
 use std::io;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
+use rustls::AlertDescription;
 use rustls::server::Acceptor;
-use rustls::{AlertDescription, ServerConnection};
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::time::{Instant, timeout, timeout_at};
-use tokio_rustls::server::TlsStream as ServerStream;
 use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor};
 
+use super::ServerTls;
 use super::supplied::ACME;
-use super::{ClientCertificate, ServerTls};
-use crate::prefixed_stream::{PrefixError, PrefixedStream, read_prefix};
+use crate::prefixed_stream::PrefixedStream;
 
 /// The first byte of every TLS handshake (RFC 8446, section 5.1).
 const HANDSHAKE: u8 = 0x16;
@@ -32,11 +29,7 @@ pub const PLAIN_HTTP_ANSWER: &str = "HTTP/1.1 400 Bad Request\r\n\
 const DISCARDED_BYTES: u64 = 64 * 1024;
 
 /// A connection after its handshake.
-#[derive(Debug)]
-pub struct TlsStream<S> {
-    inner: ServerStream<PrefixedStream<S>>,
-    client: Option<ClientCertificate>,
-}
+pub type TlsStream<S> = tokio_rustls::server::TlsStream<PrefixedStream<S>>;
 
 /// Why there is no TLS connection.
 #[derive(Debug, thiserror::Error)]
@@ -66,50 +59,43 @@ pub enum AcceptError<S> {
 
 /// A client that speaks plain HTTP.
 #[derive(Debug)]
-pub struct PlainHttp<S>(PrefixedStream<S>);
+pub struct PlainHttp<S>(S);
 
 impl ServerTls {
     /// Performs the handshake. `within` counts from the start of the connection. A reload during the handshake has no
     /// effect on it.
     pub async fn accept<S>(
         &self,
-        stream: S,
+        mut stream: S,
         within: Duration,
     ) -> Result<TlsStream<S>, AcceptError<S>>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let deadline = Instant::now() + within;
-        let stream = read_prefix(stream, |first| !first.is_empty(), within)
-            .await
-            .map_err(|error| match error {
-                PrefixError::TimedOut => AcceptError::TimedOut,
-                PrefixError::Closed => AcceptError::Closed,
-                PrefixError::Broken(error) => AcceptError::Handshake(error),
-            })?;
-        match stream.first().first() {
-            Some(&HANDSHAKE) => {}
-            Some(first) if first.is_ascii_uppercase() => {
-                return Err(AcceptError::PlainHttp(PlainHttp(stream)));
+        let first = match timeout_at(deadline, stream.read_u8()).await {
+            Ok(Ok(HANDSHAKE)) => Some(HANDSHAKE),
+            Ok(Ok(b'A'..=b'Z')) => return Err(AcceptError::PlainHttp(PlainHttp(stream))),
+            Ok(Ok(_other)) => return Err(AcceptError::NotTls),
+            Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                return Err(AcceptError::Closed);
             }
-            _other => return Err(AcceptError::NotTls),
-        }
-        match timeout_at(deadline, self.handshake(stream)).await {
+            Ok(Err(error)) => return Err(AcceptError::Handshake(error)),
+            Err(_elapsed) => return Err(AcceptError::TimedOut),
+        };
+        match timeout_at(deadline, self.handshake(PrefixedStream { first, stream })).await {
             Ok(Ok(mut inner)) if inner.get_ref().1.alpn_protocol() == Some(ACME) => {
                 let _best_effort = timeout_at(deadline, inner.shutdown()).await;
                 Err(AcceptError::Validated)
             }
-            Ok(Ok(inner)) => Ok(self.connection(inner)),
+            Ok(Ok(inner)) => Ok(inner),
             Ok(Err(error)) if is_distrust(&error) => Err(AcceptError::Distrusted),
             Ok(Err(error)) => Err(AcceptError::Handshake(error)),
             Err(_elapsed) => Err(AcceptError::TimedOut),
         }
     }
 
-    async fn handshake<S>(
-        &self,
-        stream: PrefixedStream<S>,
-    ) -> io::Result<ServerStream<PrefixedStream<S>>>
+    async fn handshake<S>(&self, stream: PrefixedStream<S>) -> io::Result<TlsStream<S>>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
@@ -120,13 +106,6 @@ impl ServerTls {
         let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
         let challenge = supplied.challenge(&start.client_hello());
         start.into_stream(challenge.unwrap_or(served)).await
-    }
-
-    fn connection<S>(&self, inner: ServerStream<PrefixedStream<S>>) -> TlsStream<S> {
-        let chain = inner.get_ref().1.peer_certificates();
-        let leaf = chain.and_then(|chain| chain.first());
-        let client = leaf.map(|leaf| ClientCertificate::new(leaf, &self.0.options.settings));
-        TlsStream { inner, client }
     }
 }
 
@@ -146,24 +125,6 @@ fn is_distrust(error: &io::Error) -> bool {
     )
 }
 
-impl<S> TlsStream<S> {
-    /// The client's certificate, if it sent one.
-    pub fn client(&self) -> Option<&ClientCertificate> {
-        self.client.as_ref()
-    }
-
-    /// The inner stream.
-    pub fn get_ref(&self) -> &S {
-        self.inner.get_ref().0.get_ref()
-    }
-
-    /// The inner stream, and the state of TLS on it.
-    pub(super) fn into_parts(self) -> (S, ServerConnection) {
-        let (stream, connection) = self.inner.into_inner();
-        (stream.into_inner(), connection)
-    }
-}
-
 impl<S: AsyncRead + AsyncWrite + Unpin> PlainHttp<S> {
     /// Sends [`PLAIN_HTTP_ANSWER`], and closes the connection within the time.
     ///
@@ -179,25 +140,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PlainHttp<S> {
         // The client may have closed the connection already.
         let _best_effort = timeout(within, refusing).await;
     }
-
-    /// The stream with all bytes of the client.
-    pub fn into_inner(self) -> PrefixedStream<S> {
-        self.0
-    }
-}
-
-impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for TlsStream<S> {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buf: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.inner).poll_read(cx, buf)
-    }
-}
-
-impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for TlsStream<S> {
-    roadstead_util::forward_writes!(inner);
 }
 
 #[cfg(test)]

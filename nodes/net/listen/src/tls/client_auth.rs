@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use roadstead_config::TlsSettings;
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{CertificateDer, UnixTime};
@@ -13,28 +12,6 @@ use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, Sig
 use super::files::TlsFiles;
 use super::parsed_certificate::ParsedCertificate;
 use super::{TlsError, TlsOptions};
-
-/// The certificate of a client.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ClientCertificate {
-    /// The subject's common name, if it has exactly one.
-    pub common_name: Option<String>,
-    /// Whether a client CA signed the certificate, or lists it. If not, the client can have made it itself, with any
-    /// name.
-    pub verified: bool,
-}
-
-impl ClientCertificate {
-    pub(super) fn new(der: &CertificateDer<'_>, settings: &TlsSettings) -> Self {
-        Self {
-            common_name: ParsedCertificate::parse(der).and_then(|parsed| parsed.common_name()),
-            verified: settings
-                .clients
-                .as_ref()
-                .is_some_and(|clients| clients.auth.verifies()),
-        }
-    }
-}
 
 /// The verifier for the configured client CAs. `None` without client CAs: no certificate is requested.
 pub(super) fn verifier(

@@ -67,8 +67,8 @@ impl ServerTls {
 /// end of the handshake, up to any byte: so it gets the rest of that record first.
 async fn hand_over(mut stream: TlsStream<RecordReader>) -> io::Result<KernelTlsStream> {
     stream.flush().await?;
-    let (mut reader, mut connection) = stream.into_parts();
-    let mut received = Vec::new();
+    let (prefixed, mut connection) = stream.into_inner();
+    let (mut reader, mut received) = (prefixed.stream, Vec::new());
     take_plaintext(&mut connection, &mut received)?;
     while let missing @ 1.. = reader.missing() {
         let mut bytes = vec![0; missing];

@@ -51,16 +51,6 @@ impl<'a> ParsedCertificate<'a> {
             })
             .collect()
     }
-
-    /// The common name; `None` if there is none, or more than one.
-    pub(super) fn common_name(&self) -> Option<String> {
-        let mut names = self.0.subject().iter_common_name();
-        let name = names.next()?;
-        if names.next().is_some() {
-            return None;
-        }
-        name.as_str().ok().map(str::to_owned)
-    }
 }
 
 /// Seconds since 1970; earlier times count as 1970.

@@ -2,7 +2,6 @@
 //! validates a name (TLS-ALPN-01, RFC 8737).
 
 use std::collections::HashMap;
-use std::fmt;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -16,7 +15,8 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 pub(super) const ACME: &[u8] = b"acme-tls/1";
 
 /// The source for [`TlsOptions::supplied`](super::TlsOptions::supplied). Clones share it.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, derive_more::Debug)]
+#[debug("SuppliedCertificate")]
 pub struct SuppliedCertificate(Arc<Mutex<SuppliedState>>);
 
 #[derive(Default)]
@@ -80,28 +80,13 @@ fn config(
     challenge: ChallengeCertificate,
     provider: &Arc<CryptoProvider>,
 ) -> Result<ServerConfig, rustls::Error> {
-    let ChallengeCertificate {
-        host: _,
-        certificate,
-        key,
-    } = challenge;
     // The certificate is not parsed: it has a critical extension that only certificate authorities know.
-    let key = provider.key_provider.load_private_key(key)?;
-    let resolver = SingleCertAndKey::from(CertifiedKey::new(vec![certificate], key));
+    let key = provider.key_provider.load_private_key(challenge.key)?;
+    let resolver = SingleCertAndKey::from(CertifiedKey::new(vec![challenge.certificate], key));
     let mut config = ServerConfig::builder_with_provider(Arc::clone(provider))
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()
         .with_cert_resolver(Arc::new(resolver));
     config.alpn_protocols = vec![ACME.to_vec()];
     Ok(config)
-}
-
-impl fmt::Debug for SuppliedCertificate {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let state = self.0.lock();
-        f.debug_struct("SuppliedCertificate")
-            .field("has_certificate", &state.pair.is_some())
-            .field("validations", &state.challenges.len())
-            .finish()
-    }
 }

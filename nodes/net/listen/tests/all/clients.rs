@@ -14,7 +14,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
 use tokio::net::TcpStream;
 
 use crate::ca::{Ca, Pair, self_signed};
-use crate::server::{Files, SOON, Server, text, verified_clients};
+use crate::server::{Files, SOON, Server, client_name, text, verified_clients};
 use crate::tools::curl;
 
 const MODES: [ClientAuth; 4] = [
@@ -78,7 +78,7 @@ async fn each_mode_accepts_the_right_certificates() {
     let expired = setup.ca.client("carol", 2001);
     let foreign = Ca::new("root").client("mallory", 2040);
     let not_for_clients = setup.ca.server(2040);
-    let seen = |name: &str, verified: bool| Some(format!("{name} verified={verified}"));
+    let seen = |name: &str| Some(name.to_owned());
     let anonymous = Some("anonymous".to_owned());
     for mode in MODES {
         let server = Server::start(setup.load(mode)).await;
@@ -87,19 +87,15 @@ async fn each_mode_accepts_the_right_certificates() {
             ClientAuth::VerifyIfGiven | ClientAuth::RequireAndVerify
         );
         let requires = matches!(mode, ClientAuth::RequireAny | ClientAuth::RequireAndVerify);
-        let unless_verified = |name: &str| (!verifies).then(|| seen(name, false)).flatten();
+        let unless_verified = |name: &str| (!verifies).then(|| seen(name)).flatten();
         for (case, shown, expected) in [
             (
                 "none",
                 None,
                 if requires { None } else { anonymous.clone() },
             ),
-            ("good", Some(&good), seen("alice", verifies)),
-            (
-                "good, by an intermediate",
-                Some(&below),
-                seen("bob", verifies),
-            ),
+            ("good", Some(&good), seen("alice")),
+            ("good, by an intermediate", Some(&below), seen("bob")),
             ("expired", Some(&expired), unless_verified("carol")),
             ("foreign", Some(&foreign), unless_verified("mallory")),
             (
@@ -150,7 +146,7 @@ async fn a_listed_client_certificate_is_accepted() {
     let server = Server::start(ServerTls::load(options).unwrap()).await;
     for (pair, name, is_accepted) in &listed {
         let got = setup.connect(&server, &[], Some(pair)).await;
-        let expected = format!("{name} verified=true");
+        let expected = (*name).to_owned();
         assert_eq!(got, is_accepted.then_some(expected), "{name}");
     }
     // A certificate with the same name is not enough.
@@ -216,13 +212,13 @@ async fn a_certificate_without_its_key_is_refused_in_every_mode() {
                 let accepting = async {
                     let stream = tls.accept(stream, SOON).await;
                     // The stream closes when this ends.
-                    stream.map(|stream| stream.client().cloned())
+                    stream.map(|stream| client_name(&stream))
                 };
                 let (_heard, accepted) = tokio::join!(connecting, accepting);
                 match accepted {
                     Ok(client) => {
                         assert!(is_accepted, "{mode:?}");
-                        assert_eq!(client.unwrap().common_name.as_deref(), Some("mallory"));
+                        assert_eq!(client.as_deref(), Some("mallory"));
                     }
                     Err(AcceptError::Handshake(error)) => {
                         assert!(!is_accepted, "{mode:?}: {error}");

@@ -1,9 +1,7 @@
 //! Handshakes with openssl and curl.
 
 use roadstead_config::{CipherSuite, ListenAddr, TlsVersion};
-use roadstead_listen::{
-    AcceptError, BindOptions, ServerTls, TlsOptions, bind, identifies_http, read_prefix,
-};
+use roadstead_listen::{AcceptError, BindOptions, ServerTls, TlsOptions, bind};
 use tokio::io::{AsyncReadExt as _, AsyncWrite as _, AsyncWriteExt as _, duplex};
 use tokio::time::Instant;
 
@@ -265,11 +263,12 @@ async fn tls_works_over_a_unix_socket() {
     let request = curl(&arguments);
     let answering = async {
         let (stream, _peer) = listener.accept().await.unwrap();
-        let stream = tls.accept(stream, SOON).await.unwrap();
+        let mut stream = tls.accept(stream, SOON).await.unwrap();
         assert!(stream.is_write_vectored());
-        let mut prefixed = read_prefix(stream, identifies_http, SOON).await.unwrap();
-        assert!(prefixed.first().starts_with(b"PRI * HTTP/2.0"));
-        prefixed.shutdown().await.unwrap();
+        let mut first = [0; 14];
+        stream.read_exact(&mut first).await.unwrap();
+        assert_eq!(&first, b"PRI * HTTP/2.0");
+        stream.shutdown().await.unwrap();
     };
     let (got, ()) = tokio::join!(request, answering);
     got.failed();
@@ -293,16 +292,8 @@ async fn other_protocols_and_silent_clients_are_distinguished() {
         .await
         .unwrap();
     drop(client);
-    let AcceptError::PlainHttp(plain) = tls.accept(stream, SOON).await.unwrap_err() else {
-        panic!("not recognised as plain HTTP");
-    };
-    let mut request = String::new();
-    plain
-        .into_inner()
-        .read_to_string(&mut request)
-        .await
-        .unwrap();
-    assert_eq!(request, "GET /v2/ HTTP/1.1\r\n\r\n");
+    let refused = tls.accept(stream, SOON).await.unwrap_err();
+    assert!(matches!(refused, AcceptError::PlainHttp(_)));
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,6 +1,5 @@
 //! A minimal server that reports the client certificate.
 
-use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -140,16 +139,17 @@ async fn serve(tls: ServerTls, stream: Stream) {
     }
 }
 
+/// The common name in the client's certificate.
+pub(crate) fn client_name<S>(stream: &TlsStream<S>) -> Option<String> {
+    let leaf = stream.get_ref().1.peer_certificates()?.first()?;
+    let (_, parsed) = x509_parser::parse_x509_certificate(leaf).ok()?;
+    let name = parsed.subject().iter_common_name().next()?;
+    name.as_str().ok().map(str::to_owned)
+}
+
 /// One response for each `\r\n\r\n`; an HTTP/1.0 client gets one response, and the connection closes.
 async fn answer(mut stream: TlsStream<Stream>) {
-    let mut body = String::new();
-    match stream.client() {
-        None => body.push_str("anonymous"),
-        Some(client) => {
-            let name = client.common_name.as_deref().unwrap_or("?");
-            write!(body, "{name} verified={}", client.verified).unwrap();
-        }
-    }
+    let body = client_name(&stream).unwrap_or_else(|| "anonymous".to_owned());
     let answer = format!(
         "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}",
         body.len()

@@ -58,8 +58,7 @@ pub(crate) trait Upstream: fmt::Debug + Send + Sync {
 #[async_trait]
 impl Upstream for UpstreamRegistry {
     fn remaining_pulls(&self) -> Option<u64> {
-        let allowance = self.allowance(PullIdentity::Configured)?;
-        Some(allowance.remaining)
+        self.allowance()
     }
 
     async fn resolve(

@@ -5,7 +5,6 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::*;
-use crate::PullAllowance;
 
 async fn fetch(server: &MockServer, reference: &Reference) -> Result<Vec<u8>, PullError> {
     let registry = registry(server);
@@ -176,16 +175,9 @@ async fn the_allowance_is_remembered() {
             .header("ratelimit-remaining", "76;w=21600")
     });
     let registry = registry(&server);
-    assert_eq!(registry.allowance(PullIdentity::Configured), None);
+    assert_eq!(registry.allowance(), None);
     resolve(&registry).await.unwrap();
-    let allowance = registry.allowance(PullIdentity::Configured).unwrap();
-    let expected = PullAllowance {
-        remaining: 76,
-        limit: Some(100),
-        window: Some(Duration::from_hours(6)),
-        seen_at: allowance.seen_at,
-    };
-    assert_eq!(allowance, expected);
+    assert_eq!(registry.allowance(), Some(76));
     let other: Reference = "other".parse().unwrap();
     let resolved = registry.resolve(PullIdentity::Configured, name(), &other);
     let retry_after = Some(Duration::from_secs(30));
