@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use crate::Gateway;
 use crate::upstream_node::{NodeState, UpstreamNode};
 
-/// All nodes read the same file, but one may be of an earlier release, or have lost its storage.
+/// All nodes read the same file, but one may have lost its storage.
 const NODES_ASKED: usize = 2;
 
 /// Time for one read of the storage.

@@ -61,7 +61,7 @@ impl Identity {
             return None;
         }
         let Some(named) = named else {
-            // A node of an earlier release names no client.
+            // Another kind of registry in `gateway.upstreams` names no client.
             return (status.as_u16() < 400).then(|| Client::anonymous(call.origin.client));
         };
         let client = Client::from_header(&named, call.origin.client);

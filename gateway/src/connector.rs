@@ -92,7 +92,7 @@ impl UpstreamConnector {
         if verifying.await? {
             Ok(connection)
         } else if expected.is_optional {
-            // A node of an earlier release answers one request on each connection while it shuts down.
+            // A node of 1.0.0 answers one request on each connection while it shuts down.
             self.open(&node.info, client).await
         } else {
             Err(io::ErrorKind::ConnectionAborted.into())

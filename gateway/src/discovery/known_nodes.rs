@@ -103,7 +103,7 @@ impl KnownNodes {
         if self.list.expect != Some(ExpectedStatus::Unauthorized) {
             self.list.expect = list.expect.or(self.list.expect);
         }
-        // The file of an earlier release does not tell which nodes give proofs.
+        // The file of 1.0.0 does not tell which nodes give proofs.
         let rank = |it: &NodeList| (!it.nodes.is_empty(), it.last_join, !it.proving.is_empty());
         if rank(&list) > rank(&self.list) {
             tracing::info!(

@@ -35,7 +35,7 @@ pub enum Flaw {
     OverwritesAsNew,
     /// A new leader knows nothing of the leases of its predecessor.
     ForgetsPredecessor,
-    /// A node of an earlier release joins without a wait.
+    /// A node from before 1.0.0 joins without a wait.
     JoinsAtOnce,
     /// Tags that were read without the leader's trust count once it is back.
     KeepsAfterGap,

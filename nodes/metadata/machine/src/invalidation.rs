@@ -55,7 +55,7 @@ pub struct Invalidations {
     last_invalidated: u64,
     /// By epoch of each announced node: the version that it acknowledged, or none if removals do not wait for it.
     acknowledged: BTreeMap<u64, Option<u64>>,
-    /// Epochs of nodes that have not announced themselves (earlier releases): they do not log their removals.
+    /// Epochs of nodes that have not announced themselves yet. Part of the stored state, and read by nodes of 1.0.0.
     silent: BTreeSet<u64>,
     /// The number that valid entries in Redis carry.
     redis_generation: Option<u64>,
@@ -168,7 +168,7 @@ impl Invalidations {
     /// Follows a change of the node list: a node without a lease has no valid cache, and its removals are settled. If
     /// such a node never announced itself, no cached link is certain any more.
     ///
-    /// Before the first command nothing is recorded, so that members that ran an earlier release have the same state.
+    /// Before the first command nothing is recorded, so that logs without it replay to the same state.
     pub(crate) fn follow(&mut self, nodes: &Nodes) {
         if self.is_blank() {
             return;

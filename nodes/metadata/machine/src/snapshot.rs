@@ -85,7 +85,7 @@ forms!(
     encode_invalidated decode_invalidated InvalidationUpdate
 );
 
-/// [`AccessTokens`] as they travel between processes. Groups follow the records, where earlier releases ignore them.
+/// [`AccessTokens`] as they travel between processes. Groups follow the records, if there are any.
 pub fn encode_access_tokens(tokens: &AccessTokens) -> Result<Vec<u8>, FormatError> {
     let groups = tokens.groups();
     if groups.is_empty() {

@@ -23,8 +23,8 @@ pub use gateway_report::{ACME_STATE_TYPE, GATEWAY_REPORT, GatewayReport};
 /// The header of a receipt.
 pub const RECEIPT: HeaderName = HeaderName::from_static("x-roadstead-receipt");
 
-/// While the secret is changed, [`RECEIPT`] is signed with the previous one, and this header with the new one. Earlier
-/// releases refuse two values of one header.
+/// While the secret is changed, [`RECEIPT`] is signed with the previous one, and this header with the new one. Nodes
+/// of 1.0.0 refuse two values of one header.
 pub const NEW_SECRET_RECEIPT: HeaderName = HeaderName::from_static("x-roadstead-receipt-new");
 
 /// The prefix of the signed bytes, which rules out signatures made for other purposes.
@@ -213,7 +213,7 @@ mod tests {
             assert!(accepts(other, &both) && accepts(&both, other));
         }
         assert!(!accepts(&new, &old) && !accepts(&ReceiptKey::of(b"other"), &both));
-        // Earlier releases read this header alone.
+        // A node with only the previous secret verifies this header.
         assert_eq!(sent_again(&both)[RECEIPT], sent_again(&old)[RECEIPT]);
         let added = &sent_again(&both)["x-roadstead-receipt-new"];
         assert_eq!(added, &sent_again(&new)[RECEIPT]);

@@ -6,7 +6,7 @@ use super::{Flaw, LEASE, Position, Stored, World};
 pub enum Change {
     Push,
     Remove,
-    /// A node of an earlier release joins, pushes without telling anyone, and leaves.
+    /// A node from before 1.0.0 joins at a leader of 1.0.0, pushes without telling anyone, and leaves.
     EarlierPush,
 }
 

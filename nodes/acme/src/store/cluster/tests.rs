@@ -41,7 +41,7 @@ async fn run(metadata: &Arc<dyn Metadata>, secrets: &[&str], writes: Option<u32>
     found
 }
 
-/// Whether a process of an earlier release, which knows the main record alone, decrypts the state.
+/// Whether a process that reads the main record alone, decrypts the state.
 async fn opens_directly(metadata: &Arc<dyn Metadata>, secret: &str) -> bool {
     let ClusterStore { records, keys, .. } = store(metadata, &[secret]);
     let sealed = records.read(keys.main).await.unwrap().unwrap();

@@ -2,7 +2,7 @@
 //!
 //! The shared fingerprint has the secret that all nodes sign with, and the kind of `auth` in force. [`Changes`] has the
 //! nodes that differ from it. It is blank until a command of format 9 is applied, and while it is blank the older
-//! commands have the same effect as in earlier releases.
+//! commands have the same effect as in logs from before 1.0.0.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
