@@ -1,6 +1,6 @@
 //! Processes from before 1.0.0 are refused. The test sends what commit 1bcae64 sends.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use roadstead_http_server::{GATEWAY_REPORT, GatewayReport, ReceiptKey};
 use roadstead_metadata_client::transport::{ClusterIdentity, Connect as _, incoming};
@@ -12,6 +12,7 @@ use roadstead_proto::metadata::v1::cluster_server::{self, ClusterServer};
 use roadstead_proto::metadata::v1::metadata_client::MetadataClient;
 use roadstead_tests::registry::built;
 use roadstead_tests::{Image, Run, free_port, wait_until};
+use roadstead_util::system_clock;
 use tokio::runtime::Runtime;
 use tonic::{Request, Response, Status};
 
@@ -126,8 +127,13 @@ fn no_process_starts_beside_outdated_members() {
         let printed = start.deadline(DEADLINE).fails().printed();
         assert!(printed.contains(WAY), "{role}: {printed}");
     }
-    assert!(!group.dir(1).join("raft.redb").exists());
-    assert!(!home.join("root/roadstead/server").exists());
+    assert!(!group.dir(1).join("raft.redb").try_exists().expect("a path"));
+    assert!(
+        !home
+            .join("root/roadstead/server")
+            .try_exists()
+            .expect("a path")
+    );
 }
 
 #[test]
@@ -168,7 +174,7 @@ fn the_health_check_of_an_outdated_gateway_fails() {
             nodes: 1,
             interval: Duration::from_secs(1),
         };
-        let report = report.write(&ReceiptKey::of(SECRET.as_bytes()), SystemTime::now());
+        let report = report.write(&ReceiptKey::of(SECRET.as_bytes()), system_clock()());
         let (report, check) = (
             report.expect("a header"),
             cluster.node(0).client().call("GET", "/v2/"),

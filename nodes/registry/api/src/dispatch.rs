@@ -72,13 +72,10 @@ async fn respond(
     path: PathMatch,
     body: Incoming,
 ) -> Response<Body> {
-    if let Some(report) = gateway_report(api, &request, &path) {
-        if !api.gateways.record(report) {
-            return responses::outdated_gateway();
-        }
-        if acme_state::is_requested(&request) {
-            return Box::pin(acme_state::answer(api)).await;
-        }
+    if let Some(report) = gateway_report(api, &request, &path)
+        && let Some(response) = Box::pin(answer_gateway(api, &request, report)).await
+    {
+        return response;
     }
     if api.is_out_of_service(&path) {
         return error::unhealthy();
@@ -134,6 +131,19 @@ async fn respond(
         return handle(api, request, endpoint, body).await;
     }
     write(api, request, endpoint, body).await
+}
+
+/// `None` for an ordinary health check.
+async fn answer_gateway(
+    api: &Arc<Api>,
+    request: &ApiRequest,
+    report: GatewayReport,
+) -> Option<Response<Body>> {
+    if !api.gateways.record(report) {
+        return Some(responses::outdated_gateway());
+    }
+    let answer = acme_state::is_requested(request).then(|| acme_state::answer(api))?;
+    Some(answer.await)
 }
 
 /// Gateways report their state with each health check.

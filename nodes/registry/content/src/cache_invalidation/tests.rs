@@ -2,6 +2,8 @@
 
 pub(crate) mod test_cluster;
 
+use std::sync::atomic::Ordering;
+
 use roadstead_oci::{Reference, Tag};
 use roadstead_storage_driver::{StoreError, layout};
 
