@@ -78,10 +78,10 @@ async fn count(config: &Config) -> Result<(CountedSpace, Vec<UsedQuota<'_>>)> {
     let mut quotas = Vec::new();
     for quota in &config.quotas {
         progress::step(&format!("counting the quota {}", quota.label()));
-        let mut counter = UsageCounter::new(Arc::clone(&store)).for_quota(quota, config);
+        let counter = UsageCounter::new(Arc::clone(&store)).for_quota(quota, config);
         quotas.push((quota, counter.count().await?.total.bytes));
     }
-    let mut counter = UsageCounter::new(store);
+    let counter = UsageCounter::new(store);
     progress::step("counting the repositories");
     let all = counter.count().await?;
     progress::step("counting the images without a tag");

@@ -60,14 +60,19 @@ pub async fn export(
         RepositoryNames::new(None, ""),
         Earlier::new(content, &options.since),
     );
-    while let Some(name) = Box::pin(names.next(&*content.backend.store, &source)).await? {
-        let repository = Box::pin(source.repository(name)).await?;
-        let mut own = HashMap::new();
-        let roots = Box::pin(repository.images(&source, &mut own)).await?;
-        let omitted = Box::pin(earlier.blobs(&repository.name)).await?;
-        own.retain(|digest, _| !omitted.contains(digest));
-        sizes.extend(own);
-        planned.push((repository, roots, omitted));
+    while let Some(batch) = Box::pin(names.next_batch(&*content.backend.store, &source)).await? {
+        let plans = batch.into_iter().map(async |name| {
+            let repository = Box::pin(source.repository(name)).await?;
+            let mut own = HashMap::new();
+            let roots = Box::pin(repository.images(&source, &mut own)).await?;
+            let omitted = Box::pin(earlier.blobs(&repository.name)).await?;
+            own.retain(|digest, _| !omitted.contains(digest));
+            Ok::<_, ArchiveError>(((repository, roots, omitted), own))
+        });
+        for (plan, own) in try_join_all(plans).await? {
+            planned.push(plan);
+            sizes.extend(own);
+        }
     }
     let has_mirrors = !content.backend.config.mirrors.is_empty();
     let place = if has_mirrors && options.selection.is_default() {
@@ -158,29 +163,67 @@ impl StoreSource<'_> {
             let tag = Some(tag);
             repository.add(Root { tag, digest }, is_selected);
         }
-        if !repository.has_selected() && !self.options.untagged {
+        if repository.selected.is_empty() && !self.options.untagged {
             return Ok(repository);
         }
         let mut manifests = read_revisions(store, &name).await?;
         manifests.retain(|(it, _)| !self.options.deleted.contains(&(name.clone(), it.clone())));
         manifests.sort();
-        let is_linked = |digest: &Digest| manifests.binary_search_by(|it| it.0.cmp(digest)).is_ok();
-        for manifests in manifests.chunks(AT_ONCE) {
-            let reader = &self.content.manifests.reader;
-            let read = try_join_all(manifests.iter().map(|(it, _)| references(reader, it))).await?;
-            for ((digest, _), read) in manifests.iter().zip(read) {
-                let read = read.unwrap_or_default();
-                if Box::pin(self.lists_deleted_referrer(&read, &is_linked)).await? {
-                    repository.replace_list(digest, read.manifests.into_iter().filter(is_linked));
-                    continue;
-                }
-                repository.add_referrer(digest, read.subjects);
-                if self.options.untagged && selection.select(Some(&name), None) {
-                    repository.add(Root::untagged(digest.clone()), true);
+        let manifests: Vec<Digest> = manifests.into_iter().map(|it| it.0).collect();
+        Box::pin(self.add_untagged(&mut repository, &manifests)).await?;
+        Ok(repository)
+    }
+
+    /// Adds the referrers of all that the selected tags lead to, or else all of the sorted `manifests`.
+    async fn add_untagged(
+        &self,
+        repository: &mut Repository,
+        manifests: &[Digest],
+    ) -> Result<(), RegistryError> {
+        let (name, reader) = (repository.name.clone(), &self.content.manifests.reader);
+        let is_linked = |digest: &Digest| manifests.binary_search(digest).is_ok();
+        let (mut next, mut index, mut seen) = (manifests.to_vec(), None, HashSet::new());
+        if !self.options.untagged {
+            next = repository
+                .selected
+                .iter()
+                .map(|it| it.digest.clone())
+                .collect();
+            index = self.content.referrers.index_of(&name).await?;
+        }
+        while !next.is_empty() {
+            next.retain(|it| seen.insert(it.clone()));
+            for some in std::mem::take(&mut next).chunks(AT_ONCE) {
+                let read = try_join_all(some.iter().map(|it| references(reader, it))).await?;
+                for (digest, read) in some.iter().zip(read) {
+                    let read = read.unwrap_or_default();
+                    next.extend(index.iter().flat_map(|it| it.referrers(digest, None)));
+                    next.extend(repository.attached_to(digest).map(|it| it.digest.clone()));
+                    // An index may list layers, which must not be read as manifests.
+                    let is_manifest = |it: &&Digest| {
+                        is_linked(it)
+                            || self
+                                .options
+                                .deleted
+                                .contains(&(name.clone(), (*it).clone()))
+                    };
+                    next.extend(read.manifests.iter().filter(is_manifest).cloned());
+                    if !is_linked(digest) {
+                        continue;
+                    }
+                    if Box::pin(self.lists_deleted_referrer(&read, &is_linked)).await? {
+                        repository
+                            .replace_list(digest, read.manifests.into_iter().filter(is_linked));
+                        continue;
+                    }
+                    repository.add_referrer(digest, read.subjects);
+                    if self.options.untagged && self.options.selection.select(Some(&name), None) {
+                        repository.add(Root::untagged(digest.clone()), true);
+                    }
                 }
             }
         }
-        Ok(repository)
+        Ok(())
     }
 
     /// No registry accepts such a list, so the other referrers in it travel without it.

@@ -117,7 +117,7 @@ pub(crate) trait ManifestSource {
 #[derive(Debug)]
 pub(crate) struct Repository {
     pub(crate) name: Name,
-    selected: Vec<Root>,
+    pub(crate) selected: Vec<Root>,
     /// Selected images that have failed for their names. Their platforms and attachments fail with them.
     pub(crate) refused: Vec<Root>,
     /// By subject, whether they are selected or not.
@@ -159,10 +159,6 @@ impl Repository {
         for roots in self.attached.values_mut().chain([&mut self.selected]) {
             roots.retain(|it| !is_list(it));
         }
-    }
-
-    pub(crate) fn has_selected(&self) -> bool {
-        !self.selected.is_empty()
     }
 
     /// The selected images, without those that travel with another one. Adds the sizes of their parts.
@@ -227,7 +223,7 @@ impl Repository {
         Ok(())
     }
 
-    fn attached_to(&self, subject: &Digest) -> impl Iterator<Item = &Root> + use<'_> {
+    pub(crate) fn attached_to(&self, subject: &Digest) -> impl Iterator<Item = &Root> + use<'_> {
         self.attached.get(subject).into_iter().flatten()
     }
 

@@ -5,7 +5,7 @@ mod leases;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use roadstead_oci::Digest;
+use roadstead_oci::{Digest, Name};
 use tokio::time::Instant;
 
 use crate::change::{Dropped, Listeners};
@@ -97,6 +97,11 @@ impl Cache {
     /// this process may have missed a removal, or one is in progress.
     pub fn ticket_number(&self, ticket: Ticket, key: &CacheKey) -> Option<u64> {
         (self.0.is_trusted() && self.0.memory.is_current(ticket, key)).then_some(ticket.clock)
+    }
+
+    /// Whether no node has removed a manifest of the repository since the ticket. In doubt, `false`.
+    pub fn has_kept_manifests(&self, ticket: Ticket, name: &Name) -> bool {
+        self.0.memory.has_kept_manifests(ticket, name)
     }
 
     /// Finds content that exists. An entry from Redis is copied to the memory with the ticket.

@@ -53,6 +53,8 @@ struct DescriptorCache {
     tags_dropped: u64,
     /// The time of the last removal in each group.
     removed: Box<[u64]>,
+    /// The same for any manifest, in each group of repositories.
+    manifest_removed: Box<[u64]>,
     /// Content that is being removed, with the number of removals in progress.
     removing: HashMap<CacheKey, usize>,
     /// The same for repositories whose manifests are being removed: any of their tags may go.
@@ -69,6 +71,7 @@ impl MemoryTier {
                 cleared: 0,
                 tags_dropped: 0,
                 removed: vec![0; GROUPS].into(),
+                manifest_removed: vec![0; GROUPS].into(),
                 removing: HashMap::new(),
                 untagging: HashMap::new(),
             }),
@@ -94,11 +97,14 @@ impl MemoryTier {
 
     /// Whether a tag that the store returned after the ticket is unchanged, as far as this process knows.
     pub(crate) fn is_tag_current(&self, ticket: Ticket, name: &Name, tag: &Tag) -> bool {
-        let groups = [group(name), group(&(name, tag))];
+        let tag = group(&(name, tag));
         let descriptors = self.descriptors.lock();
-        let [repository, tag] = groups.map(|group| descriptors.removed[group]);
-        let all = descriptors.cleared.max(descriptors.tags_dropped);
-        ticket.clock > all.max(repository).max(tag) && !descriptors.untagging.contains_key(name)
+        ticket.clock > descriptors.tags_dropped.max(descriptors.removed[tag])
+            && descriptors.has_kept_manifests(ticket, name)
+    }
+
+    pub(crate) fn has_kept_manifests(&self, ticket: Ticket, name: &Name) -> bool {
+        self.descriptors.lock().has_kept_manifests(ticket, name)
     }
 
     pub(crate) fn drop_tag(&self, name: &Name, tag: &Tag) {
@@ -146,7 +152,7 @@ impl MemoryTier {
         count_down(&mut descriptors.removing, key);
         if key.kind == ContentKind::Manifest {
             count_down(&mut descriptors.untagging, &key.name);
-            descriptors.removed[group(&key.name)] = descriptors.clock;
+            descriptors.manifest_removed[group(&key.name)] = descriptors.clock;
         }
         descriptors.remove(key);
     }
@@ -186,6 +192,11 @@ impl MemoryTier {
 }
 
 impl DescriptorCache {
+    fn has_kept_manifests(&self, ticket: Ticket, name: &Name) -> bool {
+        ticket.clock > self.cleared.max(self.manifest_removed[group(name)])
+            && !self.untagging.contains_key(name)
+    }
+
     fn is_current(&self, ticket: Ticket, key: &CacheKey) -> bool {
         ticket.clock > self.cleared
             && ticket.clock > self.removed[group(key)]

@@ -1,16 +1,16 @@
 //! Listing repositories, in byte order of their names, a page at a time.
 //!
-//! Directories nest as names do, but `a-b` sorts before `a/b` and after `a`: so repositories and subdirectories are
-//! visited in the order `a`, `a-b`, `a-b/`, `a/`.
+//! Directories nest as names do, but `a-b` sorts before `a/b` and after `a`. So a walk keeps its open steps in the order of
+//! the first name that each can find, and takes the first ones side by side.
 
-use std::collections::VecDeque;
+use std::collections::BTreeMap;
 
-use futures::future::{BoxFuture, FutureExt as _};
 use roadstead_oci::Name;
-use roadstead_storage_driver::{DirectoryEntry, Driver, Optional as _, StorePath, layout};
+use roadstead_storage_driver::{
+    DirectoryEntry, Driver, Optional as _, StoreError, StorePath, layout,
+};
 
 use crate::backend::Backend;
-use crate::backend::links::exists;
 use crate::error::RegistryError;
 use crate::memory_budget::{Slot, Slots};
 use crate::tags::Page;
@@ -26,6 +26,9 @@ const AHEAD: usize = 64;
 
 /// Entries that are read of each directory. A repository has three, besides the repositories below it.
 const FEW: usize = 16;
+
+/// Repositories that any walk reads side by side.
+const REPOSITORIES_AT_ONCE: usize = 16;
 
 /// The list of repositories: `/v2/_catalog`.
 #[derive(Debug)]
@@ -63,31 +66,42 @@ impl Catalog {
 }
 
 /// At most `limit` repositories of a store after `last` that pass the filter, in a namespace or in all.
-pub(crate) async fn page(
+async fn page(
     store: &dyn Driver,
     (namespace, last): (Option<&Name>, &str),
     limit: usize,
     shown: &dyn RepositoryFilter,
     slot: &Slot<'_>,
 ) -> Result<Page<Name>, RegistryError> {
-    let (directory, prefix) = match namespace {
-        Some(namespace) => (layout::repository(namespace), format!("{namespace}/")),
-        None => (layout::repositories(), String::new()),
-    };
-    if limit == 0 || !shown.may_have(&prefix) {
-        return Ok(Page::default());
-    }
+    let prefix = namespace.map_or_else(String::new, |it| format!("{it}/"));
+    let steps = BTreeMap::new();
     let mut walk = CatalogWalk {
         store,
         last,
         shown,
-        wanted: limit.saturating_add(1),
-        found: Vec::new(),
-        directories_read: 0,
-        slot,
+        steps,
     };
-    walk.directory(directory, prefix).await?;
-    Ok(Page::cut(walk.found, limit))
+    if limit > 0 && walk.enters(&prefix) {
+        walk.add_listing(&prefix);
+    }
+    let (mut found, mut directories_read) = (Vec::new(), 0);
+    while found.len() <= limit
+        && let Some((key, step)) = walk.steps.pop_first()
+    {
+        match step {
+            Step::Found(name) => found.extend(shown.has(&name).then_some(name)),
+            Step::List { prefix, after } => walk.list(prefix, after).await?,
+            Step::Read(directory) => {
+                let ahead = (limit - found.len()).min(AHEAD - 1);
+                directories_read += walk.read((key, directory), ahead).await?;
+            }
+        }
+        // For example, if the client may see few repositories of many.
+        if directories_read > PAGE {
+            slot.acquire().await?;
+        }
+    }
+    Ok(Page::cut(found, limit))
 }
 
 /// Passes all repositories, or those below a namespace, for work in the background.
@@ -121,160 +135,130 @@ impl RepositoryNames {
         }
         Ok(self.listed.next())
     }
+
+    /// The next repositories, to be read side by side.
+    pub async fn next_batch(
+        &mut self,
+        store: &dyn Driver,
+        wanted: &dyn RepositoryFilter,
+    ) -> Result<Option<Vec<Name>>, RegistryError> {
+        let first = self.next(store, wanted).await?;
+        let more = self.listed.by_ref().take(REPOSITORIES_AT_ONCE - 1);
+        Ok(first.map(|first| std::iter::once(first).chain(more).collect()))
+    }
 }
 
 /// The repositories that a client may see.
 pub trait RepositoryFilter: Send + Sync {
+    /// A page asks once for each repository, in the order of their names.
     fn has(&self, name: &Name) -> bool;
 
     /// Whether a repository whose name begins like this may pass.
     fn may_have(&self, beginning: &str) -> bool;
 }
 
-struct CatalogWalk<'a, 't> {
+struct CatalogWalk<'a> {
     store: &'a dyn Driver,
     last: &'a str,
     shown: &'a dyn RepositoryFilter,
-    wanted: usize,
-    found: Vec<Name>,
-    directories_read: usize,
-    /// Acquired by a long walk, for example if the client may see few repositories of many.
-    slot: &'a Slot<'t>,
+    /// No step finds a name before its key.
+    steps: BTreeMap<String, Step>,
 }
 
-impl CatalogWalk<'_, '_> {
-    /// Visits all repositories whose names begin with `prefix`, which is empty or ends with a slash.
-    fn directory(
-        &mut self,
-        path: StorePath,
+enum Step {
+    Found(Name),
+    /// A directory that may be the repository of its key, and may contain others.
+    Read(StorePath),
+    /// A page of a large directory. The prefix of its names is empty or ends with a slash.
+    List {
         prefix: String,
-    ) -> BoxFuture<'_, Result<(), RegistryError>> {
-        async move {
-            // No name sorts after this character, by which a page skips a namespace.
-            if self.last.strip_prefix(&prefix) == Some("~") {
-                return Ok(());
-            }
-            // Directories whose subdirectories come later: each name begins with the name before it.
-            let mut waiting: Vec<CatalogEntry> = Vec::new();
-            let mut after = self.first_entry(&prefix);
-            let earlier = after.as_deref().map(entries_before).unwrap_or_default();
-            for child in self.read_directories(&path, &earlier).await? {
-                self.repository(&prefix, &child);
-                waiting.push(child);
-            }
-            loop {
-                let entries = self.store.list(&path, after.as_deref(), PAGE).await;
-                let entries = entries.optional()?.unwrap_or_default();
-                let Some(end) = entries.last() else { break };
-                after = Some(end.name.clone());
-                let names = entries.into_iter().filter_map(repository_part);
-                let shown = self.shown;
-                let may_be = |name: &String| shown.may_have(&format!("{prefix}{name}"));
-                let mut names: VecDeque<String> = names.filter(may_be).collect();
-                while !names.is_empty() {
-                    let ahead = self.missing().min(AHEAD).min(names.len());
-                    let batch: Vec<String> = names.drain(..ahead).collect();
-                    for child in self.read_directories(&path, &batch).await? {
-                        while let Some(earlier) = waiting.pop_if(|earlier| earlier.precedes(&child))
-                        {
-                            self.subdirectory(&prefix, &earlier).await?;
-                        }
-                        self.repository(&prefix, &child);
-                        waiting.push(child);
-                        if self.missing() == 0 {
-                            return Ok(());
-                        }
-                    }
-                }
-            }
-            while let Some(last) = waiting.pop() {
-                self.subdirectory(&prefix, &last).await?;
-            }
-            Ok(())
-        }
-        .boxed()
+        after: Option<String>,
+    },
+}
+
+impl CatalogWalk<'_> {
+    /// Whether the page may have names with this prefix.
+    fn enters(&self, prefix: &str) -> bool {
+        // No name sorts after `~`, by which a page skips a namespace.
+        format!("{prefix}~").as_str() > self.last && self.shown.may_have(prefix)
     }
 
-    /// Reads several directories with one call to the store.
-    async fn read_directories(
+    fn add_directories(&mut self, prefix: &str, entries: impl Iterator<Item = String>) {
+        for name in entries.map(|entry| format!("{prefix}{entry}")) {
+            if (name.as_str() > self.last || self.enters(&format!("{name}/")))
+                && name.len() <= Name::MAX_LEN
+                && self.shown.may_have(&name)
+                && let Ok(directory) = layout::repositories().join(&name)
+            {
+                self.steps.insert(name, Step::Read(directory));
+            }
+        }
+    }
+
+    /// The listing begins after the entry that leads to `last`.
+    fn add_listing(&mut self, prefix: &str) {
+        let rest = self.last.strip_prefix(prefix);
+        let after = rest.and_then(|rest| rest.split('/').next());
+        self.add_directories(prefix, after.into_iter().flat_map(entries_before));
+        let (prefix, after) = (prefix.to_owned(), after.map(str::to_owned));
+        self.steps
+            .insert(prefix.clone(), Step::List { prefix, after });
+    }
+
+    async fn list(&mut self, prefix: String, after: Option<String>) -> Result<(), StoreError> {
+        let directory = match prefix.strip_suffix('/') {
+            Some(namespace) => layout::repositories().join(namespace)?,
+            None => layout::repositories(),
+        };
+        let entries = self.store.list(&directory, after.as_deref(), PAGE).await;
+        let entries = entries.optional()?.unwrap_or_default();
+        let after = entries.get(PAGE - 1).map(|end| end.name.clone());
+        self.add_directories(&prefix, entries.into_iter().filter_map(repository_part));
+        if let Some(end) = &after {
+            let key = format!("{prefix}{end}\0");
+            self.steps.insert(key, Step::List { prefix, after });
+        }
+        Ok(())
+    }
+
+    /// Reads a directory together with those of the next steps, and returns their number.
+    async fn read(
         &mut self,
-        path: &StorePath,
-        names: &[String],
-    ) -> Result<Vec<CatalogEntry>, RegistryError> {
-        self.directories_read = self.directories_read.saturating_add(names.len());
-        if self.directories_read > PAGE {
-            self.slot.acquire().await?;
+        first: (String, StorePath),
+        ahead: usize,
+    ) -> Result<usize, StoreError> {
+        let (mut names, mut directories) = (vec![first.0], vec![first.1]);
+        for (name, step) in self.steps.iter().take(ahead) {
+            if let Step::Read(directory) = step {
+                names.push(name.clone());
+                directories.push(directory.clone());
+            }
         }
         // Lets other requests run, and ends the walk when its client has left, even if the store never makes it wait.
         tokio::task::yield_now().await;
-        let (mut children, mut directories) = (Vec::new(), Vec::new());
-        for name in names {
-            if let Ok(directory) = path.join(name) {
-                children.push(name.clone());
-                directories.push(directory);
-            }
-        }
         let lists = self.store.list_each(&directories, FEW).await?;
-        let mut found = Vec::with_capacity(children.len());
-        for ((name, directory), entries) in children.into_iter().zip(directories).zip(lists) {
-            let is_all = entries.len() < FEW;
-            let mut is_repository = entries.iter().any(|entry| entry.name == MANIFESTS);
-            if !is_repository && !is_all {
-                let manifests = directory.join(MANIFESTS);
-                is_repository = match manifests {
-                    Ok(manifests) => exists(self.store, &manifests).await?,
-                    Err(_no_path) => false,
-                };
+        for (name, entries) in names.into_iter().zip(lists) {
+            self.steps.remove(&name);
+            let (prefix, end) = (format!("{name}/"), entries.get(FEW - 1));
+            if let Ok(repository) = name.parse::<Name>()
+                && name.as_str() > self.last
+                && (entries.iter().any(|entry| entry.name == MANIFESTS)
+                    || (end.is_some_and(|end| end.name.as_str() < MANIFESTS)
+                        && self
+                            .store
+                            .stat_optional(&layout::manifests(&repository))
+                            .await?
+                            .is_some()))
+            {
+                self.steps.insert(name, Step::Found(repository));
             }
-            found.push(CatalogEntry {
-                name,
-                directory,
-                is_repository,
-                may_have_more: !is_all
-                    || entries
-                        .into_iter()
-                        .any(|entry| repository_part(entry).is_some()),
-            });
+            if end.is_none() {
+                self.add_directories(&prefix, entries.into_iter().filter_map(repository_part));
+            } else if self.enters(&prefix) {
+                self.add_listing(&prefix);
+            }
         }
-        Ok(found)
-    }
-
-    /// The entry below `prefix` at which the repositories after `last` begin, apart from those in [`entries_before`] it.
-    fn first_entry(&self, prefix: &str) -> Option<String> {
-        let rest = self.last.strip_prefix(prefix)?;
-        let entry = rest.split_once('/').map_or(rest, |(entry, _)| entry);
-        Some(entry.to_owned())
-    }
-
-    fn repository(&mut self, prefix: &str, child: &CatalogEntry) {
-        let full = format!("{prefix}{}", child.name);
-        if !child.is_repository || full.as_str() <= self.last || self.missing() == 0 {
-            return;
-        }
-        if let Ok(name) = full.parse::<Name>()
-            && self.shown.has(&name)
-        {
-            self.found.push(name);
-        }
-    }
-
-    async fn subdirectory(
-        &mut self,
-        prefix: &str,
-        child: &CatalogEntry,
-    ) -> Result<(), RegistryError> {
-        let below = format!("{prefix}{}/", child.name);
-        let all_before = below.as_str() < self.last && !self.last.starts_with(&below);
-        let may_have_more = child.may_have_more && self.shown.may_have(&below);
-        if !may_have_more || all_before || self.missing() == 0 {
-            return Ok(());
-        }
-        self.directory(child.directory.clone(), below).await
-    }
-
-    /// The number of repositories that the page still lacks.
-    fn missing(&self) -> usize {
-        self.wanted.saturating_sub(self.found.len())
+        Ok(directories.len())
     }
 }
 
@@ -290,22 +274,6 @@ fn entries_before(entry: &str) -> Vec<String> {
         .filter(|name| !name.is_empty() && !name.starts_with('_'))
         .map(str::to_owned)
         .collect()
-}
-
-/// A directory that may be a repository, and may contain others.
-struct CatalogEntry {
-    name: String,
-    directory: StorePath,
-    is_repository: bool,
-    /// There may be repositories below it.
-    may_have_more: bool,
-}
-
-impl CatalogEntry {
-    /// Whether the repositories below it sort before the other entry.
-    fn precedes(&self, other: &Self) -> bool {
-        format!("{}/", self.name) < other.name
-    }
 }
 
 /// The name of an entry that may be part of a repository's name.

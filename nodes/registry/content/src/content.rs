@@ -39,20 +39,20 @@ impl Content {
         let (store, config) = (&backend.store, &backend.config);
         let reader = ManifestReader::new(Arc::clone(store), backend.cache.clone());
         let tags = Tags::new(backend.clone());
-        let subjects = Arc::<SubjectIndex>::default();
-        let quotas = Arc::new(Quotas::new(store, config));
+        let subjects = SubjectIndex::new(backend.clone(), reader.clone());
+        let quotas = Arc::new(Quotas::new(&backend));
         Arc::new(Self {
             blobs: Blobs::new(backend.clone()),
             uploads: Uploads::new(backend.clone()),
             manifests: Manifests::new(
                 backend.clone(),
-                reader.clone(),
+                reader,
                 tags.clone(),
                 Arc::clone(&subjects),
                 Arc::clone(&quotas),
             ),
             tags,
-            referrers: Referrers::new(backend.clone(), reader, subjects),
+            referrers: Referrers(subjects),
             catalog: Catalog::new(backend.clone()),
             quotas,
             pulls: Arc::new(PullRecorder::for_retention(Arc::clone(store), config)),

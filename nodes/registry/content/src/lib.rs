@@ -63,6 +63,6 @@ pub use usage::quotas::{Quotas, SpaceReservation};
 pub use usage::untagged::{ImageHolds, UntaggedStates, untagged_images};
 pub use usage::{
     QuotaStatus, UntaggedBytes, UntaggedImage, UntaggedReport, UntaggedState, UsageCounter,
-    UsageScope, UsageTracker,
+    UsageScope,
 };
 pub use usage_report::{ContentId, ContentSizes, QuotaRefusal, SpaceUsage, UsageReport};

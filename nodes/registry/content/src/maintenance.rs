@@ -11,6 +11,7 @@ use roadstead_util::Supervisor;
 
 use crate::backend::Backend;
 use crate::error::RegistryError;
+use crate::referrers::records;
 use crate::uploads::unresolved::renounce;
 
 /// Staging keys that are checked in one step.
@@ -157,6 +158,9 @@ impl Maintenance {
         }
         let ended = self.purge_uploads(purging.age).await?;
         tracing::info!(ended, "purged abandoned uploads");
+        if let Err(error) = records::remove_unused(&*self.backend.store).await {
+            tracing::warn!(%error, "could not remove the records of deleted referrers");
+        }
         Ok(())
     }
 

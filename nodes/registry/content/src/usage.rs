@@ -3,13 +3,10 @@
 mod breakdown;
 mod counter;
 pub(crate) mod quotas;
-mod tracker;
 pub(crate) mod untagged;
 
 pub use breakdown::{UntaggedBytes, UntaggedReport};
-pub use counter::UsageCounter;
-pub use counter::UsageScope;
+pub use counter::{UsageCounter, UsageScope};
 pub use quotas::QuotaStatus;
 pub(crate) use quotas::Quotas;
-pub use tracker::UsageTracker;
 pub use untagged::{UntaggedImage, UntaggedState};

@@ -1,5 +1,6 @@
 //! Lists the manifests of a repository.
 
+use std::collections::HashSet;
 use std::time::SystemTime;
 
 use roadstead_oci::{Algorithm, Digest, Name};
@@ -45,4 +46,18 @@ pub async fn last_change(
     let manifests = layout::revisions(name).join(Algorithm::Sha256.as_str())?;
     let tagged = store.modified(&layout::tags(name)).await?;
     Ok(tagged.max(store.modified(&manifests).await?))
+}
+
+/// The manifests that a repository may have: in a directory, some may lack their links.
+pub async fn list_revisions(
+    store: &dyn Driver,
+    name: &Name,
+) -> Result<HashSet<Digest>, StoreError> {
+    let mut found = HashSet::new();
+    for algorithm in Algorithm::ALL {
+        let directory = layout::revisions(name).join(algorithm.as_str())?;
+        let entries = store.list_or_empty(&directory).await?.into_iter();
+        found.extend(entries.filter_map(|it| Digest::from_parts(algorithm, &it.name).ok()));
+    }
+    Ok(found)
 }

@@ -10,24 +10,25 @@ pub(crate) mod latest_count;
 mod levels;
 mod manifest;
 mod own_images;
-mod recent;
 pub(crate) mod removal;
 mod search;
 mod tag_page;
 mod tag_times;
 mod tagged_images;
 
+use std::hash::Hash;
 use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_content::{
-    Backend, Content, RegistryError, RepositorySubjects, UsageCounter, UsageReport, UsageTracker,
+    Backend, Content, RegistryError, RepositorySubjects, UsageCounter, UsageReport,
 };
 use roadstead_oci::{Digest, Name};
 use roadstead_replication::Records;
 use roadstead_repository::{last_change, tag_names_of_each};
 use roadstead_storage_driver::layout;
 use roadstead_tag_rules::is_attachment;
+use roadstead_util::{Freshness, Reading, Refreshed};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
@@ -36,7 +37,6 @@ use attachments::StoredReport;
 use image_list::ImageList;
 use image_summary::ImageSummaries;
 pub use levels::RepositoryLevel;
-use recent::Recent;
 use tag_times::TagTimes;
 
 pub use search::SearchResult;
@@ -60,35 +60,52 @@ const REPOSITORIES: usize = 16;
 /// Counts of reports that are remembered, of about 200 bytes each.
 const REPORTS: usize = 2000;
 
+/// Time that a visitor waits for a reading.
+const WAIT: Duration = Freshness::WAIT;
+
+/// Readings of one kind at a time. A visit that finds no room leaves the reading to a later one.
+const READINGS: usize = 8;
+
+/// `what` is for the log.
+fn refreshed<K: Hash + Eq + Clone, V: Send + Sync + 'static>(
+    what: &str,
+    keys: usize,
+) -> Refreshed<K, V> {
+    let warning = format!("the web UI could not read {what}; the next visit tries again");
+    Refreshed::new(keys, READINGS).with_warning(&warning)
+}
+
 /// Collects the data of views.
 #[derive(Debug)]
 pub struct Browser {
     backend: Backend,
     content: Arc<Content>,
-    times: TagTimes,
+    times: Arc<TagTimes>,
     summaries: ImageSummaries,
-    subjects: Recent<Name, Option<Arc<RepositorySubjects>>>,
-    untagged: Recent<Name, ImageList>,
+    subjects: Refreshed<Name, Option<Arc<RepositorySubjects>>>,
+    untagged: Refreshed<Name, ImageList>,
     /// Of the tagged images, and with `true` of the untagged ones. In a bucket also by the fingerprint of the tags.
-    due: Recent<(Name, bool, Option<u64>), DueTags>,
+    due: Refreshed<(Name, bool, Option<u64>), DueTags>,
     /// By repository as well, since a blob is only readable in a repository that contains it.
-    reports: Recent<(Name, Digest), StoredReport>,
+    reports: Refreshed<(Name, Digest), StoredReport>,
     views: Semaphore,
-    pub usage: UsageTracker,
+    pub counter: Arc<UsageCounter>,
+    sizes: Refreshed<(), UsageReport>,
 }
 
 impl Browser {
     pub fn new(content: &Arc<Content>, records: &Records) -> Self {
         let backend = content.backend.clone();
         Self {
-            times: TagTimes::new(content, records),
+            times: Arc::new(TagTimes::new(content, records)),
             summaries: ImageSummaries::default(),
-            subjects: Recent::new("signatures and other referrers", REPOSITORIES),
-            untagged: Recent::new("untagged images", REPOSITORIES),
-            due: Recent::new("the decisions of retention", REPOSITORIES),
-            reports: Recent::new("a vulnerability report", REPORTS),
+            subjects: refreshed("signatures and other referrers", REPOSITORIES),
+            untagged: refreshed("untagged images", REPOSITORIES),
+            due: refreshed("the decisions of retention", REPOSITORIES),
+            reports: refreshed("a vulnerability report", REPORTS),
             views: Semaphore::new(VIEWS),
-            usage: UsageTracker::new(UsageCounter::new(Arc::clone(&backend.store))),
+            sizes: Refreshed::new(1, 1).with_warning(UsageCounter::FAILED),
+            counter: Arc::new(UsageCounter::new(Arc::clone(&backend.store))),
             backend,
             content: Arc::clone(content),
         }
@@ -100,6 +117,15 @@ impl Browser {
             Ok(Ok(permit)) => Ok(permit),
             Ok(Err(_)) | Err(_) => Err(RegistryError::Busy("the web UI is busy")),
         }
+    }
+
+    /// The last sizes of all repositories. Old ones are counted again, for which a view waits this long.
+    pub async fn sizes(&self, wait: Duration) -> Option<Arc<UsageReport>> {
+        let counter = Arc::clone(&self.counter);
+        let count = Box::pin(async move { counter.count().await });
+        let counted = self.sizes.read_unless(&(), Reading::is_fresh, wait, count);
+        let _logged_or_unfinished = counted.await;
+        self.sizes.last(&()).map(|it| Arc::clone(&it.value))
     }
 
     /// Whether the repository has or had manifests.

@@ -48,11 +48,15 @@ pub(super) async fn repositories(
     if is_empty && is_over && request.user().is_none() && frame.has_login {
         return Err(PageError::LoginNeeded);
     }
-    let usage = browser.usage.recent(SIZES_WITHIN).await.unwrap_or_default();
+    let usage = browser.sizes(SIZES_WITHIN).await.unwrap_or_default();
+    let open = level.repositories.iter().filter(|it| may_pull(it)).cloned();
+    let mut rows = browser.repository_rows(open.collect(), &usage).await?;
     let mut groups = Vec::new();
-    for (namespace, names) in RepositoryLevel::by_namespace(level.repositories) {
-        let (open, closed) = names.into_iter().partition(may_pull);
-        let repositories = browser.repository_rows(open, &usage).await?;
+    for (namespace, mut closed) in RepositoryLevel::by_namespace(level.repositories) {
+        let repositories = rows
+            .extract_if(.., |it| closed.contains(&it.name))
+            .collect();
+        closed.retain(|it| !may_pull(it));
         groups.push(RepositoryGroup {
             namespace,
             repositories,

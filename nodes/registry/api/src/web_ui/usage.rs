@@ -1,5 +1,6 @@
 //! Where the space is, for visitors who may do everything.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_ui::{Frame, ROWS, SpaceSummary, UsageView, render};
@@ -11,16 +12,16 @@ use crate::visibility::Viewer;
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) async fn usage(api: &Api, viewer: Viewer, frame: &Frame) -> String {
-    let counting = Box::pin(api.registry.browser.usage.breakdown());
+    let counter = Arc::clone(&api.registry.browser.counter);
     let audience = viewer.audience();
     let count = async move {
-        let (usage, untagged) = counting.await?;
+        let (usage, untagged) = (counter.count().await?, counter.count_untagged().await?);
         let objects = usage.total.manifests + usage.total.tags;
         let summary = SpaceSummary::of(&usage, &untagged, ROWS, |it| viewer.may_read(Some(it)));
         Ok((summary, objects))
     };
     let (space, quotas) = tokio::join!(
-        api.space.get(audience, frame.now, count),
+        api.space.get(audience, frame.now, Box::pin(count)),
         api.registry.content.quotas.status(TIMEOUT),
     );
     render(&UsageView {

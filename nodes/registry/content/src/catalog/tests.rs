@@ -100,6 +100,18 @@ async fn directories_that_a_client_may_not_see_are_not_read() {
     assert!(few * 5 < listings.load(Ordering::Relaxed), "{few}");
 }
 
+#[tokio::test]
+async fn directories_of_several_listings_keep_the_order() {
+    let names = (0..700).flat_map(|n| ["", "-b", "/c"].map(|end| format!("team/{n}{end}")));
+    let names: BTreeSet<String> = names.chain(["team".to_owned()]).collect();
+    let (registry, _) = counting(names.iter().cloned()).await;
+    for last in ["", "team", "team/1-b", "team/35/c", "team/~"] {
+        let page = registry.catalog.list(last, 5000, &All).await.unwrap();
+        let expected = names.iter().map(String::as_str).filter(|it| *it > last);
+        assert!(page.items.iter().map(Name::as_str).eq(expected), "{last}");
+    }
+}
+
 fn any_name() -> impl Strategy<Value = Name> {
     "[ab0]([-._]?[ab]){0,2}(/[ab]([-.]?[b])?){0,2}".prop_map(|name| name.parse().unwrap())
 }

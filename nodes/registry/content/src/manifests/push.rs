@@ -174,7 +174,6 @@ impl Manifests {
         let stored = self.store_admitted(pushed, moves.of_kind(kind)).await;
         self.report_pushed(pushed, stored.as_ref().err()).await;
         stored?;
-        self.referrers.stored(name, &digest, &manifest);
         self.backend.cache.insert_manifest(&digest, &bytes);
         let known = CachedDescriptor {
             size: bytes.len() as u64,
@@ -353,6 +352,7 @@ impl Manifests {
             .await
         };
         tokio::try_join!(data, link)?;
+        self.referrers.stored(name, digest, pushed.manifest).await?;
         self.backend.damage.remove_record(digest).await;
         self.backend.damage.remember_sizes(pushed.manifest);
         self.backend.disk.keep(digest, bytes);

@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use roadstead_config::Config;
 use roadstead_metadata_client::{LocalMetadata, LogLocation};
-use roadstead_oci::Reference;
-use roadstead_storage_driver::{FileStore as _, MemoryDriver, MeteredDriver, Put};
+use roadstead_oci::{Algorithm, Reference};
+use roadstead_storage_driver::{FileStore as _, MemoryDriver, MeteredDriver, Put, layout};
 use roadstead_util::system_clock;
 
 use super::*;
@@ -79,4 +79,33 @@ async fn a_large_repository_is_not_listed_again_for_each_push() {
         assert_eq!(referrers().await, n);
     }
     assert_eq!(listings.load(Ordering::Relaxed), first);
+}
+
+#[test]
+fn the_records_keep_their_format() {
+    let golden = include_str!("../../tests/golden/searched-1.json");
+    let saved: records::SavedSearch = serde_json::from_str(golden).unwrap();
+    assert_eq!(serde_json::to_string(&saved).unwrap(), golden.trim_end());
+    let (subject, referrer) = &saved.referrers[0];
+    let entry = records::entry(&"team/app".parse().unwrap(), subject, referrer).unwrap();
+    let [a, b] = ["a", "b"].map(|it| it.repeat(64));
+    let path = format!("/roadstead/referrers/teamSapp/sha256-{a}/sha256-{b}");
+    assert_eq!(entry.path.as_str(), path);
+}
+
+#[tokio::test]
+async fn only_the_entries_of_deleted_referrers_are_removed() {
+    let (memory, name) = (MemoryDriver::new(), "team/app".parse::<Name>().unwrap());
+    let [subject, deleted] = [b"one", b"two"].map(|it| Digest::of(Algorithm::Sha256, it));
+    let kept = Digest::of(Algorithm::Sha256, index("kept", &subject).as_bytes());
+    store(&memory, &name, index("kept", &subject)).await;
+    let entries = [&kept, &deleted].map(|it| records::entry(&name, &subject, it).unwrap());
+    memory.put(entries.into()).await.unwrap();
+    records::remove_unused(&memory).await.unwrap();
+    // As if it was pushed again after a request had missed its link.
+    records::remove_entry(&memory, &name, &subject, &kept)
+        .await
+        .unwrap();
+    let left = records::entries(&memory, &name, &subject).await.unwrap();
+    assert_eq!(left, BTreeSet::from([kept]));
 }

@@ -77,7 +77,7 @@ impl UsageCounter {
                     Some(UntaggedState::InUse(_)) => KeptAs::InUse,
                     Some(UntaggedState::Released | UntaggedState::Unused) => KeptAs::Untagged,
                 };
-                let content = self.content_of(digest).await?;
+                let content = self.content_of(digest, &HashMap::new()).await?;
                 own.add(&content, kept);
                 total.add(&content, kept);
             }

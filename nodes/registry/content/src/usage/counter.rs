@@ -4,21 +4,26 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use futures::future::try_join_all;
+use parking_lot::Mutex;
 use roadstead_config::{Config, QuotaSettings};
 use roadstead_garbage::MirrorScope;
 use roadstead_oci::{Digest, Manifest, Name, References};
+use roadstead_repository::{read_revisions, tag_names};
 use roadstead_storage_driver::{Driver, StoreError, layout};
 use roadstead_tag_rules::is_attachment;
+use tokio::sync::Semaphore;
 
 use crate::catalog::{RepositoryFilter, RepositoryNames};
 use crate::error::RegistryError;
-use crate::manifest_graph::revisions;
 use crate::manifest_reader::ManifestReader;
 use crate::mirror_scope::mirror_scope;
 use crate::usage_report::{ContentId, ContentSizes, SpaceUsage, UsageReport};
 
-/// Requests to the store at a time.
-const AT_ONCE: usize = 16;
+/// Manifests that a count reads at a time, in all its repositories; and sizes that are looked up at a time for each.
+const MANIFESTS_AT_ONCE: usize = 32;
+const SIZES_AT_ONCE: usize = 8;
+
+type ManifestSizes = Arc<[(ContentId, u64)]>;
 
 #[derive(Debug)]
 pub struct UsageCounter {
@@ -26,7 +31,8 @@ pub struct UsageCounter {
     pub(super) reader: ManifestReader,
     pub(super) scope: UsageScope,
     /// The content of each manifest, itself included, if the store has all of it.
-    known: HashMap<ContentId, Box<[(ContentId, u64)]>>,
+    known: Mutex<HashMap<ContentId, ManifestSizes>>,
+    reads: Semaphore,
 }
 
 /// The repositories that are counted. By default, all.
@@ -34,16 +40,6 @@ pub struct UsageCounter {
 pub struct UsageScope {
     prefix: Option<Name>,
     excluded: MirrorScope,
-}
-
-impl UsageScope {
-    /// Mirrors have limits of their own.
-    pub(super) fn of_quota(quota: &QuotaSettings, config: &Config) -> Self {
-        Self {
-            prefix: quota.prefix.clone(),
-            excluded: mirror_scope(config),
-        }
-    }
 }
 
 impl RepositoryFilter for UsageScope {
@@ -88,82 +84,80 @@ impl DistinctSum {
 }
 
 impl UsageCounter {
+    /// For the log.
+    pub const FAILED: &str = "could not count the space of repositories";
+
     /// Counts all repositories.
     pub fn new(store: Arc<dyn Driver>) -> Self {
         Self {
             reader: ManifestReader::uncached(Arc::clone(&store)),
             store,
             scope: UsageScope::default(),
-            known: HashMap::new(),
+            known: Mutex::default(),
+            reads: Semaphore::new(MANIFESTS_AT_ONCE),
         }
     }
 
-    /// From now on, counts the repositories of this quota.
+    /// From now on, counts the repositories of this quota. Mirrors have limits of their own.
     #[must_use]
     pub fn for_quota(self, quota: &QuotaSettings, config: &Config) -> Self {
-        let scope = UsageScope::of_quota(quota, config);
+        let scope = UsageScope {
+            prefix: quota.prefix.clone(),
+            excluded: mirror_scope(config),
+        };
         Self { scope, ..self }
     }
 
-    pub async fn count(&mut self) -> Result<UsageReport, RegistryError> {
+    pub async fn count(&self) -> Result<UsageReport, RegistryError> {
         let mut names = RepositoryNames::new(self.scope.prefix.clone(), "");
         let mut first = self.scope.prefix.clone().filter(|it| self.scope.has(it));
         let (mut report, mut total) = (UsageReport::default(), DistinctSum::default());
         // Names come in byte order, so the repositories of a namespace follow each other.
         let mut open: Vec<(Name, DistinctSum)> = Vec::new();
-        while let Some(name) = match first.take() {
-            None => names.next(&*self.store, &self.scope).await?,
-            first => first,
+        while let Some(batch) = match first.take() {
+            None => names.next_batch(&*self.store, &self.scope).await?,
+            Some(first) => Some(vec![first]),
         } {
-            let counted = self.count_repository(&name).await?;
-            if counted.usage.manifests == 0 {
-                continue;
+            let counts = try_join_all(batch.iter().map(|it| self.count_repository(it))).await?;
+            let counts = batch.into_iter().zip(counts);
+            for (name, counted) in counts.filter(|(_, it)| it.usage.manifests > 0) {
+                open.retain(|(namespace, _)| is_below(&name, namespace));
+                let ends = name.as_str().match_indices('/').skip(open.len());
+                let entered = ends.filter_map(|(end, _)| name.as_str().get(..end)?.parse().ok());
+                open.extend(entered.map(|namespace| (namespace, DistinctSum::default())));
+                for (namespace, sum) in &mut open {
+                    sum.add(&counted);
+                    report.namespaces.insert(namespace.clone(), sum.usage);
+                }
+                total.add(&counted);
+                report.repositories.insert(name, counted.usage);
             }
-            open.retain(|(namespace, _)| is_below(&name, namespace));
-            let ends = name.as_str().match_indices('/').skip(open.len());
-            let entered = ends.filter_map(|(end, _)| name.as_str().get(..end)?.parse().ok());
-            open.extend(entered.map(|namespace| (namespace, DistinctSum::default())));
-            for (namespace, sum) in &mut open {
-                sum.add(&counted);
-                report.namespaces.insert(namespace.clone(), sum.usage);
-            }
-            total.add(&counted);
-            report.repositories.insert(name, counted.usage);
         }
-        self.known.retain(|id, _| total.content.contains_key(id));
+        self.known
+            .lock()
+            .retain(|id, _| total.content.contains_key(id));
         (report.total, report.content) = (total.usage, total.content);
         Ok(report)
     }
 
-    async fn count_repository(&mut self, name: &Name) -> Result<DistinctSum, RegistryError> {
-        let (mut sum, mut unread) = (DistinctSum::default(), Vec::new());
-        for (digest, pushed) in revisions(&*self.store, name).await? {
-            sum.usage.manifests += 1;
-            sum.usage.pushed = sum.usage.pushed.max(pushed);
-            match self.known.get(&ContentId::of(&digest)) {
-                Some(content) => sum.add_content(content.iter().copied()),
-                None => unread.push(digest),
-            }
-        }
-        for digests in unread.chunks(AT_ONCE) {
-            let read = digests.iter().map(|it| self.read(it, &sum.content));
+    async fn count_repository(&self, name: &Name) -> Result<DistinctSum, RegistryError> {
+        let tags = tag_names(&*self.store, name, None, usize::MAX);
+        let (manifests, tags) = tokio::try_join!(read_revisions(&*self.store, name), tags)?;
+        let mut sum = DistinctSum::default();
+        sum.usage.manifests = manifests.len();
+        sum.usage.pushed = manifests.iter().filter_map(|(_, pushed)| *pushed).max();
+        sum.usage.tags = tags.len();
+        sum.usage.attachments = tags
+            .into_iter()
+            .filter(|it| is_attachment(&it.name))
+            .count();
+        for some in manifests.chunks(MANIFESTS_AT_ONCE) {
+            let read = some.iter().map(|(it, _)| self.content_of(it, &sum.content));
             let read = try_join_all(read).await?;
-            for (digest, (content, is_whole)) in digests.iter().zip(read) {
-                sum.add_content(content.iter().copied());
-                if is_whole {
-                    self.known.insert(ContentId::of(digest), content.into());
-                }
-            }
+            sum.add_content(read.iter().flat_map(|it| it.iter().copied()));
             // Cached files are read without a wait, and requests share this thread.
             tokio::task::yield_now().await;
         }
-        let tags = self
-            .store
-            .list_each(&[layout::tags(name)], usize::MAX)
-            .await?;
-        sum.usage.tags = tags.iter().map(Vec::len).sum();
-        let names = tags.iter().flatten();
-        sum.usage.attachments = names.filter(|it| is_attachment(&it.name)).count();
         Ok(sum)
     }
 
@@ -171,21 +165,14 @@ impl UsageCounter {
     pub(super) async fn content_of(
         &self,
         digest: &Digest,
-    ) -> Result<Vec<(ContentId, u64)>, RegistryError> {
-        match self.known.get(&ContentId::of(digest)) {
-            Some(content) => Ok(content.to_vec()),
-            None => Ok(self.read(digest, &ContentSizes::new()).await?.0),
-        }
-    }
-
-    /// The content of a manifest, and whether the store has all of it: a mirror fetches layers later.
-    async fn read(
-        &self,
-        digest: &Digest,
         known: &ContentSizes,
-    ) -> Result<(Vec<(ContentId, u64)>, bool), RegistryError> {
+    ) -> Result<ManifestSizes, RegistryError> {
+        if let Some(content) = self.known.lock().get(&ContentId::of(digest)) {
+            return Ok(Arc::clone(content));
+        }
+        let _permit = self.reads.acquire().await;
         let Some(bytes) = self.reader.bytes(digest).await? else {
-            return Ok((Vec::new(), false));
+            return Ok(Arc::default());
         };
         let own = (ContentId::of(digest), bytes.len() as u64);
         let referenced = match Manifest::parse(&bytes, None) {
@@ -194,10 +181,13 @@ impl UsageCounter {
             Err(_) => References::of(&bytes).blobs,
         };
         drop(bytes);
-        let mut content = stored_sizes(&*self.store, &referenced, known).await?;
-        let is_whole = content.len() == referenced.len();
-        content.push(own);
-        Ok((content, is_whole))
+        let sizes = stored_sizes(&*self.store, &referenced, known).await?;
+        let content: ManifestSizes = sizes.into_iter().chain([own]).collect();
+        // A mirror fetches layers later.
+        if content.len() > referenced.len() {
+            self.known.lock().insert(own.0, Arc::clone(&content));
+        }
+        Ok(content)
     }
 }
 
@@ -217,7 +207,7 @@ pub(super) async fn stored_sizes(
     known: &ContentSizes,
 ) -> Result<Vec<(ContentId, u64)>, StoreError> {
     let mut sizes = Vec::with_capacity(digests.len() + 1);
-    for digests in digests.chunks(AT_ONCE) {
+    for digests in digests.chunks(SIZES_AT_ONCE) {
         let found = digests
             .iter()
             .map(|digest| stored_size(store, digest, known));

@@ -3,20 +3,22 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures::future::join_all;
 use parking_lot::Mutex;
-use roadstead_config::{Config, QuotaSettings};
+use roadstead_cache::{Cache, Ticket};
+use roadstead_config::QuotaSettings;
 use roadstead_oci::{Digest, Manifest, Name};
 use roadstead_storage_driver::Driver;
 use roadstead_telemetry::metrics::RetentionMetrics;
-use tokio::time::{Instant, sleep, timeout};
+use roadstead_util::{Reading, Refreshed};
+use tokio::time::{Instant, sleep};
 
-use super::counter::{UsageScope, children, stored_sizes};
-use super::tracker::TimedCount;
-use super::{UsageCounter, UsageTracker};
+use super::counter::{UsageCounter, children, stored_sizes};
+use crate::backend::Backend;
 use crate::catalog::RepositoryFilter as _;
 use crate::collection_tracker::CollectionTracker;
 use crate::error::RegistryError;
-use crate::usage_report::{ContentId, ContentSizes, QuotaRefusal};
+use crate::usage_report::{ContentId, ContentSizes, QuotaRefusal, UsageReport};
 
 /// Without counting again, a node admits this part of the free space: other nodes admit pushes, too.
 const SHARES: u64 = 10;
@@ -25,8 +27,14 @@ const SHARES: u64 = 10;
 const VALID_FOR_PUSHES: Duration = Duration::from_secs(10);
 const VALID_FOR_METRICS: Duration = Duration::from_mins(15);
 
-/// A push waits this long for a count. Gateways and containerd wait for 30 s.
+/// Near the limit, a push waits this long for a count. Gateways and containerd wait for 30 s.
 const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Other pushes wait only for a count that takes no longer than this, and for the first one this long after the start.
+const QUICK: Duration = Duration::from_secs(3);
+
+/// Pushes that are remembered before the first count.
+const UNCOUNTED_PUSHES: usize = 10_000;
 
 /// Interval of the check whether a garbage collection has ended, and the pause after a failed count.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -38,14 +46,26 @@ pub struct Quotas(Vec<Quota>);
 #[derive(Debug)]
 struct Quota {
     settings: QuotaSettings,
-    scope: UsageScope,
-    tracker: UsageTracker,
+    counter: Arc<UsageCounter>,
+    counts: Refreshed<(), Count>,
+    /// Hears of the deletions of all nodes.
+    cache: Cache,
+    /// The start of a server. A command has none, and waits for the first count.
+    started: OnceLock<Instant>,
     /// Pushes of this node that the latest count may lack.
     admitted: Mutex<Vec<Arc<QuotaPush>>>,
 }
 
 #[derive(Debug)]
+struct Count {
+    report: Arc<UsageReport>,
+    /// From before the count.
+    ticket: Ticket,
+}
+
+#[derive(Debug)]
 struct QuotaPush {
+    name: Name,
     content: ContentSizes,
     ended: OnceLock<Instant>,
 }
@@ -69,25 +89,27 @@ pub struct QuotaStatus {
 }
 
 impl Quotas {
-    pub(crate) fn new(store: &Arc<dyn Driver>, config: &Config) -> Self {
+    pub(crate) fn new(backend: &Backend) -> Self {
+        let (store, config) = (&backend.store, &backend.config);
         let quotas = config.quotas.iter().map(|quota| Quota {
             settings: quota.clone(),
-            scope: UsageScope::of_quota(quota, config),
-            tracker: UsageTracker::new(
-                UsageCounter::new(Arc::clone(store)).for_quota(quota, config),
-            ),
+            counter: Arc::new(UsageCounter::new(Arc::clone(store)).for_quota(quota, config)),
+            counts: Refreshed::new(1, 1).with_warning(UsageCounter::FAILED),
+            cache: backend.cache.clone(),
+            started: OnceLock::new(),
             admitted: Mutex::default(),
         });
         Self(quotas.collect())
     }
 
     fn of(&self, name: &Name) -> Vec<&Quota> {
-        self.0.iter().filter(|it| it.scope.has(name)).collect()
+        let all = self.0.iter();
+        all.filter(|it| it.counter.scope.has(name)).collect()
     }
 
     pub async fn status(&self, wait: Duration) -> Vec<QuotaStatus> {
         let rows = self.0.iter().map(|quota| quota.status(wait));
-        futures::future::join_all(rows).await
+        join_all(rows).await
     }
 
     /// Admits a manifest of this length, whose references exist. `None` without a quota.
@@ -102,11 +124,8 @@ impl Quotas {
         let Some(first) = self.of(name).pop() else {
             return Ok(None);
         };
-        let known = first
-            .tracker
-            .latest()
-            .map(|it| Arc::clone(&it.report))
-            .unwrap_or_default();
+        let known = first.latest().map(|it| Arc::clone(&it.value.report));
+        let known = known.unwrap_or_default();
         let mut content = stored_sizes(store, &children(manifest), &known.content).await?;
         content.push((ContentId::of(digest), length as u64));
         let content = content.into_iter().collect();
@@ -120,28 +139,41 @@ impl Quotas {
         name: &Name,
         content: ContentSizes,
     ) -> Result<SpaceReservation, RegistryError> {
-        let ended = OnceLock::new();
-        let reservation = SpaceReservation(Arc::new(QuotaPush { content, ended }));
-        for quota in self.of(name) {
-            let is_recent = quota
-                .tracker
-                .latest()
-                .is_some_and(|it| !it.is_older_than(VALID_FOR_PUSHES));
-            if !is_recent || quota.admit(&reservation.0, SHARES).is_err() {
-                quota.count_again().await?;
-                quota.admit(&reservation.0, 1)?;
-            }
+        let (asked, quotas) = (Instant::now(), self.of(name));
+        let (name, ended) = (name.clone(), OnceLock::new());
+        let reservation = SpaceReservation(Arc::new(QuotaPush {
+            name,
+            content,
+            ended,
+        }));
+        let push = &reservation.0;
+        let results = join_all(quotas.iter().map(|it| it.reserve(push, asked))).await;
+        let Some(refusal) = results.into_iter().find_map(Result::err) else {
+            return Ok(reservation);
+        };
+        for quota in quotas {
+            quota.admitted.lock().retain(|it| !Arc::ptr_eq(it, push));
         }
-        Ok(reservation)
+        Err(refusal)
     }
 
     /// Spares a client the upload of layers whose manifest would be refused.
     pub async fn refuse_if_full(&self, name: &Name) -> Result<(), RegistryError> {
+        let asked = Instant::now();
         for quota in self.of(name) {
-            if quota.full().is_some() {
-                quota.count_again().await?;
-                if let Some(count) = quota.full() {
-                    return Err(quota.refusal(&count, 0, 0));
+            let limit = quota.settings.limit;
+            if quota
+                .latest()
+                .is_some_and(|it| it.value.report.total.bytes >= limit)
+            {
+                quota
+                    .count_unless(|_| false, TIMEOUT.saturating_sub(asked.elapsed()))
+                    .await;
+                if let Some(count) = quota.latest()
+                    && let used = quota.certainly_used(&count, Some(asked))
+                    && used >= limit
+                {
+                    return Err(quota.refusal(&count.value, used, 0));
                 }
             }
         }
@@ -150,73 +182,149 @@ impl Quotas {
 
     /// Counts at the start, after each garbage collection and now and then, and reports the counts as metrics.
     pub async fn keep_counting(&self, collection: &CollectionTracker, metrics: &RetentionMetrics) {
-        let mut collected = collection.view().stamp;
-        while !self.0.is_empty() {
-            let stamp = collection.view().stamp;
-            let is_collected = stamp.is_over && std::mem::replace(&mut collected, stamp) != stamp;
-            for quota in &self.0 {
-                let is_old = quota
-                    .tracker
-                    .latest()
-                    .is_none_or(|it| it.is_older_than(VALID_FOR_METRICS));
-                if (is_old || is_collected) && quota.tracker.count().await.is_err() {
-                    sleep(FAILURE_PAUSE).await;
-                }
-                if let Some(used) = quota.used() {
-                    let (prefix, limit) = (quota.settings.label(), quota.settings.limit);
-                    metrics.set_quota(&prefix, used, limit);
-                }
-            }
-            sleep(CHECK_INTERVAL).await;
-        }
+        let quotas = self.0.iter();
+        join_all(quotas.map(|it| it.keep_counting(collection, metrics))).await;
     }
 }
 
 impl Quota {
-    /// If that takes too long, the count before it stays in use.
-    async fn count_again(&self) -> Result<(), RegistryError> {
-        let counted = timeout(TIMEOUT, self.tracker.count()).await;
-        counted.map_or(Ok(()), |counted| counted.map(drop))
+    fn latest(&self) -> Option<Arc<Reading<Count>>> {
+        self.counts.last(&())
     }
 
-    /// Admits a push that adds nothing, or fits with the other pushes since the count into one share of the free space.
-    fn admit(&self, push: &Arc<QuotaPush>, shares: u64) -> Result<(), RegistryError> {
+    /// Returns whether a count suffices, or has begun and ended within the wait. A failure is logged.
+    async fn count_unless(
+        &self,
+        suffices: impl Fn(&Reading<Count>) -> bool,
+        wait: Duration,
+    ) -> bool {
+        let (counter, cache) = (Arc::clone(&self.counter), self.cache.clone());
+        let count = Box::pin(async move {
+            let ticket = cache.ticket();
+            let report = counter.count().await.map(Arc::new);
+            report.map(|report| Count { report, ticket })
+        });
+        let counted = self.counts.read_unless(&(), suffices, wait, count).await;
+        matches!(counted, Ok(Some(_)))
+    }
+
+    /// Renews a count that is older than `age`, and waits only if that can end in time.
+    async fn renew(&self, age: Duration, wait: Duration) -> bool {
+        let is_slow = self.latest().is_some_and(|it| it.took > wait);
+        let wait = if is_slow { Duration::ZERO } else { wait };
+        self.count_unless(|it| it.is_fresh() || it.age() < age, wait)
+            .await
+    }
+
+    async fn keep_counting(&self, collection: &CollectionTracker, metrics: &RetentionMetrics) {
+        self.started.get_or_init(Instant::now);
+        let mut collected = collection.view().stamp;
+        loop {
+            let stamp = collection.view().stamp;
+            let is_counted = if stamp.is_over && std::mem::replace(&mut collected, stamp) != stamp {
+                self.count_unless(|_| false, Duration::MAX).await
+            } else {
+                self.renew(VALID_FOR_METRICS, Duration::MAX).await
+            };
+            if !is_counted {
+                sleep(FAILURE_PAUSE).await;
+            }
+            if let Some(used) = self.used() {
+                metrics.set_quota(&self.settings.label(), used, self.settings.limit);
+            }
+            sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    async fn reserve(&self, push: &Arc<QuotaPush>, asked: Instant) -> Result<(), RegistryError> {
+        let wait = match (self.latest(), self.started.get()) {
+            (Some(_), _) => QUICK,
+            (None, Some(started)) => QUICK.saturating_sub(started.elapsed()),
+            (None, None) => Duration::MAX,
+        };
+        self.renew(VALID_FOR_PUSHES, wait).await;
+        if self.admit(push, SHARES, None).is_ok() {
+            return Ok(());
+        }
+        self.count_unless(|it| it.began > asked, TIMEOUT).await;
+        self.admit(push, 1, Some(asked))
+    }
+
+    /// Whether a count from before a request may include manifests of this repository that were deleted since.
+    fn is_outdated(&self, count: &Reading<Count>, asked: Option<Instant>, name: &Name) -> bool {
+        Some(count.began) < asked && !self.cache.has_kept_manifests(count.value.ticket, name)
+    }
+
+    /// The counted bytes, without the repositories for which the count is outdated.
+    fn certainly_used(&self, count: &Reading<Count>, asked: Option<Instant>) -> u64 {
+        let report = &count.value.report;
+        let all = asked.iter().flat_map(|_| &report.repositories);
+        let outdated = all.filter(|(name, _)| self.is_outdated(count, asked, name));
+        outdated.fold(report.total.bytes, |sum, (_, it)| {
+            sum.saturating_sub(it.bytes)
+        })
+    }
+
+    /// Admits a push that adds nothing, or fits with the other pushes since the count into one share of the free space;
+    /// before the first count, any push. A refusal is final only with the time of the request.
+    fn admit(
+        &self,
+        push: &Arc<QuotaPush>,
+        shares: u64,
+        asked: Option<Instant>,
+    ) -> Result<(), RegistryError> {
         let mut admitted = self.admitted.lock();
-        let count = self.tracker.latest().ok_or(RegistryError::Busy(
-            "the space of this quota is still being counted",
-        ))?;
-        let uncounted = uncounted(&mut admitted, &count);
-        let new = push.content.iter();
-        let needed = new
-            .filter(|(id, _)| !count.report.content.contains_key(id))
-            .map(|(id, bytes)| bytes.saturating_sub(uncounted.get(id).copied().unwrap_or(0)));
-        let needed = needed.fold(0, u64::saturating_add);
-        let others = total(&uncounted, 0);
-        let free = self.settings.limit.saturating_sub(count.report.total.bytes);
-        if needed > 0 && others.saturating_add(needed) > free / shares {
-            return Err(self.refusal(&count, others, needed));
+        if let Some(count) = self.latest() {
+            let uncounted = self.uncounted(&mut admitted, &count, asked);
+            let new = push.content.iter();
+            let needed = new
+                .filter(|(id, _)| !count.value.report.content.contains_key(id))
+                .map(|(id, bytes)| bytes.saturating_sub(uncounted.get(id).copied().unwrap_or(0)));
+            let needed = needed.fold(0, u64::saturating_add);
+            let used = self.certainly_used(&count, asked);
+            let free = self.settings.limit.saturating_sub(used);
+            if needed > 0 && total(&uncounted, needed) > free / shares {
+                return Err(self.refusal(&count.value, total(&uncounted, used), needed));
+            }
+        } else {
+            admitted.truncate(UNCOUNTED_PUSHES);
         }
         admitted.push(Arc::clone(push));
         Ok(())
     }
 
+    /// Forgets the pushes that ended before the count, and returns the content of the others that the count lacks.
+    fn uncounted(
+        &self,
+        admitted: &mut Vec<Arc<QuotaPush>>,
+        count: &Reading<Count>,
+        asked: Option<Instant>,
+    ) -> ContentSizes {
+        admitted.retain(|push| push.ended.get().is_none_or(|ended| *ended >= count.began));
+        let pushes = admitted.iter();
+        let kept = pushes
+            .filter(|it| it.ended.get().is_none() || !self.is_outdated(count, asked, &it.name));
+        let mut sizes = ContentSizes::new();
+        for (id, bytes) in kept.flat_map(|push| &push.content) {
+            if !count.value.report.content.contains_key(id) {
+                let size = sizes.entry(*id).or_default();
+                *size = (*size).max(*bytes);
+            }
+        }
+        sizes
+    }
+
     fn used(&self) -> Option<u64> {
         let mut admitted = self.admitted.lock();
-        let count = self.tracker.latest()?;
-        let uncounted = uncounted(&mut admitted, &count);
-        Some(total(&uncounted, count.report.total.bytes))
+        let count = self.latest()?;
+        let uncounted = self.uncounted(&mut admitted, &count, None);
+        Some(total(&uncounted, count.value.report.total.bytes))
     }
 
-    fn full(&self) -> Option<Arc<TimedCount>> {
-        self.tracker
-            .latest()
-            .filter(|count| count.report.total.bytes >= self.settings.limit)
-    }
-
-    fn refusal(&self, count: &TimedCount, uncounted: u64, needed: u64) -> RegistryError {
+    fn refusal(&self, count: &Count, used: u64, needed: u64) -> RegistryError {
         RegistryError::QuotaExceeded(QuotaRefusal {
             prefix: self.settings.label(),
-            used: count.report.total.bytes.saturating_add(uncounted),
+            used,
             limit: self.settings.limit,
             needed,
             report: Arc::clone(&count.report),
@@ -224,7 +332,7 @@ impl Quota {
     }
 
     async fn status(&self, wait: Duration) -> QuotaStatus {
-        self.tracker.recent(wait).await;
+        self.renew(Duration::ZERO, wait).await;
         QuotaStatus {
             prefix: self.settings.label(),
             used: self.used(),
@@ -235,17 +343,4 @@ impl Quota {
 
 fn total(sizes: &ContentSizes, base: u64) -> u64 {
     sizes.values().copied().fold(base, u64::saturating_add)
-}
-
-/// Forgets the pushes that ended before the count, and returns the content of the others that the count lacks.
-fn uncounted(admitted: &mut Vec<Arc<QuotaPush>>, count: &TimedCount) -> ContentSizes {
-    admitted.retain(|push| push.ended.get().is_none_or(|ended| *ended >= count.began));
-    let mut sizes = ContentSizes::new();
-    for (id, bytes) in admitted.iter().flat_map(|push| &push.content) {
-        if !count.report.content.contains_key(id) {
-            let size = sizes.entry(*id).or_default();
-            *size = (*size).max(*bytes);
-        }
-    }
-    sizes
 }

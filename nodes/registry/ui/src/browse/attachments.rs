@@ -8,11 +8,11 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_content::{Content, RegistryError};
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_storage_driver::{Optional as _, layout};
+use roadstead_util::Freshness;
 use tokio::time::{Instant, timeout_at};
 
-use super::Browser;
 use super::image_rows::{AT_ONCE, AttachmentSources, REFERRERS};
-use super::recent::{Freshness, WAIT};
+use super::{Browser, WAIT};
 use crate::attachment::{Attachment, AttachmentKind, attachments};
 use crate::report::{Report, ReportReader};
 use crate::{ArtifactKind, PageManifest};
@@ -64,11 +64,11 @@ impl Browser {
             };
             let tagged = self.attached_tags(name, subject, sources, is_large).await?;
             candidates.extend(tagged.into_iter().map(candidate));
-            let referrers = sources
-                .referrers
-                .iter()
-                .flat_map(|it| it.referrers(subject, REFERRERS));
-            candidates.extend(referrers.map(candidate));
+            candidates.extend(sources.referrers_of(subject).into_iter().map(candidate));
+            if is_large || !sources.is_complete {
+                let pushed = self.content.referrers.pushed(name, subject).await?;
+                candidates.extend(pushed.into_iter().take(REFERRERS).map(candidate));
+            }
         }
         let mut found = FoundAttachments {
             is_incomplete: sources.referrers.is_none() || (!is_large && !sources.is_complete),

@@ -5,15 +5,15 @@ use roadstead_content::{Missing, RegistryError};
 use roadstead_oci::{Digest, Manifest, Name, Reference};
 use roadstead_storage_driver::layout;
 use roadstead_tag_rules::subject_of;
+use roadstead_util::Freshness;
 use tokio::time::timeout;
 
-use super::Browser;
 use super::attachments::{Candidate, Subject};
 use super::image_list::ListedImage;
 use super::image_rows::AT_ONCE;
 use super::image_summary::old_format;
-use super::recent::{Freshness, WAIT};
 use super::tagged_images::TaggedImages;
+use super::{Browser, WAIT};
 use crate::about::About;
 use crate::attachment::chart_signature;
 use crate::text::{NAME, shown};

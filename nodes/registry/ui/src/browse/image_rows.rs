@@ -8,13 +8,13 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_content::{RegistryError, RepositorySubjects, link_digest};
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_storage_driver::{StorePath, layout};
+use roadstead_util::Freshness;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::Browser;
 use super::image_list::ListedImage;
 use super::image_summary::ImageSummary;
-use super::recent::{Freshness, WAIT};
 use super::tagged_images::TaggedImages;
+use super::{Browser, WAIT};
 use crate::views::marks::Attached;
 use crate::views::repository::ImageRow;
 
@@ -36,6 +36,14 @@ pub(super) struct AttachmentSources<'a> {
     pub(super) tags: Option<&'a TaggedImages>,
     pub(super) referrers: Option<Arc<RepositorySubjects>>,
     pub(super) is_complete: bool,
+}
+
+impl AttachmentSources<'_> {
+    pub(super) fn referrers_of(&self, subject: &Digest) -> Vec<Digest> {
+        let index = self.referrers.iter();
+        let all = index.flat_map(|it| it.referrers(subject, None));
+        all.take(REFERRERS).collect()
+    }
 }
 
 /// A manifest that gives a mark to a row, unless it was deleted.
@@ -207,11 +215,7 @@ impl Browser {
             for (_, digest) in tags.unwrap_or_default() {
                 add(self.summary(name, digest).await?.gives, None);
             }
-            let referrers = sources
-                .referrers
-                .as_ref()
-                .map(|it| it.referrers(subject, REFERRERS));
-            for some in referrers.unwrap_or_default().chunks(REFERRERS_AT_ONCE) {
+            for some in sources.referrers_of(subject).chunks(REFERRERS_AT_ONCE) {
                 let reads: Vec<_> = some.iter().map(|it| self.summary(name, it)).collect();
                 for (digest, referrer) in some.iter().zip(try_join_all(reads).await?) {
                     add(referrer.gives, Some(layout::revision_link(name, digest)));

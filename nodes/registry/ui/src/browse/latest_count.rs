@@ -2,12 +2,12 @@
 //! while visitors see the last result.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::SystemTime;
 
 use roadstead_content::RegistryError;
+use roadstead_util::{Freshness, Refreshed};
 
-use super::recent::{Freshness, Recent, WAIT};
+use super::{WAIT, refreshed};
 use crate::views::Count;
 
 /// A directory delivers so many tags or manifests in some ten milliseconds.
@@ -17,18 +17,12 @@ const FEW: usize = 1000;
 const AUDIENCES: usize = 16;
 
 #[derive(Debug)]
-pub struct LatestCount<T> {
-    counts: Recent<Option<String>, Count<T>>,
-    is_large: AtomicBool,
-}
+pub struct LatestCount<T>(Refreshed<Option<String>, Count<T>>);
 
 impl<T: Send + Sync + 'static> LatestCount<T> {
     /// `what` is for the log.
     pub fn new(what: &'static str) -> Self {
-        Self {
-            counts: Recent::new(what, AUDIENCES),
-            is_large: AtomicBool::new(false),
-        }
+        Self(refreshed(what, AUDIENCES))
     }
 
     /// `count` gives a value, and the number of objects that it has read. `None` until a count has succeeded.
@@ -41,26 +35,22 @@ impl<T: Send + Sync + 'static> LatestCount<T> {
     ) -> Option<Arc<Count<T>>> {
         let read = async move {
             let (value, objects) = count.await?;
-            Ok(Count {
+            Ok::<_, RegistryError>(Count {
                 value,
                 began: now,
                 objects,
             })
         };
-        let is_large = self.is_large.load(Ordering::Relaxed);
-        let freshness = if is_large {
-            Freshness::Last(WAIT)
-        } else {
-            Freshness::Now
+        let freshness = match self.0.last(&audience) {
+            Some(last) if last.value.objects > FEW => Freshness::Last(WAIT),
+            _ => Freshness::Now,
         };
-        let latest = self.counts.get(audience, freshness, read).await.0?;
-        self.is_large.store(latest.objects > FEW, Ordering::Relaxed);
-        Some(latest)
+        self.0.get(audience, freshness, read).await.0
     }
 
     /// To be called after a change that the next visitor expects to see.
     pub fn forget(&self) {
-        self.counts.clear();
+        self.0.clear();
     }
 }
 

@@ -11,13 +11,13 @@ use roadstead_oci::{Digest, Name, Reference, Tag};
 use roadstead_repository::tag_names;
 use roadstead_storage_driver::DirectoryEntry;
 use roadstead_tag_rules::subject_of;
+use roadstead_util::Freshness;
 
 use super::image_list::{ImageList, ListedImage};
 use super::image_rows::AT_ONCE;
-use super::recent::{Freshness, WAIT};
-use super::tag_times::TagList;
+use super::tag_times::{TagList, is_fresh};
 use super::tagged_images::{LATEST, TaggedImages};
-use super::{Browser, ROWS};
+use super::{Browser, ROWS, WAIT};
 use crate::views::marks::{ImageTags, SomeTags};
 use crate::views::repository::{OrderNote, PagePosition, Suggestion};
 use crate::{ArtifactKind, ImageOrder, ImageSet, TagPage};
@@ -122,7 +122,7 @@ impl Browser {
         let mut first = None;
         // Listing the names of very many tags takes longer than all the rest of a view.
         if !kept.as_ref().is_some_and(|list| {
-            list.is_fresh() || list.is_too_long || list.tags.count > 2 * self.times.few
+            is_fresh(list) || list.value.is_too_long || list.value.tags.count > 2 * self.times.few
         }) {
             let names = self.tag_names(name, None, self.times.few + 1).await?;
             if names.len() <= self.times.few
@@ -138,12 +138,13 @@ impl Browser {
         }
         let note = match &kept {
             None => OrderNote::Pending,
-            Some(list) if list.is_too_long => OrderNote::TooMany,
+            Some(list) if list.value.is_too_long => OrderNote::TooMany,
             Some(list) => OrderNote::Kept {
                 age: list.began.elapsed(),
-                is_fresh: list.is_fresh(),
+                is_fresh: is_fresh(list),
             },
         };
+        let kept = kept.map(|list| Arc::clone(&list.value));
         Ok(KnownTags {
             list: kept.filter(|list| !list.is_too_long),
             first,
@@ -195,7 +196,7 @@ impl Browser {
                 immutable: SomeTags::default(),
                 untagged: Some(it.state),
             });
-            Ok(ImageList::new(images.collect()))
+            Ok::<_, RegistryError>(ImageList::new(images.collect()))
         };
         let freshness = if is_large {
             Freshness::Last(WAIT)

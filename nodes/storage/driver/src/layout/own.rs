@@ -35,6 +35,11 @@ pub const CHECKS: StorePath = StorePath::literal("/roadstead/checks");
 /// Locks for the creation of immutable tags.
 pub const TAG_LOCKS: StorePath = StorePath::literal("/roadstead/immutable");
 
+// Referrers
+
+/// The subjects of manifests, by repository.
+pub const REFERRERS: StorePath = StorePath::literal("/roadstead/referrers");
+
 // Logins
 
 /// Access tokens, their revocations, and facts about their owners.
