@@ -38,12 +38,12 @@ const ALLOWED: &str = "
     tag-rules: config oci
     upstream: config http-client oci
     verify: config garbage oci repository storage-driver
-    content: auth cache config disk-cache garbage http-server metadata-client oci redirects sharing repository storage-driver tag-rules telemetry verify
+    content: auth cache config disk-cache events garbage http-server metadata-client oci redirects sharing repository storage-driver tag-rules telemetry verify
     last-known: cache config content disk-cache metadata-client oci repository storage-driver telemetry
     logins: auth config metadata-client oci storage-driver telemetry
     mirror: config content garbage http-server metadata-client oci repository storage-driver telemetry upstream
-    replication: auth config content events garbage http-server logins metadata-client mirror oci repository storage-driver tag-rules telemetry upstream verify
-    archive: config content events http-server oci repository storage-driver tag-rules
+    replication: auth config content garbage http-server logins metadata-client mirror oci repository storage-driver tag-rules telemetry upstream verify
+    archive: config content http-server oci repository storage-driver tag-rules
     jobs: archive config content events garbage metadata-client mirror oci replication repository storage-driver tag-rules telemetry verify
     ui: content garbage oci replication repository storage-driver tag-rules
     api: admission auth config content events garbage http-server jobs last-known logins metadata-client mirror oci replication sharing repository storage-driver telemetry ui

@@ -47,6 +47,7 @@ mod samples;
 mod secrets;
 mod setups;
 mod start;
+mod tag_writer;
 mod tls;
 mod tutorials;
 mod units;

@@ -169,3 +169,12 @@ fn assert_in_order(page: &Answer, texts: &[&str]) {
         rest = after;
     }
 }
+
+/// Deletes a repository in the web UI.
+pub(crate) fn delete_repository(client: Client, name: &str) {
+    let visitor = Visitor::anonymous(client);
+    let page = visitor.get(&format!("/ui/{name}"));
+    let fields = [("name", name), ("what", "repository"), ("sure", "yes")];
+    let answer = visitor.submit(&page, "/ui/-/delete", &fields);
+    answer.expect_status(200);
+}

@@ -154,7 +154,7 @@ async fn serve_from(
 ) -> Result<DrainOutcome> {
     let (drain, role, metrics) = (signals.drain.clone(), process.role, &telemetry.metrics);
     let workers = &signals.workers.clone();
-    let backend = open_backend(&store, config, role, telemetry, redirects).await?;
+    let mut backend = open_backend(&store, config, role, telemetry, redirects).await?;
     let shared = store.node.as_ref().map(StartingNode::metadata);
     let (deliveries, events) =
         notifications::build(config, process.file.as_deref(), &store).await?;
@@ -167,18 +167,18 @@ async fn serve_from(
     if membership.has_failed_to_start {
         return membership.leave().await.map(|()| DrainOutcome::Complete);
     }
+    backend.notifier = notifications::notifier(config, &process.instance, &listeners, &events);
     let registry = Registry::new(Content::new(backend), &upstreams, metrics.retention(), log).await;
-    let notifier = notifications::notifier(config, &process.instance, &listeners, events.clone());
-    let registry = registry.with_replication(peers, notifier.clone());
+    let registry = registry.with_replication(peers);
     let registry = registry.with_last_known(metrics.last_known()).await;
     let options = server_options(config, &signals, metrics, &membership);
     let health = Health::new(&*registry.content.backend.store);
     let requests = telemetry.requests();
     let ready = (health.clone(), options.readiness.clone());
     let content = &registry.content;
-    let jobs = registry.jobs(metrics, notifier.clone(), &drain);
+    let jobs = registry.jobs(metrics, &drain);
     let commands = jobs.dispatcher.clone();
-    let api = wiring::http_options(config, ready, &registry, requests, notifier, commands).await?;
+    let api = wiring::http_options(config, ready, &registry, requests, commands).await?;
     let watched = process.file.as_ref().zip(api.authenticator.access_rules());
     access_reload::start(watched, config, role, metrics, &mut signals)?;
     logins::start(role, &registry, &api, membership.cold.as_ref(), workers).await;

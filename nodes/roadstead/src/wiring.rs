@@ -17,7 +17,6 @@ use http::{HeaderName, HeaderValue};
 use roadstead_api::{Health, HttpOptions, Registry, RequestTelemetry};
 use roadstead_auth::Authenticator;
 use roadstead_config::{ClusterCredentials, Config, PreviousHttpSecret};
-use roadstead_events::Notifier;
 use roadstead_http_server::{Readiness, ReceiptKey};
 use roadstead_jobs::Dispatcher;
 pub(crate) use roadstead_startup::{cluster, host_name, storage};
@@ -28,7 +27,6 @@ pub(crate) async fn http_options(
     (health, readiness): (Health, Readiness),
     registry: &Registry,
     mut telemetry: RequestTelemetry,
-    notifier: Option<Notifier>,
     commands: Dispatcher,
 ) -> Result<HttpOptions> {
     let options = auth::options(config, registry);
@@ -41,7 +39,6 @@ pub(crate) async fn http_options(
         readiness,
         receipts: receipts(config),
         telemetry,
-        notifier,
         commands,
     })
 }

@@ -87,7 +87,7 @@ async fn serve(root: &Path, rules: usize) -> Outcome<ApiService> {
     });
     let metrics = Metrics::new("growth", SystemTime::UNIX_EPOCH);
     let drain = CancellationToken::new();
-    let jobs = Jobs::new(&registry.content, &registry.mirrors, &metrics, None, &drain);
+    let jobs = Jobs::new(&registry.content, &registry.mirrors, &metrics, &drain);
     let options = HttpOptions {
         authenticator: Authenticator::build(options).await?,
         headers: Vec::new(),
@@ -95,7 +95,6 @@ async fn serve(root: &Path, rules: usize) -> Outcome<ApiService> {
         readiness: Readiness::new(drain, None),
         receipts: None,
         telemetry: RequestTelemetry::new(Some(metrics), None),
-        notifier: None,
         commands: jobs.dispatcher,
     };
     Ok(ApiService::new(Arc::new(registry), options))

@@ -121,7 +121,7 @@ async fn serve(root: &Path) -> Outcome<ApiService> {
     .await;
     let metrics = Metrics::new("page", SystemTime::UNIX_EPOCH);
     let drain = CancellationToken::new();
-    let jobs = Jobs::new(&registry.content, &registry.mirrors, &metrics, None, &drain);
+    let jobs = Jobs::new(&registry.content, &registry.mirrors, &metrics, &drain);
     let options = HttpOptions {
         authenticator: Authenticator::build(AuthOptions::from(AuthSettings::None)).await?,
         headers: Vec::new(),
@@ -129,7 +129,6 @@ async fn serve(root: &Path) -> Outcome<ApiService> {
         readiness: Readiness::new(drain, None),
         receipts: None,
         telemetry: RequestTelemetry::new(Some(metrics), None),
-        notifier: None,
         commands: jobs.dispatcher,
     };
     Ok(ApiService::new(Arc::new(registry), options))

@@ -40,7 +40,7 @@ pub(crate) async fn answer(
         )
         .await?;
         Box::pin(api.registry.content.blobs.delete(name, &digest)).await?;
-        api.notify_digest_deleted(request, name, &digest).await;
+        Box::pin(api.notify_blob_deleted(request, name, &digest)).await;
         if let Some(replication) = &api.registry.replication {
             let noting = replication.read_through.note_deleted_blob(name, &digest);
             Box::pin(noting).await.map_err(RegistryError::from)?;

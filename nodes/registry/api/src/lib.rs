@@ -6,7 +6,6 @@
 mod accept;
 mod acme_state;
 mod admission;
-mod audit;
 mod authorize;
 mod blobs;
 mod budget;

@@ -6,7 +6,7 @@ use axum::body::Body;
 use http::{HeaderName, Method, StatusCode, header};
 use roadstead_config::DriverKind;
 use roadstead_content::{
-    ManifestBody, ManifestPush, Missing, PushedManifest, RegistryError, StoredManifest,
+    Cause, ManifestBody, ManifestPush, Missing, PushedManifest, RegistryError, StoredManifest,
     refuse_abandoned,
 };
 use roadstead_http_server::body::Body as Incoming;
@@ -17,7 +17,6 @@ use roadstead_storage_driver::OpenFile;
 
 use crate::accept::{Substitute, substitute_for};
 use crate::error::{ErrorResponse, HandlerResult, valid_name};
-use crate::notifier::ManifestEvent;
 use crate::request::{ApiRequest, etag_matches};
 use crate::responses::{CONTENT_DIGEST, empty, set, set_digest, with_content};
 use crate::route::RawName;
@@ -69,29 +68,16 @@ async fn delete(
     name: &Name,
     reference: &Reference,
 ) -> HandlerResult {
-    let client = request.other_end.address;
-    refuse_abandoned(&api.registry.content.backend, client).await?;
+    let (content, origin) = (&api.registry.content, &request.origin(Cause::Deletion));
+    refuse_abandoned(&content.backend, origin.client).await?;
     match reference {
-        Reference::Digest(digest) => {
-            let mut untagged = Vec::new();
-            let removed = api
-                .registry
-                .content
-                .manifests
-                .delete(name, digest, &mut untagged);
-            let removed = removed.await;
-            if removed.is_ok() {
-                api.notify_digest_deleted(request, name, digest).await;
-            }
-            api.notify_tags_deleted(request, name, untagged).await;
-            removed?;
-        }
-        Reference::Tag(tag) => {
-            api.registry.content.tags.delete(name, tag).await?;
-            api.notify_tags_deleted(request, name, vec![tag.clone()])
-                .await;
-        }
-    }
+        Reference::Digest(digest) => content
+            .manifests
+            .delete(name, digest, origin)
+            .await
+            .map(drop),
+        Reference::Tag(tag) => content.tags.delete(name, tag, None, origin).await.map(drop),
+    }?;
     Ok(empty(StatusCode::ACCEPTED))
 }
 
@@ -142,14 +128,7 @@ async fn send(
     let mut response = if etag_matches(request, stored.digest.as_str()) {
         empty(StatusCode::NOT_MODIFIED)
     } else {
-        let event = ManifestEvent {
-            name,
-            reference: &reference,
-            digest: &stored.digest,
-            media_type: &stored.media_type,
-            bytes: &stored.content,
-        };
-        api.notify_manifest_pulled(request, event);
+        api.notify_manifest_pulled(request, (name, &reference), &stored);
         let (length, body) = if request.is_head() {
             (stored.content.len() as u64, Body::empty())
         } else {
@@ -240,7 +219,11 @@ async fn put(
         .collect::<Result<Vec<_>, _>>();
     let tags =
         tags.map_err(|malformed| ErrorResponse::new(ErrorCode::TagInvalid, malformed.to_string()))?;
-    refuse_unstorable(&api.registry.config().storage.driver, reference, &tags)?;
+    let mut all_tags = tags.clone();
+    if let Reference::Tag(tag) = reference {
+        all_tags.push(tag.clone());
+    }
+    refuse_unstorable(&api.registry.config().storage.driver, &all_tags)?;
     let length = request.content_length();
     if length.is_some_and(|length| length > limit as u64) {
         return Err(RegistryError::ManifestTooLarge { limit }.into());
@@ -255,24 +238,9 @@ async fn put(
         reference,
         tags: tags.clone(),
         content_type,
-        bytes: bytes.clone(),
+        bytes,
     };
-    let pushed = store_manifest(api, request, push).await?;
-    let event = ManifestEvent {
-        name,
-        reference,
-        digest: &pushed.digest,
-        media_type: pushed.media_type.as_str(),
-        bytes: &bytes,
-    };
-    api.notify_manifest_pushed(request, event).await;
-    for (at, tag) in tags.iter().enumerate() {
-        let reference = &Reference::Tag(tag.clone());
-        if reference != event.reference && !tags[..at].contains(tag) {
-            api.notify_manifest_pushed(request, ManifestEvent { reference, ..event })
-                .await;
-        }
-    }
+    let pushed = store_manifest(api, request, push, &all_tags).await?;
     let mut response = empty(StatusCode::CREATED);
     set(
         &mut response,
@@ -295,44 +263,33 @@ async fn store_manifest(
     api: &Api,
     request: &ApiRequest,
     push: ManifestPush<'_>,
+    tags: &[Tag],
 ) -> Result<PushedManifest, ErrorResponse> {
-    let (known, name, mut tags) = (&api.registry.last_known, push.name, push.tags.clone());
-    if let Reference::Tag(tag) = push.reference {
-        tags.push(tag.clone());
-    }
+    let (known, name) = (&api.registry.last_known, push.name);
     if let Some(site) = &api.registry.replication {
         let peers = &site.read_through;
-        Box::pin(peers.refuse_replacement(name, &tags, &push.bytes)).await?;
+        Box::pin(peers.refuse_replacement(name, tags, &push.bytes)).await?;
     }
-    let (ticket, client) = (known.ticket(), request.other_end.address);
+    let (ticket, origin) = (known.ticket(), &request.origin(Cause::Push));
     let manifests = &api.registry.content.manifests;
     let again = read_through::of(api, request).map(|peers| (peers, push.clone()));
-    let mut pushed = manifests.push_from(push, client).await;
+    let mut pushed = manifests.push_from(push, origin, None).await;
     if let (Err(RegistryError::ReferencesUnknown(missing)), Some((peers, push))) = (&pushed, again)
     {
         match Box::pin(peers.complete(name, &push.bytes, missing)).await {
-            Ok(true) => pushed = Box::pin(manifests.push_from(push, client)).await,
+            Ok(true) => pushed = Box::pin(manifests.push_from(push, origin, None)).await,
             Ok(false) => {}
             Err(error) => pushed = Err(error),
         }
     }
     let pushed = quota::explained(api, request, pushed).await?;
-    known.pushed_manifest(ticket, name, &pushed.digest, &tags);
+    known.pushed_manifest(ticket, name, &pushed.digest, tags);
     Ok(pushed)
 }
 
 /// Azure would store the tag `stable.` as `stable`.
-fn refuse_unstorable(
-    driver: &DriverKind,
-    reference: &Reference,
-    tags: &[Tag],
-) -> Result<(), ErrorResponse> {
-    let in_path = match reference {
-        Reference::Tag(tag) => Some(tag),
-        Reference::Digest(_) => None,
-    };
-    let mut tags = tags.iter().chain(in_path);
-    match (driver, tags.find(|tag| tag.as_str().ends_with('.'))) {
+fn refuse_unstorable(driver: &DriverKind, tags: &[Tag]) -> Result<(), ErrorResponse> {
+    match (driver, tags.iter().find(|tag| tag.as_str().ends_with('.'))) {
         (DriverKind::Azure(_), Some(tag)) => {
             let why = format!(
                 "tag {tag} ends with a dot, which Azure Blob Storage cannot store: push under another tag"

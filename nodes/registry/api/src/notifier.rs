@@ -1,83 +1,61 @@
-//! Events for notification endpoints (`notifications`): pushes, pulls, mounts and deletions.
-//!
-//! The event of a change is on the disk before the client gets its response; the event of a pull follows a moment
-//! later.
+//! The actor of a request, and the events of pulls and blobs. The writer of tags sends those of manifests and tags.
 
-use bytes::Bytes;
-use futures::future::join_all;
-use roadstead_events::{Event, EventActor, EventKind, EventRequest, EventTarget, Notifier};
-use roadstead_oci::{Descriptor, Digest, Manifest, Name, Reference, Tag};
-use time::OffsetDateTime;
-use uuid::Uuid;
+use roadstead_content::{Cause, LinkChange, Origin, StoredManifest, TagUpdate};
+use roadstead_events::{Actor, EventActor, EventKind, EventRequest, EventTarget, Notifier};
+use roadstead_oci::{Digest, Name, Reference};
 
+use crate::location;
 use crate::request::{ApiRequest, user_agent};
 use crate::state::Api;
-use crate::{audit, location};
 
 /// The media type of blobs in events, as in the CNCF registry.
 const OCTETS: &str = "application/octet-stream";
 
-/// Deletions of tags that are recorded at a time.
-const RECORDED_AT_ONCE: usize = 256;
+impl ApiRequest {
+    pub(crate) fn origin(&self, cause: Cause) -> Origin {
+        Origin {
+            cause,
+            actor: Box::new(self.actor()),
+            client: self.other_end.address,
+            is_quiet: false,
+        }
+    }
 
-/// The manifest of an event.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct ManifestEvent<'a> {
-    pub(crate) name: &'a Name,
-    pub(crate) reference: &'a Reference,
-    pub(crate) digest: &'a Digest,
-    pub(crate) media_type: &'a str,
-    pub(crate) bytes: &'a Bytes,
+    fn actor(&self) -> Actor {
+        Actor {
+            request: EventRequest {
+                id: self.id.to_string(),
+                addr: self.remote(),
+                host: self.via.host.clone().unwrap_or_default(),
+                method: self.method.to_string(),
+                user_agent: user_agent(&self.headers),
+            },
+            user: EventActor {
+                name: self.user().unwrap_or_default().to_owned(),
+                token: self.token().unwrap_or_default().to_owned(),
+            },
+            peer: None,
+            api_url: Some(location::absolute_url(self, "")),
+        }
+    }
 }
 
 impl Api {
-    pub(crate) async fn notify_manifest_pushed(
+    pub(crate) fn notify_manifest_pulled(
         &self,
         request: &ApiRequest,
-        event: ManifestEvent<'_>,
+        image: (&Name, &Reference),
+        stored: &StoredManifest,
     ) {
-        audit::manifest_pushed(event.name, event.reference, event.digest);
-        let Some(notifier) = self.notifier_for(EventKind::Push, event.media_type) else {
-            return;
-        };
-        let target = manifest(notifier, request, event);
-        notifier
-            .record(new_event(notifier, request, EventKind::Push, target))
-            .await;
+        if let Some(notifier) = self.notifier_for(EventKind::Pull, &stored.media_type) {
+            let (actor, bytes) = (&request.actor(), &stored.content.bytes);
+            let target = notifier.manifest(actor, image, &stored.digest, &stored.media_type, bytes);
+            notifier.record_pull(actor, target);
+        }
     }
 
-    pub(crate) fn notify_manifest_pulled(&self, request: &ApiRequest, event: ManifestEvent<'_>) {
-        let Some(notifier) = self.notifier_for(EventKind::Pull, event.media_type) else {
-            return;
-        };
-        let target = manifest(notifier, request, event);
-        notifier
-            .events
-            .record_later(&new_event(notifier, request, EventKind::Pull, target));
-    }
-
-    pub(crate) async fn notify_blob_pushed(
-        &self,
-        request: &ApiRequest,
-        name: &Name,
-        digest: &Digest,
-    ) {
-        self.notify_blob(request, EventKind::Push, name, digest, None)
-            .await;
-    }
-
-    pub(crate) async fn notify_blob_mounted(
-        &self,
-        request: &ApiRequest,
-        name: &Name,
-        digest: &Digest,
-        from: Option<&Name>,
-    ) {
-        self.notify_blob(request, EventKind::Mount, name, digest, from)
-            .await;
-    }
-
-    async fn notify_blob(
+    /// A push, or a mount.
+    pub(crate) async fn notify_blob(
         &self,
         request: &ApiRequest,
         action: EventKind,
@@ -85,21 +63,12 @@ impl Api {
         digest: &Digest,
         from: Option<&Name>,
     ) {
-        let Some(notifier) = self.notifier_for(action, OCTETS) else {
-            return;
-        };
-        let size = self
-            .registry
-            .content
-            .blobs
-            .size(name, digest)
-            .await
-            .unwrap_or(0);
-        let mut target = blob(request, name, digest, size);
-        target.from_repository = from.cloned();
-        notifier
-            .record(new_event(notifier, request, action, target))
-            .await;
+        if let Some(notifier) = self.notifier_for(action, OCTETS) {
+            let size = self.registry.content.blobs.size(name, digest).await;
+            let mut target = blob(request, name, digest, size.unwrap_or(0));
+            target.from_repository = from.cloned();
+            notifier.record(&request.actor(), action, &[target]).await;
+        }
     }
 
     pub(crate) fn notify_blob_pulled(
@@ -109,113 +78,29 @@ impl Api {
         digest: &Digest,
         size: u64,
     ) {
-        let Some(notifier) = self.notifier_for(EventKind::Pull, OCTETS) else {
-            return;
-        };
-        let target = blob(request, name, digest, size);
-        notifier
-            .events
-            .record_later(&new_event(notifier, request, EventKind::Pull, target));
+        if let Some(notifier) = self.notifier_for(EventKind::Pull, OCTETS) {
+            notifier.record_pull(&request.actor(), blob(request, name, digest, size));
+        }
     }
 
-    pub(crate) async fn notify_digest_deleted(
+    /// The event and the audit line are the same as for a manifest.
+    pub(crate) async fn notify_blob_deleted(
         &self,
         request: &ApiRequest,
         name: &Name,
         digest: &Digest,
     ) {
-        let digest = Some(digest.clone());
-        let target = EventTarget {
-            digest,
-            ..EventTarget::in_repository(name.clone())
-        };
-        self.notify_deleted(request, target).await;
-    }
-
-    /// Records one event for each tag. Tags recorded at the same time share the syncs of the disk.
-    pub(crate) async fn notify_tags_deleted(
-        &self,
-        request: &ApiRequest,
-        name: &Name,
-        tags: Vec<Tag>,
-    ) {
-        for batch in tags.chunks(RECORDED_AT_ONCE) {
-            let each = batch.iter().map(|tag| {
-                let target = EventTarget {
-                    tag: Some(tag.clone()),
-                    ..EventTarget::in_repository(name.clone())
-                };
-                self.notify_deleted(request, target)
-            });
-            join_all(each).await;
-        }
-    }
-
-    async fn notify_deleted(&self, request: &ApiRequest, target: EventTarget) {
-        audit::deleted(&target);
-        let Some(notifier) = self.notifier_for(EventKind::Delete, "") else {
-            return;
-        };
-        notifier
-            .record(new_event(notifier, request, EventKind::Delete, target))
-            .await;
+        let origin = request.origin(Cause::Deletion);
+        let update = TagUpdate::new(name, &origin);
+        let change = LinkChange::new(Reference::Digest(digest.clone()), None, None);
+        update.audit(&change);
+        let notifier = self.notifier_for(EventKind::Delete, "");
+        update.send_webhooks(notifier, &[change]).await;
     }
 
     fn notifier_for(&self, action: EventKind, media_type: &str) -> Option<&Notifier> {
-        let notifier = self.options.notifier.as_ref()?;
-        notifier
-            .events
-            .is_wanted(action, media_type)
-            .then_some(notifier)
-    }
-}
-
-fn new_event(
-    notifier: &Notifier,
-    request: &ApiRequest,
-    action: EventKind,
-    target: EventTarget,
-) -> Event {
-    Event {
-        id: Uuid::new_v4(),
-        timestamp: OffsetDateTime::now_utc(),
-        action,
-        target,
-        request: EventRequest {
-            id: request.id.to_string(),
-            addr: request.remote(),
-            host: request.via.host.clone().unwrap_or_default(),
-            method: request.method.to_string(),
-            user_agent: user_agent(&request.headers),
-        },
-        actor: EventActor {
-            name: request.user().unwrap_or_default().to_owned(),
-            token: request.token().unwrap_or_default().to_owned(),
-        },
-        source: notifier.source.clone(),
-    }
-}
-
-fn manifest(notifier: &Notifier, request: &ApiRequest, event: ManifestEvent<'_>) -> EventTarget {
-    let references = if notifier.include_references {
-        references(event.bytes)
-    } else {
-        Vec::new()
-    };
-    EventTarget {
-        media_type: event.media_type.to_owned(),
-        size: event.bytes.len() as u64,
-        digest: Some(event.digest.clone()),
-        url: location::absolute_url(
-            request,
-            &format!("{}/manifests/{}", event.name, event.digest),
-        ),
-        tag: match event.reference {
-            Reference::Tag(tag) => Some(tag.clone()),
-            Reference::Digest(_) => None,
-        },
-        references,
-        ..EventTarget::in_repository(event.name.clone())
+        let notifier = self.registry.content.backend.notifier.as_ref();
+        notifier.filter(|it| it.events.is_wanted(action, media_type))
     }
 }
 
@@ -227,15 +112,4 @@ fn blob(request: &ApiRequest, name: &Name, digest: &Digest, size: u64) -> EventT
         url: location::absolute_url(request, &format!("{name}/blobs/{digest}")),
         ..EventTarget::in_repository(name.clone())
     }
-}
-
-fn references(bytes: &Bytes) -> Vec<Descriptor> {
-    let Ok(manifest) = Manifest::parse(bytes, None) else {
-        return Vec::new();
-    };
-    let children = manifest.children();
-    children
-        .iter()
-        .map(|child| child.descriptor().clone())
-        .collect()
 }

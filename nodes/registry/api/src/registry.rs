@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use roadstead_config::Config;
 use roadstead_content::Content;
-use roadstead_events::Notifier;
 use roadstead_jobs::{Jobs, Retention};
 use roadstead_last_known::{LastKnown, StartListing, StartListings};
 use roadstead_logins::{AccessTokenCache, Logins};
@@ -27,7 +26,7 @@ pub struct Registry {
     /// `None` without the section `replication`.
     pub replication: Option<Arc<Replication>>,
     records: Records,
-    pub(crate) browser: Browser,
+    pub(crate) browser: Arc<Browser>,
     pub(crate) metrics: RetentionMetrics,
 }
 
@@ -45,13 +44,15 @@ impl Registry {
         let records = Records::new(Arc::clone(&backend.store));
         let mut retention = Retention::new(&content, metrics.clone());
         retention.share_records(&records);
+        let browser = Arc::new(Browser::new(&content, &records));
+        backend.listeners.add(&browser);
         Self {
             logins: Logins::new(log, &backend.store, writes),
             mirrors: Mirrors::open(&content, upstreams, system_clock()).await,
             retention,
             last_known: LastKnown::default(),
             replication: None,
-            browser: Browser::new(&content, &records),
+            browser,
             records,
             metrics,
             content,
@@ -60,10 +61,9 @@ impl Registry {
 
     /// Does nothing without the section `replication`.
     #[must_use]
-    pub fn with_replication(mut self, peers: Vec<Arc<Peer>>, notifier: Option<Notifier>) -> Self {
+    pub fn with_replication(mut self, peers: Vec<Arc<Peer>>) -> Self {
         let tokens = &self.logins.access_tokens;
-        self.replication =
-            Replication::new(&self.content, self.records.clone(), peers, tokens, notifier);
+        self.replication = Replication::new(&self.content, self.records.clone(), peers, tokens);
         self
     }
 
@@ -83,13 +83,8 @@ impl Registry {
         Arc::new(Self { last_known, ..self })
     }
 
-    pub fn jobs(
-        &self,
-        metrics: &Metrics,
-        notifier: Option<Notifier>,
-        drain: &CancellationToken,
-    ) -> Jobs {
-        let jobs = Jobs::new(&self.content, &self.mirrors, metrics, notifier, drain);
+    pub fn jobs(&self, metrics: &Metrics, drain: &CancellationToken) -> Jobs {
+        let jobs = Jobs::new(&self.content, &self.mirrors, metrics, drain);
         jobs.with_replication(self.replication.clone(), &self.records)
     }
 

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use http::HeaderValue;
 use roadstead_admission::Admission;
 use roadstead_auth::Authenticator;
-use roadstead_events::Notifier;
 use roadstead_http_server::{Readiness, ReceiptKey};
 use roadstead_jobs::Dispatcher;
 use roadstead_telemetry::metrics::Metrics;
@@ -32,8 +31,6 @@ pub struct HttpOptions {
     pub receipts: Option<ReceiptKey>,
     /// Logs and measures each request.
     pub telemetry: RequestTelemetry,
-    /// Records events for notification endpoints.
-    pub notifier: Option<Notifier>,
     /// Carries out the commands of the web UI.
     pub commands: Dispatcher,
 }

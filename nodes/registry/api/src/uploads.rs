@@ -3,6 +3,7 @@
 use axum::body::Body;
 use http::{HeaderName, Method, Response, StatusCode, header};
 use roadstead_content::{Chunk, RegistryError, UploadSession};
+use roadstead_events::EventKind;
 use roadstead_http_server::body::Body as Incoming;
 use roadstead_oci::{Algorithm, ContentRange, Digest, ErrorCode, Name};
 
@@ -40,7 +41,7 @@ pub(crate) async fn open(
                 .mount(name, &digest, from.as_ref())
                 .await?
         {
-            api.notify_blob_mounted(request, name, &digest, from.as_ref())
+            api.notify_blob(request, EventKind::Mount, name, &digest, from.as_ref())
                 .await;
             return Ok(created(request, name, &digest));
         }
@@ -54,7 +55,8 @@ pub(crate) async fn open(
             .uploads
             .push_whole(name, &digest, body)
             .await?;
-        api.notify_blob_pushed(request, name, &digest).await;
+        api.notify_blob(request, EventKind::Push, name, &digest, None)
+            .await;
         return Ok(created(request, name, &digest));
     }
     let algorithm = match request.query.get("digest-algorithm") {
@@ -113,7 +115,8 @@ async fn complete(
     let uploads = &api.registry.content.uploads;
     let completed = uploads.complete(upload.clone(), &digest, chunk).await;
     completed.map_err(|error| with_upload_offset(api, request, &upload, error))?;
-    api.notify_blob_pushed(request, name, &digest).await;
+    api.notify_blob(request, EventKind::Push, name, &digest, None)
+        .await;
     Ok(created(request, name, &digest))
 }
 

@@ -5,16 +5,16 @@ mod damage;
 pub(crate) mod links;
 pub(crate) mod removal;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
 
-use futures::future::BoxFuture;
 use roadstead_cache::{Cache, CacheKey, CachedDescriptor, Ticket, TrustedWhile};
 use roadstead_config::{Config, DriverKind};
 use roadstead_disk_cache::DiskCache;
+use roadstead_events::Notifier;
 use roadstead_garbage::MirrorScope;
 use roadstead_metadata_client::{AuthStatus, Lease, Metadata, SINGLE_NODE_EPOCH, Unavailable};
-use roadstead_oci::{Digest, Name, Tag};
+use roadstead_oci::{Digest, Name};
 use roadstead_redirects::Redirects;
 use roadstead_sharing::SharedReads;
 use roadstead_storage_driver::claim::Doorbell;
@@ -24,27 +24,12 @@ use roadstead_util::BUFFERS;
 use roadstead_verify::DamageRecords;
 use tokio_util::task::TaskTracker;
 
+use crate::changes::ChangeListeners;
 use crate::collection_tracker::CollectionTracker;
 use crate::error::RegistryError;
 use crate::keys::SigningKeys;
 use crate::memory_budget::Slots;
 use crate::mirror_scope::mirror_scope;
-
-type LinkObserver = Box<dyn Fn(&Name, &Digest) + Send + Sync>;
-type TagObserver = Box<dyn Fn(&Name, &[Tag]) -> BoxFuture<'static, ()> + Send + Sync>;
-type RemovalObserver = Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>;
-type ChangeObserver = Box<dyn Fn(&Name, ContentChange<'_>) -> BoxFuture<'static, ()> + Send + Sync>;
-
-/// A change that may have taken effect, and that replication has not made.
-#[derive(Debug, Clone, Copy)]
-pub enum ContentChange<'a> {
-    /// A manifest, with its new tags and its subject.
-    Pushed(&'a Digest, &'a [Tag], Option<&'a Digest>),
-    /// A client's deletion of tags, with their manifest or without.
-    Deleted(Option<&'a Digest>, &'a [Tag]),
-    /// Retention's removal of tags.
-    Removed(&'a [Tag]),
-}
 
 /// Storage, metadata service, cache and lease of this process. Its methods read and write links, so that they are safe
 /// from garbage collection, deletions at other nodes, and damage. Cheap to clone.
@@ -58,14 +43,9 @@ pub struct Backend {
     pub cache: Cache,
     /// Bytes of blobs on this node. It proves no existence.
     pub disk: DiskCache,
-    /// Called when the link of a blob has been written.
-    pub on_linked: Arc<OnceLock<LinkObserver>>,
-    /// Awaited when tags have been written, before that is acknowledged.
-    pub on_tagged: Arc<OnceLock<TagObserver>>,
-    /// Awaited when a job has removed tags of a bucket.
-    pub on_untagged: Arc<OnceLock<RemovalObserver>>,
-    /// Awaited before a change is acknowledged.
-    pub on_changed: Arc<OnceLock<ChangeObserver>>,
+    pub listeners: Arc<ChangeListeners>,
+    /// `None` without endpoints for webhooks, and in commands.
+    pub notifier: Option<Notifier>,
     pub config: Arc<Config>,
     /// Derived from the secret that all nodes share.
     pub keys: SigningKeys,
@@ -155,10 +135,8 @@ impl Backend {
             metadata,
             cache,
             disk: DiskCache::default(),
-            on_linked: Arc::default(),
-            on_tagged: Arc::default(),
-            on_untagged: Arc::default(),
-            on_changed: Arc::default(),
+            listeners: Arc::default(),
+            notifier: None,
             config: Arc::new(config),
             lease: Lease::unlimited(),
             auth_status: AuthStatus::default(),
@@ -176,12 +154,6 @@ impl Backend {
         let holds = move || held.is_held();
         self.cache.trust_while(TrustedWhile::new(holds));
         Self { lease, ..self }
-    }
-
-    pub async fn report_change(&self, name: &Name, change: ContentChange<'_>) {
-        if let Some(observer) = self.on_changed.get() {
-            observer(name, change).await;
-        }
     }
 
     /// Whether requests to the store cost time and money.

@@ -27,7 +27,6 @@ use crate::tags::Tags;
 use crate::usage::Quotas;
 use checked::CheckedContent;
 use delete::Deletions;
-pub use delete_repository::DeletedContent;
 
 /// The manifests of all repositories: `/v2/<name>/manifests/<reference>`.
 #[derive(Debug)]

@@ -1,26 +1,25 @@
 //! Tags: listed in byte order, a page at a time, and deleted.
 
-mod changes;
 mod creation_lock;
 pub(crate) mod immutable;
 pub(crate) mod moves;
 mod repair;
 mod restorable;
 mod undeletable;
+pub(crate) mod writer;
 
-use bytes::Bytes;
 use roadstead_cache::TagChange;
-use roadstead_oci::{Digest, Name, Tag};
+use roadstead_oci::{Digest, Name, Reference, Tag};
 use roadstead_repository::list_tags;
-use roadstead_storage_driver::{Expected, FileVersion, StoreError, StorePath, layout};
+use roadstead_storage_driver::{FileVersion, StoreError, layout};
 
-use crate::backend::admission::revision;
-use crate::backend::removal::end_announced_removal;
-use crate::backend::{Backend, ContentChange};
+use crate::backend::Backend;
+use crate::changes::{LinkChange, Origin, TagUpdate};
 use crate::error::RegistryError;
 use crate::missing::Missing;
 use immutable::TagCreations;
 use restorable::RestorableTags;
+use writer::TagEdit;
 
 /// Tags that a request lists before it needs a slot.
 const SHORT_LIST: usize = 1000;
@@ -92,32 +91,18 @@ impl Tags {
         Ok(Page::cut(tags, limit))
     }
 
-    /// Removes a tag. The manifest stays, with its other tags.
-    pub async fn delete(&self, name: &Name, tag: &Tag) -> Result<(), RegistryError> {
-        self.delete_if(name, tag, |_target| true).await.map(drop)
-    }
-
-    /// Removes a tag if it still points to this manifest, and returns whether it did.
-    pub async fn delete_unmoved(
+    /// Removes a tag, unless it points to another manifest than the `expected` one, and returns whether it did. The
+    /// manifest stays, with its other tags.
+    pub async fn delete(
         &self,
         name: &Name,
         tag: &Tag,
-        digest: &Digest,
-    ) -> Result<bool, RegistryError> {
-        self.delete_if(name, tag, |target| target == Some(digest))
-            .await
-    }
-
-    async fn delete_if(
-        &self,
-        name: &Name,
-        tag: &Tag,
-        is_meant: impl FnOnce(Option<&Digest>) -> bool + Send,
+        expected: Option<&Digest>,
+        origin: &Origin,
     ) -> Result<bool, RegistryError> {
         self.backend.check_deletion()?;
         self.check_deletable(name, tag)?;
-        let link = layout::tag_current(name, tag);
-        let Some((seen, content)) = self.read_version(&link).await? else {
+        let Some((seen, old)) = self.read_version(name, tag).await? else {
             // An earlier attempt may have ended before it reported the removal.
             self.backend.cache.drop_tag(name, tag, TagChange::Removed);
             return Err(RegistryError::manifest_unknown(
@@ -126,68 +111,38 @@ impl Tags {
                 Missing::TagUnknown,
             ));
         };
-        let target = layout::link_target(&content);
-        if !is_meant(target.as_ref()) {
+        if expected.is_some() && expected != old.as_ref() {
             return Ok(false);
         }
-        let announced = match target {
-            Some(digest) => {
-                self.backend
-                    .announce_removal(revision(name, &digest))
-                    .await?
-            }
-            None => None,
-        };
-        let removed = async {
-            // A tag that moved since it was read was pushed after this deletion, even if it points to the same
-            // manifest.
-            if self
-                .backend
-                .store
-                .remove_if(&link, Expected::Version(&seen))
-                .await?
-            {
-                self.remove_history(name, tag).await?;
-            }
-            Ok(())
-        };
-        let removed = removed.await;
-        let tags = std::slice::from_ref(tag);
-        self.report_removed(name, tags).await;
-        self.backend
-            .report_change(name, ContentChange::Deleted(None, tags))
-            .await;
-        end_announced_removal(announced, removed).await?;
-        Ok(true)
+        let change = LinkChange::new(Reference::Tag(tag.clone()), old.clone(), None);
+        let mut update = TagUpdate::new(name, origin);
+        update.announced = old;
+        let edit = TagEdit::new(move |editor| {
+            Box::pin(async move {
+                editor.remove(vec![(change.clone(), seen)]).await?;
+                // Also if the tag has moved: that push counts as the later request.
+                editor.changes = vec![change];
+                Ok(())
+            })
+        });
+        self.apply(update, vec![edit]).await.map(|_| true)
     }
 
-    /// Removes the history that the CNCF registry keeps of each tag. Without the tag it is unused; a concurrent push of
-    /// the tag may lose a part of it.
-    pub async fn remove_history(&self, name: &Name, tag: &Tag) -> Result<(), RegistryError> {
-        let history = layout::tag_indexes(name, tag);
-        self.backend.store.remove_if_exists(&history).await?;
-        Ok(self.backend.store.prune(&layout::tag(name, tag)).await?)
-    }
-
-    /// The version of a tag, and then its content: if it moves in between, its removal fails.
+    /// The version of a tag, and then its digest: if it moves in between, its removal fails. A torn link has no digest.
     pub async fn read_version(
         &self,
-        link: &StorePath,
-    ) -> Result<Option<(FileVersion, Bytes)>, RegistryError> {
-        let seen = self
-            .backend
-            .store
-            .versions(std::slice::from_ref(link))
-            .await?;
-        match self.backend.store.get(link, layout::LINK_LIMIT).await {
-            Ok(content) => Ok(seen.into_iter().next().map(|seen| (seen, content))),
-            // It holds no digest, like an empty one.
-            Err(StoreError::TooLarge { .. }) => {
-                Ok(seen.into_iter().next().map(|seen| (seen, Bytes::new())))
-            }
-            Err(StoreError::NotFound(_)) => Ok(None),
-            Err(error) => Err(error.into()),
-        }
+        name: &Name,
+        tag: &Tag,
+    ) -> Result<Option<(FileVersion, Option<Digest>)>, RegistryError> {
+        let (store, link) = (&self.backend.store, layout::tag_current(name, tag));
+        let seen = store.versions(std::slice::from_ref(&link)).await?.pop();
+        let digest = match store.get(&link, layout::LINK_LIMIT).await {
+            Ok(content) => layout::link_target(&content),
+            Err(StoreError::TooLarge { .. }) => None,
+            Err(StoreError::NotFound(_)) => return Ok(None),
+            Err(error) => return Err(error.into()),
+        };
+        Ok(seen.map(|seen| (seen, digest)))
     }
 
     /// Fails if the repository never had a manifest.

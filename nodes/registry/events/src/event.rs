@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use roadstead_oci::{Descriptor, Digest, Name, Platform, Tag};
+use roadstead_oci::{Descriptor, Digest, Name, Platform, Reference, Tag};
 use roadstead_util::{TimeFormat, parse_time};
 use serde::ser::{Error as _, SerializeSeq as _};
 use serde::{Serialize, Serializer};
@@ -91,6 +91,9 @@ pub struct EventTarget {
     pub tag: Option<Tag>,
     /// The descriptors in a manifest, with `events.includereferences`.
     pub references: Vec<Descriptor>,
+    /// The digest that an overwritten or deleted tag had. Not in `digest`: there, receivers written for the CNCF registry
+    /// would take it for a deleted manifest.
+    pub previous_digest: Option<Digest>,
 }
 
 impl EventTarget {
@@ -105,7 +108,18 @@ impl EventTarget {
             url: String::new(),
             tag: None,
             references: Vec::new(),
+            previous_digest: None,
         }
+    }
+
+    /// Only the repository, and a tag or a digest.
+    pub fn of(repository: &Name, reference: &Reference) -> Self {
+        let mut target = Self::in_repository(repository.clone());
+        match reference.clone() {
+            Reference::Tag(tag) => target.tag = Some(tag),
+            Reference::Digest(digest) => target.digest = Some(digest),
+        }
+        target
     }
 }
 
@@ -227,6 +241,8 @@ impl Serialize for EventTarget {
             tag: Option<String>,
             #[serde(skip_serializing_if = "<[_]>::is_empty", serialize_with = "references")]
             references: &'a [Descriptor],
+            #[serde(skip_serializing_if = "Option::is_none")]
+            previous_digest: Option<&'a Digest>,
         }
         TargetJson {
             media_type: &self.media_type,
@@ -238,6 +254,7 @@ impl Serialize for EventTarget {
             url: &self.url,
             tag: self.tag.as_ref().map(Tag::to_string),
             references: &self.references,
+            previous_digest: self.previous_digest.as_ref(),
         }
         .serialize(serializer)
     }

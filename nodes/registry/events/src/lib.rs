@@ -22,7 +22,7 @@ pub use build_error::NotificationBuildError;
 pub use envelope_type::EnvelopeType;
 pub use event::{Event, EventActor, EventKind, EventRequest, EventSource, EventTarget};
 pub use handover::{HandoverOptions, LiveNodes, Roster};
-pub use notifier::Notifier;
+pub use notifier::{Actor, Notifier};
 pub use options::{EventQueueLimits, NotificationOptions, QueueLocation, SettingError};
 pub use outbox::QueueOpenError;
 pub use service::{Events, NotificationService, RecordError};

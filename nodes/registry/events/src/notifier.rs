@@ -1,12 +1,26 @@
-//! Records the events of one node.
+//! Builds and records the events of one node.
 
 use futures::future::join_all;
-use roadstead_oci::{Digest, Name, Tag};
+use roadstead_oci::{Digest, Manifest, Name, Reference};
 use time::OffsetDateTime;
 use uuid::Uuid;
 
 use crate::event::{Event, EventActor, EventKind, EventRequest, EventSource, EventTarget};
 use crate::service::Events;
+
+/// Events that are recorded at a time. They share the syncs of the disk.
+const AT_ONCE: usize = 256;
+
+/// The party that acts, as events name it.
+#[derive(Debug, Clone, Default)]
+pub struct Actor {
+    pub request: EventRequest,
+    pub user: EventActor,
+    /// The name of the site from which replication takes the change.
+    pub peer: Option<String>,
+    /// The URL of the API, which ends with `/v2/`. Without it, events have no URL.
+    pub api_url: Option<String>,
+}
 
 /// Records events. Cheap to clone.
 #[derive(Clone, derive_more::Debug)]
@@ -20,48 +34,68 @@ pub struct Notifier {
 }
 
 impl Notifier {
-    /// Records that the garbage collection removed content from repositories. These events have no request, and share
-    /// the syncs of the disk.
-    pub async fn collected(&self, links: impl Iterator<Item = (&Name, &Digest)>) {
-        let targets = links.map(|(name, digest)| EventTarget {
-            digest: Some(digest.clone()),
-            ..EventTarget::in_repository(name.clone())
-        });
-        self.removed(targets).await;
-    }
-
-    /// Records that retention removed tags.
-    pub async fn untagged(&self, name: &Name, tags: impl Iterator<Item = &Tag>) {
-        let targets = tags.map(|tag| EventTarget {
-            tag: Some(tag.clone()),
-            ..EventTarget::in_repository(name.clone())
-        });
-        self.removed(targets).await;
-    }
-
-    async fn removed(&self, targets: impl Iterator<Item = EventTarget>) {
-        if !self.events.is_wanted(EventKind::Delete, "") {
-            return;
+    /// The target of a manifest's push or pull.
+    pub fn manifest(
+        &self,
+        actor: &Actor,
+        (name, reference): (&Name, &Reference),
+        digest: &Digest,
+        media_type: &str,
+        bytes: &[u8],
+    ) -> EventTarget {
+        let mut target = EventTarget::of(name, reference);
+        target.media_type = media_type.into();
+        target.size = bytes.len() as u64;
+        target.digest = Some(digest.clone());
+        if let Some(api) = &actor.api_url {
+            target.url = format!("{api}{name}/manifests/{digest}");
         }
-        let records = targets.map(|target| {
-            self.record(Event {
-                id: Uuid::new_v4(),
-                timestamp: OffsetDateTime::now_utc(),
-                action: EventKind::Delete,
-                target,
-                request: EventRequest::default(),
-                actor: EventActor::default(),
-                source: self.source.clone(),
-            })
-        });
-        join_all(records).await;
+        if self.include_references
+            && let Ok(manifest) = Manifest::parse(bytes, None)
+        {
+            let children = manifest.children();
+            target.references = children.iter().map(|it| it.descriptor().clone()).collect();
+        }
+        target
     }
 
-    /// The operation has succeeded, so an event that cannot be recorded is logged and counted, and the client gets no
-    /// error.
-    pub async fn record(&self, event: Event) {
-        if let Err(error) = self.events.record(&event).await {
-            tracing::error!(%error, action = %event.action, "an event was not recorded");
+    /// Returns when the events are on the disk. The operation has succeeded, so an event that cannot be recorded is
+    /// logged and counted, and the client gets no error.
+    pub async fn record(&self, actor: &Actor, action: EventKind, targets: &[EventTarget]) {
+        for targets in targets.chunks(AT_ONCE) {
+            let records = targets.iter().map(|target| async move {
+                let event = self.event(actor, action, target.clone());
+                if let Err(error) = self.events.record(&event).await {
+                    tracing::error!(%error, %action, "an event was not recorded");
+                }
+            });
+            join_all(records).await;
         }
+    }
+
+    /// The event of a pull reaches the disk a moment after the response.
+    pub fn record_pull(&self, actor: &Actor, target: EventTarget) {
+        let event = self.event(actor, EventKind::Pull, target);
+        self.events.record_later(&event);
+    }
+
+    fn event(&self, actor: &Actor, action: EventKind, target: EventTarget) -> Event {
+        let mut event = Event {
+            id: Uuid::new_v4(),
+            timestamp: OffsetDateTime::now_utc(),
+            action,
+            target,
+            request: actor.request.clone(),
+            actor: actor.user.clone(),
+            source: self.source.clone(),
+        };
+        // A peer's change looks like the request of a client.
+        if let Some(peer) = &actor.peer {
+            let is_push = action == EventKind::Push;
+            event.request.id = event.id.to_string();
+            event.request.method = String::from(if is_push { "PUT" } else { "DELETE" });
+            event.actor.name = format!("replication:{peer}");
+        }
+        event
     }
 }

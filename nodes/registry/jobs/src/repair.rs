@@ -2,11 +2,10 @@
 
 use std::sync::{Arc, OnceLock};
 
-use roadstead_content::{Content, RegistryError, link_to, manifest_objects};
+use roadstead_content::{Content, RegistryError, manifest_objects};
 use roadstead_mirror::{Mirrors, RepositoryRoute};
 use roadstead_oci::{Digest, Name, Reference, Tag};
 use roadstead_replication::{InvalidPeer, PeerRepairs};
-use roadstead_storage_driver::layout;
 use roadstead_verify::{ContentState, Repair, intended_target};
 
 use crate::retention::keeping_push_time;
@@ -87,11 +86,7 @@ impl Repairer {
     /// With the time of its new file, an old tag would push a release out of the newest.
     async fn rewrite_tag(&self, name: &Name, tag: &Tag) -> Result<bool, RegistryError> {
         let store = &*self.content.backend.store;
-        let current = self
-            .content
-            .backend
-            .read_link(&layout::tag_current(name, tag))
-            .await?;
+        let current = self.content.backend.read_tag(name, tag).await?;
         let Some(digest) = intended_target(store, (name, tag), current.as_ref(), None).await?
         else {
             return Ok(false);
@@ -101,20 +96,12 @@ impl Repairer {
     }
 
     async fn link_manifest(&self, name: &Name, digest: &Digest) -> Result<bool, RegistryError> {
-        let mut admission = self
-            .content
-            .backend
-            .register_write(manifest_objects(name, digest));
-        if !self.content.backend.admit(&mut admission).await?.is_empty()
-            || !self.is_sound(digest).await?
-        {
+        let backend = &self.content.backend;
+        let mut admission = backend.register_write(manifest_objects(name, digest));
+        if !backend.admit(&mut admission).await?.is_empty() || !self.is_sound(digest).await? {
             return Ok(false);
         }
-        let link = link_to(layout::revision_link(name, digest), digest);
-        self.content
-            .backend
-            .write_links(&admission, vec![link.into()])
-            .await?;
-        self.content.backend.is_valid(&admission)
+        backend.link_manifest(name, digest, &admission).await?;
+        backend.is_valid(&admission)
     }
 }

@@ -29,7 +29,6 @@ use std::sync::Arc;
 
 use roadstead_config::{Config, RetentionSettings};
 use roadstead_content::Content;
-use roadstead_events::Notifier;
 use roadstead_storage_driver::Driver;
 use roadstead_telemetry::metrics::RetentionMetrics;
 
@@ -53,7 +52,6 @@ pub struct Retention {
     metrics: RetentionMetrics,
     /// `None` without rules: tags can be restored all the same.
     pub planner: Option<RetentionPlanner>,
-    notifier: Option<Notifier>,
 }
 
 impl Retention {
@@ -63,14 +61,7 @@ impl Retention {
             planner: RetentionPlanner::new(Arc::clone(&backend.store), &backend.config),
             content: Arc::clone(content),
             metrics,
-            notifier: None,
         }
-    }
-
-    /// Sends an event for each removed tag.
-    #[must_use]
-    pub(crate) fn notifying(self, notifier: Option<Notifier>) -> Self {
-        Self { notifier, ..self }
     }
 
     /// Takes the push times from these records, so that the process has them in memory only once.

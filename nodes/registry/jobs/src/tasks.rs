@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use roadstead_archive::Importer;
 use roadstead_content::{Backend, Content};
-use roadstead_events::Notifier;
 use roadstead_metadata_client::Unavailable;
 use roadstead_mirror::Mirrors;
 use roadstead_replication::{Records, Replication};
@@ -41,18 +40,16 @@ impl Jobs {
         content: &Arc<Content>,
         mirrors: &Mirrors,
         metrics: &Metrics,
-        notifier: Option<Notifier>,
         drain: &CancellationToken,
     ) -> Self {
         let (retention_queue, retentions) = queue();
         let dispatcher = Dispatcher {
             importer: Importer {
                 content: Arc::clone(content),
-                notifier: notifier.clone(),
                 audits: true,
             },
-            retention: Retention::new(content, metrics.retention()).notifying(notifier.clone()),
-            collector: Collector::new(&content.backend, mirrors, metrics.collection(), notifier),
+            retention: Retention::new(content, metrics.retention()),
+            collector: Collector::new(&content.backend, mirrors, metrics.collection()),
             repairer: Repairer {
                 content: Arc::clone(content),
                 mirrors: mirrors.clone(),

@@ -2,12 +2,32 @@
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use roadstead_cache::{ContentKind, Dropped, TagChange};
+use roadstead_content::{ChangeListener, ContentChange, LinkChange};
 use roadstead_oci::{Digest, Name, Tag};
 
 use crate::keeper::Keeper;
 use crate::link::Link;
 use crate::notebook::Finding;
+
+impl ChangeListener for Keeper {
+    fn changed(self: Arc<Self>, change: ContentChange<'_>) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            match change {
+                ContentChange::BlobLinked(name, digest) => self.linked_blob(name, digest),
+                ContentChange::RemovalsEnded => self.save().await,
+                // A node asks the metadata service for the moves that its file lacks.
+                ContentChange::Tags(..) if self.is_node() => {}
+                ContentChange::Tags(update, changes) => {
+                    let written = changes.iter().filter(|it| it.new.is_some());
+                    let tags: Vec<Tag> = written.filter_map(LinkChange::tag).collect();
+                    self.save_moves(update.name, &tags).await;
+                }
+            }
+        })
+    }
+}
 
 impl Keeper {
     pub(crate) fn listen(self: &Arc<Self>) {
@@ -18,39 +38,7 @@ impl Keeper {
             }
         });
         if self.disk.is_enabled() {
-            let keeper = Arc::downgrade(self);
-            self.backend().on_linked.get_or_init(|| {
-                Box::new(move |name: &Name, digest: &Digest| {
-                    if let Some(keeper) = keeper.upgrade() {
-                        keeper.linked_blob(name, digest);
-                    }
-                })
-            });
-            let keeper = Arc::downgrade(self);
-            self.backend().on_untagged.get_or_init(|| {
-                Box::new(move || {
-                    let keeper = keeper.upgrade();
-                    Box::pin(async move {
-                        if let Some(keeper) = keeper {
-                            keeper.save().await;
-                        }
-                    })
-                })
-            });
-        }
-        // A node asks the metadata service for the moves that its file lacks.
-        if self.disk.is_enabled() && !self.is_node() {
-            let keeper = Arc::downgrade(self);
-            self.backend().on_tagged.get_or_init(|| {
-                Box::new(move |name: &Name, tags: &[Tag]| {
-                    let (keeper, name, tags) = (keeper.upgrade(), name.clone(), tags.to_vec());
-                    Box::pin(async move {
-                        if let Some(keeper) = keeper {
-                            keeper.save_moves(&name, &tags).await;
-                        }
-                    })
-                })
-            });
+            self.backend().listeners.add(self);
         }
     }
 

@@ -1,20 +1,18 @@
 //! Copies one image from a peer by the push path: its blobs, then the manifests of an index, then its own manifest.
 
 mod blobs;
-mod events;
 mod repair;
 mod walk;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use roadstead_content::{Content, RegistryError};
-use roadstead_events::Notifier;
+use roadstead_content::{Cause, Content, Origin, RegistryError};
 use roadstead_mirror::Downloads;
 use roadstead_oci::{Digest, Manifest};
 use roadstead_upstream::PullError;
 
-use crate::peer::PeerRepository;
+use crate::peer::{Peer, PeerRepository, USER_AGENT};
 pub(crate) use blobs::Urgency;
 pub use repair::{PeerRepairs, offer_repairs};
 pub(crate) use walk::ImageWalk;
@@ -68,16 +66,28 @@ pub struct CopiedImage {
 pub struct Copier {
     pub(crate) content: Arc<Content>,
     downloads: Arc<Downloads>,
-    notifier: Option<Notifier>,
+    /// The copies of a repair have no events.
+    is_quiet: bool,
 }
 
 impl Copier {
-    pub fn new(content: &Arc<Content>, notifier: Option<Notifier>) -> Self {
+    pub fn new(content: &Arc<Content>) -> Self {
         Self {
             content: Arc::clone(content),
             downloads: Downloads::new(content, "replicated"),
-            notifier,
+            is_quiet: false,
         }
+    }
+
+    /// The `User-Agent` and the actor tell the events of replication from those of clients.
+    pub(crate) fn origin(&self, cause: Cause, peer: &Peer) -> Origin {
+        let http = &self.content.backend.config.http;
+        let host = http.host.as_deref().map(|it| it.trim_end_matches('/'));
+        let mut origin = Origin::of(cause).quiet_if(self.is_quiet);
+        origin.actor.request.user_agent = USER_AGENT.into();
+        origin.actor.peer = Some(peer.name.clone());
+        origin.actor.api_url = host.map(|host| format!("{host}{}v2/", http.prefix));
+        origin
     }
 
     /// Ends the downloads. Large ones keep their bytes for the next process.

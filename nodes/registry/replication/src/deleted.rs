@@ -23,7 +23,7 @@ impl Deletions {
     pub(crate) fn for_command(backend: &Backend) -> Self {
         Self {
             records: Records::new(Arc::clone(&backend.store)),
-            notes: Notes::observing(backend),
+            notes: Notes::new(backend),
         }
     }
 
@@ -82,7 +82,7 @@ pub async fn followed_deletions(
     }
     let deletions = Deletions {
         records: records.clone(),
-        notes: Notes::observing(backend),
+        notes: Notes::new(backend),
     };
     let names = deletions.records.table().names();
     for name in names {

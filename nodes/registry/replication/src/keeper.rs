@@ -341,7 +341,7 @@ fn report_loss(
         ""
     };
     tracing::warn!(
-        audit = "replication", peer, %image, %loser,
+        audit = "replication", peer, %image, %loser, previous_digest = %loser,
         "replication: the tag changed here and at a peer at the same time, and the peer's change wins; {condition}`roadstead replication restore {image}` gives it back to this site's image"
     );
     if let Some((tag, winner)) = key.tag().zip(winner) {

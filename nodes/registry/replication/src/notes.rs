@@ -12,7 +12,8 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
-use roadstead_content::{Backend, ContentChange};
+use roadstead_content::{Backend, Cause, ChangeListener, ContentChange, LinkChange, TagUpdate};
+use roadstead_garbage::MirrorScope;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_storage_driver::layout::own::{REPLICATION_ANSWERS, REPLICATION_NOTES};
@@ -143,6 +144,7 @@ pub(crate) type NoteFile = (String, Option<Arc<Vec<Note>>>);
 #[derive(Debug)]
 pub(crate) struct Notes {
     store: Arc<dyn Driver>,
+    mirrored: Arc<MirrorScope>,
     unsaved: Mutex<Unsaved>,
     /// The number of notes that this process has saved.
     saved: watch::Sender<u64>,
@@ -159,27 +161,14 @@ struct Unsaved {
 }
 
 impl Notes {
-    /// Notes the changes of this backend from now on.
-    pub(crate) fn observing(backend: &Backend) -> Arc<Self> {
-        let notes = Arc::new(Self {
+    pub(crate) fn new(backend: &Backend) -> Arc<Self> {
+        Arc::new(Self {
             store: Arc::clone(&backend.store),
+            mirrored: Arc::clone(&backend.mirrored),
             unsaved: Mutex::default(),
             saved: watch::Sender::default(),
             known: Mutex::default(),
-        });
-        let (observer, mirrored) = (Arc::clone(&notes), Arc::clone(&backend.mirrored));
-        backend.on_changed.get_or_init(|| {
-            Box::new(
-                move |name: &Name, change: ContentChange<'_>| -> BoxFuture<'static, ()> {
-                    let (keys, action) = keys_of(change);
-                    if keys.is_empty() || mirrored.contains(name) {
-                        return Box::pin(std::future::ready(()));
-                    }
-                    observer.add(name, keys, action)
-                },
-            )
-        });
-        notes
+        })
     }
 
     /// Notes that come during a write share the next file.
@@ -284,16 +273,36 @@ impl Notes {
     }
 }
 
-fn keys_of(change: ContentChange<'_>) -> (Vec<Key>, Action) {
-    let (tags, manifest, action) = match change {
-        ContentChange::Pushed(digest, tags, subject) => {
-            let (digest, subject) = (digest.clone(), subject.cloned());
-            let manifest = tags.is_empty().then(|| digest.clone());
-            (tags, manifest, Action::Pushed { digest, subject })
+impl ChangeListener for Notes {
+    fn changed(self: Arc<Self>, change: ContentChange<'_>) -> BoxFuture<'_, ()> {
+        if let ContentChange::Tags(update, changes) = change
+            && !self.mirrored.contains(update.name)
+            && let Some((keys, action)) = keys_of(update, changes)
+        {
+            return self.add(update.name, keys, action);
         }
-        ContentChange::Deleted(manifest, tags) => (tags, manifest.cloned(), Action::Deleted),
-        ContentChange::Removed(tags) => (tags, None, Action::Removed),
+        Box::pin(async {})
+    }
+}
+
+/// `None` for the changes that peers do not get, and for those of replication itself.
+fn keys_of(update: &TagUpdate<'_>, changes: &[LinkChange]) -> Option<(Vec<Key>, Action)> {
+    use Cause as C;
+    let new = &changes.first()?.new;
+    let action = match update.origin.cause {
+        C::Push | C::Import | C::TagReferrers | C::Restore => Action::Pushed {
+            digest: new.clone()?,
+            subject: update.pushed?.0.subject.clone().map(|it| it.digest),
+        },
+        C::Deletion | C::WebDeletion => Action::Deleted,
+        C::Retention => Action::Removed,
+        C::Replica | C::PeerDeletion | C::Mirror | C::Eviction | C::Repair => return None,
     };
-    let tags = tags.iter().cloned().map(Key::Tag);
-    (tags.chain(manifest.map(Key::Manifest)).collect(), action)
+    let keys = changes.iter().map(|it| Key::from(it.reference.clone()));
+    let (mut keys, manifest): (Vec<_>, Vec<_>) = keys.partition(|it| it.tag().is_some());
+    // The tags of a push stand for its manifest.
+    if keys.is_empty() || new.is_none() {
+        keys.extend(manifest);
+    }
+    Some((keys, action))
 }

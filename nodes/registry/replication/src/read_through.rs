@@ -65,7 +65,7 @@ impl ReadThrough {
     pub fn for_command(content: &Arc<Content>) -> Result<Self, InvalidPeer> {
         let peers = Peer::all(&content.backend.config)?;
         let deletions = Deletions::for_command(&content.backend);
-        Ok(Self::new(peers, Copier::new(content, None), deletions))
+        Ok(Self::new(peers, Copier::new(content), deletions))
     }
 
     /// The peers whose rules select this repository, and this tag if one is named. In the order of the configuration.

@@ -13,9 +13,7 @@ use roadstead_content::{Backend, RegistryError};
 use roadstead_metadata_client::{Timestamp, Unavailable};
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_storage_driver::layout::own::REPLICATION_LOG;
-use roadstead_storage_driver::{
-    Driver, Existing, FencedPut, Optional as _, Put, StoreError, StorePath,
-};
+use roadstead_storage_driver::{Driver, Optional as _, Put, StoreError, StorePath};
 use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 
@@ -344,12 +342,6 @@ impl Records {
 
 /// Writes a file unless it exists, and returns its content.
 async fn create(backend: &Backend, put: &Put) -> Result<bytes::Bytes, RegistryError> {
-    let mut admission = backend.register_write(Vec::new());
-    backend.admit(&mut admission).await?;
-    let write = FencedPut {
-        put: put.clone(),
-        existing: Existing::Keep,
-    };
-    backend.write_links(&admission, vec![write]).await?;
+    backend.create_record(put.clone()).await?;
     Ok(backend.store.get(&put.path, LIMIT).await?)
 }

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use roadstead_config::ReplicationSettings;
 use roadstead_content::Content;
-use roadstead_events::Notifier;
 use roadstead_logins::AccessTokenCache;
 
 use crate::copy::Copier;
@@ -35,7 +34,6 @@ impl Replication {
         records: Records,
         peers: Vec<Arc<Peer>>,
         tokens: &AccessTokenCache,
-        notifier: Option<Notifier>,
     ) -> Option<Arc<Self>> {
         let backend = &content.backend;
         let settings = backend.config.replication.clone()?;
@@ -44,7 +42,8 @@ impl Replication {
                 tracing::warn!(peer = %peer.name, "replication: {warning}");
             }
         }
-        let (notes, copier) = (Notes::observing(backend), Copier::new(content, notifier));
+        let (notes, copier) = (Notes::new(backend), Copier::new(content));
+        backend.listeners.add(&notes);
         let deletions = Deletions {
             records: records.clone(),
             notes: Arc::clone(&notes),

@@ -20,8 +20,10 @@ use std::hash::Hash;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use roadstead_content::{
-    Backend, Content, RegistryError, RepositorySubjects, UsageCounter, UsageReport,
+    Backend, Cause, ChangeListener, Content, ContentChange, RegistryError, RepositorySubjects,
+    UsageCounter, UsageReport,
 };
 use roadstead_oci::{Digest, Name};
 use roadstead_replication::Records;
@@ -165,5 +167,18 @@ impl Browser {
             });
         }
         Ok(rows)
+    }
+}
+
+/// Visitors see their own deletions at once. Other changes appear with the next reading, so that a busy repository is not
+/// read all the time.
+impl ChangeListener for Browser {
+    fn changed(self: Arc<Self>, change: ContentChange<'_>) -> BoxFuture<'_, ()> {
+        if let ContentChange::Tags(update, _) = change
+            && update.origin.cause == Cause::WebDeletion
+        {
+            self.tags_changed(update.name);
+        }
+        Box::pin(async {})
     }
 }

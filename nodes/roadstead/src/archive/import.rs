@@ -131,7 +131,6 @@ pub(super) fn with_registry(
                     let content = Box::pin(storage.content(config)).await?;
                     let importer = Importer {
                         content: Arc::clone(&content),
-                        notifier: None,
                         audits: false,
                     };
                     let ended = importing(Registry::Stopped(importer)).await;

@@ -78,18 +78,18 @@ pub(crate) async fn build(
     Ok((service, events))
 }
 
-/// The recorder of events for the HTTP API, if there are endpoints.
+/// The recorder of events, if there are endpoints.
 pub(crate) fn notifier(
     config: &Config,
     instance: &str,
     listeners: &[Listener],
-    events: Events,
+    events: &Events,
 ) -> Option<Notifier> {
     if config.notifications.endpoints.is_empty() {
         return None;
     }
     Some(Notifier {
-        events,
+        events: events.clone(),
         source: EventSource {
             addr: super::listeners::address(listeners),
             instance_id: instance.to_owned(),

@@ -1,4 +1,4 @@
-//! A request that changes the tag: `content/src/tags/changes.rs` and `metadata/client/src/tag_relay.rs`.
+//! A request that changes the tag: `content/src/tags/writer.rs` and `metadata/client/src/tag_relay.rs`.
 
 use super::{Flaw, LEASE, Position, Stored, World};
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::{Response, StatusCode};
-use roadstead_content::{DeletedContent, RegistryError, refuse_abandoned};
+use roadstead_content::{Cause, RegistryError, refuse_abandoned};
 use roadstead_http_server::body::Body as Incoming;
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_ui::{
@@ -207,17 +207,12 @@ async fn delete_tags(
     name: Name,
     tags: Vec<SelectedTag>,
 ) -> PageResult {
-    let client = request.other_end.address;
-    refuse_abandoned(&api.registry.content.backend, client).await?;
+    let origin = request.origin(Cause::WebDeletion);
+    refuse_abandoned(&api.registry.content.backend, origin.client).await?;
     let (mut deleted, mut failed) = (Vec::new(), Vec::new());
     for SelectedTag { tag, digest } in tags {
-        match api
-            .registry
-            .content
-            .tags
-            .delete_unmoved(&name, &tag, &digest)
-            .await
-        {
+        let service = &api.registry.content.tags;
+        match service.delete(&name, &tag, Some(&digest), &origin).await {
             Ok(true) => deleted.push(tag),
             Ok(false) => {
                 let why = "points to another image by now".to_owned();
@@ -232,9 +227,8 @@ async fn delete_tags(
             }
         }
     }
+    // Also if no tag was deleted: then the page was out of date.
     api.registry.browser.tags_changed(&name);
-    let notified = api.notify_tags_deleted(request, &name, deleted.clone());
-    notified.await;
     let view = DeletionAnswer {
         frame,
         name,
@@ -253,23 +247,13 @@ async fn delete_repository(
     frame: &Frame,
     name: Name,
 ) -> PageResult {
-    let client = request.other_end.address;
-    refuse_abandoned(&api.registry.content.backend, client).await?;
+    let origin = request.origin(Cause::WebDeletion);
+    refuse_abandoned(&api.registry.content.backend, origin.client).await?;
     let (shared, of) = (Arc::clone(api), name.clone());
     let deletion = async move {
-        let api = shared;
-        let mut deleted = DeletedContent::default();
-        let readiness = &api.options.readiness;
-        let manifests = &api.registry.content.manifests;
-        let result = manifests
-            .delete_repository(&of, &mut deleted, &|| readiness.is_stopping())
-            .await;
-        api.registry.browser.tags_changed(&of);
-        api.notify_tags_deleted(&request, &of, deleted.tags).await;
-        for digest in &deleted.manifests {
-            api.notify_digest_deleted(&request, &of, digest).await;
-        }
-        result
+        let is_stopping = &|| shared.options.readiness.is_stopping();
+        let manifests = &shared.registry.content.manifests;
+        manifests.delete_repository(&of, &origin, is_stopping).await
     };
     let continues = in_background(api, Box::pin(deletion)).await?;
     let view = DeletionAnswer {

@@ -7,16 +7,13 @@ use std::sync::Arc;
 use futures::future::join_all;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_content::{
-    Content, ContentId, ManifestPush, ManifestSource, Missing, RegistryError, StoredManifest,
+    Cause, Content, ContentId, Missing, Origin, RegistryError, StoredManifest,
 };
-use roadstead_events::{Event, EventActor, EventKind, EventRequest, EventTarget, Notifier};
 use roadstead_http_server::body::{Body, BodyError};
-use roadstead_oci::{Digest, Manifest, Name, Reference, Tag};
-use roadstead_storage_driver::{ByteStream, StoreError, layout};
+use roadstead_oci::{Digest, Name, Reference, Tag};
+use roadstead_storage_driver::{ByteStream, StoreError};
 use roadstead_util::error_chain;
-use time::OffsetDateTime;
 use tokio::sync::Mutex;
-use uuid::Uuid;
 
 use super::batch::{ImageReply, ImportBatch, LIST_LIMIT};
 use crate::error::{ArchiveError, found, refuse};
@@ -33,7 +30,6 @@ const USER_AGENT: &str = "roadstead-import";
 #[derive(Debug, Clone)]
 pub struct Importer {
     pub content: Arc<Content>,
-    pub notifier: Option<Notifier>,
     /// A server logs each manifest. The log of a command is its terminal, which already shows each image.
     pub audits: bool,
 }
@@ -109,7 +105,8 @@ impl Importer {
         self.check_writable()?;
         let status = Box::pin(check(&self.content, image, batch.overwrite)).await?;
         if let Some((tag, list)) = image.as_referrers_list().filter(|_| batch.overwrite) {
-            Box::pin(self.store_referrers_list(batch, &image.repository, tag, list)).await?;
+            let origin = self.origin(Cause::TagReferrers);
+            Box::pin(self.push_part(batch, image, list, Some(tag), &origin)).await?;
             return Ok(status);
         }
         let sizes = image.parts.iter();
@@ -127,30 +124,27 @@ impl Importer {
         Ok(status)
     }
 
-    async fn store_referrers_list(
+    fn origin(&self, cause: Cause) -> Origin {
+        let mut origin = Origin::of(cause).quiet_if(!self.audits);
+        origin.actor.request.user_agent = USER_AGENT.into();
+        origin
+    }
+
+    async fn push_part(
         &self,
         batch: &ImportBatch,
-        name: &Name,
-        tag: &Tag,
-        list: &Part,
+        image: &Image,
+        part: &Part,
+        tag: Option<&Tag>,
+        origin: &Origin,
     ) -> Result<(), RegistryError> {
         let limit = self.content.backend.config.limits.manifest_size;
-        let place = list.staged.clone().unwrap_or_default();
-        let push = ManifestPush {
-            name,
-            reference: &Reference::Digest(list.digest.clone()),
-            tags: vec![tag.clone()],
-            content_type: None,
-            bytes: self.read(batch, &place, limit).await?.into(),
-        };
-        Box::pin(
-            self.content
-                .manifests
-                .push_of(ManifestSource::Generated, push),
-        )
-        .await?;
-        let reference = Reference::Tag(tag.clone());
-        self.announce(name, &reference, &list.digest).await
+        let place = part.staged.clone().unwrap_or_default();
+        let bytes = self.read(batch, &place, limit).await?.into();
+        let (manifests, name) = (&self.content.manifests, &image.repository);
+        manifests
+            .push_digest((name, &part.digest, tag), bytes, origin, None)
+            .await
     }
 
     async fn store_blob(
@@ -182,30 +176,14 @@ impl Importer {
         part: &Part,
     ) -> Result<(), ArchiveError> {
         let (content, name, digest) = (&self.content, &image.repository, &part.digest);
-        let limit = content.backend.config.limits.manifest_size;
-        let place = part.staged.clone().unwrap_or_default();
-        let is_new = content
-            .backend
-            .linked_manifest(name, digest)
-            .await?
-            .is_none();
-        let push = ManifestPush {
-            name,
-            reference: &Reference::Digest(digest.clone()),
-            tags: Vec::new(),
-            content_type: None,
-            bytes: self.read(batch, &place, limit).await?.into(),
-        };
-        Box::pin(content.manifests.push_from(push, None)).await?;
-        if is_new
-            && !image
-                .roots()
-                .any(|it| it.digest == *digest && it.tag.is_some())
-        {
-            self.announce(name, &Reference::Digest(digest.clone()), digest)
-                .await?;
-        }
-        Ok(())
+        let linked = content.backend.linked_manifest(name, digest).await?;
+        let gets_tag = image
+            .roots()
+            .any(|it| it.digest == *digest && it.tag.is_some());
+        let origin = self
+            .origin(Cause::Import)
+            .quiet_if(linked.is_some() || gets_tag);
+        Ok(self.push_part(batch, image, part, None, &origin).await?)
     }
 
     /// The image's own tag comes last: a client that sees it finds the signatures, too.
@@ -217,87 +195,26 @@ impl Importer {
             let (Some(tag), digest) = (&root.tag, &root.digest) else {
                 continue;
             };
-            let current = content
-                .backend
-                .read_link(&layout::tag_current(name, tag))
-                .await?;
+            let current = content.backend.read_tag(name, tag).await?;
             if current.as_ref() == Some(digest) {
                 continue;
             }
-            let reference = Reference::Tag(tag.clone());
+            let (manifests, origin) = (&content.manifests, &self.origin(Cause::Import));
             if overwrite || content.tags.is_immutable(name, tag) {
-                let push = ManifestPush {
-                    name,
-                    reference: &Reference::Digest(digest.clone()),
-                    tags: vec![tag.clone()],
-                    content_type: None,
-                    bytes: stored_manifest(content, name, digest).await?.content.bytes,
-                };
-                Box::pin(content.manifests.push_from(push, None)).await?;
+                let bytes = stored_manifest(content, name, digest).await?.content.bytes;
+                manifests
+                    .push_digest((name, digest, Some(tag)), bytes, origin, None)
+                    .await?;
             } else {
                 // The store creates the tag only if it is absent, so a push at the same time is not undone.
-                match Box::pin(content.manifests.tag_again(name, digest, tag)).await {
+                match Box::pin(manifests.tag_again(name, digest, tag, origin)).await {
                     Err(RegistryError::TagImmutable { current, .. }) => {
                         return taken(name, tag, &current);
                     }
                     tagged => tagged?,
                 }
             }
-            self.announce(name, &reference, digest).await?;
         }
-        Ok(())
-    }
-
-    /// The audit log and the event of a push.
-    async fn announce(
-        &self,
-        name: &Name,
-        reference: &Reference,
-        digest: &Digest,
-    ) -> Result<(), RegistryError> {
-        if self.audits {
-            tracing::info!(audit = "push", repository = %name, %reference, %digest, "manifest imported");
-        }
-        let Some(notifier) = &self.notifier else {
-            return Ok(());
-        };
-        let stored = stored_manifest(&self.content, name, digest).await?;
-        if !notifier
-            .events
-            .is_wanted(EventKind::Push, &stored.media_type)
-        {
-            return Ok(());
-        }
-        let mut target = EventTarget {
-            media_type: stored.media_type.to_string(),
-            size: stored.content.len() as u64,
-            digest: Some(digest.clone()),
-            ..EventTarget::in_repository(name.clone())
-        };
-        if let Reference::Tag(tag) = reference {
-            target.tag = Some(tag.clone());
-        }
-        if notifier.include_references {
-            let manifest = Manifest::parse(&stored.content, None)?;
-            target.references = manifest
-                .children()
-                .iter()
-                .map(|it| it.descriptor().clone())
-                .collect();
-        }
-        let event = Event {
-            id: Uuid::new_v4(),
-            timestamp: OffsetDateTime::now_utc(),
-            action: EventKind::Push,
-            target,
-            request: EventRequest {
-                user_agent: USER_AGENT.to_owned(),
-                ..EventRequest::default()
-            },
-            actor: EventActor::default(),
-            source: notifier.source.clone(),
-        };
-        notifier.record(event).await;
         Ok(())
     }
 
@@ -356,11 +273,7 @@ pub(super) async fn check(
     let roots: Vec<_> = image.roots().collect();
     for root in roots {
         let Some(tag) = &root.tag else { continue };
-        match content
-            .backend
-            .read_link(&layout::tag_current(name, tag))
-            .await?
-        {
+        match content.backend.read_tag(name, tag).await? {
             Some(current) if current == root.digest => {}
             Some(current) if content.tags.is_immutable(name, tag) => {
                 return refuse(format!(
@@ -403,21 +316,21 @@ fn taken<T>(name: &Name, tag: &Tag, current: &Digest) -> Result<T, ArchiveError>
 }
 
 fn answer(image: usize, result: Result<ImageStatus, ArchiveError>) -> ImageReply {
-    use RegistryError as Cause;
+    use RegistryError as Error;
     let mut lacks_part = false;
     let status = result.unwrap_or_else(|error| {
         let remedy = match &error {
-            ArchiveError::Registry(Cause::QuotaExceeded(_)) => "; delete images, or raise the quota",
-            ArchiveError::Registry(Cause::ManifestTooLarge { .. }) => "; raise limits.manifestsize",
-            ArchiveError::Registry(Cause::Body(_)) => {
+            ArchiveError::Registry(Error::QuotaExceeded(_)) => "; delete images, or raise the quota",
+            ArchiveError::Registry(Error::ManifestTooLarge { .. }) => "; raise limits.manifestsize",
+            ArchiveError::Registry(Error::Body(_)) => {
                 return ImageStatus::Failed("the registry could not read the staged bytes; see its log, and repeat the import".to_owned());
             }
-            ArchiveError::Registry(Cause::Store(_) | Cause::Metadata(_)) => "; repeat the import",
+            ArchiveError::Registry(Error::Store(_) | Error::Metadata(_)) => "; repeat the import",
             ArchiveError::Registry(
-                Cause::BlobUnknown { .. }
-                | Cause::ManifestUnknown { .. }
-                | Cause::ReferencesUnknown(_)
-                | Cause::ReferencesDamaged(_),
+                Error::BlobUnknown { .. }
+                | Error::ManifestUnknown { .. }
+                | Error::ReferencesUnknown(_)
+                | Error::ReferencesDamaged(_),
             ) => {
                 lacks_part = true;
                 "; import a layout that has all parts, exported without --since or --partial"

@@ -111,7 +111,6 @@ async fn importer() -> Importer {
     let content = Content::open(Arc::new(MemoryDriver::new()), metadata, Config::default());
     Importer {
         content: content.await.unwrap(),
-        notifier: None,
         audits: false,
     }
 }

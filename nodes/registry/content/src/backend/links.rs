@@ -13,6 +13,7 @@ use roadstead_storage_driver::{
 
 use crate::backend::Backend;
 use crate::backend::admission::Admission;
+use crate::changes::ContentChange;
 use crate::error::RegistryError;
 
 impl Backend {
@@ -21,6 +22,11 @@ impl Backend {
     pub async fn read_link(&self, link: &StorePath) -> Result<Option<Digest>, RegistryError> {
         let content = self.store.get(link, layout::LINK_LIMIT).await;
         link_digest(link, content)
+    }
+
+    /// The digest that the store has in a tag.
+    pub async fn read_tag(&self, name: &Name, tag: &Tag) -> Result<Option<Digest>, RegistryError> {
+        self.read_link(&layout::tag_current(name, tag)).await
     }
 
     /// As [`read_link`](Self::read_link), for a pull of this content. In a bucket, a recent answer is good enough.
@@ -70,7 +76,7 @@ impl Backend {
 
     /// The manifest of a tag, if the repository still contains it.
     pub async fn tagged(&self, name: &Name, tag: &Tag) -> Result<Option<Digest>, RegistryError> {
-        match self.read_link(&layout::tag_current(name, tag)).await? {
+        match self.read_tag(name, tag).await? {
             Some(digest) => self.linked_manifest(name, &digest).await,
             None => Ok(None),
         }
@@ -93,15 +99,33 @@ impl Backend {
             existing: Existing::KeepEqual,
         };
         self.write_links(admission, vec![link]).await?;
-        if let Some(observer) = self.on_linked.get() {
-            observer(name, digest);
-        }
+        let change = ContentChange::BlobLinked(name, digest);
+        self.listeners.notify(change).await;
         Ok(())
+    }
+
+    /// Links a manifest to the repository, unless the epoch has ended.
+    pub async fn link_manifest(
+        &self,
+        name: &Name,
+        digest: &Digest,
+        admission: &Admission,
+    ) -> Result<(), RegistryError> {
+        let link = link_to(layout::revision_link(name, digest), digest);
+        self.write_links(admission, vec![link.into()]).await
+    }
+
+    /// Writes one of Roadstead's own files, unless it exists or the lease has ended.
+    pub async fn create_record(&self, put: Put) -> Result<(), RegistryError> {
+        let (mut admission, existing) = (self.register_write(Vec::new()), Existing::Keep);
+        self.admit(&mut admission).await?;
+        let write = FencedPut { put, existing };
+        self.write_links(&admission, vec![write]).await
     }
 
     /// Writes links or tags, unless the epoch of the request has ended. The request stays registered as in flight until
     /// the store has answered, even if its client leaves.
-    pub async fn write_links(
+    pub(crate) async fn write_links(
         &self,
         admission: &Admission,
         writes: Vec<FencedPut>,
@@ -221,7 +245,7 @@ pub async fn exists(store: &dyn Driver, path: &StorePath) -> Result<bool, Regist
     Ok(store.stat(path).await.optional()?.is_some())
 }
 
-pub fn link_to(path: StorePath, digest: &Digest) -> Put {
+pub(crate) fn link_to(path: StorePath, digest: &Digest) -> Put {
     Put {
         path,
         content: Bytes::from(digest.to_string()),

@@ -10,6 +10,7 @@ use roadstead_storage_driver::{StoreError, layout};
 use super::*;
 use crate::backend::admission::{blob_objects, layer, manifest_objects};
 use crate::backend::links::link_to;
+use crate::changes::{Cause, Origin};
 use crate::error::RegistryError;
 use test_cluster::{TestCluster, digest, name, until};
 
@@ -34,7 +35,7 @@ async fn a_cached_pull_needs_no_request_to_the_store() {
     let removed = one
         .registry
         .manifests
-        .delete(&name, &manifest, &mut Vec::new())
+        .delete(&name, &manifest, &Origin::of(Cause::Deletion))
         .await;
     removed.unwrap();
     for node in [&one, &other] {
@@ -177,7 +178,11 @@ async fn a_late_write_under_an_expired_lease_restores_no_deleted_tag() {
         .register_write(manifest_objects(&name(), &manifest))
         .await;
     cluster.expire(&paused).await;
-    one.registry.tags.delete(&name(), &tag).await.unwrap();
+    one.registry
+        .tags
+        .delete(&name(), &tag, None, &Origin::of(Cause::Deletion))
+        .await
+        .unwrap();
     let link = link_to(layout::tag_current(&name(), &tag), &manifest);
     let late = paused
         .registry

@@ -2,26 +2,25 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
 
 use bytes::Bytes;
 use roadstead_cache::{CacheKey, CachedDescriptor};
 use roadstead_metadata_client::GcObject;
-use roadstead_oci::{Algorithm, Digest, Manifest, MediaType, Name, Reference, Tag};
-use roadstead_storage_driver::{FileVersion, Put, layout};
+use roadstead_oci::{Algorithm, Digest, Manifest, Name, Reference, Tag};
+use roadstead_storage_driver::{Put, layout};
 
 use super::Manifests;
 use super::children::MISSING_REPORTED;
-use crate::backend::ContentChange;
 use crate::backend::admission::{
     ADMISSION_ATTEMPTS, Admission, attempts_exhausted, manifest_objects, object_digest,
     push_objects,
 };
-use crate::backend::links::link_to;
+use crate::changes::{Cause, LinkChange, Origin, TagUpdate};
 use crate::error::RegistryError;
 use crate::fetched;
 use crate::missing::Missing;
-use crate::tags::moves::{TagMove, TagMoves};
+use crate::tags::moves::TagMoves;
+use crate::tags::writer::{TagEdit, TagEditor};
 
 /// Tags that one request may set besides the one in its path. The specification requires ten at least.
 pub(crate) const MAX_TAGS: usize = 64;
@@ -37,20 +36,20 @@ pub struct ManifestPush<'a> {
     pub bytes: Bytes,
 }
 
-/// Where a manifest comes from.
-#[derive(Debug)]
-pub enum ManifestSource {
-    /// A client, which has pushed the references before.
-    Client(Option<SocketAddr>),
-    /// This registry: like a client, without quotas.
-    Generated,
-    /// A mirrored registry. References are fetched when a client asks for them. The moves began before that registry
-    /// was asked for the manifest of the tag.
-    Upstream(TagMoves),
-    /// The store, which has the manifest and its references.
-    Stored,
-    /// Another site, with the version of the one tag that it replaces. A tag that was written since then stays.
-    Peer(Option<FileVersion>),
+impl ManifestPush<'_> {
+    /// One for each tag, in the order of the request. Beside tags, only a client's digest has its own.
+    fn changes(&self, digest: &Digest, cause: Cause) -> Vec<LinkChange> {
+        let tags = self.tags.iter().cloned().map(Reference::Tag);
+        let mut changes = Vec::new();
+        for reference in std::iter::once(self.reference.clone()).chain(tags) {
+            let change = LinkChange::new(reference, None, Some(digest.clone()));
+            let counts = change.tag().is_some() || self.tags.is_empty() || cause == Cause::Push;
+            if counts && !changes.contains(&change) {
+                changes.push(change);
+            }
+        }
+        changes
+    }
 }
 
 /// A parsed push.
@@ -61,31 +60,13 @@ struct ParsedPush<'a> {
     tags: &'a [Tag],
     manifest: &'a Manifest,
     bytes: &'a Bytes,
-    /// A push needs its references, a mirror fetches them later, and a restored manifest has kept them.
-    kind: TagMove,
-    has_quota: bool,
-}
-
-impl ParsedPush<'_> {
-    fn needs_references(&self) -> bool {
-        matches!(self.kind, TagMove::Push | TagMove::Replica)
-    }
-
-    /// The objects that must exist when the push ends.
-    fn objects(&self) -> Vec<GcObject> {
-        if self.needs_references() {
-            push_objects(self.name, self.digest, self.manifest)
-        } else {
-            manifest_objects(self.name, self.digest)
-        }
-    }
+    origin: &'a Origin,
 }
 
 /// The result of a push.
 #[derive(Debug)]
 pub struct PushedManifest {
     pub digest: Digest,
-    pub media_type: MediaType,
     pub subject: Option<Digest>,
 }
 
@@ -95,18 +76,26 @@ impl Manifests {
         &self,
         push: ManifestPush<'_>,
     ) -> Result<PushedManifest, RegistryError> {
-        self.push_from(push, None).await
+        self.push_from(push, &Origin::of(Cause::Push), None).await
     }
 
-    /// Stores a manifest with its exact bytes. First its references are made durable, then the manifest, and only then
-    /// do tags point to it: a power failure leaves each tag with a complete image. `client` is checked if this node was
-    /// paused: it may have pushed to another node.
-    pub async fn push_from(
+    /// As [`push_from`](Self::push_from), by digest and with one tag at most.
+    pub async fn push_digest(
         &self,
-        push: ManifestPush<'_>,
-        client: Option<SocketAddr>,
-    ) -> Result<PushedManifest, RegistryError> {
-        self.push_of(ManifestSource::Client(client), push).await
+        (name, digest, tag): (&Name, &Digest, Option<&Tag>),
+        bytes: Bytes,
+        origin: &Origin,
+        moves: Option<TagMoves>,
+    ) -> Result<(), RegistryError> {
+        let push = ManifestPush {
+            name,
+            reference: &Reference::Digest(digest.clone()),
+            tags: Vec::from_iter(tag.cloned()),
+            content_type: None,
+            bytes,
+        };
+        Box::pin(self.push_from(push, origin, moves)).await?;
+        Ok(())
     }
 
     /// Gives a tag to a stored manifest, if there is no tag of that name.
@@ -115,6 +104,7 @@ impl Manifests {
         name: &Name,
         digest: &Digest,
         tag: &Tag,
+        origin: &Origin,
     ) -> Result<(), RegistryError> {
         let reference = &Reference::Digest(digest.clone());
         let stored = self.find(name, reference).await?;
@@ -125,111 +115,115 @@ impl Manifests {
             content_type: Some(&stored.media_type),
             bytes: stored.content.bytes.clone(),
         };
-        self.push_of(ManifestSource::Stored, push).await.map(drop)
+        let mut moves = self.tags.begin_moves(name, &push.tags).replacing(None);
+        moves.is_retagging = true;
+        self.push_from(push, origin, Some(moves)).await.map(drop)
     }
 
-    /// As [`push_from`](Self::push_from), for any source.
-    pub async fn push_of(
+    /// Stores a manifest with its exact bytes. First its references are made durable, then the manifest, and only then
+    /// do tags point to it: a power failure leaves each tag with a complete image. A caller that has decided about a tag
+    /// passes the `moves` from before its decision.
+    pub async fn push_from(
         &self,
-        source: ManifestSource,
         push: ManifestPush<'_>,
+        origin: &Origin,
+        moves: Option<TagMoves>,
     ) -> Result<PushedManifest, RegistryError> {
-        let ManifestPush {
-            name,
-            reference,
-            mut tags,
-            content_type,
-            bytes,
-        } = push;
-        if tags.len() > MAX_TAGS {
+        if push.tags.len() > MAX_TAGS {
             return Err(RegistryError::TooManyTags { limit: MAX_TAGS });
         }
-        let digest = digest_of(reference, &bytes)?;
-        if let Reference::Tag(tag) = reference {
-            tags.push(tag.clone());
-        }
+        let (name, bytes) = (push.name, &push.bytes);
+        let digest = &digest_of(push.reference, bytes)?;
+        let changes = push.changes(digest, origin.cause);
+        let mut tags: Vec<Tag> = changes.iter().filter_map(LinkChange::tag).collect();
         tags.sort_unstable();
-        tags.dedup();
-        if matches!(source, ManifestSource::Client(_))
-            || matches!(&source, ManifestSource::Peer(Some(seen)) if !seen.exists())
-        {
+        let is_checked = |it: &TagMoves| !it.is_retagging && it.respects_immutable(origin.cause);
+        if origin.cause != Cause::TagReferrers && moves.as_ref().is_none_or(is_checked) {
             // Before the manifest is parsed: older clients push again in another format if that fails, and show that
             // error.
-            self.tags.refuse_replacement(name, &digest, &tags).await?;
+            self.tags.refuse_replacement(name, digest, &tags).await?;
         }
-        let manifest = Manifest::parse(&bytes, content_type)?;
-        // Before the first admission, so that the ticket covers all attempts.
-        let ticket = self.backend.cache.ticket();
-        let has_quota = matches!(source, ManifestSource::Client(_) | ManifestSource::Peer(_));
-        let (kind, moves) = self.begin_moves(source, name, &tags);
+        let manifest = &Manifest::parse(bytes, push.content_type)?;
+        let moves = moves.unwrap_or_else(|| self.tags.begin_moves(name, &tags));
         let pushed = ParsedPush {
             name,
-            digest: &digest,
-            tags: &tags,
-            manifest: &manifest,
-            bytes: &bytes,
-            kind,
-            has_quota,
-        };
-        let stored = self.store_admitted(pushed, moves.of_kind(kind)).await;
-        self.report_pushed(pushed, stored.as_ref().err()).await;
-        stored?;
-        self.backend.cache.insert_manifest(&digest, &bytes);
-        let known = CachedDescriptor {
-            size: bytes.len() as u64,
-            media_type: Cow::Owned(manifest.media_type.as_str().to_owned()),
-        };
-        let key = CacheKey::manifest(name, &digest);
-        self.backend.cache.insert(ticket, &key, &known);
-        Ok(PushedManifest {
             digest,
-            media_type: manifest.media_type,
-            subject: manifest.subject.map(|subject| subject.digest),
+            tags: &tags,
+            manifest,
+            bytes,
+            origin,
+        };
+        let mut update = TagUpdate::new(name, origin);
+        update.pushed = Some((manifest, &bytes[..]));
+        let edit = TagEdit::new(move |it| Box::pin(self.store(it, pushed, moves, changes)));
+        self.tags.apply(update, vec![edit]).await?;
+        Ok(PushedManifest {
+            digest: digest.clone(),
+            subject: manifest.subject.as_ref().map(|it| it.digest.clone()),
         })
     }
 
-    fn begin_moves(
+    /// Stores the manifest with its tags, and confirms these changes.
+    async fn store(
         &self,
-        source: ManifestSource,
-        name: &Name,
-        tags: &[Tag],
-    ) -> (TagMove, TagMoves) {
-        match source {
-            ManifestSource::Client(client) => {
-                (TagMove::Push, self.tags.begin_moves(name, tags, client))
-            }
-            ManifestSource::Generated => (TagMove::Push, self.tags.begin_moves(name, tags, None)),
-            ManifestSource::Upstream(moves) => (TagMove::Mirror, moves),
-            ManifestSource::Stored => (TagMove::Restore, self.tags.begin_moves(name, tags, None)),
-            ManifestSource::Peer(seen) => (TagMove::Replica, TagMoves::of_replica(seen)),
-        }
-    }
-
-    /// A push may have written its tags although the store or the lease has failed.
-    async fn report_pushed(&self, pushed: ParsedPush<'_>, failure: Option<&RegistryError>) {
-        if matches!(pushed.kind, TagMove::Push | TagMove::Restore)
-            && let None | Some(RegistryError::Store(_) | RegistryError::Metadata(_)) = failure
+        editor: &mut TagEditor<'_>,
+        pushed: ParsedPush<'_>,
+        mut moves: TagMoves,
+        mut changes: Vec<LinkChange>,
+    ) -> Result<(), RegistryError> {
+        let (name, digest, manifest) = (pushed.name, pushed.digest, pushed.manifest);
+        // Before the first admission, so that the ticket covers all attempts.
+        let ticket = self.backend.cache.ticket();
+        let stored = Box::pin(self.store_admitted(editor, pushed, &mut moves)).await;
+        let mut is_confirmed = stored.is_ok();
+        // For replication the link decides: it repeats a push that a client has overtaken, and no other.
+        if let (Cause::Replica, [tag]) = (pushed.origin.cause, pushed.tags)
+            && let Ok(now) = self.backend.read_tag(name, tag).await
         {
-            let subject = pushed.manifest.subject.as_ref().map(|it| &it.digest);
-            let change = ContentChange::Pushed(pushed.digest, pushed.tags, subject);
-            self.backend.report_change(pushed.name, change).await;
+            is_confirmed = now.as_ref() == Some(digest);
         }
+        // The link of a manifest may have been written although the store or the lease has failed.
+        let has_failed = matches!(
+            stored,
+            Err(RegistryError::Store(_) | RegistryError::Metadata(_))
+        );
+        if is_confirmed || (has_failed && pushed.tags.is_empty()) {
+            for change in &mut changes {
+                let at = change
+                    .tag()
+                    .and_then(|it| pushed.tags.binary_search(&it).ok());
+                change.old = at.and_then(|at| moves.old.get_mut(at)?.take());
+                change.is_confirmed = is_confirmed;
+            }
+            editor.changes = changes;
+        }
+        stored?;
+        self.backend.cache.insert_manifest(digest, pushed.bytes);
+        let known = CachedDescriptor {
+            size: pushed.bytes.len() as u64,
+            media_type: Cow::Owned(manifest.media_type.as_str().to_owned()),
+        };
+        let key = CacheKey::manifest(name, digest);
+        self.backend.cache.insert(ticket, &key, &known);
+        Ok(())
     }
 
     /// Repeats the push if another node deletes the manifest meanwhile, or a reference is condemned by the garbage
     /// collection.
     async fn store_admitted(
         &self,
+        editor: &mut TagEditor<'_>,
         pushed: ParsedPush<'_>,
-        mut moves: TagMoves,
+        moves: &mut TagMoves,
     ) -> Result<(), RegistryError> {
-        let ParsedPush {
-            name,
-            digest,
-            manifest,
-            ..
-        } = pushed;
-        let mut admission = self.backend.register_write(pushed.objects());
+        let (name, digest, manifest) = (pushed.name, pushed.digest, pushed.manifest);
+        // A mirror fetches the references later, and a stored manifest has kept them.
+        let needs_references = pushed.origin.cause != Cause::Mirror && !moves.is_retagging;
+        let mut admission = self.backend.register_write(if needs_references {
+            push_objects(name, digest, manifest)
+        } else {
+            manifest_objects(name, digest)
+        });
         for attempt in 0..ADMISSION_ATTEMPTS {
             let gone = self.backend.admit(&mut admission).await?;
             Self::refuse_missing(manifest, &gone)?;
@@ -238,7 +232,7 @@ impl Manifests {
                 continue;
             }
             let is_written = attempt > 0;
-            let more = if pushed.needs_references() {
+            let more = if needs_references {
                 self.check_children(name, manifest, is_written).await?
             } else {
                 Vec::new()
@@ -246,16 +240,14 @@ impl Manifests {
             if admission.add_objects(more) {
                 continue;
             }
-            if pushed.kind == TagMove::Restore
-                && self.backend.linked_manifest(name, digest).await?.is_none()
-            {
+            if moves.is_retagging && self.backend.linked_manifest(name, digest).await?.is_none() {
                 return Err(RegistryError::manifest_unknown(
                     name,
                     digest,
                     Missing::NotInRepository,
                 ));
             }
-            let _space = if pushed.has_quota {
+            let _space = if needs_references && pushed.origin.cause != Cause::TagReferrers {
                 let (store, length) = (&*self.backend.store, pushed.bytes.len());
                 self.quotas
                     .reserve(store, name, digest, manifest, length)
@@ -263,7 +255,7 @@ impl Manifests {
             } else {
                 None
             };
-            if self.store_tagged(pushed, &mut moves, &admission).await? {
+            if self.store_tagged(editor, pushed, moves, &admission).await? {
                 return Ok(());
             }
         }
@@ -295,6 +287,7 @@ impl Manifests {
     /// another node.
     async fn store_tagged(
         &self,
+        editor: &mut TagEditor<'_>,
         pushed: ParsedPush<'_>,
         moves: &mut TagMoves,
         admission: &Admission,
@@ -302,14 +295,22 @@ impl Manifests {
         let ParsedPush {
             name, digest, tags, ..
         } = pushed;
-        let _no_deletion = self.deletions.hold_off(name).await;
-        self.store_manifest(pushed, admission).await?;
+        let _no_deletion = self.deletions.locks.of(name).read().await;
+        let storing = self.store_manifest(pushed, admission);
+        let (stored, ()) = tokio::join!(storing, self.tags.read_old(moves, name, tags));
+        stored?;
         if !self.backend.is_valid(admission)? {
             return Ok(false);
         }
         let put = self
             .tags
-            .move_to(admission, moves, (name, digest, tags))
+            .move_to(
+                editor,
+                admission,
+                pushed.origin,
+                moves,
+                (name, digest, tags),
+            )
             .await;
         // Also after a failure: any of the tags may point to the manifest.
         self.deletions.report_tags(name, digest, tags);
@@ -338,11 +339,10 @@ impl Manifests {
             path: layout::blob_data(digest),
             content: bytes.clone(),
         }]);
-        let link = link_to(layout::revision_link(name, digest), digest);
         let data = async { Ok::<_, RegistryError>(data.await?) };
         let link = async {
-            if pushed.kind != TagMove::Mirror {
-                return self.backend.write_links(admission, vec![link.into()]).await;
+            if pushed.origin.cause != Cause::Mirror {
+                return self.backend.link_manifest(name, digest, admission).await;
             }
             Box::pin(fetched::link_manifest(
                 &self.backend,

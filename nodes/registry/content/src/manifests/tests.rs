@@ -13,6 +13,7 @@ use roadstead_util::system_clock;
 
 use crate::backend::Backend;
 use crate::backend::links::link_to;
+use crate::changes::{Cause, Origin};
 use crate::content::Content;
 use crate::error::RegistryError;
 use crate::manifests::push::ManifestPush;
@@ -177,7 +178,7 @@ async fn a_cached_manifest_needs_one_request_for_its_tag() {
     fixture
         .registry
         .manifests
-        .delete(&fixture.name, &digest, &mut Vec::new())
+        .delete(&fixture.name, &digest, &Origin::of(Cause::Deletion))
         .await
         .unwrap();
     for reference in ["v1", &digest.to_string()] {

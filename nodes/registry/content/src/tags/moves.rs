@@ -5,61 +5,61 @@
 //! If it has one, both pushes were in progress at the same time: this push counts as the earlier one, and succeeds as
 //! if the newer one had moved the tag right after it.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use roadstead_metadata_client::Unavailable;
 use roadstead_oci::{Digest, Name, Tag};
-use roadstead_storage_driver::{Existing, FencedPut, FileVersion, StoreError, StorePath, layout};
+use roadstead_storage_driver::{Existing, FileVersion, StoreError, StorePath, layout};
 use tokio::task::JoinHandle;
 
 use super::Tags;
+use super::writer::TagEditor;
 use crate::abandoned_requests::refuse_abandoned;
 use crate::backend::admission::Admission;
-use crate::backend::links::link_to;
+use crate::changes::{Cause, Origin};
 use crate::error::RegistryError;
 
 /// The tags of one push, with their versions at its beginning.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct TagMoves {
     /// Runs beside the other work of the push, since a bucket needs a request for it.
     versions: Option<JoinHandle<Result<Vec<FileVersion>, StoreError>>>,
     seen: Vec<FileVersion>,
-    client: Option<SocketAddr>,
-    kind: TagMove,
-}
-
-/// Whether tags of other images are replaced.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum TagMove {
-    /// A client's push replaces all but immutable ones.
-    Push,
-    /// A mirror's tags are moved by the registry that it mirrors, also immutable ones.
-    Mirror,
-    /// A removed tag is restored if there is none of its name.
-    Restore,
-    /// Replication has decided about the version that it read, also of an immutable tag.
-    Replica,
+    /// The digests that the tags had, or nothing until they are read.
+    pub(crate) old: Vec<Option<Digest>>,
+    /// The store has the image, and a tag is written only if there is none of its name.
+    pub(crate) is_retagging: bool,
 }
 
 impl TagMoves {
-    pub(crate) fn of_replica(seen: Option<FileVersion>) -> Self {
+    /// Of one tag with this version. A tag that was written since then stays.
+    pub fn from_version(seen: FileVersion) -> Self {
         Self {
-            versions: None,
-            seen: Vec::from_iter(seen),
-            client: None,
-            kind: TagMove::Replica,
+            seen: vec![seen],
+            ..Self::default()
         }
     }
 
-    pub(crate) fn of_kind(self, kind: TagMove) -> Self {
-        Self { kind, ..self }
+    /// Saves the push a read, where the caller knows the digest of its one tag.
+    #[must_use]
+    pub fn replacing(mut self, old: Option<Digest>) -> Self {
+        self.old = vec![old];
+        self
+    }
+
+    pub(crate) fn are_new(&self) -> bool {
+        !self.seen.is_empty() && !self.seen.iter().any(FileVersion::exists)
+    }
+
+    /// Whether an immutable tag that has another image refuses the push.
+    pub(crate) fn respects_immutable(&self, cause: Cause) -> bool {
+        cause != Cause::Mirror && (cause != Cause::Replica || self.are_new())
     }
 }
 
 impl Tags {
     /// Call it before the push is admitted. A process that is alone on its store needs no versions.
-    pub fn begin_moves(&self, name: &Name, tags: &[Tag], client: Option<SocketAddr>) -> TagMoves {
+    pub fn begin_moves(&self, name: &Name, tags: &[Tag]) -> TagMoves {
         let is_needed = !tags.is_empty() && !self.backend.lease.is_unlimited();
         let versions = is_needed.then(|| {
             let links = currents(name, tags);
@@ -69,52 +69,54 @@ impl Tags {
         });
         TagMoves {
             versions,
-            seen: Vec::new(),
-            client,
-            kind: TagMove::Push,
+            ..TagMoves::default()
         }
+    }
+
+    /// Reads the digests that a push replaces, once. A link that cannot be read refuses no push: the push repairs it.
+    pub(crate) async fn read_old(&self, moves: &mut TagMoves, name: &Name, tags: &[Tag]) {
+        if !moves.old.is_empty() || tags.is_empty() {
+            return;
+        }
+        let (store, links) = (&self.backend.store, currents(name, tags));
+        let contents = store.get_each(&links, layout::LINK_LIMIT).await;
+        let contents = contents.unwrap_or_default().into_iter();
+        moves.old = contents.map(|it| layout::link_target(&it.ok()?)).collect();
     }
 
     /// Points tags to a manifest. May be repeated: a tag that already points there stays.
     pub(crate) async fn move_to(
         &self,
+        editor: &mut TagEditor<'_>,
         admission: &Admission,
+        origin: &Origin,
         moves: &mut TagMoves,
         (name, digest, tags): (&Name, &Digest, &[Tag]),
     ) -> Result<(), RegistryError> {
         if let Some(versions) = moves.versions.take() {
             moves.seen = versions.await.map_err(Unavailable::because)??;
             // After the versions were read: the store detects what the client pushes elsewhere from then on.
-            refuse_abandoned(&self.backend, moves.client).await?;
+            refuse_abandoned(&self.backend, origin.client).await?;
         }
-        let is_created = |tag: &&Tag| match moves.kind {
-            TagMove::Push => self.is_immutable(name, tag),
-            TagMove::Mirror => false,
-            TagMove::Restore => true,
-            TagMove::Replica => {
-                self.is_immutable(name, tag) && !moves.seen.iter().any(FileVersion::exists)
+        editor.are_new = moves.are_new();
+        let (mut created, mut replaced) = (Vec::new(), Vec::new());
+        for (at, tag) in tags.iter().cloned().enumerate() {
+            let is_fixed = moves.respects_immutable(origin.cause) && self.is_immutable(name, &tag);
+            if is_fixed || moves.is_retagging {
+                created.push(tag);
+            } else {
+                let seen = moves.seen.get(at).cloned();
+                replaced.push((tag, seen.map_or(Existing::Replace, Existing::KeepNewer)));
             }
-        };
-        let created: Vec<Tag> = tags.iter().filter(is_created).cloned().collect();
+        }
         // First: if another image has one of them, no tag moves.
-        self.create(admission, (name, digest, &created)).await?;
-        // The garbage collection removes a tag's index entry together with its manifest: so an interrupted push leaves
-        // no entry without a manifest.
-        let indexes = tags.iter().map(|tag| layout::tag_index(name, tag, digest));
-        let indexes = indexes.map(|index| link_to(index, digest).into());
-        let moved = tags.iter().enumerate();
-        let moved = moved.filter(|(_, tag)| !created.contains(tag));
-        let moved = moved.map(|(at, tag)| FencedPut {
-            put: link_to(layout::tag_current(name, tag), digest),
-            existing: moves
-                .seen
-                .get(at)
-                .map_or(Existing::Replace, |seen| Existing::KeepNewer(seen.clone())),
-        });
-        let writes = indexes.chain(moved).collect();
-        let written = self.backend.write_links(admission, writes).await;
-        self.report_written(name, tags, &moves.seen).await;
-        written
+        let creation = self.create(editor, admission, (name, digest, &created));
+        let creation = creation.await;
+        if let Err(RegistryError::TagImmutable { tag, .. }) = &creation {
+            editor.changes.retain(|it| it.tag().as_ref() != Some(tag));
+        }
+        creation?;
+        editor.write(admission, digest, replaced, tags).await
     }
 }
 

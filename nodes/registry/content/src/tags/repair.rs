@@ -1,12 +1,13 @@
 //! Rewriting the damaged link of a tag.
 
-use roadstead_oci::{Digest, Name, Tag};
-use roadstead_storage_driver::{Existing, FencedPut, layout};
+use roadstead_oci::{Digest, Name, Reference, Tag};
+use roadstead_storage_driver::Existing;
 use roadstead_verify::intended_target;
 
 use super::Tags;
+use super::writer::TagEdit;
 use crate::backend::admission::manifest_objects;
-use crate::backend::links::link_to;
+use crate::changes::{Cause, LinkChange, Origin, TagUpdate};
 use crate::error::RegistryError;
 
 impl Tags {
@@ -18,32 +19,29 @@ impl Tags {
         tag: &Tag,
         pushed: Option<&Digest>,
     ) -> Result<bool, RegistryError> {
-        let (backend, link) = (&self.backend, layout::tag_current(name, tag));
-        let Some((seen, content)) = self.read_version(&link).await? else {
+        let backend = &self.backend;
+        let Some((seen, current)) = self.read_version(name, tag).await? else {
             return Ok(false);
         };
-        let current = layout::link_target(&content);
-        let intended = Box::pin(intended_target(
-            &*backend.store,
-            (name, tag),
-            current.as_ref(),
-            pushed,
-        ))
-        .await?;
+        let intended = intended_target(&*backend.store, (name, tag), current.as_ref(), pushed);
+        let intended = Box::pin(intended).await?;
         let Some(intended) = intended.filter(|it| pushed.is_none_or(|pushed| pushed == it)) else {
             return Ok(false);
         };
         let mut admission = backend.register_write(manifest_objects(name, &intended));
         backend.admit_upload(&mut admission).await?;
-        let write = FencedPut {
-            put: link_to(link.clone(), &intended),
-            existing: Existing::KeepNewer(seen),
-        };
-        let written = backend.write_links(&admission, vec![write]).await;
-        self.report_written(name, std::slice::from_ref(tag), &[])
-            .await;
-        written?;
-        tracing::warn!(repository = %name, %tag, digest = %intended, "rewrote the damaged link of a tag");
-        Ok(backend.read_link(&link).await? == Some(intended))
+        let (digest, origin) = (&intended, Origin::of(Cause::Repair));
+        let change = LinkChange::new(Reference::Tag(tag.clone()), current, Some(digest.clone()));
+        let edit = TagEdit::new(move |editor| {
+            Box::pin(async move {
+                let links = vec![(tag.clone(), Existing::KeepNewer(seen))];
+                editor.write(&admission, digest, links, &[]).await?;
+                editor.changes = vec![change];
+                Ok(())
+            })
+        });
+        self.apply(TagUpdate::new(name, &origin), vec![edit])
+            .await?;
+        Ok(backend.read_tag(name, tag).await?.as_ref() == Some(digest))
     }
 }

@@ -15,6 +15,7 @@ use tempfile::TempDir;
 use tokio::time::Instant;
 
 use super::*;
+use crate::changes::{Cause, Origin};
 use crate::content::Content;
 use crate::manifests::push::ManifestPush;
 
@@ -113,11 +114,11 @@ async fn many_tags_need_few_calls_to_the_store() {
 
     for (digest, what) in digests.iter().zip(["one tag in 100", "the others"]) {
         let began = Instant::now();
-        let mut untagged = Vec::new();
-        let removed = registry.manifests.delete(&name, digest, &mut untagged);
-        removed.await.unwrap();
+        let origin = Origin::of(Cause::Deletion);
+        let removed = registry.manifests.delete(&name, digest, &origin);
+        let changes = removed.await.unwrap();
         let (asked, took) = spent(began);
-        let tags = untagged.len();
+        let tags = changes.len() - 1;
         println!("a manifest deleted with {what} ({tags} tags): {asked} calls, {took:?}");
         assert!(asked <= count / 32 + 40, "{asked} calls");
     }

@@ -6,22 +6,17 @@ use roadstead_repository::list_tags;
 
 use super::Tags;
 use crate::error::RegistryError;
-use crate::mirror_scope::mirror_scope;
 
 impl Tags {
-    fn is_mirrored(&self, name: &Name) -> bool {
-        mirror_scope(&self.backend.config).contains(name)
-    }
-
     /// Whether a deletion of the tag is refused, or needs a warning.
     pub fn is_protected(&self, name: &Name, tag: &Tag) -> bool {
         self.backend.immutable.is_undeletable(name, tag)
-            || (self.is_immutable(name, tag) && !self.is_mirrored(name))
+            || (self.is_immutable(name, tag) && !self.backend.mirrored.contains(name))
     }
 
     /// For a tag that goes with its manifest. A mirror gets no pushes, and evicts what it has fetched.
     pub(crate) fn check_removable(&self, name: &Name, tag: &Tag) -> Result<(), RegistryError> {
-        if self.is_mirrored(name) {
+        if self.backend.mirrored.contains(name) {
             return Ok(());
         }
         self.check_deletable(name, tag)

@@ -107,6 +107,10 @@ fn kinds() -> Vec<(&'static str, Event)> {
         tag: Some("3.22".parse().unwrap()),
         ..target()
     };
+    let with_previous = |action, mut target: EventTarget| {
+        target.previous_digest = Some(digest("previous"));
+        event(action, target)
+    };
     let gone = EventTarget {
         digest: Some(digest("manifest")),
         ..target()
@@ -127,6 +131,14 @@ fn kinds() -> Vec<(&'static str, Event)> {
         ("pull-blob", event(EventKind::Pull, blob())),
         ("mount-blob", event(EventKind::Mount, mount)),
         ("delete-digest", event(EventKind::Delete, gone)),
+        (
+            "push-manifest-with-previous",
+            with_previous(EventKind::Push, manifest()),
+        ),
+        (
+            "delete-tag-with-previous",
+            with_previous(EventKind::Delete, untagged.clone()),
+        ),
         ("delete-tag", event(EventKind::Delete, untagged)),
         ("delete-repository", bare),
     ]
@@ -253,6 +265,7 @@ prop_compose! {
             url,
             tag: tag.map(|tag| tag.parse().unwrap()),
             references,
+            previous_digest: None,
         }
     }
 }

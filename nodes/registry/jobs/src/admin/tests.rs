@@ -78,7 +78,7 @@ impl TestRegistry {
         let upstreams = Upstreams::of(&registry.backend.config, &metrics).unwrap();
         let mirrors = Mirrors::open(&registry, &upstreams, system_clock()).await;
         let cancelled = CancellationToken::new();
-        let jobs = Jobs::new(&registry, &mirrors, &metrics, None, &cancelled);
+        let jobs = Jobs::new(&registry, &mirrors, &metrics, &cancelled);
         let dispatcher = jobs.dispatcher.clone();
         let starting = Box::pin(jobs.start_checking(None, POLL_INTERVAL));
         let jobs = starting.await.unwrap();

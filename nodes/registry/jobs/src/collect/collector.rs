@@ -55,12 +55,7 @@ pub(crate) struct Collector {
 }
 
 impl Collector {
-    pub(crate) fn new(
-        backend: &Backend,
-        mirrors: &Mirrors,
-        metrics: CollectionMetrics,
-        notifier: Option<Notifier>,
-    ) -> Self {
+    pub(crate) fn new(backend: &Backend, mirrors: &Mirrors, metrics: CollectionMetrics) -> Self {
         Self {
             store: Arc::clone(&backend.store),
             metadata: Arc::clone(&backend.metadata),
@@ -70,7 +65,7 @@ impl Collector {
             settings: backend.config.gc,
             refusal: backend.config.doubts.collection(),
             metrics,
-            notifier,
+            notifier: backend.notifier.clone(),
             cancellation: Arc::default(),
             record: Arc::default(),
             requested: Arc::default(),

@@ -3,9 +3,10 @@
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-use roadstead_events::Notifier;
+use roadstead_events::{Actor, EventKind, EventTarget, Notifier};
 use roadstead_garbage::{DamagedEntry, MarkResult, UnneededObject};
 use roadstead_metadata_client::GcObject;
+use roadstead_oci::Reference;
 use roadstead_telemetry::metrics::{CollectionMetrics, Phase};
 use tokio::sync::mpsc::WeakUnboundedSender;
 
@@ -151,11 +152,15 @@ impl CollectReport {
         };
         let links = objects.iter().filter_map(|object| match object {
             GcObject::Revision { repository, digest } | GcObject::Layer { repository, digest } => {
-                Some((repository, digest))
+                Some(EventTarget::of(
+                    repository,
+                    &Reference::Digest(digest.clone()),
+                ))
             }
             GcObject::Data { .. } => None,
         });
-        notifier.collected(links).await;
+        let (actor, links): (_, Vec<_>) = (Actor::default(), links.collect());
+        notifier.record(&actor, EventKind::Delete, &links).await;
     }
 
     pub(super) fn removed(&mut self, objects: &[GcObject], unneeded: &[UnneededObject]) {

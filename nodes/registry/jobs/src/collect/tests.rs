@@ -16,7 +16,7 @@ use crate::scheduler::{Scheduler, queue};
 
 fn collector_of(content: &Content, mirrors: &Mirrors) -> Collector {
     let metrics = Metrics::new("1", system_clock()()).collection();
-    Collector::new(&content.backend, mirrors, metrics, None)
+    Collector::new(&content.backend, mirrors, metrics)
 }
 
 async fn collector(content: &Arc<Content>) -> Collector {

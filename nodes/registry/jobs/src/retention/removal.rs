@@ -3,14 +3,16 @@
 use std::collections::HashSet;
 use std::time::{Duration, SystemTime};
 
-use futures::future::{join_all, try_join_all};
+use futures::future::try_join_all;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use roadstead_content::{ContentChange, RegistryError, RepositoryGraph};
-use roadstead_garbage::{RemovedTag, record_removed_tags, store_time};
+use roadstead_content::{
+    Cause, LinkChange, Origin, RegistryError, RepositoryGraph, TagEdit, TagEditor, TagUpdate,
+};
+use roadstead_garbage::{RemovedTag, store_time};
 use roadstead_metadata_client::Timestamp;
-use roadstead_oci::{Digest, Name};
-use roadstead_storage_driver::{Expected, layout};
-use roadstead_tag_rules::{Decision, TaggedImage};
+use roadstead_oci::{Digest, Name, Reference};
+use roadstead_storage_driver::{FileVersion, layout};
+use roadstead_tag_rules::Decision;
 
 use super::planner::{RepositoryDecisions, TagToRemove};
 use super::run::RetentionOutput;
@@ -39,59 +41,39 @@ impl Retention {
         }
         let graph =
             RepositoryGraph::read(self.store(), &self.content.manifests.reader, name).await?;
-        let mut removed = 0;
+        let (tags, origin, mut removed) = (&self.content.tags, Origin::of(Cause::Retention), 0);
         for batch in to_remove.chunks(BATCH) {
             let entries = self.list_entries(name, batch, &kept, &graph).await?;
-            record_removed_tags(self.store(), &entries).await?;
-            let removal = Box::pin(async {
-                for together in batch.chunks(AT_ONCE) {
-                    removed += self.remove_reported(name, together, print).await?;
-                }
-                Ok(())
-            });
-            self.content.tags.while_announced(name, removal).await?;
+            let mut update = TagUpdate::new(name, &origin);
+            update.undo = &entries;
+            update.announced = tags.any_tags();
+            let mut edits = Vec::new();
+            for together in batch.chunks(AT_ONCE) {
+                edits.push(TagEdit::new(move |editor| {
+                    Box::pin(self.remove_printed(editor, name, together, print))
+                }));
+            }
+            removed += tags.apply(update, edits).await?.len();
         }
         Ok(removed)
     }
 
-    /// Each removal is reported, also if another one fails.
-    async fn remove_reported(
+    /// Each removal is printed, also if another one fails.
+    async fn remove_printed(
         &self,
+        editor: &mut TagEditor<'_>,
         name: &Name,
         to_remove: &[TagToRemove<'_>],
         print: RetentionOutput<'_>,
-    ) -> Result<usize, RegistryError> {
-        let removals = to_remove
-            .iter()
-            .map(|(image, _)| self.remove_tag(name, image));
-        let removals = join_all(removals).await;
-        let mut gone = Vec::new();
-        for ((image, reason), removal) in to_remove.iter().zip(&removals) {
-            if matches!(removal, Ok(true)) {
-                let (tag, digest) = (&image.tag, &image.digest);
-                tracing::info!(audit = "retention", repository = %name, %tag, %digest, %reason, "retention: removed a tag");
-                self.metrics.removed();
-                print(format!("{name}:{tag} removed: {reason}"));
-                gone.push(tag.clone());
-            }
+    ) -> Result<(), RegistryError> {
+        let unmoved = try_join_all(to_remove.iter().map(|it| self.unmoved(name, *it))).await?;
+        let removed = editor.remove(unmoved.into_iter().flatten().collect()).await;
+        for change in editor.changes().iter().filter(|it| it.is_confirmed) {
+            let (tag, reason) = (&change.reference, change.reason.as_deref().unwrap_or(""));
+            self.metrics.removed();
+            print(format!("{name}:{tag} removed: {reason}"));
         }
-        self.content.tags.report_removed(name, &gone).await;
-        self.content
-            .backend
-            .report_change(name, ContentChange::Removed(&gone))
-            .await;
-        if let Some(notifier) = &self.notifier {
-            notifier.untagged(name, gone.iter()).await;
-        }
-        try_join_all(
-            gone.iter()
-                .map(|tag| self.content.tags.remove_history(name, tag)),
-        )
-        .await?;
-        removals
-            .into_iter()
-            .try_for_each(|removal| removal.map(drop))?;
-        Ok(gone.len())
+        removed
     }
 
     async fn list_entries(
@@ -124,11 +106,15 @@ impl Retention {
         stream::iter(entries).buffered(AT_ONCE).try_collect().await
     }
 
-    /// Removes a tag, unless it was pushed since it was read. The store compares it again when it removes it.
-    async fn remove_tag(&self, name: &Name, image: &TaggedImage) -> Result<bool, RegistryError> {
+    /// The removal of a tag, unless it was pushed since it was read. The store compares it again when it removes it.
+    async fn unmoved(
+        &self,
+        name: &Name,
+        (image, reason): TagToRemove<'_>,
+    ) -> Result<Option<(LinkChange, FileVersion)>, RegistryError> {
         let link = layout::tag_current(name, &image.tag);
-        let Some((seen, content)) = self.content.tags.read_version(&link).await? else {
-            return Ok(false);
+        let Some((seen, old)) = self.content.tags.read_version(name, &image.tag).await? else {
+            return Ok(None);
         };
         let pushed = self.store().modified(&link).await?;
         let is_newer = match (pushed, image.replicated.or(image.pushed)) {
@@ -136,10 +122,11 @@ impl Retention {
             // Gone, or of unknown age.
             _ => true,
         };
-        if is_newer || layout::link_target(&content).as_ref() != Some(&image.digest) {
-            return Ok(false);
+        if is_newer || old.as_ref() != Some(&image.digest) {
+            return Ok(None);
         }
-        let seen = Expected::Version(&seen);
-        Ok(self.store().remove_if(&link, seen).await?)
+        let mut change = LinkChange::new(Reference::Tag(image.tag.clone()), old, None);
+        change.reason = Some(reason.to_string());
+        Ok(Some((change, seen)))
     }
 }

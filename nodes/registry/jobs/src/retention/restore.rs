@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use roadstead_content::RegistryError;
+use roadstead_content::{Cause, Origin, RegistryError};
 use roadstead_garbage::{RemovedTag, removed_tags, store_time};
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Name, Tag};
@@ -136,7 +136,7 @@ impl Retention {
             if let Err(error) = self
                 .content
                 .manifests
-                .tag_again(repository, digest, tag)
+                .tag_again(repository, digest, tag, &Origin::of(Cause::Restore))
                 .await
             {
                 tracing::warn!(%error, %repository, %tag, "retention: could not restore a tag");
@@ -145,7 +145,6 @@ impl Retention {
             }
             restored += 1;
             self.metrics.restored();
-            tracing::info!(audit = "restore", %repository, %tag, %digest, "retention: restored a tag");
             print(format!("{repository}:{tag} restored: {digest}"));
             // Without this time, the tag has no rank either.
             let written = store.stat(&layout::tag_current(repository, tag)).await;

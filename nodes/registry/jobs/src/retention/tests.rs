@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use roadstead_config::{Config, KeepSettings, RetentionRule, RetentionSettings};
-use roadstead_content::{ManifestPush, RegistryError};
+use roadstead_content::{Cause, ManifestPush, Origin, RegistryError};
 use roadstead_garbage::{MarkPolicy, Marker, MirrorScope, removed_tags, store_time};
 use roadstead_metadata_client::{LocalMetadata, LogLocation};
 use roadstead_oci::{Digest, Name, Reference, Tag};
@@ -67,7 +67,7 @@ async fn push(registry: &Arc<Content>, tag: &str, which: &str) -> Digest {
     };
     registry
         .manifests
-        .push_from(push, None)
+        .push_from(push, &Origin::of(Cause::Push), None)
         .await
         .unwrap()
         .digest

@@ -1,7 +1,7 @@
 //! Removes evicted links, as the API removes them: no node serves one from its cache afterwards.
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use roadstead_content::{RegistryError, fetched};
+use roadstead_content::{Cause, ContentChange, LinkChange, Origin, RegistryError, fetched};
 use roadstead_garbage::{FetchRecord, Marker};
 
 use super::Evictor;
@@ -20,11 +20,9 @@ impl Evictor {
     ) -> Result<(), RegistryError> {
         let (content, name) = (&*self.content, &links.repository);
         let removals = links.manifests.iter().map(|id| async move {
-            let (digest, mut untagged) = (marker.digest(*id), Vec::new());
-            content
-                .manifests
-                .remove(name, &digest, &mut untagged)
-                .await?;
+            let (digest, origin) = (marker.digest(*id), Origin::of(Cause::Eviction));
+            let changes = content.manifests.remove(name, &digest, &origin).await?;
+            let untagged = changes.iter().filter_map(LinkChange::tag).collect();
             fetched::forget_manifest(&content.backend, name, &digest, untagged).await?;
             Ok::<_, RegistryError>(())
         });
@@ -38,9 +36,8 @@ impl Evictor {
         });
         let removed = all(removals.collect()).await;
         // Else a restart during an outage of the store would bring the images back as last-known content.
-        if let Some(save_notes) = content.backend.on_untagged.get() {
-            save_notes().await;
-        }
+        let listeners = &content.backend.listeners;
+        listeners.notify(ContentChange::RemovalsEnded).await;
         removed
     }
 }

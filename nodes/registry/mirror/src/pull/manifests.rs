@@ -1,9 +1,7 @@
 //! Manifests by digest: from the store, or fetched once and stored.
 
 use bytes::Bytes;
-use roadstead_content::{
-    ManifestPush, ManifestSource, RegistryError, SMALL, StoredManifest, TagMoves,
-};
+use roadstead_content::{Cause, Origin, RegistryError, SMALL, StoredManifest, TagMoves};
 use roadstead_oci::{Digest, Manifest, Name, Reference, Tag};
 use roadstead_telemetry::metrics::ProxiedContent;
 use roadstead_upstream::{FetchedManifest, PullError, PullIdentity};
@@ -171,9 +169,7 @@ impl MirroredRepository {
     /// Stores a fetched manifest, if that is possible now.
     pub(super) async fn keep_manifest(&self, fetched: FetchedManifest) -> PulledManifest {
         let FetchedManifest { bytes, digest, .. } = fetched;
-        let tags = &self.content().tags;
-        let moves = tags.begin_moves(&self.name, &[], None);
-        let is_stored = self.store_manifest(&digest, &bytes, None, moves).await;
+        let is_stored = self.store_manifest(&digest, &bytes, None).await;
         if !is_stored {
             let cache = &self.content().backend.cache;
             cache.insert_manifest(&digest, &bytes);
@@ -185,31 +181,23 @@ impl MirroredRepository {
         }
     }
 
-    /// Stores a manifest, and points the tag to it, unless another node has moved that since `moves` began. Returns
+    /// Stores a manifest, and points the tag to it, unless another node has moved that since its moves began. Returns
     /// whether that succeeded: clients get it in any case.
     pub(super) async fn store_manifest(
         &self,
         digest: &Digest,
         bytes: &Bytes,
-        tag: Option<&Tag>,
-        moves: TagMoves,
+        tag: Option<(&Tag, TagMoves)>,
     ) -> bool {
         let gate = &self.mirror.shared.downloads.gate;
         // Manifests of unknown formats are only passed on, as pushes of them are refused.
         if !gate.is_open() || Manifest::parse(bytes, None).is_err() {
             return false;
         }
-        let push = ManifestPush {
-            name: &self.name,
-            reference: &Reference::Digest(digest.clone()),
-            tags: tag.into_iter().cloned().collect(),
-            content_type: None,
-            bytes: bytes.clone(),
-        };
-        let stored = self
-            .content()
-            .manifests
-            .push_of(ManifestSource::Upstream(moves), push)
+        let ((tag, moves), origin) = (tag.unzip(), &Origin::of(Cause::Mirror));
+        let (manifests, image) = (&self.content().manifests, (&self.name, digest, tag));
+        let stored = manifests
+            .push_digest(image, bytes.clone(), origin, moves)
             .await;
         if let Err(error) = &stored {
             gate.record_failure(error);

@@ -130,7 +130,7 @@ impl MirroredRepository {
     pub(crate) async fn refresh_tag(&self, tag: &Tag) -> Result<PulledManifest, PullError> {
         // Before the request: a node that is paused after it does not undo a later comparison.
         let tags = &self.content().tags;
-        let moves = tags.begin_moves(&self.name, std::slice::from_ref(tag), None);
+        let moves = tags.begin_moves(&self.name, std::slice::from_ref(tag));
         let pulled = self.resolve_tag(&Reference::Tag(tag.clone())).await?;
         let freshness = self.mirror.settings.freshness;
         let backend = &self.content().backend;
@@ -143,6 +143,7 @@ impl MirroredRepository {
         if freshness.is_zero() && pointed.as_ref() == Some(&pulled.digest) {
             return Ok(pulled);
         }
+        let moves = moves.replacing(pointed.clone());
         let pushed = match pointed {
             None => None,
             Some(digest) => match Box::pin(self.is_pushed_tag(tag, &digest)).await {
@@ -158,7 +159,7 @@ impl MirroredRepository {
             PulledManifest::cached(&stored.ok_or(PullError::NotFound)?)
         } else {
             let PulledManifest { digest, bytes, .. } = &pulled;
-            self.store_manifest(digest, bytes, Some(tag), moves).await;
+            self.store_manifest(digest, bytes, Some((tag, moves))).await;
             pulled
         };
         let key = (self.name.clone(), tag.clone());

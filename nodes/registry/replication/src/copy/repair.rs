@@ -45,7 +45,10 @@ impl PeerRepairs {
     pub fn new(content: &Arc<Content>) -> Result<Self, InvalidPeer> {
         Ok(Self {
             peers: Peer::all(&content.backend.config)?,
-            copier: Copier::new(content, None),
+            copier: Copier {
+                is_quiet: true,
+                ..Copier::new(content)
+            },
         })
     }
 

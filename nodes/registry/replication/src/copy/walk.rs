@@ -7,9 +7,7 @@ use futures::future::try_join_all;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, TryStreamExt as _};
 use roadstead_config::RequiredPlatforms;
-use roadstead_content::{
-    ContentId, ContentSizes, ManifestPush, ManifestSource, RegistryError, SpaceReservation,
-};
+use roadstead_content::{Cause, ContentId, ContentSizes, RegistryError, SpaceReservation};
 use roadstead_oci::{Child, Digest, Manifest, Reference};
 use roadstead_upstream::{PullError, PullIdentity};
 use roadstead_util::walk_children_first;
@@ -210,21 +208,10 @@ impl<'a> ImageWalk<'a> {
 
     async fn push(&self, image: &CopiedImage) -> Result<(), CopyError> {
         if !image.was_here {
-            let push = ManifestPush {
-                name: &self.from.local,
-                reference: &Reference::Digest(image.digest.clone()),
-                tags: Vec::new(),
-                content_type: None,
-                bytes: image.bytes.clone(),
-            };
-            Box::pin(
-                self.copier
-                    .content
-                    .manifests
-                    .push_of(ManifestSource::Peer(None), push),
-            )
-            .await?;
-            self.copier.notify_pushed(self.from, image, None).await;
+            let origin = &self.copier.origin(Cause::Replica, &self.from.peer);
+            let (manifests, bytes) = (&self.copier.content.manifests, image.bytes.clone());
+            let untagged = (&self.from.local, &image.digest, None);
+            manifests.push_digest(untagged, bytes, origin, None).await?;
         }
         Ok(())
     }

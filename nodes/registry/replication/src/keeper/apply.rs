@@ -6,9 +6,9 @@
 //! A link is written only if it has the version that was read. After a crash, an intention tells a copy from a push.
 
 use futures::future::{join_all, try_join_all};
-use roadstead_content::{ManifestPush, ManifestSource, RegistryError};
+use roadstead_content::{Cause, RegistryError, TagMoves};
 use roadstead_metadata_client::Timestamp;
-use roadstead_oci::{Digest, Reference};
+use roadstead_oci::Digest;
 use roadstead_storage_driver::FileVersion;
 
 use super::{AT_ONCE, Keeper, Step, report_loss, signatures};
@@ -104,13 +104,13 @@ impl Keeper {
             let record = step.agree(&work.image, link.as_ref(), now());
             match step.plan(inbox, (&work, image), record, time).await? {
                 Plan::Finish(stage) => finished.push((work, stage)),
-                Plan::Write(write) => writes.push((work, write, seen)),
+                Plan::Write(write) => writes.push((work, write, (seen, link))),
             }
         }
         step.save().await?;
         let writing = writes
             .iter()
-            .map(|(work, write, seen)| self.write(work, &write.image, seen));
+            .map(|(work, write, seen)| self.write(inbox, work, &write.image, seen));
         let results = join_all(writing.collect::<Vec<_>>()).await;
         let images: Vec<&ImageKey> = writes.iter().map(|it| &it.0.image).collect();
         let (links, time) = (self.read_links(&images).await?, self.store_time().await?);
@@ -130,7 +130,7 @@ impl Keeper {
         for (((work, write, _), link), result) in writes.iter().zip(links).zip(results) {
             match result {
                 _ if link.as_ref() == Some(&write.image.digest) => {
-                    self.arrived(inbox, work, write).await;
+                    self.arrived(inbox, work, write);
                 }
                 // A client has changed the tag meanwhile.
                 Ok(()) | Err(RegistryError::TagImmutable { .. }) => {
@@ -144,37 +144,25 @@ impl Keeper {
 
     async fn write(
         &self,
+        inbox: &Inbox,
         work: &Work,
         image: &CopiedImage,
-        seen: &FileVersion,
+        (seen, link): &(FileVersion, Option<Digest>),
     ) -> Result<(), RegistryError> {
-        let push = ManifestPush {
-            name: &work.image.0,
-            reference: &Reference::Digest(image.digest.clone()),
-            tags: work.image.1.tag().cloned().into_iter().collect(),
-            content_type: None,
-            bytes: image.bytes.clone(),
-        };
-        let seen = work.image.1.tag().map(|_| seen.clone());
-        Box::pin(
-            self.site
-                .content
-                .manifests
-                .push_of(ManifestSource::Peer(seen), push),
-        )
-        .await?;
-        Ok(())
+        let (name, tag) = (&work.image.0, work.image.1.tag());
+        let origin = self.site.copier.origin(Cause::Replica, &inbox.peer);
+        let origin = origin.quiet_if(tag.is_none() && image.was_here);
+        let moves = tag.map(|_| TagMoves::from_version(seen.clone()).replacing(link.clone()));
+        let (manifests, bytes) = (&self.site.content.manifests, image.bytes.clone());
+        manifests
+            .push_digest((name, &image.digest, tag), bytes, &origin, moves)
+            .await
     }
 
-    async fn arrived(&self, inbox: &Inbox, work: &Work, write: &LinkWrite) {
+    fn arrived(&self, inbox: &Inbox, work: &Work, write: &LinkWrite) {
         let (image, (name, key)) = (&write.image, &work.image);
         tracing::debug!(peer = %inbox.peer.name, image = %key.in_repository(name), digest = %image.digest, "replication: copied an image");
         if key.tag().is_some() || !image.was_here {
-            let from = inbox.source(work);
-            self.site
-                .copier
-                .notify_pushed(&from, image, key.tag())
-                .await;
             inbox.report(|status| status.copied_images += 1);
         }
         let children = image.manifest.children().into_iter();

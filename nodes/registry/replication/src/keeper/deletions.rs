@@ -5,10 +5,7 @@
 
 use std::sync::atomic::Ordering;
 
-use futures::future::join_all;
-use roadstead_content::RegistryError;
-use roadstead_oci::{Name, Tag};
-use roadstead_storage_driver::{Expected, FileVersion, layout};
+use roadstead_content::{Cause, LinkChange, RegistryError, TagEdit, TagUpdate};
 
 use super::Keeper;
 use crate::inbox::{Inbox, Stage, Work};
@@ -76,7 +73,7 @@ impl Keeper {
         let images: Vec<&ImageKey> = batch.iter().map(|it| &it.image).collect();
         let (mut step, links) = self.step_with_links(&images).await?;
         let (name, time) = (&batch[0].image.0, self.store_time().await?);
-        let mut tags = Vec::new();
+        let (mut tags, mut released) = (Vec::new(), Vec::new());
         for (work, (seen, link)) in batch.iter().zip(links) {
             let record = step.agree(&work.image, link.as_ref(), now());
             if let Decision::Delete(state) = inbox.decide(&work.image, &work.offer, &record) {
@@ -85,16 +82,28 @@ impl Keeper {
                     written: Some(time),
                     ..work.offer.taken(&record, state, &inbox.peer, work.after)
                 };
-                if let Some(tag) = work.image.1.tag() {
+                let reference = work.image.1.reference();
+                if work.image.1.tag().is_some() {
                     step.intend(&work.image, &next);
-                    tags.push((tag.clone(), seen));
+                    tags.push((LinkChange::new(reference, link, None), seen));
                 } else {
                     step.set(&work.image, next);
+                    released.push(LinkChange::new(reference, None, None));
                 }
             }
         }
+        // With the undo list: a record alone releases its manifest.
         step.save().await?;
-        let removed = self.remove_tags(name, &tags).await;
+        let origin = self.site.copier.origin(Cause::PeerDeletion, &inbox.peer);
+        let (service, mut update) = (&self.site.content.tags, TagUpdate::new(name, &origin));
+        update.announced = service.any_tags().filter(|_| !tags.is_empty());
+        let edit = TagEdit::new(move |editor| {
+            for change in released {
+                editor.report(change);
+            }
+            Box::pin(editor.remove(tags))
+        });
+        let removed = service.apply(update, vec![edit]).await;
         for (image, link) in images.iter().zip(self.read_links(&images).await?) {
             if !step.has_moved(image, link.as_ref()) {
                 step.agree(image, link.as_ref(), now());
@@ -107,55 +116,9 @@ impl Keeper {
         for (work, record) in batch.iter().zip(records) {
             let is_deleted = record.digest().is_none() && record.written == Some(time);
             if is_deleted {
-                let (peer, key) = (&inbox.peer.name, &work.image.1);
-                tracing::info!(audit = "replication", %peer, image = %key.in_repository(name), "replication: followed a peer's deletion; `roadstead retention restore` undoes it");
                 inbox.report(|status| status.deleted += 1);
-                self.site
-                    .copier
-                    .notify_deleted(&inbox.source(work), &key.reference())
-                    .await;
             }
             inbox.finish(work, (!is_deleted).then_some(Stage::Queued));
-        }
-        Ok(())
-    }
-
-    /// Removes the tags that still have these versions, so that no node serves them afterwards.
-    async fn remove_tags(
-        &self,
-        name: &Name,
-        tags: &[(Tag, FileVersion)],
-    ) -> Result<(), RegistryError> {
-        if tags.is_empty() {
-            return Ok(());
-        }
-        let service = &self.site.content.tags;
-        let removal = Box::pin(async {
-            let removals = tags
-                .iter()
-                .map(|(tag, seen)| self.remove_tag(name, tag, seen));
-            let removals = join_all(removals.collect::<Vec<_>>()).await;
-            let names: Vec<Tag> = tags.iter().map(|it| it.0.clone()).collect();
-            service.report_removed(name, &names).await;
-            removals.into_iter().collect()
-        });
-        service.while_announced(name, removal).await
-    }
-
-    async fn remove_tag(
-        &self,
-        name: &Name,
-        tag: &Tag,
-        seen: &FileVersion,
-    ) -> Result<(), RegistryError> {
-        let link = layout::tag_current(name, tag);
-        if self
-            .backend()
-            .store
-            .remove_if(&link, Expected::Version(seen))
-            .await?
-        {
-            self.site.content.tags.remove_history(name, tag).await?;
         }
         Ok(())
     }

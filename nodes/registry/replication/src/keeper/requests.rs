@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use roadstead_content::{ManifestPush, RegistryError};
+use roadstead_content::{Cause, Origin, RegistryError};
 use roadstead_oci::{Digest, Name, Reference, Tag};
 use roadstead_util::counted;
 
@@ -19,6 +19,7 @@ impl Keeper {
         if saved.load_lenient(store).await?.is_some() {
             return Ok(());
         }
+        let mut previous = None;
         let answer = match request {
             Request::Compare { peer } => self.compare_now(peer.as_deref()),
             Request::Confirm { peer } => self.confirm(peer),
@@ -28,13 +29,16 @@ impl Keeper {
                 tag,
                 digest,
             } => {
-                let restored = self.restore(repository, tag, digest.as_ref()).await;
+                let restored = self
+                    .restore(repository, tag, digest.as_ref(), &mut previous)
+                    .await;
                 restored.unwrap_or_else(|error| Err(error.to_string()))
             }
         };
         if let Ok(done) = &answer {
             tracing::info!(
                 audit = "replication",
+                previous_digest = previous,
                 "replication: an operator's command: {done}"
             );
         }
@@ -105,6 +109,7 @@ impl Keeper {
         name: &Name,
         tag: &Tag,
         digest: Option<&Digest>,
+        previous: &mut Option<String>,
     ) -> Result<Answer, RegistryError> {
         let (image, mut step) = ((name.clone(), Key::Tag(tag.clone())), self.step().await);
         let mut record = step.agree(&image, self.read_link(&image).await?.as_ref(), now());
@@ -129,14 +134,12 @@ impl Keeper {
         step.add_loser(&image, &mut record, &present, time);
         step.set(&image, record);
         step.save().await?;
-        let push = ManifestPush {
-            name,
-            reference,
-            tags: vec![tag.clone()],
-            content_type: None,
-            bytes,
-        };
-        Box::pin(manifests.push_from(push, None)).await?;
+        // The command has an audit line of its own.
+        let origin = &Origin::of(Cause::Push).quiet_if(true);
+        *previous = present.digest().map(Digest::to_string);
+        manifests
+            .push_digest((name, &loser, Some(tag)), bytes, origin, None)
+            .await?;
         for inbox in &self.inboxes {
             inbox.report(|status| status.remove_conflict(name, tag));
         }

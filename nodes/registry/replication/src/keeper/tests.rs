@@ -4,7 +4,7 @@ mod races;
 
 use bytes::Bytes;
 use roadstead_config::Config;
-use roadstead_content::{Content, ManifestPush, ManifestSource};
+use roadstead_content::{Cause, Content, ManifestPush, Origin, TagMoves};
 use roadstead_garbage::removed_tags;
 use roadstead_logins::Logins;
 use roadstead_metadata_client::{LocalMetadata, LogLocation};
@@ -40,7 +40,7 @@ async fn site(store: &Arc<dyn Driver>, keys: &str) -> Arc<Replication> {
         .unwrap();
     let logins = Logins::new(Arc::clone(&content.backend.metadata), store, true);
     let records = Records::new(Arc::clone(&content.backend.store));
-    Replication::new(&content, records, peers, &logins.access_tokens, None).unwrap()
+    Replication::new(&content, records, peers, &logins.access_tokens).unwrap()
 }
 
 /// A new process on this store, after its first steps.
@@ -95,9 +95,11 @@ async fn write(keeper: &Keeper, text: &str, is_client: bool) {
     };
     let manifests = &keeper.site.content.manifests;
     if is_client {
-        Box::pin(manifests.push_from(push, None)).await.unwrap();
+        Box::pin(manifests.push_from(push, &Origin::of(Cause::Push), None))
+            .await
+            .unwrap();
     } else {
-        Box::pin(manifests.push_of(ManifestSource::Peer(None), push))
+        Box::pin(manifests.push_from(push, &Origin::of(Cause::Replica), Some(TagMoves::default())))
             .await
             .unwrap();
     }
@@ -156,13 +158,11 @@ async fn a_replicated_write_keeps_a_tag_that_moved_after_it_was_read() {
         content_type: None,
         bytes: image("peer").bytes,
     };
-    Box::pin(
-        keeper
-            .site
-            .content
-            .manifests
-            .push_of(ManifestSource::Peer(Some(seen)), push),
-    )
+    Box::pin(keeper.site.content.manifests.push_from(
+        push,
+        &Origin::of(Cause::Replica),
+        Some(TagMoves::from_version(seen)),
+    ))
     .await
     .unwrap();
     assert_eq!(link(&keeper).await, Some(image("client").digest));
@@ -237,7 +237,12 @@ async fn only_a_clients_deletion_is_recorded_as_one() {
         .site
         .content
         .tags
-        .delete(&name, key.tag().unwrap())
+        .delete(
+            &name,
+            key.tag().unwrap(),
+            None,
+            &Origin::of(Cause::Deletion),
+        )
         .await
         .unwrap();
     let (keeper, _leading) = leader(&store).await;
@@ -255,7 +260,9 @@ async fn offer_deletion(keeper: &Keeper, tag: &str) {
         bytes: image(tag).bytes,
     };
     let manifests = &keeper.site.content.manifests;
-    Box::pin(manifests.push_from(push, None)).await.unwrap();
+    Box::pin(manifests.push_from(push, &Origin::of(Cause::Push), None))
+        .await
+        .unwrap();
     Box::pin(keeper.record_notes()).await.unwrap();
     let pushed = keeper.site.records.get(&remote, &key).state;
     let deleted = Record::new(State::new(Target::Deleted, "us", 1, [&pushed]));
@@ -404,7 +411,12 @@ async fn a_read_at_another_node_knows_a_deletion_before_the_leader_does() {
         .site
         .content
         .tags
-        .delete(&name, key.tag().unwrap())
+        .delete(
+            &name,
+            key.tag().unwrap(),
+            None,
+            &Origin::of(Cause::Deletion),
+        )
         .await
         .unwrap();
     assert!(

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::StatusCode;
-use roadstead_content::{RegistryError, refuse_abandoned};
+use roadstead_content::{Cause, RegistryError, refuse_abandoned};
 use roadstead_oci::{Name, Tag};
 use roadstead_ui::{DeletionAnswer, Frame, ImageDeletionQuestion, RemovalPlan, render};
 use tokio::time::timeout;
@@ -45,11 +45,7 @@ pub(super) async fn answer(
     }
     refuse_abandoned(&api.registry.content.backend, request.other_end.address).await?;
     let (images, shared, of) = (plan.images.len(), Arc::clone(api), name.clone());
-    let deletion = async move {
-        let result = delete(&shared, &request, &of, &plan).await;
-        shared.registry.browser.tags_changed(&of);
-        result
-    };
+    let deletion = async move { delete(&shared, &request, &of, &plan).await };
     let view = DeletionAnswer {
         frame,
         name,
@@ -99,6 +95,7 @@ async fn delete(
     name: &Name,
     plan: &RemovalPlan,
 ) -> Result<(), RegistryError> {
+    let (content, origin) = (&api.registry.content, request.origin(Cause::WebDeletion));
     for digest in &plan.manifests {
         if api.options.readiness.is_stopping() {
             return Err(RegistryError::Busy("the registry is stopping"));
@@ -108,18 +105,9 @@ async fn delete(
                 "the deletion has stopped, since a client pushed a tag that needs these images",
             ));
         }
-        let mut untagged = Vec::new();
-        let removed = api
-            .registry
-            .content
-            .manifests
-            .delete(name, digest, &mut untagged)
-            .await;
-        api.notify_tags_deleted(request, name, untagged).await;
-        match removed {
-            Ok(()) => api.notify_digest_deleted(request, name, digest).await,
-            // Another visitor was faster.
-            Err(RegistryError::ManifestUnknown { .. }) => {}
+        match content.manifests.delete(name, digest, &origin).await {
+            // Another visitor may have been faster.
+            Ok(_) | Err(RegistryError::ManifestUnknown { .. }) => {}
             Err(error) => return Err(error),
         }
     }

@@ -27,7 +27,7 @@ struct Stopping {
 impl Interceptor for Stopping {
     async fn after(&self, call: &DriverCall<'_>, _stats: &CallStats) {
         let is_there = call.operation == Operation::Scan && call.paths == [layout::tags(&name())];
-        if is_there && std::mem::take(&mut *lock(&self.armed)) {
+        if is_there && std::mem::take(&mut *self.armed.lock()) {
             self.reached.notify_one();
             self.go_on.notified().await;
         }
@@ -86,13 +86,13 @@ impl Fixture {
     /// Deletes the manifest, and runs `meanwhile` when the deletion reaches the moment.
     async fn delete_with(&self, which: &str, meanwhile: impl Future<Output = ()>) {
         let stopping = self.store.interceptor();
-        *lock(&stopping.armed) = true;
+        *stopping.armed.lock() = true;
         let registry = Arc::clone(&self.registry);
         let digest = manifest(which).1;
         let deletion = tokio::spawn(async move {
             registry
                 .manifests
-                .delete(&name(), &digest, &mut Vec::new())
+                .delete(&name(), &digest, &Origin::of(Cause::Deletion))
                 .await
         });
         stopping.reached.notified().await;

@@ -8,12 +8,13 @@ use futures::future::join_all;
 use roadstead_config::{Config, ImmutableRule};
 use roadstead_metadata_client::{LocalMetadata, LogLocation};
 use roadstead_oci::Reference;
-use roadstead_storage_driver::{Driver, FileStore as _, MemoryDriver, Put};
+use roadstead_storage_driver::{Driver, FileStore as _, MemoryDriver, Put, layout};
 use roadstead_util::system_clock;
 
 use super::*;
+use crate::backend::links::link_to;
+use crate::changes::{Cause, Origin};
 use crate::content::Content;
-use crate::manifests::DeletedContent;
 use crate::manifests::push::{ManifestPush, PushedManifest};
 
 async fn registry(store: &Arc<MemoryDriver>) -> Arc<Content> {
@@ -91,7 +92,11 @@ async fn a_deleted_immutable_tag_may_get_another_image() {
     let registry = registry(&Arc::default()).await;
     push(&registry, "v1", &[], "a").await.unwrap();
     let tag = "v1".parse().unwrap();
-    registry.tags.delete(&name(), &tag).await.unwrap();
+    registry
+        .tags
+        .delete(&name(), &tag, None, &Origin::of(Cause::Deletion))
+        .await
+        .unwrap();
     let second = push(&registry, "v1", &[], "b").await.unwrap().digest;
     assert_eq!(tagged(&registry, "v1").await, Some(second));
 }
@@ -103,7 +108,7 @@ async fn an_admitted_deletion_stops_at_an_undeletable_tag() {
     let digest = push(&registry, "release", &[], "a").await.unwrap().digest;
     let removed = registry
         .manifests
-        .remove(&name(), &digest, &mut Vec::new())
+        .remove(&name(), &digest, &Origin::of(Cause::Eviction))
         .await;
     assert!(
         matches!(removed, Err(RegistryError::TagUndeletable { .. })),
@@ -125,10 +130,10 @@ async fn the_deletion_of_a_repository_stops_at_a_new_tag() {
         );
         store.put(vec![new]).now_or_never().unwrap().is_err()
     };
-    let (name, mut deleted) = (name(), DeletedContent::default());
+    let (name, origin) = (name(), Origin::of(Cause::WebDeletion));
     let deletion = registry
         .manifests
-        .delete_repository(&name, &mut deleted, &is_stopping);
+        .delete_repository(&name, &origin, &is_stopping);
     assert!(deletion.await.is_err());
     assert_eq!(tagged(&registry, "v2").await, Some(digest));
 }

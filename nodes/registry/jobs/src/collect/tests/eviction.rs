@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use roadstead_config::{AnonymousPulls, Config, GcSettings, MirrorCredentials, MirrorSettings};
-use roadstead_content::{Content, ManifestPush, ManifestSource};
+use roadstead_content::{Cause, Content, ManifestPush, Origin};
 use roadstead_http_server::body::Body;
 use roadstead_metadata_client::{GcObject, LocalMetadata, LogLocation, Timestamp};
 use roadstead_mirror::{Evictor, Mirrors, Upstreams, evicted_data};
@@ -184,11 +184,14 @@ impl TestMirror {
         };
         let manifests = &self.registry.manifests;
         let pushed = if repository == APP {
-            manifests.push_from(push, None).await.unwrap()
-        } else {
-            let moves = self.registry.tags.begin_moves(push.name, &[], None);
             manifests
-                .push_of(ManifestSource::Upstream(moves), push)
+                .push_from(push, &Origin::of(Cause::Push), None)
+                .await
+                .unwrap()
+        } else {
+            let moves = self.registry.tags.begin_moves(push.name, &[]);
+            manifests
+                .push_from(push, &Origin::of(Cause::Mirror), Some(moves))
                 .await
                 .unwrap()
         };

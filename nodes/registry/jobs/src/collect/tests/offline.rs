@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use roadstead_config::Config;
-use roadstead_content::{Content, ManifestPush};
+use roadstead_content::{Cause, Content, ManifestPush, Origin};
 use roadstead_garbage::{CollectOptions, CollectSummary, MirrorScope, collect};
 use roadstead_http_server::body::Body;
 use roadstead_metadata_client::{LocalMetadata, LogLocation};
@@ -65,7 +65,11 @@ impl TestStore {
             content_type: None,
             bytes: json.into(),
         };
-        self.registry.manifests.push_from(push, None).await.unwrap();
+        self.registry
+            .manifests
+            .push_from(push, &Origin::of(Cause::Push), None)
+            .await
+            .unwrap();
         digest
     }
 

@@ -6,7 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use roadstead_cache::{Cache, CacheObserver, CacheOptions, Descriptors};
 use roadstead_config::{Config, GcSettings};
-use roadstead_content::{Backend, Content, ManifestPush, RegistryError, blob_objects};
+use roadstead_content::{
+    Backend, Cause, Content, ManifestPush, Origin, RegistryError, blob_objects,
+};
 use roadstead_http_server::body::Body;
 use roadstead_metadata_client::{
     CollectCommand, CollectOutcome, CollectionState, Command, GcObject, LocalMetadata, LogLocation,
@@ -156,7 +158,7 @@ impl TestRegistry {
         };
         self.registry
             .manifests
-            .push_from(push, None)
+            .push_from(push, &Origin::of(Cause::Push), None)
             .await
             .map(|_pushed| ())
     }

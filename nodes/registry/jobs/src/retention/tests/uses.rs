@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use proptest::prelude::*;
 use roadstead_config::Config;
-use roadstead_content::{Content, ManifestPush};
+use roadstead_content::{Cause, Content, ManifestPush, Origin};
 use roadstead_garbage::{CollectOptions, MirrorScope, collect};
 use roadstead_http_server::body::Body;
 use roadstead_metadata_client::{LocalMetadata, LogLocation};
@@ -50,7 +50,11 @@ async fn push_manifest(
         content_type: None,
         bytes,
     };
-    registry.manifests.push_from(push, None).await.unwrap();
+    registry
+        .manifests
+        .push_from(push, &Origin::of(Cause::Push), None)
+        .await
+        .unwrap();
     described
 }
 

@@ -10,7 +10,14 @@ async fn push(keeper: &Keeper, text: &str) -> State {
 
 async fn delete(keeper: &Keeper) {
     let ((name, key), tags) = (latest(), &keeper.site.content.tags);
-    tags.delete(&name, key.tag().unwrap()).await.unwrap();
+    tags.delete(
+        &name,
+        key.tag().unwrap(),
+        None,
+        &Origin::of(Cause::Deletion),
+    )
+    .await
+    .unwrap();
 }
 
 /// Notes are told apart by their milliseconds.

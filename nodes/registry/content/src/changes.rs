@@ -1,0 +1,158 @@
+//! Changes of tags: their causes, their listeners, and their webhooks and audit lines.
+
+mod report;
+
+use std::net::SocketAddr;
+use std::sync::{Arc, Weak};
+
+use futures::future::BoxFuture;
+use parking_lot::RwLock;
+use roadstead_events::Actor;
+use roadstead_garbage::RemovedTag;
+use roadstead_oci::{Digest, Manifest, Name, Reference, Tag};
+
+/// Why tags change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Cause {
+    Push,
+    Import,
+    /// The registry lists referrers under a tag: like an import, without quotas.
+    TagReferrers,
+    Restore,
+    /// A mirror's tags follow its upstream, also immutable ones. References are fetched when a client asks for them.
+    Mirror,
+    /// Replication has decided about the version that it read, also of an immutable tag.
+    Replica,
+    Repair,
+    Deletion,
+    WebDeletion,
+    PeerDeletion,
+    Retention,
+    Eviction,
+}
+
+/// The cause and the actor of a change.
+#[derive(Debug, Clone)]
+pub struct Origin {
+    pub cause: Cause,
+    pub actor: Box<Actor>,
+    /// Checked if this node was paused: the client may have pushed to another node.
+    pub client: Option<SocketAddr>,
+    /// The change gets neither a webhook nor an audit line.
+    pub is_quiet: bool,
+}
+
+impl Origin {
+    /// The actor is the registry itself.
+    pub fn of(cause: Cause) -> Self {
+        Self {
+            cause,
+            actor: Box::default(),
+            client: None,
+            is_quiet: false,
+        }
+    }
+
+    #[must_use]
+    pub fn quiet_if(mut self, is_quiet: bool) -> Self {
+        self.is_quiet |= is_quiet;
+        self
+    }
+}
+
+/// The context of edits to the tags of one repository.
+#[derive(Debug)]
+pub struct TagUpdate<'a> {
+    pub name: &'a Name,
+    pub origin: &'a Origin,
+    /// The manifest of a push, with its bytes.
+    pub pushed: Option<(&'a Manifest, &'a [u8])>,
+    /// The tags that can be restored afterwards.
+    pub undo: &'a [RemovedTag],
+    /// The manifest whose tags are removed, or [`any_tags`](crate::Tags::any_tags).
+    pub announced: Option<Digest>,
+}
+
+impl<'a> TagUpdate<'a> {
+    pub fn new(name: &'a Name, origin: &'a Origin) -> Self {
+        Self {
+            name,
+            origin,
+            pushed: None,
+            undo: &[],
+            announced: None,
+        }
+    }
+}
+
+/// A change of a tag, or the push or deletion of a digest.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LinkChange {
+    pub reference: Reference,
+    /// The digest that the writer saw in the tag. Concurrent pushes may see the same one.
+    pub old: Option<Digest>,
+    /// `None` for a removal.
+    pub new: Option<Digest>,
+    /// A write that failed may still take effect: caches and listeners hear of it, but webhooks and the audit log do not.
+    pub is_confirmed: bool,
+    /// Retention's reason for a removal.
+    pub reason: Option<String>,
+}
+
+impl LinkChange {
+    pub fn new(reference: Reference, old: Option<Digest>, new: Option<Digest>) -> Self {
+        Self {
+            reference,
+            old,
+            new,
+            is_confirmed: true,
+            reason: None,
+        }
+    }
+
+    pub fn tag(&self) -> Option<Tag> {
+        match &self.reference {
+            Reference::Tag(tag) => Some(tag.clone()),
+            Reference::Digest(_) => None,
+        }
+    }
+
+    /// The digest that has lost the tag.
+    pub fn previous(&self) -> Option<&Digest> {
+        self.old.as_ref().filter(|_| self.old != self.new)
+    }
+}
+
+/// The message to listeners.
+#[derive(Debug, Clone, Copy)]
+pub enum ContentChange<'a> {
+    Tags(&'a TagUpdate<'a>, &'a [LinkChange]),
+    BlobLinked(&'a Name, &'a Digest),
+    /// A job has ended a series of removals.
+    RemovalsEnded,
+}
+
+/// A feature that follows the changes of this process.
+pub trait ChangeListener: Send + Sync {
+    /// Awaited before the change is acknowledged.
+    fn changed(self: Arc<Self>, change: ContentChange<'_>) -> BoxFuture<'_, ()>;
+}
+
+/// The references are weak, since listeners own the backend that has this list.
+#[derive(Debug, Default)]
+pub struct ChangeListeners(RwLock<Vec<Weak<dyn ChangeListener>>>);
+
+impl ChangeListeners {
+    pub fn add<L: ChangeListener + 'static>(&self, listener: &Arc<L>) {
+        self.0.write().push(Arc::<L>::downgrade(listener));
+    }
+
+    /// Side by side: a listener that waits for the storage delays no other.
+    pub async fn notify(&self, change: ContentChange<'_>) {
+        let mut calls = Vec::new();
+        for listener in self.0.read().iter().filter_map(Weak::upgrade) {
+            calls.push(listener.changed(change));
+        }
+        futures::future::join_all(calls).await;
+    }
+}

@@ -1,0 +1,81 @@
+//! The webhook and the audit line of each cause.
+
+use roadstead_events::{EventKind, EventTarget, Notifier};
+use roadstead_oci::{Digest, Reference};
+use tracing::field::display;
+
+use super::{Cause, LinkChange, TagUpdate};
+
+impl TagUpdate<'_> {
+    /// Returns when the events are on the disk.
+    pub async fn send_webhooks(&self, notifier: Option<&Notifier>, changes: &[LinkChange]) {
+        use Cause as C;
+        let action = match self.origin.cause {
+            C::Push | C::Import | C::TagReferrers | C::Replica => EventKind::Push,
+            C::Deletion | C::WebDeletion | C::PeerDeletion | C::Retention => EventKind::Delete,
+            C::Restore | C::Repair | C::Mirror | C::Eviction => return,
+        };
+        let Some(notifier) = notifier.filter(|_| !self.origin.is_quiet) else {
+            return;
+        };
+        // Only the removals of tags share the syncs of the disk: all other events keep their order.
+        let is_untagging = |it: &LinkChange| it.new.is_none() && it.tag().is_some();
+        let groups = changes.chunk_by(|one, next| is_untagging(one) && is_untagging(next));
+        let groups: Vec<&[LinkChange]> = groups.collect();
+        for changes in groups {
+            let targets: Vec<_> = changes.iter().map(|it| self.target(notifier, it)).collect();
+            notifier.record(&self.origin.actor, action, &targets).await;
+        }
+    }
+
+    fn target(&self, notifier: &Notifier, change: &LinkChange) -> EventTarget {
+        let (actor, image) = (&self.origin.actor, (self.name, &change.reference));
+        let mut target = match (self.pushed, &change.new) {
+            (Some((manifest, bytes)), Some(digest)) => {
+                notifier.manifest(actor, image, digest, manifest.media_type.as_str(), bytes)
+            }
+            _ => EventTarget::of(self.name, &change.reference),
+        };
+        target.previous_digest = change.previous().cloned();
+        target
+    }
+
+    /// The line belongs to the span of the request, which has the user, the access token, the client's address and the
+    /// request's id.
+    pub fn audit(&self, change: &LinkChange) {
+        let (repository, reference, cause) = (self.name, &change.reference, self.origin.cause);
+        let previous_digest = change.previous().map(Digest::as_str);
+        let digest = change.new.as_ref().map(display);
+        let (tag, deleted, separator) = match reference {
+            Reference::Tag(tag) => (Some(tag.as_str()), None, ':'),
+            Reference::Digest(digest) => (None, Some(digest.as_str()), '@'),
+        };
+        match Some(cause).filter(|_| !self.origin.is_quiet) {
+            Some(Cause::Push) => {
+                tracing::info!(audit = "push", %repository, %reference, digest, previous_digest, "manifest pushed");
+            }
+            Some(Cause::Import | Cause::TagReferrers) => {
+                tracing::info!(audit = "push", %repository, %reference, digest, previous_digest, "manifest imported");
+            }
+            Some(Cause::Deletion | Cause::WebDeletion) => {
+                tracing::info!(audit = "delete", %repository, tag, digest = deleted, previous_digest, "content deleted");
+            }
+            Some(Cause::Retention) => {
+                tracing::info!(audit = "retention", %repository, tag, digest = previous_digest, reason = change.reason.as_deref(), previous_digest, "retention: removed a tag");
+            }
+            Some(Cause::Restore) => {
+                tracing::info!(audit = "restore", %repository, tag, digest, "retention: restored a tag");
+            }
+            Some(Cause::PeerDeletion) => {
+                let image = format!("{repository}{separator}{reference}");
+                tracing::info!(audit = "replication", peer = self.origin.actor.peer.as_deref(), %image, previous_digest, "replication: followed a peer's deletion; `roadstead retention restore` undoes it");
+            }
+            Some(Cause::Repair) => {
+                tracing::warn!(%repository, tag, digest, previous_digest, "rewrote the damaged link of a tag");
+            }
+            Some(Cause::Mirror | Cause::Eviction | Cause::Replica) | None => {
+                tracing::debug!(?cause, %repository, %reference, digest, previous_digest, "link changed");
+            }
+        }
+    }
+}
