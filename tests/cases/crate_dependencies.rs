@@ -33,7 +33,7 @@ const ALLOWED: &str = "
     cache: config oci
     auth: config http-client oci pem
     events: config http-client oci storage-driver
-    repository: oci storage-driver
+    repository: machine oci storage-driver
     garbage: machine oci repository storage-driver
     tag-rules: config oci
     upstream: config http-client oci

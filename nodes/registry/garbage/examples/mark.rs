@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, SystemTime};
 
-use roadstead_garbage::{MarkPolicy, Marker, MirrorScope};
+use roadstead_garbage::{MarkExtent, MarkPolicy, Marker, MirrorScope, mark};
 use roadstead_oci::{Algorithm, Digest, Name, Tag};
 use roadstead_storage_driver::{FilesystemDriver, StorePath, layout};
 use tokio::time::Instant;
@@ -42,10 +42,10 @@ async fn main() -> Outcome<()> {
     let (mut reference, mut first, mut later) = (Vec::new(), Vec::new(), Vec::new());
     for _round in 0..rounds.max(1) {
         reference.extend(collect_by_reference(&config)?);
-        let mut marker = Marker::new();
+        let mut marker = Marker::default();
         for times in [&mut first, &mut later] {
             let began = Instant::now();
-            let marked = marker.mark(&store, &policy()).await?;
+            let marked = mark(&store, &mut marker, &policy(), MarkExtent::All).await?;
             times.push(began.elapsed());
             let expected = manifests * 3 + manifests.div_ceil(PER_REPOSITORY) * 2;
             assert_eq!((marked.needed, marked.unneeded.len()), (expected, 0));

@@ -5,14 +5,10 @@ use std::time::SystemTime;
 
 use roadstead_machine::{GcObject, Timestamp};
 use roadstead_oci::{Algorithm, Digest};
+use roadstead_repository::walk::{TAGS, below};
+use roadstead_repository::{CollectError, DigestIds, Repository};
 use roadstead_storage_driver::{Driver, ScanContent, StorePath, layout};
 use sha2::{Digest as _, Sha256};
-
-use crate::TAGS;
-use crate::digest_ids::DigestIds;
-use crate::reachable::Repository;
-use crate::refusal::CollectError;
-use crate::walk::below;
 
 /// The unneeded objects that a mark looks for.
 #[derive(Debug, Clone, Copy)]

@@ -7,13 +7,11 @@ use std::collections::BTreeSet;
 use std::time::SystemTime;
 
 use roadstead_machine::GcObject;
+use roadstead_repository::{CollectError, DamagedEntry, Depth, Inventory};
 use roadstead_storage_driver::Driver;
 
 use crate::extent::MarkExtent;
-use crate::inventory::Inventory;
 use crate::plan::{MarkPolicy, RemovalPlan};
-use crate::reachable::Depth;
-use crate::refusal::{CollectError, DamagedEntry};
 
 #[derive(Debug, Default)]
 pub struct MarkResult {
@@ -54,63 +52,43 @@ pub enum GarbageReason {
     Unreferenced,
 }
 
-/// Reads a store. Remembers the content that cannot change, so that later marks read only new content.
-#[derive(Debug, Default)]
-pub struct Marker {
-    pub(crate) inventory: Inventory,
-}
-
-impl Marker {
-    pub fn new() -> Self {
-        Self::default()
+/// After an error, no object may be taken for unneeded. With the same inventory, later marks read only new content.
+pub async fn mark(
+    store: &dyn Driver,
+    inventory: &mut Inventory,
+    policy: &MarkPolicy<'_>,
+    extent: MarkExtent<'_>,
+) -> Result<MarkResult, CollectError> {
+    let depth = match extent {
+        MarkExtent::All | MarkExtent::Within(_) => Depth::TopOnly,
+        MarkExtent::Survey { .. } => Depth::WholeTrees,
+    };
+    let plan = RemovalPlan::new(store, inventory, policy, depth, extent).await?;
+    let mut unreadable = plan.repositories.iter().flat_map(|it| &it.unreadable);
+    let has_met_push = unreadable.any(|it| it.may_be_a_push(&policy.rules(Depth::TopOnly)));
+    let kinds = [
+        (&plan.revisions, GarbageReason::Untagged),
+        (&plan.layers, GarbageReason::UnreferencedInRepository),
+        (&plan.blobs, GarbageReason::Unreferenced),
+    ];
+    let mut unneeded = Vec::new();
+    for (candidates, reason) in kinds {
+        unneeded.extend(candidates.iter().filter_map(|candidate| {
+            Some(UnneededObject {
+                object: plan.object(candidate)?,
+                modified: candidate.modified,
+                bytes: candidate.bytes,
+                reason,
+            })
+        }));
     }
-
-    /// After an error, no object may be taken for unneeded.
-    pub async fn mark(
-        &mut self,
-        store: &dyn Driver,
-        policy: &MarkPolicy<'_>,
-    ) -> Result<MarkResult, CollectError> {
-        self.mark_in(store, policy, MarkExtent::All).await
-    }
-
-    pub async fn mark_in(
-        &mut self,
-        store: &dyn Driver,
-        policy: &MarkPolicy<'_>,
-        extent: MarkExtent<'_>,
-    ) -> Result<MarkResult, CollectError> {
-        let depth = match extent {
-            MarkExtent::All | MarkExtent::Within(_) => Depth::TopOnly,
-            MarkExtent::Survey { .. } => Depth::WholeTrees,
-        };
-        let plan = RemovalPlan::new(store, &mut self.inventory, policy, depth, extent).await?;
-        let mut unreadable = plan.repositories.iter().flat_map(|it| &it.unreadable);
-        let has_met_push = unreadable.any(|it| it.may_be_a_push(&policy.rules(Depth::TopOnly)));
-        let kinds = [
-            (&plan.revisions, GarbageReason::Untagged),
-            (&plan.layers, GarbageReason::UnreferencedInRepository),
-            (&plan.blobs, GarbageReason::Unreferenced),
-        ];
-        let mut unneeded = Vec::new();
-        for (candidates, reason) in kinds {
-            unneeded.extend(candidates.iter().filter_map(|candidate| {
-                Some(UnneededObject {
-                    object: plan.object(candidate)?,
-                    modified: candidate.modified,
-                    bytes: candidate.bytes,
-                    reason,
-                })
-            }));
-        }
-        Ok(MarkResult {
-            unneeded,
-            keys: plan.keys,
-            has_met_push,
-            has_more: plan.has_more,
-            needed: plan.needed,
-            read: plan.read,
-            damaged: plan.damaged,
-        })
-    }
+    Ok(MarkResult {
+        unneeded,
+        keys: plan.keys,
+        has_met_push,
+        has_more: plan.has_more,
+        needed: plan.needed,
+        read: plan.read,
+        damaged: plan.damaged,
+    })
 }

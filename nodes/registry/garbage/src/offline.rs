@@ -5,18 +5,13 @@
 use std::time::{Duration, SystemTime};
 
 use futures::FutureExt as _;
+use roadstead_repository::walk::{LAYERS, REVISIONS, below, digest_path, repository_name};
+use roadstead_repository::{CollectError, Depth, Inventory, ManifestRefs, MirrorScope};
 use roadstead_storage_driver::{Driver, StorePath, layout};
 
 use crate::extent::MarkExtent;
-use crate::inventory::Inventory;
-use crate::mirrored::MirrorScope;
 use crate::plan::{Candidate, MarkPolicy, RemovalPlan};
-use crate::reachable::Depth;
-use crate::references::ManifestRefs;
-use crate::refusal::CollectError;
 use crate::remove::{ManifestsByRepository, TagIndexEntries};
-use crate::walk::below;
-use crate::{LAYERS, REVISIONS, digest_path, repository_name};
 
 /// Directories that are printed, and then removed, together.
 const REMOVED_TOGETHER: usize = 256;

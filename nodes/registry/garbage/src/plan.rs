@@ -9,15 +9,13 @@ use std::time::{Duration, SystemTime};
 
 use roadstead_machine::{GcObject, Timestamp};
 use roadstead_oci::Digest;
+use roadstead_repository::{
+    CollectError, DamagedEntry, Depth, DigestSet, Inventory, MarkRules, MirrorScope, Repository,
+    Scope, are_listed, kept_manifests,
+};
 use roadstead_storage_driver::Driver;
 
-use crate::digest_ids::DigestSet;
 use crate::extent::{MarkExtent, keep_moved_since, object_key};
-use crate::inventory::{Inventory, Scope};
-use crate::mirrored::MirrorScope;
-use crate::reachable::{self, Depth, MarkRules, Repository};
-use crate::refusal::{CollectError, DamagedEntry};
-use crate::removed_tags;
 use incomplete::FoundParts;
 
 /// Which objects a mark finds.
@@ -99,7 +97,7 @@ impl RemovalPlan {
         let rules = policy.rules(depth);
         let listing = inventory.read_repositories(store, Scope::All(policy.mirrors));
         let (mut repositories, links_read) = listing.await?;
-        if rules.untagged || removed_tags::are_listed(store).await? {
+        if rules.untagged || are_listed(store).await? {
             inventory.add_removed_tags(store, &mut repositories).await?;
             for repository in &mut repositories {
                 repository.consider_unreadable_tags(&rules);
@@ -120,7 +118,7 @@ impl RemovalPlan {
         let damaged =
             damaged.map(|it| DamagedEntry::without_repair(it.path.clone(), it.refusal.clone()));
         let damaged = damaged.chain(dangling).collect();
-        let kept = reachable::kept_manifests(&repositories, &inventory.manifests, &rules);
+        let kept = kept_manifests(&repositories, &inventory.manifests, &rules);
         let mut planner = Planner {
             store,
             inventory,

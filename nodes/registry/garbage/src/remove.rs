@@ -5,12 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures::{StreamExt as _, stream};
 use roadstead_machine::GcObject;
 use roadstead_oci::{Algorithm, Digest};
+use roadstead_repository::walk::{self, TAGS, below, digest_path};
+use roadstead_repository::{CollectError, revision_link};
 use roadstead_storage_driver::{Driver, RemovalOutcome, StillAllowed, StorePath, layout};
-
-use crate::inventory::revision_link;
-use crate::refusal::CollectError;
-use crate::walk::{self, below};
-use crate::{TAGS, digest_path};
 
 /// Tags whose entries are checked together, and tags read at a time.
 const CHUNK: usize = 1000;
@@ -118,7 +115,10 @@ impl TagIndexEntries {
             let tags = walk::directories(store, &below(repository, TAGS)?).await?;
             for tags in tags.chunks(CHUNK) {
                 let mut others = Vec::new();
-                let reads: Vec<_> = tags.iter().map(|(_, tag)| read_index(store, tag)).collect();
+                let reads: Vec<_> = tags
+                    .iter()
+                    .map(|(_, tag)| walk::read_index(store, tag))
+                    .collect();
                 let mut reads = stream::iter(reads).buffered(CONCURRENT_READS).enumerate();
                 while let Some((at, listed)) = reads.next().await {
                     let tag = &tags[at].1;
@@ -156,23 +156,6 @@ impl TagIndexEntries {
         all.extend(self.orphaned);
         all
     }
-}
-
-/// The manifests in a tag's index.
-pub(crate) async fn read_index(
-    store: &dyn Driver,
-    tag: &StorePath,
-) -> Result<Vec<Digest>, CollectError> {
-    let (index, mut found) = (below(tag, layout::INDEXES)?, Vec::new());
-    for algorithm in walk::entries(store, &index).await? {
-        let Ok(algorithm) = algorithm.name.parse::<Algorithm>() else {
-            continue;
-        };
-        let entries = walk::entries(store, &below(&index, algorithm.as_str())?).await?;
-        let digests = entries.iter();
-        found.extend(digests.filter_map(|it| Digest::from_parts(algorithm, &it.name).ok()));
-    }
-    Ok(found)
 }
 
 fn index_entry(tag: &StorePath, digest: &Digest) -> Result<StorePath, CollectError> {

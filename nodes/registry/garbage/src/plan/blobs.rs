@@ -1,13 +1,11 @@
 //! Blobs and the content of manifests: the store keeps those that any repository needs.
 
 use roadstead_oci::{Algorithm, Digest};
+use roadstead_repository::blobs::{self, BlobDirectory};
+use roadstead_repository::{CollectError, CollectRefusal, UnreadableEntry, walk};
 use roadstead_storage_driver::{ScannedEntry, layout};
 
 use super::{Candidate, Planner, RemovalKind};
-use crate::blobs::{self, BlobDirectory};
-use crate::reachable::UnreadableEntry;
-use crate::refusal::{CollectError, CollectRefusal};
-use crate::walk;
 
 impl Planner<'_> {
     pub(super) async fn plan_blobs(&mut self) -> Result<(), CollectError> {

@@ -2,13 +2,12 @@
 
 use std::collections::HashSet;
 
+use roadstead_repository::walk::{LAYERS, REVISIONS, digest_path};
+use roadstead_repository::{
+    CollectRefusal, DamagedEntry, DigestId, DigestSet, ManifestRefs, Repository, Revision, halves,
+};
+
 use super::Planner;
-use crate::digest_ids::{DigestId, DigestSet};
-use crate::implied::halves;
-use crate::reachable::{Repository, Revision};
-use crate::references::ManifestRefs;
-use crate::refusal::{CollectRefusal, DamagedEntry};
-use crate::{LAYERS, REVISIONS, digest_path};
 
 /// What the listings of layers and blobs have found.
 #[derive(Default)]

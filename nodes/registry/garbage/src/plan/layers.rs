@@ -4,15 +4,12 @@ use std::collections::HashSet;
 
 use futures::{StreamExt as _, stream};
 use roadstead_oci::Digest;
+use roadstead_repository::links::{self, LinkListing, LinkTarget, RepositoryLink};
+use roadstead_repository::walk::{self, LAYERS, below, digest_path};
+use roadstead_repository::{CollectError, DamagedEntry, DigestId, ManifestRefs};
 use roadstead_storage_driver::{Put, layout};
 
 use super::{Candidate, Planner, RemovalKind};
-use crate::digest_ids::DigestId;
-use crate::links::{self, LinkListing, LinkTarget, RepositoryLink};
-use crate::references::ManifestRefs;
-use crate::refusal::{CollectError, DamagedEntry};
-use crate::walk::{self, below};
-use crate::{LAYERS, digest_path};
 
 /// Repositories whose links are read at a time, of as many that are prepared together.
 const CONCURRENT_READS: usize = 8;

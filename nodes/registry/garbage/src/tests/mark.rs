@@ -67,7 +67,7 @@ impl TestStore {
     fn new(driver: Arc<dyn Driver>, root: Option<tempfile::TempDir>) -> Self {
         Self {
             driver,
-            marker: Marker::new(),
+            marker: Marker::default(),
             mirrors: MirrorScope::None,
             root,
         }
@@ -165,7 +165,7 @@ impl TestStore {
             mirrors: &self.mirrors,
             may_be_empty: false,
         };
-        let marked = self.marker.mark(&*self.driver, &policy);
+        let marked = mark(&*self.driver, &mut self.marker, &policy, MarkExtent::All);
         fn can_be_spawned<T: Send>(_: &T) {}
         can_be_spawned(&marked);
         marked.await
@@ -297,12 +297,16 @@ async fn a_mark_can_be_restricted_to_given_objects() {
             mirrors: &MirrorScope::None,
             may_be_empty: false,
         };
-        let marked = store.marker.mark(&*store.driver, &policy).await.unwrap();
+        let marked = mark(&*store.driver, &mut store.marker, &policy, MarkExtent::All)
+            .await
+            .unwrap();
         let objects: Vec<GcObject> = marked.unneeded.into_iter().map(|it| it.object).collect();
         assert_eq!(objects, both, "the other is still linked");
         assert!(!marked.has_more);
         (policy.only, policy.limit) = (None, 1);
-        let marked = store.marker.mark(&*store.driver, &policy).await.unwrap();
+        let marked = mark(&*store.driver, &mut store.marker, &policy, MarkExtent::All)
+            .await
+            .unwrap();
         assert!(marked.has_more);
         let [link, blob] = marked.unneeded.as_slice() else {
             panic!("one link, one blob: {:?}", marked.unneeded);

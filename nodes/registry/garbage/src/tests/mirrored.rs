@@ -109,7 +109,9 @@ async fn data_stays_for_links_and_for_references_of_pushed_images() {
             mirrors: &store.mirrors,
             may_be_empty: false,
         };
-        let marked = store.marker.mark(&*store.driver, &policy).await.unwrap();
+        let marked = mark(&*store.driver, &mut store.marker, &policy, MarkExtent::All)
+            .await
+            .unwrap();
         let objects: Vec<GcObject> = marked.unneeded.into_iter().map(|it| it.object).collect();
         assert_eq!(objects, [data(&evicted)]);
     }

@@ -189,7 +189,7 @@ async fn lists_have_a_frozen_format() {
     let directory = "/roadstead/retention/removed".parse().unwrap();
     let files = store.list(&directory, None, 10).await.unwrap();
     let path = directory.join(&files[0].name).unwrap();
-    let golden = include_str!("../../tests/golden/removed-tags-1.txt");
+    let golden = include_str!("../../../repository/tests/golden/removed-tags-1.txt");
     assert_eq!(store.get(&path, 1 << 20).await.unwrap(), golden);
     list.tags.pop();
     list.save(&store).await.unwrap();

@@ -336,7 +336,7 @@ fn blobs() -> u64 {
 #[tokio::test]
 async fn a_mark_costs_listings_and_later_ones_nothing_else() {
     let store = SimulatedStore::new((blobs() / (MANIFESTS * OBJECTS)).max(1));
-    let mut marker = Marker::new();
+    let mut marker = Marker::default();
     let before = memory();
     let limit = 50;
     for run in 1..=3 {
@@ -349,7 +349,9 @@ async fn a_mark_costs_listings_and_later_ones_nothing_else() {
             mirrors: &MirrorScope::None,
             may_be_empty: false,
         };
-        let marked = marker.mark(&store, &policy).await.unwrap();
+        let marked = mark(&store, &mut marker, &policy, MarkExtent::All)
+            .await
+            .unwrap();
         let orphans = usize::try_from(store.repositories).unwrap();
         let linked = orphans.saturating_sub(limit) as u64;
         assert_eq!(marked.needed as u64, store.manifests() * OBJECTS + linked);

@@ -342,7 +342,8 @@ impl Coordinator {
         policy: &MarkPolicy<'_>,
         extent: MarkExtent<'_>,
     ) -> Result<MarkResult, StopReason> {
-        let marking = Box::pin(self.marker.mark_in(&*self.store, policy, extent));
+        let marking = roadstead_garbage::mark(&*self.store, &mut self.marker, policy, extent);
+        let marking = Box::pin(marking);
         if let Some(marked) = self.cancelled.run_until_cancelled(marking).await {
             return Ok(marked?);
         }

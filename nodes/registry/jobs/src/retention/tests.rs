@@ -10,7 +10,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use roadstead_config::{Config, KeepSettings, RetentionRule, RetentionSettings};
 use roadstead_content::{Cause, ManifestPush, Origin, RegistryError};
-use roadstead_garbage::{MarkPolicy, Marker, MirrorScope, removed_tags, store_time};
+use roadstead_garbage::{
+    MarkExtent, MarkPolicy, Marker, MirrorScope, mark, removed_tags, store_time,
+};
 use roadstead_metadata_client::{LocalMetadata, LogLocation};
 use roadstead_oci::{Digest, Name, Reference, Tag};
 use roadstead_storage_driver::{
@@ -226,7 +228,9 @@ async fn an_interrupted_run_loses_no_image() {
             mirrors: &MirrorScope::None,
             may_be_empty: false,
         };
-        let marked = Marker::new().mark(&*store, &policy).await.unwrap();
+        let marked = mark(&*store, &mut Marker::default(), &policy, MarkExtent::All)
+            .await
+            .unwrap();
         assert_eq!(marked.unneeded, [], "after {calls} calls");
         let removed = all.len() - tagged(&whole).await.len();
         if removed > 0 {

@@ -6,7 +6,7 @@ use roadstead_storage_driver::{Driver, ScanContent, StorePath, layout};
 use crate::links::{self, KnownLinks, LinkListing, LinkTarget};
 use crate::refusal::CollectError;
 use crate::walk::{self, below};
-use crate::{LAYERS, REVISIONS, TAGS, repository_name};
+use crate::walk::{LAYERS, REVISIONS, TAGS, repository_name};
 
 /// A link to a manifest or a layer.
 #[derive(Debug)]

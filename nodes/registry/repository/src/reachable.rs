@@ -15,7 +15,7 @@ const PUSH_TIME: Duration = Duration::from_mins(1);
 
 /// How much of a tree of manifests goes in one collection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Depth {
+pub enum Depth {
     /// Only its top, while clients push: a client may tag an untagged manifest before it is removed. So each manifest
     /// in the store keeps the content that it references, and a subject keeps its referrers.
     TopOnly,
@@ -24,18 +24,18 @@ pub(crate) enum Depth {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct MarkRules {
-    pub(crate) depth: Depth,
+pub struct MarkRules {
+    pub depth: Depth,
     /// Untagged manifests go, too.
-    pub(crate) untagged: bool,
+    pub untagged: bool,
     /// Content of a lower age stays.
-    pub(crate) grace: Duration,
-    pub(crate) now: SystemTime,
+    pub grace: Duration,
+    pub now: SystemTime,
 }
 
 impl MarkRules {
     /// Content of unknown age counts as young.
-    pub(crate) fn is_young(&self, modified: Option<SystemTime>) -> bool {
+    pub fn is_young(&self, modified: Option<SystemTime>) -> bool {
         let is_old = |modified: SystemTime| {
             let age = self.now.duration_since(modified);
             age.is_ok_and(|age| age >= self.grace)
@@ -46,22 +46,22 @@ impl MarkRules {
 
 /// A repository with its manifests, sorted by digest.
 #[derive(Debug)]
-pub(crate) struct Repository {
-    pub(crate) path: StorePath,
+pub struct Repository {
+    pub path: StorePath,
     /// `None` for an invalid name, which no request can reach.
-    pub(crate) name: Option<Name>,
+    pub name: Option<Name>,
     /// It caches another registry: its untagged manifests go by their last use, which a collection does not know.
-    pub(crate) is_mirror: bool,
-    pub(crate) revisions: Vec<Revision>,
+    pub is_mirror: bool,
+    pub revisions: Vec<Revision>,
     /// Also those whose tag retention removed, while it can be restored, and those in use.
-    pub(crate) tagged: Vec<DigestId>,
+    pub tagged: Vec<DigestId>,
     /// Pulled by digest or marked, until they are added to `tagged` with their indexes.
     pub(crate) in_use: Vec<DigestId>,
     /// Manifests whose last tag retention removed, and when. They may go although others stay without a tag.
     pub(crate) released: HashMap<DigestId, SystemTime>,
     /// Entries that may reference any content of the repository.
-    pub(crate) unreadable: Vec<UnreadableEntry>,
-    pub(crate) implied: ImpliedManifests,
+    pub unreadable: Vec<UnreadableEntry>,
+    pub implied: ImpliedManifests,
     /// Tags that may point to any manifest of the repository.
     pub(crate) unreadable_tags: Vec<UnreadableEntry>,
 }
@@ -74,7 +74,7 @@ impl Repository {
     }
 
     /// Where a collection keeps untagged manifests, a tag that cannot be read matters only for the released ones.
-    pub(crate) fn consider_unreadable_tags(&mut self, rules: &MarkRules) {
+    pub fn consider_unreadable_tags(&mut self, rules: &MarkRules) {
         if rules.untagged {
             let mut unreadable = std::mem::take(&mut self.unreadable_tags);
             unreadable.append(&mut self.unreadable);
@@ -84,7 +84,7 @@ impl Repository {
         }
     }
 
-    pub(crate) fn has_unreadable(&self) -> bool {
+    pub fn has_unreadable(&self) -> bool {
         !self.unreadable.is_empty()
     }
 
@@ -100,28 +100,24 @@ impl Repository {
 
 /// The manifests of a repository that have no link.
 #[derive(Debug, Default)]
-pub(crate) struct ImpliedManifests {
+pub struct ImpliedManifests {
     /// Those that tags name.
-    pub(crate) tagged: Vec<DigestId>,
+    pub tagged: Vec<DigestId>,
     /// Also those that indexes name, at any depth.
-    pub(crate) all: HashSet<DigestId>,
+    pub all: HashSet<DigestId>,
 }
 
 /// A tag or a manifest that cannot be read.
 #[derive(Debug)]
-pub(crate) struct UnreadableEntry {
-    pub(crate) path: String,
-    pub(crate) refusal: CollectRefusal,
+pub struct UnreadableEntry {
+    pub path: String,
+    pub refusal: CollectRefusal,
     /// The age of the manifest's link, if it is known.
-    pub(crate) linked: Option<SystemTime>,
+    pub linked: Option<SystemTime>,
 }
 
 impl UnreadableEntry {
-    pub(crate) fn new(
-        path: &StorePath,
-        refusal: CollectRefusal,
-        linked: Option<SystemTime>,
-    ) -> Self {
+    pub fn new(path: &StorePath, refusal: CollectRefusal, linked: Option<SystemTime>) -> Self {
         let path = path.to_string();
         Self {
             path,
@@ -131,7 +127,7 @@ impl UnreadableEntry {
     }
 
     /// A manifest whose link is this new may be one that a client is pushing, with its content still to come.
-    pub(crate) fn may_be_a_push(&self, rules: &MarkRules) -> bool {
+    pub fn may_be_a_push(&self, rules: &MarkRules) -> bool {
         let is_new = |linked: SystemTime| {
             let age = rules.now.duration_since(linked);
             age.map_or(rules.depth == Depth::TopOnly, |age| age < PUSH_TIME)
@@ -143,18 +139,18 @@ impl UnreadableEntry {
 
 /// A link to a manifest.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Revision {
+pub struct Revision {
     /// The digest in the link's path, by which tags and manifests reference it.
-    pub(crate) name: DigestId,
+    pub name: DigestId,
     /// The digest that the link holds: where the content is stored.
-    pub(crate) content: DigestId,
+    pub content: DigestId,
     /// A mirror has fetched it, and can fetch it and its children again.
-    pub(crate) is_fetched: bool,
-    pub(crate) modified: Option<SystemTime>,
+    pub is_fetched: bool,
+    pub modified: Option<SystemTime>,
 }
 
 /// For each repository, and each of its manifests, whether it stays.
-pub(crate) fn kept_manifests(
+pub fn kept_manifests(
     repositories: &[Repository],
     manifests: &RefsByManifest,
     rules: &MarkRules,

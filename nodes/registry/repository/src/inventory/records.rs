@@ -17,7 +17,7 @@ use crate::store_copy::StoreCopy;
 
 impl Inventory {
     /// Adds the removed tags and the manifests in use to their repositories. To be called after the tags were read.
-    pub(crate) async fn add_removed_tags(
+    pub async fn add_removed_tags(
         &mut self,
         store: &dyn Driver,
         repositories: &mut [Repository],
@@ -63,7 +63,7 @@ impl Inventory {
     }
 
     /// Marks the manifests that mirrors have fetched. Damage to them does not matter: they can be fetched again.
-    pub(crate) async fn mark_fetched(
+    pub async fn mark_fetched(
         &self,
         store: &dyn Driver,
         repositories: &mut [Repository],

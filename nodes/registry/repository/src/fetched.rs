@@ -222,7 +222,14 @@ mod tests {
     use roadstead_storage_driver::{FileStore as _, MemoryDriver};
 
     use super::*;
-    use crate::tests::mark::{digest_of, name};
+
+    fn name(text: &str) -> Name {
+        text.parse().unwrap()
+    }
+
+    fn digest_of(text: &str) -> Digest {
+        Digest::of(Algorithm::Sha256, text.as_bytes())
+    }
 
     #[tokio::test]
     async fn records_have_a_frozen_format() {

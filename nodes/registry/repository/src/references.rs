@@ -8,17 +8,17 @@ use crate::digest_ids::{DigestId, DigestIds};
 
 /// The references of one manifest: blobs, then child manifests, then subjects, which the manifest does not keep alive.
 #[derive(Debug)]
-pub(crate) struct ManifestRefs {
+pub struct ManifestRefs {
     ids: Box<[DigestId]>,
     manifests_at: usize,
     subjects_at: usize,
 }
 
 /// By the digest of a manifest's content.
-pub(crate) type RefsByManifest = HashMap<DigestId, ManifestRefs>;
+pub type RefsByManifest = HashMap<DigestId, ManifestRefs>;
 
 impl ManifestRefs {
-    pub(crate) fn new(references: &References, digests: &mut DigestIds) -> Self {
+    pub fn new(references: &References, digests: &mut DigestIds) -> Self {
         let ids = references.blobs.iter().chain(&references.manifests);
         let ids = ids
             .chain(&references.subjects)
@@ -31,19 +31,19 @@ impl ManifestRefs {
     }
 
     /// Blobs and child manifests, which the manifest keeps alive.
-    pub(crate) fn children(&self) -> &[DigestId] {
+    pub fn children(&self) -> &[DigestId] {
         &self.ids[..self.subjects_at]
     }
 
-    pub(crate) fn blobs(&self) -> &[DigestId] {
+    pub fn blobs(&self) -> &[DigestId] {
         &self.ids[..self.manifests_at]
     }
 
-    pub(crate) fn manifests(&self) -> &[DigestId] {
+    pub fn manifests(&self) -> &[DigestId] {
         &self.ids[self.manifests_at..self.subjects_at]
     }
 
-    pub(crate) fn subjects(&self) -> &[DigestId] {
+    pub fn subjects(&self) -> &[DigestId] {
         &self.ids[self.subjects_at..]
     }
 

@@ -5,7 +5,7 @@
 //! which other registries accepted: its images stay.
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use roadstead_oci::Digest;
+use roadstead_oci::{Algorithm, Digest};
 use roadstead_storage_driver::{
     DirectoryEntry, Driver, Optional as _, StoreError, StorePath, layout,
 };
@@ -19,7 +19,7 @@ const LOST_AND_FOUND: &str = "lost+found";
 const CONCURRENT_LISTINGS: usize = 16;
 
 /// The directories of all repositories, sorted.
-pub(crate) async fn repositories(store: &dyn Driver) -> Result<Vec<StorePath>, CollectError> {
+pub async fn repositories(store: &dyn Driver) -> Result<Vec<StorePath>, CollectError> {
     let (mut found, mut pending) = (Vec::new(), vec![layout::repositories()]);
     while !pending.is_empty() {
         let listings = std::mem::take(&mut pending).into_iter();
@@ -44,7 +44,7 @@ pub(crate) async fn repositories(store: &dyn Driver) -> Result<Vec<StorePath>, C
 }
 
 /// The directories in `parent`, with their names. Empty when `parent` does not exist. Files are ignored.
-pub(crate) async fn directories(
+pub async fn directories(
     store: &dyn Driver,
     parent: &StorePath,
 ) -> Result<Vec<(String, StorePath)>, CollectError> {
@@ -58,7 +58,7 @@ pub(crate) async fn directories(
 }
 
 /// The path of an entry, if it is a directory.
-pub(crate) async fn directory(
+pub async fn directory(
     store: &dyn Driver,
     parent: &StorePath,
     name: &str,
@@ -76,7 +76,7 @@ pub(crate) async fn directory(
 }
 
 /// The digest that a link holds. `None` for a missing link: a registry deletes by removing it.
-pub(crate) async fn read_link(
+pub async fn read_link(
     store: &dyn Driver,
     link: &StorePath,
 ) -> Result<Option<Digest>, CollectError> {
@@ -113,7 +113,7 @@ pub(crate) async fn misnamed(
     Ok(None)
 }
 
-pub(crate) async fn directory_exists(
+pub async fn directory_exists(
     store: &dyn Driver,
     directory: &StorePath,
 ) -> Result<bool, CollectError> {
@@ -121,7 +121,7 @@ pub(crate) async fn directory_exists(
 }
 
 /// A path below a directory, made of digests, of names that this walk found, and of literals.
-pub(crate) fn below(directory: &StorePath, rest: &str) -> Result<StorePath, CollectError> {
+pub fn below(directory: &StorePath, rest: &str) -> Result<StorePath, CollectError> {
     let path = directory.join(rest);
     path.map_err(|_invalid| {
         CollectRefusal::UnknownName.at_text(format!("{directory}/{}", rest.escape_debug()))
@@ -129,7 +129,7 @@ pub(crate) fn below(directory: &StorePath, rest: &str) -> Result<StorePath, Coll
 }
 
 /// All entries of a directory. Empty when it does not exist.
-pub(crate) async fn entries(
+pub async fn entries(
     store: &dyn Driver,
     directory: &StorePath,
 ) -> Result<Vec<DirectoryEntry>, CollectError> {
@@ -161,4 +161,35 @@ pub(crate) async fn check_file(store: &dyn Driver, path: &StorePath) -> Result<(
     let stat = store.stat_optional(path).await?;
     stat.map(drop)
         .ok_or_else(|| CollectRefusal::DanglingPath.at(path))
+}
+
+/// The manifests in a tag's index.
+pub async fn read_index(store: &dyn Driver, tag: &StorePath) -> Result<Vec<Digest>, CollectError> {
+    let (index, mut found) = (below(tag, layout::INDEXES)?, Vec::new());
+    for algorithm in entries(store, &index).await? {
+        let Ok(algorithm) = algorithm.name.parse::<Algorithm>() else {
+            continue;
+        };
+        let entries = entries(store, &below(&index, algorithm.as_str())?).await?;
+        let digests = entries.iter();
+        found.extend(digests.filter_map(|it| Digest::from_parts(algorithm, &it.name).ok()));
+    }
+    Ok(found)
+}
+
+/// Directories of a repository.
+pub const LAYERS: &str = "_layers";
+pub const REVISIONS: &str = "_manifests/revisions";
+pub const TAGS: &str = "_manifests/tags";
+
+/// The name of a repository, also of one with an invalid name.
+pub fn repository_name(repository: &StorePath) -> &str {
+    let root = layout::repositories();
+    let below = repository.as_str().strip_prefix(root.as_str());
+    below.map_or(repository.as_str(), |name| name.trim_start_matches('/'))
+}
+
+/// The directory of a digest below `parent`: `<parent>/sha256/<hex>`.
+pub fn digest_path(parent: &str, digest: &Digest) -> String {
+    format!("{parent}/{}/{}", digest.algorithm(), digest.hex())
 }

@@ -8,7 +8,7 @@ use crate::references::{ManifestRefs, RefsByManifest};
 
 impl Repository {
     /// Makes the manifests in use, and each index that leads to one, count as tagged.
-    pub(crate) fn keep_images_in_use(&mut self, manifests: &RefsByManifest) {
+    pub fn keep_images_in_use(&mut self, manifests: &RefsByManifest) {
         let mut pending = std::mem::take(&mut self.in_use);
         if pending.is_empty() {
             return;

@@ -55,7 +55,7 @@ impl BlobDirectory {
 }
 
 /// Calls `found` for each entry of these directories.
-pub(crate) async fn list(
+pub async fn list(
     store: &dyn Driver,
     shards: &[BlobDirectory],
     mut found: impl FnMut(Algorithm, ScannedEntry) -> Result<(), CollectError> + Send,

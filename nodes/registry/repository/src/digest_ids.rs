@@ -36,7 +36,7 @@ impl DigestIds {
         }
     }
 
-    pub(crate) fn digest(&self, DigestId(id): DigestId) -> Digest {
+    pub fn digest(&self, DigestId(id): DigestId) -> Digest {
         let at = (id & !LONG) as usize;
         let (algorithm, hash): (_, &[u8]) = if id & LONG == 0 {
             (Algorithm::Sha256, &self.short.hashes[at])
@@ -115,14 +115,14 @@ fn parse_hex<const N: usize>(hex: &str) -> [u8; N] {
 
 /// A set of digests, as one byte for each number.
 #[derive(Default)]
-pub(crate) struct DigestSet {
+pub struct DigestSet {
     short: Vec<bool>,
     long: Vec<bool>,
     count: usize,
 }
 
 impl DigestSet {
-    pub(crate) fn add(&mut self, DigestId(id): DigestId) {
+    pub fn add(&mut self, DigestId(id): DigestId) {
         let at = (id & !LONG) as usize;
         let of = if id & LONG == 0 {
             &mut self.short
@@ -136,7 +136,7 @@ impl DigestSet {
         of[at] = true;
     }
 
-    pub(crate) fn contains(&self, DigestId(id): DigestId) -> bool {
+    pub fn contains(&self, DigestId(id): DigestId) -> bool {
         let of = if id & LONG == 0 {
             &self.short
         } else {
@@ -145,7 +145,7 @@ impl DigestSet {
         of.get((id & !LONG) as usize).copied().unwrap_or(false)
     }
 
-    pub(crate) fn count(&self) -> usize {
+    pub fn count(&self) -> usize {
         self.count
     }
 }

@@ -63,11 +63,11 @@ pub enum CollectRefusal {
 }
 
 impl CollectRefusal {
-    pub(crate) fn at(self, path: &StorePath) -> CollectError {
+    pub fn at(self, path: &StorePath) -> CollectError {
         self.at_text(path.to_string())
     }
 
-    pub(crate) fn at_text(self, path: String) -> CollectError {
+    pub fn at_text(self, path: String) -> CollectError {
         CollectError::Refused {
             path,
             refusal: self,
@@ -125,7 +125,7 @@ pub struct DamagedEntry {
 }
 
 impl DamagedEntry {
-    pub(crate) fn without_repair(path: String, refusal: CollectRefusal) -> Self {
+    pub fn without_repair(path: String, refusal: CollectRefusal) -> Self {
         Self {
             path,
             refusal,

@@ -35,7 +35,7 @@ impl MirrorScope {
     }
 }
 
-/// The content of mirrors. Its digests are numbers of the [`Marker`](crate::Marker) that read it, until the next mark.
+/// The content of mirrors. Its digests are numbers of the [`Inventory`](crate::Inventory) that read it, until the next mark.
 #[derive(Debug, Default)]
 pub struct CachedContent {
     pub repositories: Vec<CachedRepository>,

@@ -1,4 +1,4 @@
-//! Reading the links of a repository. A [`Marker`](crate::Marker) reads each link once: its content does not change
+//! Reading the links of a repository. An [`Inventory`](crate::Inventory) reads each link once: its content does not change
 //! while the file has the same age and size.
 
 use std::collections::hash_map::DefaultHasher;
@@ -22,15 +22,15 @@ const CONCURRENT_BATCHES: usize = 8;
 
 /// A link to a manifest or a layer.
 #[derive(Debug, Clone)]
-pub(crate) struct RepositoryLink {
+pub struct RepositoryLink {
     /// The digest in the link's path.
-    pub(crate) name: Digest,
-    pub(crate) target: LinkTarget,
-    pub(crate) modified: Option<SystemTime>,
+    pub name: Digest,
+    pub target: LinkTarget,
+    pub modified: Option<SystemTime>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum LinkTarget {
+pub enum LinkTarget {
     /// The digest in the link's path.
     Name,
     /// Another digest: registries write such a link when a client names the content by another algorithm.
@@ -43,7 +43,7 @@ pub(crate) enum LinkTarget {
 
 /// Links known to hold the digest in their path, as hashes of name, age and size.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct KnownLinks(Arc<[u64]>);
+pub struct KnownLinks(Arc<[u64]>);
 
 impl KnownLinks {
     fn contains(&self, name: &str, file: &ScannedFile) -> bool {
@@ -59,19 +59,19 @@ fn fingerprint(name: &str, file: &ScannedFile) -> u64 {
 
 /// All links of one kind in a repository, sorted by name.
 #[derive(Debug, Default)]
-pub(crate) struct LinkListing {
-    pub(crate) links: Vec<RepositoryLink>,
+pub struct LinkListing {
+    pub links: Vec<RepositoryLink>,
     /// Manifests whose directory has no link, sorted.
     pub(crate) emptied: Vec<Digest>,
     /// Targets of links whose names are of unsupported algorithms. Manifests may reference the content by those names.
-    pub(crate) unsupported_targets: Vec<Digest>,
-    pub(crate) known: KnownLinks,
+    pub unsupported_targets: Vec<Digest>,
+    pub known: KnownLinks,
     /// Links whose content was read.
-    pub(crate) read: u64,
+    pub read: u64,
 }
 
 /// The links to manifests. A directory of an unknown name is refused: it may contain some.
-pub(crate) async fn revisions(
+pub async fn revisions(
     store: &dyn Driver,
     directory: &StorePath,
     known: &KnownLinks,
@@ -88,7 +88,7 @@ pub(crate) async fn revisions(
 }
 
 /// The links to layers. No manifest references an entry whose name is no digest.
-pub(crate) async fn layers(
+pub async fn layers(
     store: &dyn Driver,
     directory: &StorePath,
     known: &KnownLinks,

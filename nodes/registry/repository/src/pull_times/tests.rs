@@ -1,15 +1,16 @@
 //! The files with pull times.
 
 use std::fmt::Write as _;
+use std::time::Duration;
 
 use roadstead_machine::Timestamp;
 use roadstead_oci::{Algorithm, Digest};
 use roadstead_storage_driver::{FileStore as _, MemoryDriver, Put};
 
 use crate::removed_tags::files_in;
-use crate::tests::mark::{HOUR, name};
 use crate::{ManifestKey, ManifestUse, PullFormat, PullTimes};
 
+const HOUR: Duration = Duration::from_hours(1);
 const NOW: Timestamp = Timestamp(1_800_000_000_000);
 const DIRECTORY: &str = "/roadstead/retention/pulls";
 
@@ -25,7 +26,10 @@ fn pulled(key: u64, hours: u32) -> (ManifestKey, ManifestUse) {
 async fn the_format_is_frozen_and_a_cut_file_is_refused() {
     let (store, mut times) = (MemoryDriver::new(), PullTimes::default());
     times.save(&store, NOW).await.unwrap();
-    let key = ManifestKey::of(&name("a"), &Digest::of(Algorithm::Sha256, b"image"));
+    let key = ManifestKey::of(
+        &"a".parse().unwrap(),
+        &Digest::of(Algorithm::Sha256, b"image"),
+    );
     let used = ManifestUse {
         pulled: Some(Timestamp(5)),
         pinned_until: Some(Timestamp(6)),

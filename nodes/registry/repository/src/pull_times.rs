@@ -324,3 +324,6 @@ impl PullTimes {
         Some(())
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -6,17 +6,16 @@ use roadstead_machine::Timestamp;
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_storage_driver::{Driver, StoreError};
 
-use crate::LAYERS;
 use crate::blobs::{self, BlobDirectory};
 use crate::digest_ids::{DigestId, DigestSet};
 use crate::fetched::{FetchRecord, FetchRecords};
 use crate::inventory::{Inventory, Scope};
 use crate::links::{self, LinkTarget};
-use crate::mark::Marker;
 use crate::mirrored::{CachedContent, CachedLink, CachedManifest, CachedRepository, MirrorScope};
 use crate::reachable::Repository;
 use crate::references::ManifestRefs;
 use crate::refusal::CollectError;
+use crate::walk::LAYERS;
 use crate::walk::below;
 
 /// Repositories whose links and records are read at a time.
@@ -71,24 +70,27 @@ impl MirrorHoldings {
     pub fn adopt(
         &mut self,
         adopted: &HashSet<DigestId>,
-        marker: &Marker,
+        inventory: &Inventory,
     ) -> Vec<(FetchRecord, Option<Timestamp>)> {
         let (mut records, mut linked) = (Vec::new(), HashMap::new());
         let manifests = self.content.manifests.iter().map(|it| it.link);
         for link in manifests.filter(|link| adopted.contains(&link.name)) {
-            let record = FetchRecord::Manifest(marker.digest(link.name));
+            let record = FetchRecord::Manifest(inventory.digest(link.name));
             records.push((record, link.written));
             linked.insert(link.name, link.written);
         }
         let layers = self.content.layers.iter();
         for link in layers.filter(|link| adopted.contains(&link.name)) {
-            records.push((FetchRecord::Layer(marker.digest(link.name)), None));
+            records.push((FetchRecord::Layer(inventory.digest(link.name)), None));
         }
         self.other_tags.retain(|(tag, id)| {
             let (Some(tag), Some(linked)) = (tag, linked.get(id)) else {
                 return true;
             };
-            records.push((FetchRecord::Tag(tag.clone(), marker.digest(*id)), *linked));
+            records.push((
+                FetchRecord::Tag(tag.clone(), inventory.digest(*id)),
+                *linked,
+            ));
             false
         });
         self.fetched.extend(adopted);
@@ -140,17 +142,16 @@ impl MirrorHoldings {
     }
 }
 
-impl Marker {
+impl Inventory {
     /// Reads the repositories of mirrors. Other repositories and the blobs are not listed.
     pub async fn read_holdings(
         &mut self,
         store: &dyn Driver,
         mirrors: &MirrorScope,
     ) -> Result<Vec<MirrorHoldings>, CollectError> {
-        let inventory = &mut self.inventory;
-        let listing = inventory.read_repositories(store, Scope::OnlyMirrors(mirrors));
+        let listing = self.read_repositories(store, Scope::OnlyMirrors(mirrors));
         let (mut repositories, _links_read) = listing.await?;
-        inventory.read_manifests(store, &mut repositories).await?;
+        self.read_manifests(store, &mut repositories).await?;
         let mut all = Vec::with_capacity(repositories.len());
         for repositories in repositories.chunks(CONCURRENT_READS) {
             let mut reads = Vec::with_capacity(repositories.len());
@@ -158,7 +159,7 @@ impl Marker {
                 let Some(name) = &repository.name else {
                     continue;
                 };
-                let known = inventory.known_layers(&repository.path);
+                let known = self.known_layers(&repository.path);
                 let directory = below(&repository.path, LAYERS)?;
                 reads.push(async move {
                     let layers = links::layers(store, &directory, &known).await?;
@@ -167,13 +168,9 @@ impl Marker {
                 });
             }
             for (repository, name, layers, records) in futures::future::try_join_all(reads).await? {
-                inventory.remember_layers(&repository.path, layers.known);
-                let content = inventory.cached(name, repository, &layers.links);
-                all.push(
-                    inventory
-                        .holdings(store, repository, content, records)
-                        .await?,
-                );
+                self.remember_layers(&repository.path, layers.known);
+                let content = self.cached(name, repository, &layers.links);
+                all.push(self.holdings(store, repository, content, records).await?);
             }
         }
         Ok(all)
@@ -200,7 +197,7 @@ impl Marker {
         blobs::list(store, &shards, |algorithm, leaf| {
             content.blobs += 1;
             let digest = Digest::from_parts(algorithm, &leaf.name).ok();
-            let id = digest.and_then(|digest| self.inventory.digests.find(&digest));
+            let id = digest.and_then(|digest| self.digests.find(&digest));
             if let (Some(id), Some(file)) = (id.filter(|id| wanted.contains(*id)), leaf.file) {
                 content.sizes.insert(id, file.size);
             }
@@ -212,11 +209,9 @@ impl Marker {
 
     /// The digest of a number, until the next mark.
     pub fn digest(&self, id: DigestId) -> Digest {
-        self.inventory.digests.digest(id)
+        self.digests.digest(id)
     }
-}
 
-impl Inventory {
     fn cached(
         &mut self,
         name: &Name,

@@ -5,9 +5,9 @@ use roadstead_oci::{Algorithm, Digest};
 use roadstead_storage_driver::{Driver, ScanContent, StoreError, StorePath};
 use tokio::sync::OnceCell;
 
-use crate::REVISIONS;
 use crate::inventory::misnamed_revisions;
 use crate::refusal::CollectError;
+use crate::walk::REVISIONS;
 use crate::walk::{self, below};
 
 /// Repositories listed at a time.

@@ -18,7 +18,7 @@ use crate::reachable::{ImpliedManifests, Repository, Revision, UnreadableEntry};
 use crate::references::{ManifestRefs, RefsByManifest};
 use crate::refusal::{CollectError, CollectRefusal};
 use crate::walk::{self, below};
-use crate::{REVISIONS, TAGS, digest_path, repository_name};
+use crate::walk::{REVISIONS, TAGS, digest_path, repository_name};
 
 /// Directories read at a time.
 const CONCURRENT_READS: usize = 8;
@@ -28,9 +28,9 @@ const BATCH: usize = 64;
 
 /// Content that earlier collections read.
 #[derive(Default)]
-pub(crate) struct Inventory {
-    pub(crate) digests: DigestIds,
-    pub(crate) manifests: RefsByManifest,
+pub struct Inventory {
+    pub digests: DigestIds,
+    pub manifests: RefsByManifest,
     /// Manifests to read again next time, since a push or an operator may repair them.
     damaged: HashMap<DigestId, CollectRefusal>,
     repositories: HashMap<StorePath, KnownRepository>,
@@ -45,7 +45,7 @@ struct KnownRepository {
 
 /// The repositories to read, with those that are mirrors.
 #[derive(Clone, Copy)]
-pub(crate) enum Scope<'a> {
+pub enum Scope<'a> {
     All(&'a MirrorScope),
     OnlyMirrors(&'a MirrorScope),
 }
@@ -70,7 +70,7 @@ struct TagListing {
 
 impl Inventory {
     /// The repositories without their layers, and the number of links whose content was read.
-    pub(crate) async fn read_repositories(
+    pub async fn read_repositories(
         &mut self,
         store: &dyn Driver,
         scope: Scope<'_>,
@@ -164,7 +164,7 @@ impl Inventory {
     }
 
     /// Reads the new manifests. Returns their number.
-    pub(crate) async fn read_manifests(
+    pub async fn read_manifests(
         &mut self,
         store: &dyn Driver,
         repositories: &mut [Repository],
@@ -213,7 +213,7 @@ impl Inventory {
     }
 
     /// The tags of a repository that was read.
-    pub(crate) fn tags(&self, repository: &StorePath) -> Arc<BTreeMap<String, Digest>> {
+    pub fn tags(&self, repository: &StorePath) -> Arc<BTreeMap<String, Digest>> {
         let known = self.repositories.get(repository);
         known.map(|it| Arc::clone(&it.tags)).unwrap_or_default()
     }
@@ -239,19 +239,19 @@ impl Inventory {
         }
     }
 
-    pub(crate) fn known_layers(&self, repository: &StorePath) -> KnownLinks {
+    pub fn known_layers(&self, repository: &StorePath) -> KnownLinks {
         let known = self.repositories.get(repository);
         known.map(|known| known.layers.clone()).unwrap_or_default()
     }
 
-    pub(crate) fn remember_layers(&mut self, repository: &StorePath, layers: KnownLinks) {
+    pub fn remember_layers(&mut self, repository: &StorePath, layers: KnownLinks) {
         if let Some(known) = self.repositories.get_mut(repository) {
             known.layers = layers;
         }
     }
 
     /// Forgets repositories and manifests that have been deleted.
-    pub(crate) fn retain(&mut self, repositories: &[Repository]) {
+    pub fn retain(&mut self, repositories: &[Repository]) {
         self.forget_damaged();
         let paths: HashSet<&StorePath> = repositories.iter().map(|it| &it.path).collect();
         self.repositories.retain(|path, _| paths.contains(path));
@@ -296,10 +296,7 @@ impl fmt::Debug for Inventory {
     }
 }
 
-pub(crate) fn revision_link(
-    repository: &StorePath,
-    digest: &Digest,
-) -> Result<StorePath, CollectError> {
+pub fn revision_link(repository: &StorePath, digest: &Digest) -> Result<StorePath, CollectError> {
     Ok(layout::link_in(&below(
         repository,
         &digest_path(REVISIONS, digest),

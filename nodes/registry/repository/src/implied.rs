@@ -6,24 +6,23 @@ use std::collections::HashSet;
 use roadstead_oci::Digest;
 use roadstead_storage_driver::{Driver, StorePath, layout};
 
-use crate::TAGS;
 use crate::digest_ids::DigestId;
 use crate::inventory::{Inventory, revision_link};
 use crate::reachable::Repository;
 use crate::references::ManifestRefs;
 use crate::refusal::{CollectError, CollectRefusal, DamagedEntry};
-use crate::remove::read_index;
+use crate::walk::TAGS;
 use crate::walk::{self, below};
 
 /// The halves of a digest. Two digests have one in common only if one is a damaged copy of the other.
-pub(crate) fn halves(digest: &Digest) -> [&str; 2] {
+pub fn halves(digest: &Digest) -> [&str; 2] {
     let hex = digest.hex();
     hex.split_at(hex.len() / 2).into()
 }
 
 impl Inventory {
     /// Finds and reads the implied manifests, and keeps the manifests that they lead to. Returns the tags to warn of.
-    pub(crate) async fn add_implied(
+    pub async fn add_implied(
         &mut self,
         store: &dyn Driver,
         repositories: &mut [Repository],
@@ -111,7 +110,7 @@ impl Inventory {
             });
             let mut meant: Vec<DigestId> = similar.collect();
             if meant.is_empty() {
-                let history = read_index(store, tag).await?;
+                let history = walk::read_index(store, tag).await?;
                 meant.extend(history.iter().filter_map(|it| self.digests.find(it)));
             }
             repository.tagged.append(&mut meant);

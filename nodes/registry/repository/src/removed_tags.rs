@@ -156,7 +156,7 @@ pub async fn removed_tags(store: &dyn Driver) -> Result<Vec<RemovedTagList>, Col
     Ok(lists)
 }
 
-pub(crate) async fn are_listed(store: &dyn Driver) -> Result<bool, StoreError> {
+pub async fn are_listed(store: &dyn Driver) -> Result<bool, StoreError> {
     Ok(!RemovedTagList::paths(store).await?.is_empty())
 }
 
