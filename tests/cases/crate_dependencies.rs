@@ -37,7 +37,7 @@ const ALLOWED: &str = "
     garbage: machine oci repository storage-driver
     tag-rules: config oci
     upstream: config http-client oci
-    verify: config garbage oci repository storage-driver
+    verify: config oci repository storage-driver
     content: auth cache config disk-cache events garbage http-server metadata-client oci redirects sharing repository storage-driver tag-rules telemetry verify
     last-known: cache config content disk-cache metadata-client oci repository storage-driver telemetry
     logins: auth config metadata-client oci storage-driver telemetry

@@ -3,6 +3,7 @@
 //!
 //! `ROADSTEAD_HISTORIES=n` runs more of them, and `ROADSTEAD_SEED=n` a single one.
 
+mod agreement;
 mod backup;
 mod files;
 mod model;

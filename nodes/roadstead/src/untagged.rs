@@ -2,10 +2,11 @@
 
 use anyhow::Result;
 use roadstead_config::Config;
-use roadstead_content::{UntaggedImage, UntaggedState, UsageCounter};
+use roadstead_content::{UntaggedImage, UsageCounter, mirror_scope};
 use roadstead_jobs::UntaggedDecision;
 use roadstead_oci::Name;
-use roadstead_util::system_clock;
+use roadstead_repository::Hold;
+use roadstead_util::{Age, system_clock};
 use serde_json::{Value, json};
 
 use crate::wiring::storage;
@@ -14,13 +15,28 @@ use crate::{output, progress};
 async fn list(config: &Config) -> Result<Vec<(Name, UntaggedImage)>> {
     progress::step("listing the images without a tag");
     let store = progress::metered(storage::open_unclaimed(config).await?);
-    Ok(UsageCounter::new(store).list_untagged().await?)
+    let mirrors = mirror_scope(config);
+    Ok(UsageCounter::new(store).list_untagged(&mirrors).await?)
+}
+
+fn describe(hold: Hold) -> String {
+    match hold {
+        Hold::Restorable(left) => format!("untagged, and restorable for another {}", Age(left)),
+        Hold::InUse(left) => format!("untagged, and in use for another {}", Age(left)),
+        Hold::Attached => "attached to an image in another repository".to_owned(),
+        Hold::Released => "untagged, and left to the garbage collection".to_owned(),
+        _ => "untagged".to_owned(),
+    }
 }
 
 /// Prints a line for each untagged image in the storage.
 pub(crate) async fn print_all(config: &Config) -> Result<()> {
     for (name, image) in list(config).await? {
-        output::line(format!("{name}@{}: {}", image.digest, image.state))?;
+        output::line(format!(
+            "{name}@{}: {}",
+            image.digest,
+            describe(image.state)
+        ))?;
     }
     Ok(())
 }
@@ -30,11 +46,11 @@ pub(crate) async fn objects(config: &Config) -> Result<Value> {
     let now = system_clock()();
     let objects = list(config).await?.into_iter().map(|(name, image)| {
         let (state, left) = match image.state {
-            UntaggedState::Restorable(left) => ("restorable", Some(left)),
-            UntaggedState::InUse(left) => ("inuse", Some(left)),
-            UntaggedState::Attached => ("attached", None),
-            UntaggedState::Released => ("released", None),
-            UntaggedState::Unused => ("unused", None),
+            Hold::Restorable(left) => ("restorable", Some(left)),
+            Hold::InUse(left) => ("inuse", Some(left)),
+            Hold::Attached => ("attached", None),
+            Hold::Released => ("released", None),
+            _ => ("unused", None),
         };
         json!({
             "repository": name,
@@ -53,7 +69,7 @@ pub(crate) fn previewed(name: &str, decided: &[UntaggedDecision], json: bool) ->
         let digest = &decision.image.digest;
         match (&decision.removal, json) {
             (None, true) => String::new(),
-            (None, false) => format!("{name}@{digest}: {}\n", decision.image.state),
+            (None, false) => format!("{name}@{digest}: {}\n", describe(decision.image.state)),
             (Some(reason), false) => format!("{name}@{digest} would be removed: {reason}\n"),
             (Some(reason), true) => {
                 let object = json!({

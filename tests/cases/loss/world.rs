@@ -8,6 +8,7 @@ use roadstead_tests::{
     Content, Family, Image, MockUpstream, Options, Output, Registry, Repository, wait_until,
 };
 
+use super::agreement;
 use super::files::{FlippedByte, copy_without_times};
 use super::model::{ImageName, Model, Signature};
 use super::rules::Rules;
@@ -212,11 +213,19 @@ impl World {
         });
     }
 
-    fn write_settings(&self) {
-        let rules = self.written.map(Rules::yaml).unwrap_or_default();
+    fn mirror_settings(&self) -> String {
         let url = self.upstream.url();
         let mirror = format!("mirrors: {{partner: {{remoteurl: '{url}', ttl: 1s}}}}\n");
-        let mirror = if self.is_mirror { &mirror } else { "" };
+        if self.is_mirror {
+            mirror
+        } else {
+            String::new()
+        }
+    }
+
+    fn write_settings(&self) {
+        let rules = self.written.map(Rules::yaml).unwrap_or_default();
+        let mirror = self.mirror_settings();
         let settings = format!("{}{rules}{mirror}", self.base);
         std::fs::write(self.registry.config(), settings).expect("the configuration");
     }
@@ -272,6 +281,9 @@ impl World {
 
     fn collect_with(&mut self, flags: &[&str]) {
         let is_stopped = self.registry.process().ended().is_some();
+        if is_stopped {
+            agreement::check(self.registry.root(), &self.mirror_settings());
+        }
         let status = self.command(&[&["garbage-collect"], flags].concat()).status;
         self.note(format!(
             "garbage-collect {flags:?}, stopped: {is_stopped}, {status}"

@@ -3,10 +3,9 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use roadstead_content::{
-    ImageHolds, RegistryError, RepositoryGraph, SpaceUsage, UntaggedState, untagged_images,
-};
+use roadstead_content::{RegistryError, SpaceUsage};
 use roadstead_oci::{ErrorCode, Name};
+use roadstead_repository::Hold;
 use roadstead_util::format_size;
 use serde_json::json;
 use tokio::time::timeout;
@@ -73,19 +72,15 @@ pub(crate) async fn explained<T>(
 /// a deleted index.
 async fn untagged(api: &Api, largest: &[(&Name, &SpaceUsage)]) -> Result<String, RegistryError> {
     let _turn = api.registry.browser.begin_view().await?;
-    let (store, reader) = (
-        &*api.registry.content.backend.store,
-        &api.registry.content.manifests.reader,
-    );
-    let holds = ImageHolds::read(store).await?;
+    let reader = api.registry.content.image_reader();
     for (name, usage) in largest {
         if usage.manifests > SEARCHED_MANIFESTS {
             return Err(RegistryError::Busy("the repository has too many manifests"));
         }
-        let graph = RepositoryGraph::read_whole(store, reader, name).await?;
-        let mut images = untagged_images(&graph, &holds.states(store, name, &graph).await?);
-        images.retain(|it| matches!(it.state, UntaggedState::Unused | UntaggedState::Released));
-        if images.is_empty() || graph.is_damaged {
+        let read = reader.read(name).await?;
+        let mut images = read.untagged();
+        images.retain(|it| matches!(it.state, Hold::Unused | Hold::Released));
+        if images.is_empty() || read.is_damaged {
             continue;
         }
         let named = images

@@ -10,6 +10,7 @@ use roadstead_storage_driver::Driver;
 use crate::backend::Backend;
 use crate::blobs::Blobs;
 use crate::catalog::Catalog;
+use crate::images::ImageReader;
 use crate::maintenance::Maintenance;
 use crate::manifest_reader::ManifestReader;
 use crate::manifests::Manifests;
@@ -35,6 +36,11 @@ pub struct Content {
 }
 
 impl Content {
+    pub fn image_reader(&self) -> ImageReader {
+        let backend = &self.backend;
+        ImageReader::new(&backend.store, &self.manifests.reader, &backend.mirrored)
+    }
+
     pub fn new(backend: Backend) -> Arc<Self> {
         let (store, config) = (&backend.store, &backend.config);
         let reader = ManifestReader::new(Arc::clone(store), backend.cache.clone());

@@ -14,10 +14,10 @@ mod collection_tracker;
 mod content;
 mod error;
 pub mod fetched;
+mod images;
 mod in_flight;
 mod keys;
 mod maintenance;
-mod manifest_graph;
 mod manifest_reader;
 mod manifests;
 mod memory_budget;
@@ -46,10 +46,10 @@ pub use changes::{
 pub use collection_tracker::{CollectionTracker, CollectionView};
 pub use content::Content;
 pub use error::RegistryError;
+pub use images::{ImageReader, RepositoryImages, UntaggedImage, references};
 pub use in_flight::{InFlightGuard, InFlightRequests};
 pub use keys::SigningKeys;
 pub use maintenance::{Maintenance, Reclaimed};
-pub use manifest_graph::{RepositoryGraph, references, revisions};
 pub use manifest_reader::{ManifestContent, ManifestReader};
 pub use manifests::push::{ManifestPush, PushedManifest};
 pub use manifests::{ManifestBody, Manifests, StoredManifest};
@@ -66,9 +66,5 @@ pub use upload_token::UploadState;
 pub use uploads::session::{ResumePoint, UploadSession};
 pub use uploads::{AppendedChunk, BlobObserver, Chunk, Uploads};
 pub use usage::quotas::{Quotas, SpaceReservation};
-pub use usage::untagged::{ImageHolds, UntaggedStates, untagged_images};
-pub use usage::{
-    QuotaStatus, UntaggedBytes, UntaggedImage, UntaggedReport, UntaggedState, UsageCounter,
-    UsageScope,
-};
+pub use usage::{QuotaStatus, UntaggedBytes, UntaggedReport, UsageCounter, UsageScope};
 pub use usage_report::{ContentId, ContentSizes, QuotaRefusal, SpaceUsage, UsageReport};

@@ -3,10 +3,8 @@
 mod breakdown;
 mod counter;
 pub(crate) mod quotas;
-pub(crate) mod untagged;
 
 pub use breakdown::{UntaggedBytes, UntaggedReport};
 pub use counter::{UsageCounter, UsageScope};
 pub use quotas::QuotaStatus;
 pub(crate) use quotas::Quotas;
-pub use untagged::{UntaggedImage, UntaggedState};

@@ -13,16 +13,15 @@ mod plan;
 mod remove;
 
 pub use extent::{MarkExtent, object_key};
-pub use mark::{GarbageReason, MarkResult, UnneededObject, mark};
+pub use mark::mark;
 pub use offline::{CollectOptions, CollectSummary, collect};
-pub use plan::MarkPolicy;
+pub use plan::{GarbageReason, MarkPolicy, MarkResult, UnneededObject};
 pub use remove::{TagIndexEntries, remove_objects};
 pub use roadstead_repository::{
-    BlobDirectory, CachedContent, CachedLink, CachedManifest, CachedRepository, CollectError,
-    CollectRefusal, DamagedEntry, Departed, DigestId, DigestIds, FetchRecord, Inventory as Marker,
-    ManifestKey, ManifestUse, MirrorHoldings, MirrorScope, NodeFiles, PresentManifests, PullFormat,
-    PullTimes, RemovedTag, RemovedTagList, StoreCopy, StoredLink, StoredRepository,
-    UnmanagedContent, record_removed_tags, removed_tags, store_time,
+    CachedContent, CachedLink, CachedManifest, CachedRepository, CollectError, CollectRefusal,
+    DamagedEntry, Departed, DigestId, DigestIds, FetchRecord, Inventory as Marker, ManifestKey,
+    ManifestUse, MirrorHoldings, MirrorScope, NodeFiles, PullFormat, PullTimes, RemovedTag,
+    RemovedTagList, StoreCopy, UnmanagedContent, record_removed_tags, removed_tags, store_time,
 };
 
 #[cfg(test)]

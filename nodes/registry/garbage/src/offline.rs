@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use futures::FutureExt as _;
 use roadstead_repository::walk::{LAYERS, REVISIONS, below, digest_path, repository_name};
-use roadstead_repository::{CollectError, Depth, Inventory, ManifestRefs, MirrorScope};
+use roadstead_repository::{CollectError, Depth, Inventory, MirrorScope};
 use roadstead_storage_driver::{Driver, StorePath, layout};
 
 use crate::extent::MarkExtent;
@@ -55,14 +55,8 @@ pub async fn collect(
         mirrors,
         may_be_empty: false,
     };
-    let plan = RemovalPlan::new(
-        store,
-        &mut inventory,
-        &policy,
-        Depth::WholeTrees,
-        MarkExtent::All,
-    )
-    .await?;
+    let (depth, extent) = (Depth::WholeTrees, MarkExtent::All);
+    let plan = RemovalPlan::new(store, &mut inventory, &policy, depth, extent).await?;
     let collection = OfflineCollection {
         store,
         options,
@@ -82,7 +76,7 @@ struct OfflineCollection<'a> {
 
 impl OfflineCollection<'_> {
     fn print_marked(&self, print: CollectOutput<'_>) {
-        for damaged in &self.plan.damaged {
+        for damaged in &self.plan.result.damaged {
             tracing::warn!("garbage collection: {damaged}");
         }
         for (repository, kept) in self.plan.repositories.iter().zip(&self.plan.kept) {
@@ -101,8 +95,7 @@ impl OfflineCollection<'_> {
                     continue;
                 }
                 print(format!("{name}: marking manifest {digest} "));
-                let refs = self.inventory.manifests.get(&revision.content);
-                for child in refs.map_or(&[][..], ManifestRefs::children) {
+                for child in self.inventory.refs(revision.content).children() {
                     let child = self.inventory.digests.digest(*child);
                     print(format!("{name}: marking blob {child}"));
                 }
@@ -114,7 +107,7 @@ impl OfflineCollection<'_> {
     async fn sweep(&self, print: CollectOutput<'_>) -> Result<CollectSummary, CollectError> {
         let plan = self.plan;
         let summary = CollectSummary {
-            marked: plan.needed,
+            marked: plan.result.needed,
             blobs: plan.blobs.len(),
             manifests: plan.revisions.len(),
             layer_links: plan.layers.len(),

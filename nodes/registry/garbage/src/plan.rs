@@ -5,18 +5,24 @@ mod incomplete;
 mod layers;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use futures::TryStreamExt as _;
 use roadstead_machine::{GcObject, Timestamp};
 use roadstead_oci::Digest;
+use roadstead_repository::walk::{self, side_by_side};
 use roadstead_repository::{
-    CollectError, DamagedEntry, Depth, DigestSet, Inventory, MarkRules, MirrorScope, Repository,
-    Scope, are_listed, kept_manifests,
+    CollectError, CollectRefusal, DamagedEntry, Depth, DigestSet, Hold, HoldRecords, Inventory,
+    MarkRules, MirrorScope, RemovedTagList, RepositoryView, holds, keep_moved_since,
 };
 use roadstead_storage_driver::Driver;
 
-use crate::extent::{MarkExtent, keep_moved_since, object_key};
+use crate::extent::{MarkExtent, object_key};
 use incomplete::FoundParts;
+
+/// A push writes a manifest's link and its content within this time of each other.
+const PUSH_TIME: Duration = Duration::from_mins(1);
 
 /// Which objects a mark finds.
 #[derive(Debug, Clone)]
@@ -38,21 +44,49 @@ pub struct MarkPolicy<'a> {
     pub may_be_empty: bool,
 }
 
-impl MarkPolicy<'_> {
-    pub(crate) fn rules(&self, depth: Depth) -> MarkRules {
-        MarkRules {
-            depth,
-            untagged: self.untagged,
-            grace: self.grace,
-            now: self.now,
-        }
-    }
+#[derive(Debug, Default)]
+pub struct MarkResult {
+    /// Manifests, then links, then blobs. All of them may be removed at once.
+    pub unneeded: Vec<UnneededObject>,
+    /// The result of a [survey](MarkExtent::Survey).
+    pub keys: BTreeSet<u64>,
+    /// A repository stays whole for a manifest that a client seems to be pushing.
+    pub has_met_push: bool,
+    /// Whether more objects are unneeded than the limit.
+    pub has_more: bool,
+    /// Digests that are needed.
+    pub needed: usize,
+    /// Links and manifests whose content was read, since no earlier mark had read it.
+    pub read: u64,
+    pub damaged: Vec<DamagedEntry>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UnneededObject {
+    pub object: GcObject,
+    pub modified: Option<SystemTime>,
+    /// Freed by its removal.
+    pub bytes: u64,
+    pub reason: GarbageReason,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, derive_more::Display)]
+pub enum GarbageReason {
+    /// No tag and no index references the manifest, and its subject is in no repository.
+    #[display("no tag and no index references it")]
+    Untagged,
+    /// No manifest of the repository references the blob.
+    #[display("no manifest of the repository references it")]
+    UnreferencedInRepository,
+    /// No manifest references the blob.
+    #[display("no manifest references it")]
+    Unreferenced,
 }
 
 /// An object to remove.
 #[derive(Debug, Clone)]
 pub(crate) struct Candidate {
-    kind: RemovalKind,
+    pub(crate) reason: GarbageReason,
     /// An index into [`RemovalPlan::repositories`]; 0 for blobs.
     pub(crate) repository: usize,
     pub(crate) digest: Digest,
@@ -60,30 +94,16 @@ pub(crate) struct Candidate {
     pub(crate) bytes: u64,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum RemovalKind {
-    Revision,
-    Layer,
-    Data,
-}
-
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct RemovalPlan {
-    pub(crate) repositories: Vec<Repository>,
+    pub(crate) repositories: Arc<Vec<RepositoryView>>,
     /// For each of the repositories, and each of its manifests, whether it stays.
     pub(crate) kept: Vec<Vec<bool>>,
     pub(crate) revisions: Vec<Candidate>,
     pub(crate) layers: Vec<Candidate>,
     pub(crate) blobs: Vec<Candidate>,
-    /// In a survey, in place of the candidates.
-    pub(crate) keys: BTreeSet<u64>,
-    /// Whether more objects could go than the policy's limit.
-    pub(crate) has_more: bool,
-    /// Digests that are needed.
-    pub(crate) needed: usize,
-    /// Links and manifests whose content was read.
-    pub(crate) read: u64,
-    pub(crate) damaged: Vec<DamagedEntry>,
+    /// Without its objects.
+    pub(crate) result: MarkResult,
 }
 
 impl RemovalPlan {
@@ -94,31 +114,30 @@ impl RemovalPlan {
         depth: Depth,
         extent: MarkExtent<'_>,
     ) -> Result<Self, CollectError> {
-        let rules = policy.rules(depth);
-        let listing = inventory.read_repositories(store, Scope::All(policy.mirrors));
-        let (mut repositories, links_read) = listing.await?;
-        if rules.untagged || are_listed(store).await? {
-            inventory.add_removed_tags(store, &mut repositories).await?;
-            for repository in &mut repositories {
-                repository.consider_unreadable_tags(&rules);
-            }
-        }
-        let manifests_read = inventory.read_manifests(store, &mut repositories).await?;
-        for repository in &mut repositories {
-            repository.keep_images_in_use(&inventory.manifests);
-            if let (MarkExtent::Survey { until }, true) = (extent, rules.untagged) {
-                let digests = &mut inventory.digests;
-                Box::pin(keep_moved_since(store, repository, digests, until)).await?;
-            }
-        }
-        inventory.mark_fetched(store, &mut repositories).await?;
-        let dangling = inventory.add_implied(store, &mut repositories).await?;
-        let damaged = repositories.iter().flat_map(|it| &it.unreadable);
-        let damaged = damaged.filter(|it| !it.may_be_a_push(&rules));
-        let damaged =
-            damaged.map(|it| DamagedEntry::without_repair(it.path.clone(), it.refusal.clone()));
-        let damaged = damaged.chain(dangling).collect();
-        let kept = kept_manifests(&repositories, &inventory.manifests, &rules);
+        let rules = MarkRules {
+            depth,
+            untagged: policy.untagged,
+            grace: policy.grace,
+            now: policy.now,
+        };
+        let mut views = Box::pin(read_views(store, inventory, policy, extent)).await?;
+        let dangling = inventory.add_implied(store, &mut views).await?;
+        let unreadable = views.iter().flat_map(|it| &it.unreadable).cloned();
+        let (pushes, mut damaged): (Vec<_>, _) =
+            unreadable.partition(|it| may_be_a_push(it, &rules));
+        damaged.extend(dangling);
+        let kept = holds(&views, inventory, &rules).into_iter();
+        let kept = kept.map(|holds| holds.iter().map(|it| *it != Hold::Released).collect());
+        let plan = Self {
+            repositories: Arc::new(views),
+            kept: kept.collect(),
+            result: MarkResult {
+                has_met_push: !pushes.is_empty(),
+                damaged,
+                ..MarkResult::default()
+            },
+            ..Self::default()
+        };
         let mut planner = Planner {
             store,
             inventory,
@@ -128,22 +147,11 @@ impl RemovalPlan {
             needed: DigestSet::default(),
             has_unneeded_links: false,
             parts: FoundParts::default(),
-            plan: Self {
-                repositories,
-                kept,
-                revisions: Vec::new(),
-                layers: Vec::new(),
-                blobs: Vec::new(),
-                keys: BTreeSet::new(),
-                has_more: false,
-                needed: 0,
-                read: links_read + manifests_read,
-                damaged,
-            },
+            plan,
         };
         planner.plan_manifests();
         planner.plan_layers().await?;
-        planner.plan.needed = planner.needed.count();
+        planner.plan.result.needed = planner.needed.count();
         planner.plan_blobs().await?;
         planner.report_incomplete();
         planner.inventory.retain(&planner.plan.repositories);
@@ -154,18 +162,59 @@ impl RemovalPlan {
     pub(crate) fn object(&self, candidate: &Candidate) -> Option<GcObject> {
         let digest = candidate.digest.clone();
         let repository = || self.repositories.get(candidate.repository)?.name.clone();
-        Some(match candidate.kind {
-            RemovalKind::Data => GcObject::Data { digest },
-            RemovalKind::Layer => GcObject::Layer {
+        Some(match candidate.reason {
+            GarbageReason::Unreferenced => GcObject::Data { digest },
+            GarbageReason::UnreferencedInRepository => GcObject::Layer {
                 repository: repository()?,
                 digest,
             },
-            RemovalKind::Revision => GcObject::Revision {
+            GarbageReason::Untagged => GcObject::Revision {
                 repository: repository()?,
                 digest,
             },
         })
     }
+}
+
+/// All repositories, with their records and manifests.
+async fn read_views(
+    store: &dyn Driver,
+    inventory: &mut Inventory,
+    policy: &MarkPolicy<'_>,
+    extent: MarkExtent<'_>,
+) -> Result<Vec<RepositoryView>, CollectError> {
+    let (paths, mirrors) = (walk::repositories(store).await?, policy.mirrors);
+    let mut views = inventory.read_repositories(store, paths, mirrors).await?;
+    // After the tags: retention lists a tag before it removes it.
+    if policy.untagged || !RemovedTagList::paths(store).await?.is_empty() {
+        let records = HoldRecords::read(store).await?;
+        for view in &mut views {
+            records.add_to(view, &mut inventory.digests);
+            // Where untagged manifests stay anyway, an unreadable tag keeps no layers, and needs no warning.
+            if policy.untagged && !view.is_mirror {
+                view.unreadable.splice(..0, view.unreadable_tags.drain(..));
+            }
+        }
+    }
+    inventory.read_manifests(store, &mut views).await?;
+    let inventory = &*inventory;
+    let reads = side_by_side(views.iter_mut().map(|view| async move {
+        if let (MarkExtent::Survey { until }, true) = (extent, policy.untagged) {
+            keep_moved_since(store, view, &inventory.digests, until).await?;
+        }
+        inventory.mark_fetched(store, view).await
+    }));
+    reads.try_collect::<()>().await?;
+    Ok(views)
+}
+
+/// A manifest whose link is this new may be one that a client is pushing, with its content still to come.
+fn may_be_a_push(entry: &DamagedEntry, rules: &MarkRules) -> bool {
+    let is_new = |linked: SystemTime| {
+        let age = rules.now.duration_since(linked);
+        age.map_or(rules.depth == Depth::TopOnly, |age| age < PUSH_TIME)
+    };
+    matches!(entry.refusal, CollectRefusal::MissingManifest(_)) && entry.linked.is_some_and(is_new)
 }
 
 struct Planner<'a> {
@@ -196,7 +245,7 @@ impl Planner<'_> {
             let object =
                 object.filter(|_| modified.is_none_or(|time| Timestamp::from(time) <= until));
             let key = object.map(|object| object_key(&object, modified));
-            self.plan.keys.extend(key);
+            self.plan.result.keys.extend(key);
             return key.is_some();
         }
         if self.is_online() {
@@ -213,47 +262,39 @@ impl Planner<'_> {
                 return false;
             }
         }
-        let removals = match candidate.kind {
-            RemovalKind::Revision => &mut self.plan.revisions,
-            RemovalKind::Layer => &mut self.plan.layers,
-            RemovalKind::Data => &mut self.plan.blobs,
+        let removals = match candidate.reason {
+            GarbageReason::Untagged => &mut self.plan.revisions,
+            GarbageReason::UnreferencedInRepository => &mut self.plan.layers,
+            GarbageReason::Unreferenced => &mut self.plan.blobs,
         };
         let has_room = removals.len() < self.policy.limit;
         if has_room {
             removals.push(candidate);
         } else {
-            self.plan.has_more = true;
+            self.plan.result.has_more = true;
         }
         has_room
     }
 
     fn plan_manifests(&mut self) {
-        let mut removable = Vec::new();
-        for (repository, content) in self.plan.repositories.iter().enumerate() {
-            for (at, revision) in content.revisions.iter().enumerate() {
-                let is_kept = self.plan.kept[repository][at];
-                if is_kept {
+        for (repository, view) in Arc::clone(&self.plan.repositories).iter().enumerate() {
+            for (at, revision) in view.revisions.iter().enumerate() {
+                if self.plan.kept[repository][at] {
                     self.needed.add(revision.name);
+                    self.needed.add(revision.content);
+                    continue;
                 }
+                let is_removed = self.try_remove(Candidate {
+                    reason: GarbageReason::Untagged,
+                    repository,
+                    digest: self.inventory.digest(revision.name),
+                    modified: revision.modified,
+                    bytes: 0,
+                });
                 // Content under another digest goes after its link: requests for that digest do not name the link.
-                if is_kept || (self.is_online() && revision.content != revision.name) {
+                if !is_removed || (self.is_online() && revision.content != revision.name) {
                     self.needed.add(revision.content);
                 }
-                if !is_kept {
-                    let candidate = Candidate {
-                        kind: RemovalKind::Revision,
-                        repository,
-                        digest: self.inventory.digests.digest(revision.name),
-                        modified: revision.modified,
-                        bytes: 0,
-                    };
-                    removable.push((revision.content, candidate));
-                }
-            }
-        }
-        for (content, candidate) in removable {
-            if !self.try_remove(candidate) {
-                self.needed.add(content);
             }
         }
     }

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures::{StreamExt as _, stream};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_machine::GcObject;
-use roadstead_oci::{Algorithm, Digest};
-use roadstead_repository::walk::{self, TAGS, below, digest_path};
-use roadstead_repository::{CollectError, revision_link};
+use roadstead_oci::Digest;
+use roadstead_repository::walk::{self, TAGS, below, digest_path, revision_link, side_by_side};
+use roadstead_repository::{CollectError, read_index};
 use roadstead_storage_driver::{Driver, RemovalOutcome, StillAllowed, StorePath, layout};
 
 /// Tags whose entries are checked together, and tags read at a time.
@@ -110,32 +110,41 @@ impl TagIndexEntries {
         store: &dyn Driver,
         manifests: &ManifestsByRepository,
     ) -> Result<Self, CollectError> {
+        let mut reads = side_by_side(manifests.iter().map(|it| Self::read_one(store, it.0, it.1)));
+        let mut all = Self::default();
+        while let Some(found) = reads.try_next().await? {
+            all.by_manifest.extend(found.by_manifest);
+            all.orphaned.extend(found.orphaned);
+        }
+        Ok(all)
+    }
+
+    async fn read_one(
+        store: &dyn Driver,
+        repository: &StorePath,
+        digests: &BTreeSet<Digest>,
+    ) -> Result<Self, CollectError> {
         let mut found = Self::default();
-        for (repository, digests) in manifests {
-            let tags = walk::directories(store, &below(repository, TAGS)?).await?;
-            for tags in tags.chunks(CHUNK) {
-                let mut others = Vec::new();
-                let reads: Vec<_> = tags
-                    .iter()
-                    .map(|(_, tag)| walk::read_index(store, tag))
-                    .collect();
-                let mut reads = stream::iter(reads).buffered(CONCURRENT_READS).enumerate();
-                while let Some((at, listed)) = reads.next().await {
-                    let tag = &tags[at].1;
-                    let (removed, staying): (Vec<Digest>, Vec<Digest>) =
-                        listed?.into_iter().partition(|it| digests.contains(it));
-                    for digest in removed {
-                        let entry = index_entry(tag, &digest)?;
-                        let manifest = (repository.clone(), digest);
-                        found.by_manifest.entry(manifest).or_default().push(entry);
-                    }
-                    if !staying.is_empty() {
-                        others.push((tag.clone(), staying));
-                    }
+        let tags = walk::directories(store, &below(repository, TAGS)?).await?;
+        for tags in tags.chunks(CHUNK) {
+            let mut others = Vec::new();
+            let reads: Vec<_> = tags.iter().map(|(_, tag)| read_index(store, tag)).collect();
+            let mut reads = stream::iter(reads).buffered(CONCURRENT_READS).enumerate();
+            while let Some((at, listed)) = reads.next().await {
+                let tag = &tags[at].1;
+                let (removed, staying): (Vec<Digest>, Vec<Digest>) =
+                    listed?.into_iter().partition(|it| digests.contains(it));
+                for digest in removed {
+                    let entry = index_entry(tag, &digest)?;
+                    let manifest = (repository.clone(), digest);
+                    found.by_manifest.entry(manifest).or_default().push(entry);
                 }
-                let mut orphaned = orphaned(store, repository, others).await?;
-                found.orphaned.append(&mut orphaned);
+                if !staying.is_empty() {
+                    others.push((tag.clone(), staying));
+                }
             }
+            let mut orphaned = orphaned(store, repository, others).await?;
+            found.orphaned.append(&mut orphaned);
         }
         Ok(found)
     }
@@ -191,7 +200,7 @@ async fn orphaned(
 
 #[cfg(test)]
 mod tests {
-    use roadstead_oci::Name;
+    use roadstead_oci::{Algorithm, Name};
     use roadstead_storage_driver::{FileStore as _, MemoryDriver, Put};
 
     use super::*;

@@ -13,7 +13,6 @@ mod in_use;
 mod leftovers;
 mod node_settings;
 mod planner;
-mod presence;
 mod pushed_again;
 mod release;
 mod removal;

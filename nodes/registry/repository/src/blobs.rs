@@ -1,15 +1,10 @@
 //! Listing the stored blobs.
 
-use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_oci::{Algorithm, Digest};
-use roadstead_storage_driver::{Driver, ScanContent, ScannedEntry, StorePath, layout};
+use roadstead_storage_driver::{Driver, ScanContent, ScannedEntry, ScannedFile, StorePath, layout};
 
 use crate::refusal::CollectError;
 use crate::walk::{self, below};
-
-/// Directories listed at a time, of as many that are prepared together.
-const CONCURRENT_LISTINGS: usize = 8;
-const CHUNK: usize = 64;
 
 /// The directory of the blobs whose digests begin with the same two hex digits.
 #[derive(Debug)]
@@ -40,40 +35,23 @@ impl BlobDirectory {
             .is_some_and(|its| self.path < its)
     }
 
-    /// Its blobs with their sizes, sorted.
-    pub async fn blobs(&self, store: &dyn Driver) -> Result<Vec<(Digest, u64)>, CollectError> {
+    /// Its entries with their files. No registry wrote an entry whose name is no digest.
+    pub async fn entries(
+        &self,
+        store: &dyn Driver,
+    ) -> Result<Vec<(Digest, Option<ScannedFile>)>, CollectError> {
         let entries = store.scan(&self.path, "data", ScanContent::Nothing).await?;
-        let first_digits = Some(self.path.name());
-        let blobs = entries.into_iter().filter_map(|entry| {
-            let digest = Digest::from_parts(self.algorithm, &entry.name).ok()?;
-            (entry.name.get(..2) == first_digits).then_some((digest, entry.file?.size))
-        });
-        let mut blobs: Vec<_> = blobs.collect();
+        let named =
+            |it: ScannedEntry| Some((Digest::from_parts(self.algorithm, &it.name).ok()?, it.file));
+        Ok(entries.into_iter().filter_map(named).collect())
+    }
+
+    /// The blobs that requests find, with their sizes, sorted.
+    pub async fn blobs(&self, store: &dyn Driver) -> Result<Vec<(Digest, u64)>, CollectError> {
+        let entries = self.entries(store).await?.into_iter();
+        let own = entries.filter(|(digest, _)| digest.hex().get(..2) == Some(self.path.name()));
+        let mut blobs: Vec<_> = own.filter_map(|it| Some((it.0, it.1?.size))).collect();
         blobs.sort_unstable();
         Ok(blobs)
     }
-}
-
-/// Calls `found` for each entry of these directories.
-pub async fn list(
-    store: &dyn Driver,
-    shards: &[BlobDirectory],
-    mut found: impl FnMut(Algorithm, ScannedEntry) -> Result<(), CollectError> + Send,
-) -> Result<(), CollectError> {
-    for shards in shards.chunks(CHUNK) {
-        let listings: Vec<_> = shards
-            .iter()
-            .map(|BlobDirectory { algorithm, path }| async move {
-                let leaves = store.scan(path, "data", ScanContent::Nothing).await;
-                leaves.map(|leaves| (*algorithm, leaves))
-            })
-            .collect();
-        let mut listings = stream::iter(listings).buffered(CONCURRENT_LISTINGS);
-        while let Some((algorithm, leaves)) = listings.try_next().await? {
-            for leaf in leaves {
-                found(algorithm, leaf)?;
-            }
-        }
-    }
-    Ok(())
 }

@@ -57,18 +57,10 @@ impl DigestIds {
 }
 
 /// The hashes of one length, each once.
+#[derive(Default)]
 struct HashPool<const N: usize> {
     hashes: Vec<[u8; N]>,
     index: HashTable<u32>,
-}
-
-impl<const N: usize> Default for HashPool<N> {
-    fn default() -> Self {
-        Self {
-            hashes: Vec::new(),
-            index: HashTable::new(),
-        }
-    }
 }
 
 impl<const N: usize> HashPool<N> {
@@ -113,40 +105,23 @@ fn parse_hex<const N: usize>(hex: &str) -> [u8; N] {
     bytes
 }
 
-/// A set of digests, as one byte for each number.
-#[derive(Default)]
-pub struct DigestSet {
-    short: Vec<bool>,
-    long: Vec<bool>,
-    count: usize,
-}
+/// A set of digests, as one byte for each number of either algorithm.
+#[derive(Debug, Default)]
+pub struct DigestSet([Vec<bool>; 2]);
 
 impl DigestSet {
     pub fn add(&mut self, DigestId(id): DigestId) {
-        let at = (id & !LONG) as usize;
-        let of = if id & LONG == 0 {
-            &mut self.short
-        } else {
-            &mut self.long
-        };
-        if of.len() <= at {
-            of.resize(at + 1, false);
-        }
-        self.count += usize::from(!of[at]);
+        let (of, at) = (&mut self.0[usize::from(id >= LONG)], (id & !LONG) as usize);
+        of.resize(of.len().max(at + 1), false);
         of[at] = true;
     }
 
     pub fn contains(&self, DigestId(id): DigestId) -> bool {
-        let of = if id & LONG == 0 {
-            &self.short
-        } else {
-            &self.long
-        };
-        of.get((id & !LONG) as usize).copied().unwrap_or(false)
+        self.0[usize::from(id >= LONG)].get((id & !LONG) as usize) == Some(&true)
     }
 
     pub fn count(&self) -> usize {
-        self.count
+        self.0.iter().flatten().filter(|it| **it).count()
     }
 }
 

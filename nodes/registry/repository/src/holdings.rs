@@ -2,24 +2,20 @@
 
 use std::collections::{HashMap, HashSet};
 
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_machine::Timestamp;
-use roadstead_oci::{Digest, Name, Tag};
-use roadstead_storage_driver::{Driver, StoreError};
+use roadstead_oci::{Name, Tag};
+use roadstead_storage_driver::{Driver, StoreError, StorePath, layout};
 
-use crate::blobs::{self, BlobDirectory};
+use crate::blobs::BlobDirectory;
 use crate::digest_ids::{DigestId, DigestSet};
 use crate::fetched::{FetchRecord, FetchRecords};
-use crate::inventory::{Inventory, Scope};
-use crate::links::{self, LinkTarget};
+use crate::inventory::Inventory;
+use crate::links::LinkListing;
 use crate::mirrored::{CachedContent, CachedLink, CachedManifest, CachedRepository, MirrorScope};
-use crate::reachable::Repository;
-use crate::references::ManifestRefs;
 use crate::refusal::CollectError;
-use crate::walk::LAYERS;
-use crate::walk::below;
-
-/// Repositories whose links and records are read at a time.
-const CONCURRENT_READS: usize = 8;
+use crate::view::RepositoryView;
+use crate::walk::{self, repository_name, revision_link, side_by_side};
 
 /// All that a repository below a mirror holds.
 #[derive(Debug)]
@@ -149,31 +145,55 @@ impl Inventory {
         store: &dyn Driver,
         mirrors: &MirrorScope,
     ) -> Result<Vec<MirrorHoldings>, CollectError> {
-        let listing = self.read_repositories(store, Scope::OnlyMirrors(mirrors));
-        let (mut repositories, _links_read) = listing.await?;
-        self.read_manifests(store, &mut repositories).await?;
-        let mut all = Vec::with_capacity(repositories.len());
-        for repositories in repositories.chunks(CONCURRENT_READS) {
-            let mut reads = Vec::with_capacity(repositories.len());
-            for repository in repositories {
-                let Some(name) = &repository.name else {
-                    continue;
-                };
-                let known = self.known_layers(&repository.path);
-                let directory = below(&repository.path, LAYERS)?;
-                reads.push(async move {
-                    let layers = links::layers(store, &directory, &known).await?;
-                    let records = FetchRecords::read(store, name).await?;
-                    Ok::<_, CollectError>((repository, name, layers, records))
-                });
-            }
-            for (repository, name, layers, records) in futures::future::try_join_all(reads).await? {
-                self.remember_layers(&repository.path, layers.known);
-                let content = self.cached(name, repository, &layers.links);
-                all.push(self.holdings(store, repository, content, records).await?);
+        let mut paths = match mirrors {
+            MirrorScope::One(name) => vec![layout::repository(name)],
+            _ => walk::repositories(store).await?,
+        };
+        let name_of = |path: &StorePath| repository_name(path).parse::<Name>();
+        paths.retain(|path| name_of(path).is_ok_and(|name| mirrors.contains(&name)));
+        let mut views = self.read_repositories(store, paths, mirrors).await?;
+        self.read_manifests(store, &mut views).await?;
+        let mut listings = self.read_layers(store, &views).zip(stream::iter(&views));
+        let mut contents = Vec::new();
+        while let Some((layers, view)) = listings.next().await {
+            contents.push(self.cached(view, &layers?));
+        }
+        drop(listings);
+        let all = views.iter_mut().zip(contents);
+        let all = side_by_side(all.filter_map(|(view, it)| Some(self.holdings(store, view, it?))));
+        all.try_collect().await
+    }
+
+    /// Marks the manifests that a mirror has fetched. Damage to them does not matter: they can be fetched again.
+    pub async fn mark_fetched(
+        &self,
+        store: &dyn Driver,
+        view: &mut RepositoryView,
+    ) -> Result<(), CollectError> {
+        if let (true, Some(name)) = (view.is_mirror, view.name.clone()) {
+            self.take_fetched(store, &name, view).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the other records.
+    async fn take_fetched(
+        &self,
+        store: &dyn Driver,
+        name: &Name,
+        view: &mut RepositoryView,
+    ) -> Result<FetchRecords, CollectError> {
+        let mut records = FetchRecords::read(store, name).await?;
+        for revision in &mut view.revisions {
+            let record = FetchRecord::Manifest(self.digest(revision.name));
+            let linked = revision.modified.map(Timestamp::from);
+            revision.is_fetched = records.take(store, &record, linked).await?;
+            if revision.is_fetched && !view.unreadable.is_empty() {
+                let link = revision_link(&view.path, &self.digest(revision.name))?;
+                view.unreadable.retain(|it| it.path != link.as_str());
             }
         }
-        Ok(all)
+        Ok(records)
     }
 
     /// Adds the sizes to the content of mirrors, from a listing of all blobs.
@@ -194,94 +214,62 @@ impl Inventory {
             ..CachedContent::default()
         };
         let shards = BlobDirectory::all(store).await?;
-        blobs::list(store, &shards, |algorithm, leaf| {
-            content.blobs += 1;
-            let digest = Digest::from_parts(algorithm, &leaf.name).ok();
-            let id = digest.and_then(|digest| self.digests.find(&digest));
-            if let (Some(id), Some(file)) = (id.filter(|id| wanted.contains(*id)), leaf.file) {
-                content.sizes.insert(id, file.size);
+        let mut listings = side_by_side(shards.iter().map(|it| it.blobs(store)));
+        while let Some(blobs) = listings.try_next().await? {
+            content.blobs += blobs.len();
+            for (digest, size) in blobs {
+                let id = self.digests.find(&digest).filter(|id| wanted.contains(*id));
+                content.sizes.extend(id.map(|id| (id, size)));
             }
-            Ok(())
-        })
-        .await?;
+        }
         Ok(content)
     }
 
-    /// The digest of a number, until the next mark.
-    pub fn digest(&self, id: DigestId) -> Digest {
-        self.digests.digest(id)
-    }
-
-    fn cached(
-        &mut self,
-        name: &Name,
-        repository: &Repository,
-        layers: &[links::RepositoryLink],
-    ) -> CachedRepository {
-        let manifests = repository.revisions.iter().map(|revision| {
-            let refs = self.manifests.get(&revision.content);
-            CachedManifest {
-                link: CachedLink {
-                    name: revision.name,
-                    content: revision.content,
-                    written: revision.modified.map(Timestamp::from),
-                },
-                children: refs.map_or(&[][..], ManifestRefs::children).into(),
-            }
+    fn cached(&mut self, view: &RepositoryView, layers: &LinkListing) -> Option<CachedRepository> {
+        self.remember_layers(&view.path, layers);
+        let manifests = view.revisions.iter().map(|revision| CachedManifest {
+            link: CachedLink {
+                name: revision.name,
+                content: revision.content,
+                written: revision.modified.map(Timestamp::from),
+            },
+            children: self.refs(revision.content).children().into(),
         });
         let manifests = manifests.collect();
-        let layers = layers.iter().filter_map(|link| {
-            let name = self.digests.id(&link.name);
-            let content = match &link.target {
-                LinkTarget::Name => name,
-                LinkTarget::Other(content) => self.digests.id(content),
-                // Requests do not find these.
-                LinkTarget::Torn | LinkTarget::Missing => return None,
-            };
-            let written = link.modified.map(Timestamp::from);
+        let layers = layers.links.iter().filter_map(|link| {
             Some(CachedLink {
-                name,
-                content,
-                written,
+                name: self.digests.id(&link.name),
+                content: self.digests.id(link.content()?),
+                written: link.modified.map(Timestamp::from),
             })
         });
-        CachedRepository {
-            name: name.clone(),
+        Some(CachedRepository {
+            name: view.name.clone()?,
             manifests,
             layers: layers.collect(),
-        }
+        })
     }
 
     async fn holdings(
         &self,
         store: &dyn Driver,
-        repository: &Repository,
+        view: &mut RepositoryView,
         content: CachedRepository,
-        mut records: FetchRecords,
-    ) -> Result<MirrorHoldings, StoreError> {
-        let (mut fetched, mut linked) = (HashSet::new(), HashMap::<Digest, CachedLink>::new());
-        for CachedManifest { link, .. } in &content.manifests {
-            let digest = self.digests.digest(link.name);
-            let record = FetchRecord::Manifest(digest.clone());
-            if records.take(store, &record, link.written).await? {
-                fetched.insert(link.name);
-            }
-            linked.insert(digest, *link);
-        }
+    ) -> Result<MirrorHoldings, CollectError> {
+        let mut records = self.take_fetched(store, &content.name, view).await?;
+        let fetched = view.revisions.iter().filter(|it| it.is_fetched);
+        let mut fetched: HashSet<_> = fetched.map(|it| it.name).collect();
+        let manifests = content.manifests.iter();
+        let linked: HashMap<_, _> = manifests.map(|it| (it.link.name, it.link)).collect();
         for link in &content.layers {
-            let digest = self.digests.digest(link.name);
-            let is_manifest = linked.contains_key(&digest);
-            if records
-                .take(store, &FetchRecord::Layer(digest), None)
-                .await?
-                && !is_manifest
-            {
+            let record = FetchRecord::Layer(self.digest(link.name));
+            if records.take(store, &record, None).await? && !linked.contains_key(&link.name) {
                 fetched.insert(link.name);
             }
         }
         let mut other_tags = Vec::new();
-        for (tag, digest) in self.tags(&repository.path).iter() {
-            let Some(link) = linked.get(digest) else {
+        for (tag, digest) in view.tags.iter() {
+            let Some(link) = self.digests.find(digest).and_then(|id| linked.get(&id)) else {
                 continue;
             };
             let tag = tag.parse::<Tag>().ok();
@@ -298,8 +286,8 @@ impl Inventory {
                 other_tags.push((tag, link.name));
             }
         }
-        let revisions = repository.revisions.iter();
-        let damaged = revisions.filter(|revision| self.is_damaged(revision.content));
+        let revisions = view.revisions.iter();
+        let damaged = revisions.filter(|revision| self.damaged.contains_key(&revision.content));
         Ok(MirrorHoldings {
             content,
             fetched,

@@ -1,18 +1,18 @@
 //! Manifests that a tag or an index names although the repository has no link to them. The link may have been lost, or
-//! one digit of the name be wrong: so whatever the name may mean stays, and a push or a repair can complete the image.
+//! one digit of the name be wrong: so each manifest that the name could refer to stays, and a push or a repair can complete the image.
 
-use std::collections::HashSet;
+use std::sync::Arc;
 
+use futures::TryStreamExt as _;
 use roadstead_oci::Digest;
 use roadstead_storage_driver::{Driver, StorePath, layout};
 
 use crate::digest_ids::DigestId;
-use crate::inventory::{Inventory, revision_link};
-use crate::reachable::Repository;
-use crate::references::ManifestRefs;
+use crate::inventory::Inventory;
 use crate::refusal::{CollectError, CollectRefusal, DamagedEntry};
-use crate::walk::TAGS;
-use crate::walk::{self, below};
+use crate::tag_history::read_index;
+use crate::view::{Hold, RepositoryView};
+use crate::walk::{self, TAGS, below, revision_link, side_by_side};
 
 /// The halves of a digest. Two digests have one in common only if one is a damaged copy of the other.
 pub fn halves(digest: &Digest) -> [&str; 2] {
@@ -25,104 +25,92 @@ impl Inventory {
     pub async fn add_implied(
         &mut self,
         store: &dyn Driver,
-        repositories: &mut [Repository],
+        views: &mut [RepositoryView],
     ) -> Result<Vec<DamagedEntry>, CollectError> {
-        let mut damaged = Vec::new();
-        for repository in &mut *repositories {
-            let linked: HashSet<DigestId> = repository.revisions.iter().map(|it| it.name).collect();
-            let tags = self.tags(&repository.path);
-            for (tag, digest) in tags.iter() {
-                let id = self.digests.id(digest);
-                if linked.contains(&id) {
-                    continue;
-                }
-                repository.implied.tagged.push(id);
-                // In a cache of the CNCF registry, tags outlive their manifests. No manifest of a mirror is collected.
-                if !repository.is_mirror {
-                    let tag = below(&repository.path, &format!("{TAGS}/{tag}"))?;
-                    self.read_unread(store, vec![id]).await?;
-                    damaged.extend(self.keep_meant(store, repository, &tag, id).await?);
-                }
-            }
-            self.read_implied(store, repository, &linked).await?;
+        let mut unfinished: Vec<_> = views.iter_mut().collect();
+        while !unfinished.is_empty() {
+            unfinished.retain_mut(|view| self.find_implied(view));
+            let unread = self.unread(unfinished.iter().flat_map(|it| &it.implied.all).copied());
+            self.read_each(store, &unread).await?;
         }
-        self.keep_neighbours(repositories);
+        let kept = side_by_side(views.iter_mut().map(|it| self.keep_implied(store, it)));
+        kept.try_concat().await
+    }
+
+    /// Looks one level deeper. Returns whether it has found more.
+    fn find_implied(&self, view: &mut RepositoryView) -> bool {
+        let (linked, implied) = (view.linked(), &mut view.implied);
+        let before = implied.all.len();
+        let lacks = |id: &DigestId| !linked.contains(id);
+        implied.tagged = view.roots.tagged.iter().copied().filter(lacks).collect();
+        let pushed = view.revisions.iter().filter(|it| !it.is_fetched);
+        let parents = pushed.map(|it| it.content).chain(implied.all.clone());
+        let children = parents.flat_map(|id| self.refs(id).manifests());
+        implied.all.extend(children.copied().filter(lacks));
+        implied.all.extend(&implied.tagged);
+        implied.all.len() > before
+    }
+
+    /// The children of implied manifests stay, and so do their referrers in any repository.
+    async fn keep_implied(
+        &self,
+        store: &dyn Driver,
+        view: &mut RepositoryView,
+    ) -> Result<Vec<DamagedEntry>, CollectError> {
+        for id in &view.implied.all {
+            let has_tag = view.implied.tagged.contains(id);
+            let hold = if has_tag { Hold::Tagged } else { Hold::Damage };
+            let children = self.refs(*id).manifests().iter();
+            view.roots.held.extend(children.map(|child| (hold, *child)));
+            if !self.damaged.contains_key(id) {
+                view.roots.subjects.push((hold, *id));
+            }
+        }
+        let mut damaged = Vec::new();
+        for (tag, digest) in Arc::clone(&view.tags).iter() {
+            let id = self.digests.find(digest);
+            // In a cache of the CNCF registry, tags outlive their manifests. No manifest of a mirror is collected.
+            if let Some(id) = id.filter(|id| !view.is_mirror && view.implied.tagged.contains(id)) {
+                let tag = below(&view.path, &format!("{TAGS}/{tag}"))?;
+                damaged.extend(self.keep_candidates(store, view, &tag, id).await?);
+            }
+        }
         Ok(damaged)
     }
 
-    async fn read_implied(
-        &mut self,
-        store: &dyn Driver,
-        repository: &mut Repository,
-        linked: &HashSet<DigestId>,
-    ) -> Result<(), CollectError> {
-        let pushed = repository.revisions.iter().filter(|it| !it.is_fetched);
-        let mut parents: Vec<DigestId> = pushed.map(|it| it.content).collect();
-        let mut found = repository.implied.tagged.clone();
-        loop {
-            let refs = parents.iter().filter_map(|id| self.manifests.get(id));
-            found.extend(refs.flat_map(ManifestRefs::manifests));
-            found.retain(|id| !linked.contains(id) && repository.implied.all.insert(*id));
-            if found.is_empty() {
-                return Ok(());
-            }
-            parents = std::mem::take(&mut found);
-            self.read_unread(store, parents.clone()).await?;
-        }
-    }
-
-    /// The children of implied manifests count as tagged, and so do their referrers in any repository.
-    fn keep_neighbours(&self, repositories: &mut [Repository]) {
-        let all = repositories.iter().flat_map(|it| &it.implied.all).copied();
-        let stored: HashSet<DigestId> = all.filter(|id| !self.is_damaged(*id)).collect();
-        for repository in repositories {
-            let implied = repository.implied.all.iter();
-            let refs = implied.filter_map(|id| self.manifests.get(id));
-            let children = refs.flat_map(ManifestRefs::manifests);
-            repository.tagged.extend(children);
-            for revision in &repository.revisions {
-                let refs = self.manifests.get(&revision.content);
-                let mut subjects = refs.map_or(&[][..], ManifestRefs::subjects).iter();
-                if subjects.any(|id| stored.contains(id)) {
-                    repository.tagged.push(revision.name);
-                }
-            }
-        }
-    }
-
-    /// Keeps the manifests that a tag may mean if the store has none of its digest: those with a similar digest, or else
-    /// all that the tag ever had.
-    async fn keep_meant(
+    /// Keeps each manifest that a damaged tag could refer to: those with a similar digest, or else all that the tag ever had.
+    async fn keep_candidates(
         &self,
         store: &dyn Driver,
-        repository: &mut Repository,
+        view: &mut RepositoryView,
         tag: &StorePath,
         id: DigestId,
     ) -> Result<Option<DamagedEntry>, CollectError> {
         let (digest, link) = (self.digests.digest(id), below(tag, layout::CURRENT_LINK)?);
-        if self.is_damaged(id) {
+        if self.damaged.contains_key(&id) {
             let [first, second] = halves(&digest);
-            let names = repository.revisions.iter().map(|revision| revision.name);
+            let names = view.revisions.iter().map(|revision| revision.name);
             let similar = names.filter(|name| {
                 let other = self.digests.digest(*name);
                 let [other_first, other_second] = halves(&other);
                 first == other_first || second == other_second
             });
-            let mut meant: Vec<DigestId> = similar.collect();
-            if meant.is_empty() {
-                let history = walk::read_index(store, tag).await?;
-                meant.extend(history.iter().filter_map(|it| self.digests.find(it)));
+            let mut candidates: Vec<DigestId> = similar.collect();
+            if candidates.is_empty() {
+                let history = read_index(store, tag).await?;
+                candidates.extend(history.iter().filter_map(|it| self.digests.find(it)));
             }
-            repository.tagged.append(&mut meant);
+            let held = candidates.into_iter().map(|id| (Hold::Damage, id));
+            view.roots.held.extend(held);
         }
         // A push or a deletion may have come between the listings of manifests and tags.
-        let revision = [revision_link(&repository.path, &digest)?];
+        let revision = [revision_link(&view.path, &digest)?];
         let is_linked = store.which_exist(&revision).await? == [true];
         let is_dangling = !is_linked
             && walk::read_link(store, &link)
                 .await
                 .is_ok_and(|now| now.as_ref() == Some(&digest));
         let refusal = CollectRefusal::TagWithoutManifest(digest);
-        Ok(is_dangling.then(|| DamagedEntry::without_repair(link.to_string(), refusal)))
+        Ok(is_dangling.then(|| refusal.entry(&link)))
     }
 }

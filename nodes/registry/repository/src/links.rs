@@ -7,18 +7,17 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use bytes::Bytes;
-use futures::{StreamExt as _, stream};
+use futures::TryStreamExt as _;
 use roadstead_oci::{Algorithm, Digest};
 use roadstead_storage_driver::{
     Driver, ScanContent, ScannedEntry, ScannedFile, StoreError, StorePath, layout,
 };
 
 use crate::refusal::{CollectError, CollectRefusal};
-use crate::walk::{self, below};
+use crate::walk::{self, LAYERS, below, side_by_side};
 
-/// Links read by one call to the store, and concurrent calls.
+/// Links read by one call to the store.
 const BATCH: usize = 64;
-const CONCURRENT_BATCHES: usize = 8;
 
 /// A link to a manifest or a layer.
 #[derive(Debug, Clone)]
@@ -27,6 +26,17 @@ pub struct RepositoryLink {
     pub name: Digest,
     pub target: LinkTarget,
     pub modified: Option<SystemTime>,
+}
+
+impl RepositoryLink {
+    /// The digest under which the content is stored. `None` if requests do not find the link.
+    pub fn content(&self) -> Option<&Digest> {
+        match &self.target {
+            LinkTarget::Name => Some(&self.name),
+            LinkTarget::Other(content) => Some(content),
+            LinkTarget::Torn | LinkTarget::Missing => None,
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,12 +53,10 @@ pub enum LinkTarget {
 
 /// Links known to hold the digest in their path, as hashes of name, age and size.
 #[derive(Debug, Clone, Default)]
-pub struct KnownLinks(Arc<[u64]>);
-
-impl KnownLinks {
-    fn contains(&self, name: &str, file: &ScannedFile) -> bool {
-        self.0.binary_search(&fingerprint(name, file)).is_ok()
-    }
+pub struct KnownLinks {
+    fingerprints: Arc<[u64]>,
+    /// For a reader that needs only names: no link is read.
+    pub(crate) has_all: bool,
 }
 
 fn fingerprint(name: &str, file: &ScannedFile) -> u64 {
@@ -62,7 +70,7 @@ fn fingerprint(name: &str, file: &ScannedFile) -> u64 {
 pub struct LinkListing {
     pub links: Vec<RepositoryLink>,
     /// Manifests whose directory has no link, sorted.
-    pub(crate) emptied: Vec<Digest>,
+    pub emptied: Vec<Digest>,
     /// Targets of links whose names are of unsupported algorithms. Manifests may reference the content by those names.
     pub unsupported_targets: Vec<Digest>,
     pub known: KnownLinks,
@@ -90,10 +98,11 @@ pub async fn revisions(
 /// The links to layers. No manifest references an entry whose name is no digest.
 pub async fn layers(
     store: &dyn Driver,
-    directory: &StorePath,
-    known: &KnownLinks,
+    repository: &StorePath,
+    known: KnownLinks,
 ) -> Result<LinkListing, CollectError> {
-    let mut links = LinkReader::new(store, known);
+    let directory = &below(repository, LAYERS)?;
+    let mut links = LinkReader::new(store, &known);
     for entry in walk::entries(store, directory).await? {
         let Ok(algorithm) = entry.name.parse::<Algorithm>() else {
             if let (true, Ok(path)) = (entry.is_directory, directory.join(&entry.name)) {
@@ -138,18 +147,6 @@ struct LinkReader<'a> {
     fingerprints: Vec<u64>,
 }
 
-/// A link's position in a listing, and its path.
-type UnreadLink = (usize, StorePath);
-
-async fn contents<'a>(
-    store: &dyn Driver,
-    batch: &'a [UnreadLink],
-) -> Result<(&'a [UnreadLink], Vec<Result<Bytes, StoreError>>), StoreError> {
-    let paths: Vec<StorePath> = batch.iter().map(|(_, path)| path.clone()).collect();
-    let contents = store.get_each(&paths, layout::LINK_LIMIT).await?;
-    Ok((batch, contents))
-}
-
 impl<'a> LinkReader<'a> {
     fn new(store: &'a dyn Driver, known: &'a KnownLinks) -> Self {
         Self {
@@ -163,7 +160,7 @@ impl<'a> LinkReader<'a> {
     fn finish(mut self) -> LinkListing {
         self.fingerprints.sort_unstable();
         self.listing.emptied.sort_unstable();
-        self.listing.known = KnownLinks(self.fingerprints.into());
+        self.listing.known.fingerprints = self.fingerprints.into();
         let links = &mut self.listing.links;
         links.sort_unstable_by(|one, other| one.name.cmp(&other.name));
         self.listing
@@ -176,59 +173,37 @@ impl<'a> LinkReader<'a> {
         algorithm: Algorithm,
     ) -> Result<Vec<ScannedEntry>, CollectError> {
         let name = move |hex: &str| Some(Bytes::from(format!("{algorithm}:{hex}")));
-        let read = if self.known.0.is_empty() {
-            ScanContent::Unless(layout::LINK_LIMIT, &name)
-        } else {
-            ScanContent::Nothing
-        };
-        let mut leaves = self.store.scan(path, "link", read).await?;
-        if matches!(read, ScanContent::Nothing) {
-            self.read_unknown(path, algorithm, &mut leaves).await?;
-        } else {
+        let (store, known) = (self.store, self.known);
+        if known.fingerprints.is_empty() && !known.has_all {
+            let read = ScanContent::Unless(layout::LINK_LIMIT, &name);
+            let leaves = store.scan(path, "link", read).await?;
             self.listing.read += leaves.iter().filter(|leaf| leaf.file.is_some()).count() as u64;
+            return Ok(leaves);
         }
-        Ok(leaves)
-    }
-
-    async fn read_unknown(
-        &mut self,
-        path: &StorePath,
-        algorithm: Algorithm,
-        leaves: &mut [ScannedEntry],
-    ) -> Result<(), CollectError> {
-        let mut unknown = Vec::new();
-        for (at, leaf) in leaves.iter_mut().enumerate() {
-            match &mut leaf.file {
-                Some(file) if self.known.contains(&leaf.name, file) => {
-                    let name = format!("{algorithm}:{}", leaf.name);
-                    file.content = Some(name.into());
-                }
-                Some(_) => unknown.push((at, below(path, &format!("{}/link", leaf.name))?)),
-                None => {}
+        let mut leaves = store.scan(path, "link", ScanContent::Nothing).await?;
+        let (mut unknown, mut paths) = (Vec::new(), Vec::new());
+        for leaf in &mut leaves {
+            let Some(file) = &mut leaf.file else { continue };
+            let fingerprint = fingerprint(&leaf.name, file);
+            if known.has_all || known.fingerprints.binary_search(&fingerprint).is_ok() {
+                file.content = name(&leaf.name);
+            } else {
+                paths.push(below(path, &format!("{}/link", leaf.name))?);
+                unknown.push(&mut leaf.file);
             }
         }
         self.listing.read += unknown.len() as u64;
-        let reads: Vec<_> = unknown
-            .chunks(BATCH)
-            .map(|batch| contents(self.store, batch))
-            .collect();
-        let mut batches = stream::iter(reads).buffer_unordered(CONCURRENT_BATCHES);
-        while let Some(batch) = batches.next().await {
-            let (batch, contents) = batch?;
-            for (&(at, _), content) in batch.iter().zip(contents) {
-                match content {
-                    Ok(content) => {
-                        if let Some(file) = &mut leaves[at].file {
-                            file.content = Some(content);
-                        }
-                    }
-                    Err(StoreError::TooLarge { .. }) => {}
-                    Err(StoreError::NotFound(_)) => leaves[at].file = None,
-                    Err(error) => return Err(error.into()),
-                }
+        let batches = paths.chunks(BATCH);
+        let contents = side_by_side(batches.map(|it| store.get_each(it, layout::LINK_LIMIT)));
+        for (content, file) in contents.try_concat().await?.into_iter().zip(unknown) {
+            match (content, file) {
+                (Ok(content), Some(file)) => file.content = Some(content),
+                (Ok(_) | Err(StoreError::TooLarge { .. }), _) => {}
+                (Err(StoreError::NotFound(_)), file) => *file = None,
+                (Err(error), _) => return Err(error.into()),
             }
         }
-        Ok(())
+        Ok(leaves)
     }
 
     async fn add_revision(

@@ -1,17 +1,14 @@
-//! Whether a manifest is in any repository, without a mark: its signatures may be in a repository of their own.
+//! The manifests of all repositories, for a reader of one: the subject of a signature may be in another.
 
-use futures::future::try_join_all;
-use roadstead_oci::{Algorithm, Digest};
-use roadstead_storage_driver::{Driver, ScanContent, StoreError, StorePath};
+use futures::TryStreamExt as _;
+use roadstead_oci::Digest;
+use roadstead_storage_driver::{Driver, StoreError};
 use tokio::sync::OnceCell;
 
-use crate::inventory::misnamed_revisions;
+use crate::links::KnownLinks;
+use crate::listing::Listing;
 use crate::refusal::CollectError;
-use crate::walk::REVISIONS;
-use crate::walk::{self, below};
-
-/// Repositories listed at a time.
-const CONCURRENT_LISTINGS: usize = 8;
+use crate::walk::{self, side_by_side};
 
 /// Lists the manifests of all repositories at the first question. It keeps eight bytes of each: two that collide keep
 /// a signature for too long.
@@ -43,31 +40,17 @@ fn key(hex: &str) -> Option<u64> {
 }
 
 async fn sorted_keys(store: &dyn Driver) -> Result<Vec<u64>, CollectError> {
-    let mut keys = Vec::new();
-    for repositories in walk::repositories(store).await?.chunks(CONCURRENT_LISTINGS) {
-        let listings = try_join_all(repositories.iter().map(|it| keys_in(store, it)));
-        keys.extend(listings.await?.into_iter().flatten());
+    let (paths, mut keys) = (walk::repositories(store).await?, Vec::new());
+    let mut all = KnownLinks::default();
+    all.has_all = true;
+    let mut listings = side_by_side(
+        paths
+            .iter()
+            .map(|it| Listing::of_manifests(store, it, &all)),
+    );
+    while let Some(Listing { revisions, .. }) = listings.try_next().await? {
+        keys.extend(revisions.links.iter().filter_map(|it| key(it.name.hex())));
     }
     keys.sort_unstable();
-    Ok(keys)
-}
-
-async fn keys_in(store: &dyn Driver, repository: &StorePath) -> Result<Vec<u64>, CollectError> {
-    let mut keys = Vec::new();
-    for algorithm in Algorithm::ALL {
-        let directory = below(repository, &format!("{REVISIONS}/{algorithm}"))?;
-        let entries = store.scan(&directory, "link", ScanContent::Nothing).await?;
-        keys.extend(
-            entries
-                .iter()
-                .filter_map(|it| it.file.as_ref().and_then(|_| key(&it.name))),
-        );
-    }
-    if keys.is_empty()
-        && let Some(found) = walk::misnamed(store, repository, REVISIONS).await?
-    {
-        let links = misnamed_revisions(store, repository, &found).await?.links;
-        keys.extend(links.iter().filter_map(|it| key(it.name.hex())));
-    }
     Ok(keys)
 }

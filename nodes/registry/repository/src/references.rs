@@ -1,21 +1,16 @@
 //! The digests that manifests reference, as numbers.
 
-use std::collections::HashMap;
-
 use roadstead_oci::References;
 
 use crate::digest_ids::{DigestId, DigestIds};
 
 /// The references of one manifest: blobs, then child manifests, then subjects, which the manifest does not keep alive.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct ManifestRefs {
     ids: Box<[DigestId]>,
     manifests_at: usize,
     subjects_at: usize,
 }
-
-/// By the digest of a manifest's content.
-pub type RefsByManifest = HashMap<DigestId, ManifestRefs>;
 
 impl ManifestRefs {
     pub fn new(references: &References, digests: &mut DigestIds) -> Self {

@@ -1,9 +1,10 @@
 //! Reasons for leaving a store, or a repository, uncollected: content that could reference anything.
 
 use std::fmt;
+use std::time::SystemTime;
 
 use roadstead_oci::Digest;
-use roadstead_storage_driver::{Put, StoreError, StorePath};
+use roadstead_storage_driver::{Put, StoreError};
 
 /// A collection ended without removing anything more.
 #[derive(Debug, thiserror::Error)]
@@ -16,6 +17,16 @@ pub enum CollectError {
     },
     #[error(transparent)]
     Store(#[from] StoreError),
+}
+
+impl CollectError {
+    /// For a reader that goes on after a refusal.
+    pub fn into_entry(self) -> Result<DamagedEntry, StoreError> {
+        match self {
+            Self::Refused { path, refusal } => Ok(refusal.entry(&path)),
+            Self::Store(error) => Err(error),
+        }
+    }
 }
 
 /// Content that cannot be read, and could reference anything.
@@ -63,14 +74,20 @@ pub enum CollectRefusal {
 }
 
 impl CollectRefusal {
-    pub fn at(self, path: &StorePath) -> CollectError {
-        self.at_text(path.to_string())
+    pub fn at(self, path: &impl ToString) -> CollectError {
+        CollectError::Refused {
+            path: path.to_string(),
+            refusal: self,
+        }
     }
 
-    pub fn at_text(self, path: String) -> CollectError {
-        CollectError::Refused {
-            path,
+    /// As [`at`](Self::at), where the collection goes on.
+    pub fn entry(self, path: &impl ToString) -> DamagedEntry {
+        DamagedEntry {
+            path: path.to_string(),
             refusal: self,
+            repair: None,
+            linked: None,
         }
     }
 
@@ -122,16 +139,8 @@ pub struct DamagedEntry {
     pub refusal: CollectRefusal,
     /// Repairs the entry when written under a lease. Without a repair, what it may reference stays.
     pub repair: Option<Put>,
-}
-
-impl DamagedEntry {
-    pub fn without_repair(path: String, refusal: CollectRefusal) -> Self {
-        Self {
-            path,
-            refusal,
-            repair: None,
-        }
-    }
+    /// The time of the manifest's link, if it is known.
+    pub linked: Option<SystemTime>,
 }
 
 impl fmt::Display for DamagedEntry {
@@ -140,6 +149,7 @@ impl fmt::Display for DamagedEntry {
             path,
             refusal,
             repair,
+            ..
         } = self;
         write!(f, "{path}: {refusal}")?;
         if repair.is_none() {

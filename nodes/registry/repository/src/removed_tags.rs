@@ -156,10 +156,6 @@ pub async fn removed_tags(store: &dyn Driver) -> Result<Vec<RemovedTagList>, Col
     Ok(lists)
 }
 
-pub async fn are_listed(store: &dyn Driver) -> Result<bool, StoreError> {
-    Ok(!RemovedTagList::paths(store).await?.is_empty())
-}
-
 /// A name that no path can hold is an error: its file may keep images.
 pub(crate) async fn files_in(
     store: &dyn Driver,

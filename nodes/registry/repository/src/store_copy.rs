@@ -13,7 +13,6 @@ use roadstead_machine::Timestamp;
 use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{Driver, StoreError, StorePath};
 
-use crate::reachable::Repository;
 use crate::removed_tags::{new_file_in, store_time};
 
 const HEADER: &str = "roadstead copy 1 ";
@@ -125,19 +124,6 @@ impl CopyRecord {
             written,
             last: StoreCopy { from, to },
         })
-    }
-}
-
-impl Repository {
-    /// A link that a copy has written was not pushed again.
-    pub(crate) fn release_copied(&mut self, copy: StoreCopy) {
-        for revision in &self.revisions {
-            if let Some(written) = revision.modified.filter(|it| copy.contains((*it).into()))
-                && let Some(released) = self.released.get_mut(&revision.name)
-            {
-                *released = written.max(*released);
-            }
-        }
     }
 }
 

@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_storage_driver::{
-    DirectoryEntry, Driver, Optional as _, ScanContent, StoreError, layout,
+    DirectoryEntry, Driver, Optional as _, ScanContent, StoreError, StorePath, layout,
 };
 
 /// A tag that has its link. A damaged one is reported too, and the caller decides about it.
@@ -30,8 +30,15 @@ impl TagEntry {
 
 /// All tags of a repository, in no order.
 pub async fn read_tags(store: &dyn Driver, name: &Name) -> Result<Vec<TagEntry>, StoreError> {
-    let (directory, read) = (layout::tags(name), ScanContent::All(layout::LINK_LIMIT));
-    let entries = store.scan(&directory, layout::CURRENT_LINK, read).await?;
+    tags_in(store, &layout::tags(name)).await
+}
+
+pub(crate) async fn tags_in(
+    store: &dyn Driver,
+    tags: &StorePath,
+) -> Result<Vec<TagEntry>, StoreError> {
+    let read = ScanContent::All(layout::LINK_LIMIT);
+    let entries = store.scan(tags, layout::CURRENT_LINK, read).await?;
     let tags = entries.into_iter().filter_map(|entry| {
         let file = entry.file?;
         Some(TagEntry {

@@ -4,8 +4,9 @@
 //! A repository is any directory with a repository's content. Its name may be invalid here, as `MyCompany.com/app`,
 //! which other registries accepted: its images stay.
 
+use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use roadstead_oci::{Algorithm, Digest};
+use roadstead_oci::Digest;
 use roadstead_storage_driver::{
     DirectoryEntry, Driver, Optional as _, StoreError, StorePath, layout,
 };
@@ -69,7 +70,7 @@ pub async fn directory(
         (Ok(path), false) => check_file(store, &path).await.map(|()| None),
         (Err(_), true) if name != LOST_AND_FOUND => {
             let path = format!("{parent}/{}", name.escape_debug());
-            Err(CollectRefusal::UnknownName.at_text(path))
+            Err(CollectRefusal::UnknownName.at(&path))
         }
         (Err(_), _) => Ok(None),
     }
@@ -124,7 +125,7 @@ pub async fn directory_exists(
 pub fn below(directory: &StorePath, rest: &str) -> Result<StorePath, CollectError> {
     let path = directory.join(rest);
     path.map_err(|_invalid| {
-        CollectRefusal::UnknownName.at_text(format!("{directory}/{}", rest.escape_debug()))
+        CollectRefusal::UnknownName.at(&format!("{directory}/{}", rest.escape_debug()))
     })
 }
 
@@ -163,20 +164,6 @@ pub(crate) async fn check_file(store: &dyn Driver, path: &StorePath) -> Result<(
         .ok_or_else(|| CollectRefusal::DanglingPath.at(path))
 }
 
-/// The manifests in a tag's index.
-pub async fn read_index(store: &dyn Driver, tag: &StorePath) -> Result<Vec<Digest>, CollectError> {
-    let (index, mut found) = (below(tag, layout::INDEXES)?, Vec::new());
-    for algorithm in entries(store, &index).await? {
-        let Ok(algorithm) = algorithm.name.parse::<Algorithm>() else {
-            continue;
-        };
-        let entries = entries(store, &below(&index, algorithm.as_str())?).await?;
-        let digests = entries.iter();
-        found.extend(digests.filter_map(|it| Digest::from_parts(algorithm, &it.name).ok()));
-    }
-    Ok(found)
-}
-
 /// Directories of a repository.
 pub const LAYERS: &str = "_layers";
 pub const REVISIONS: &str = "_manifests/revisions";
@@ -192,4 +179,16 @@ pub fn repository_name(repository: &StorePath) -> &str {
 /// The directory of a digest below `parent`: `<parent>/sha256/<hex>`.
 pub fn digest_path(parent: &str, digest: &Digest) -> String {
     format!("{parent}/{}/{}", digest.algorithm(), digest.hex())
+}
+
+pub fn revision_link(repository: &StorePath, digest: &Digest) -> Result<StorePath, CollectError> {
+    let directory = below(repository, &digest_path(REVISIONS, digest))?;
+    Ok(layout::link_in(&directory))
+}
+
+/// Runs a few reads at a time, and yields their results in order. Each may hold the listing of a large repository.
+pub fn side_by_side<'a, F: Future<Output: Send> + Send + 'a>(
+    reads: impl Iterator<Item = F> + Send + 'a,
+) -> BoxStream<'a, F::Output> {
+    stream::iter(reads).buffered(8).boxed()
 }

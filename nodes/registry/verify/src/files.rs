@@ -75,7 +75,7 @@ pub struct ScheduledRun {
 impl ScheduledRun {
     /// Continues the unfinished run, or begins one if it is due.
     pub async fn due(store: &dyn Driver, interval: Duration) -> Result<Option<Self>, StoreError> {
-        let now = unix_seconds(roadstead_garbage::store_time(store).await?);
+        let now = unix_seconds(roadstead_repository::store_time(store).await?);
         match RUN.load_lenient(store).await? {
             Some(last) if !last.is_finished => return Ok(Some(last)),
             // A time in the future comes from a clock that was wrong.

@@ -1,12 +1,10 @@
 //! The sizes of all blobs, from listings: a request for each reference would take a bucket a thousand times as many.
 
-use futures::{StreamExt as _, TryStreamExt as _, stream};
-use roadstead_garbage::{BlobDirectory, CollectError};
+use futures::TryStreamExt as _;
 use roadstead_oci::Digest;
+use roadstead_repository::walk::side_by_side;
+use roadstead_repository::{BlobDirectory, CollectError};
 use roadstead_storage_driver::Driver;
-
-/// Directories listed at a time.
-const CONCURRENT_LISTINGS: usize = 8;
 
 /// The first 128 bits of a digest, as two numbers: one number would be padded.
 type DigestPrefix = [u64; 2];
@@ -18,8 +16,7 @@ pub(crate) struct BlobSizes(Vec<(DigestPrefix, u64)>);
 impl BlobSizes {
     pub(crate) async fn list(store: &dyn Driver) -> Result<Self, CollectError> {
         let directories = BlobDirectory::all(store).await?;
-        let listings: Vec<_> = directories.iter().map(|it| it.blobs(store)).collect();
-        let mut listings = stream::iter(listings).buffered(CONCURRENT_LISTINGS);
+        let mut listings = side_by_side(directories.iter().map(|it| it.blobs(store)));
         let mut sizes = Vec::new();
         while let Some(blobs) = listings.try_next().await? {
             sizes.extend(blobs.iter().map(|(digest, size)| (prefix(digest), *size)));

@@ -1,6 +1,7 @@
 //! The manifest that a tag with a damaged link stood for.
 
-use roadstead_oci::{Algorithm, Digest, Name, Tag};
+use roadstead_oci::{Digest, Name, Tag};
+use roadstead_repository::read_index;
 use roadstead_storage_driver::{Driver, StoreError, layout};
 
 /// Digests of different content differ in more hex digits than this: finding content for the other 48 is infeasible.
@@ -26,25 +27,14 @@ pub async fn intended_target(
             return Ok(None);
         }
     }
-    let history = history(store, name, tag).await?;
+    let history = read_index(store, &layout::tag(name, tag)).await;
+    let history = history.or_else(|error| error.into_entry().map(|_damaged| Vec::new()))?;
     let is_near = |other: &&Digest| current.is_some_and(|current| is_near(current, other));
     let near = history.iter().chain(pushed).find(is_near);
     Ok(match (near, history.as_slice()) {
         (Some(near), _) | (None, [near]) => Some(near.clone()),
         (None, _) => None,
     })
-}
-
-/// The manifests that the tag ever pointed to.
-async fn history(store: &dyn Driver, name: &Name, tag: &Tag) -> Result<Vec<Digest>, StoreError> {
-    let mut found = Vec::new();
-    for algorithm in Algorithm::ALL {
-        let directory = layout::tag_indexes(name, tag).join(algorithm.as_str())?;
-        for entry in store.list_or_empty(&directory).await? {
-            found.extend(Digest::from_parts(algorithm, &entry.name).ok());
-        }
-    }
-    Ok(found)
 }
 
 fn is_near(one: &Digest, other: &Digest) -> bool {

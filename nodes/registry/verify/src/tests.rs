@@ -2,8 +2,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use roadstead_config::Config;
-use roadstead_garbage::MirrorScope;
 use roadstead_oci::{Algorithm, Digest, Name};
+use roadstead_repository::MirrorScope;
 use roadstead_storage_driver::{
     Driver, DriverCall, Intercepted, Interceptor, MemoryDriver, Operation, Put, StoreError,
     StorePath, layout,

@@ -7,11 +7,13 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::{StreamExt as _, stream};
+use futures::StreamExt as _;
 use parking_lot::Mutex;
 use roadstead_config::{Config, DriverKind, ValidationSettings};
-use roadstead_garbage::{CollectError, MirrorScope, StoredRepository};
 use roadstead_oci::{Digest, Name};
+use roadstead_repository::links::LinkTarget;
+use roadstead_repository::walk::{self, side_by_side};
+use roadstead_repository::{CollectError, MirrorScope, StoredRepository};
 use roadstead_storage_driver::{
     Driver, Optional as _, RateBudget, RateLimit, RateLimitedDriver, StoreError, StorePath, layout,
 };
@@ -24,9 +26,6 @@ use crate::sizes::BlobSizes;
 use hashing::HashPass;
 use structure::RepositoryCheck;
 
-/// Repositories checked at a time, of as many that are prepared together.
-const CONCURRENT_CHECKS: usize = 8;
-const CHUNK: usize = 256;
 /// The pause before the second check of a repository, in which pushes and deletions end that the first one saw half done.
 const RECHECK_AFTER: Duration = Duration::from_secs(1);
 /// From so many cases on, damage to most of the content is taken for a failure of the storage as a whole.
@@ -206,7 +205,7 @@ impl StoreVerifier {
 
     async fn check_structure(&self, report: &mut VerifyReport) -> Result<(), VerifyError> {
         let sizes = BlobSizes::list(&*self.store).await?;
-        let directories = StoredRepository::directories(&*self.store).await?;
+        let directories = walk::repositories(&*self.store).await?;
         (report.blobs, report.repositories) = (sizes.count(), directories.len());
         if self.has_disks
             && sizes.count() > 0
@@ -216,41 +215,35 @@ impl StoreVerifier {
             return Err(VerifyError::NotMounted("repositories"));
         }
         let (mut missing, mut images) = (HashSet::new(), 0);
-        for directories in directories.chunks(CHUNK) {
-            let checks: Vec<_> = directories
-                .iter()
-                .map(|it| self.check_twice(it, &sizes))
-                .collect();
-            let mut checks = stream::iter(checks).buffered(CONCURRENT_CHECKS);
-            for directory in directories {
-                let checked = match checks.next().await {
-                    Some(Err(error @ (VerifyError::Store(_) | VerifyError::Unreadable(_)))) => {
-                        self.unchecked(format!("{directory}: {error}"))?;
-                        continue;
-                    }
-                    Some(checked) => checked?,
-                    None => break,
-                };
-                report.tags += checked.tags;
-                report.manifests += checked.manifests;
-                for finding in checked.findings {
-                    images += finding.images.len();
-                    if finding.ownership == Ownership::Known
-                        && matches!(
-                            finding.kind,
-                            DamageKind::MissingBlob | DamageKind::MissingManifest
-                        )
-                    {
-                        missing.insert(finding.digest.clone());
-                    }
-                    report.findings.push(finding);
+        let mut checks = side_by_side(directories.iter().map(|it| self.check_twice(it, &sizes)));
+        for directory in &directories {
+            let checked = match checks.next().await {
+                Some(Err(error @ (VerifyError::Store(_) | VerifyError::Unreadable(_)))) => {
+                    self.unchecked(format!("{directory}: {error}"))?;
+                    continue;
                 }
-                Self::refuse_mass_loss(missing.len(), &sizes)?;
-                if images > MOST_IMAGES {
-                    return self.unchecked(format!(
-                        "the repositories after {directory}: too many findings"
-                    ));
+                Some(checked) => checked?,
+                None => break,
+            };
+            report.tags += checked.tags;
+            report.manifests += checked.manifests;
+            for finding in checked.findings {
+                images += finding.images.len();
+                if finding.ownership == Ownership::Known
+                    && matches!(
+                        finding.kind,
+                        DamageKind::MissingBlob | DamageKind::MissingManifest
+                    )
+                {
+                    missing.insert(finding.digest.clone());
                 }
+                report.findings.push(finding);
+            }
+            Self::refuse_mass_loss(missing.len(), &sizes)?;
+            if images > MOST_IMAGES {
+                return self.unchecked(format!(
+                    "the repositories after {directory}: too many findings"
+                ));
             }
         }
         Box::pin(self.name_owners(&directories, &mut report.findings)).await;
@@ -275,11 +268,11 @@ impl StoreVerifier {
                 return;
             }
             // The check has reported the repositories that cannot be read.
-            let Ok(stored) = StoredRepository::read_without_tags(&*self.store, directory).await
-            else {
+            let Ok(stored) = StoredRepository::read(&*self.store, directory).await else {
                 continue;
             };
-            let links = stored.manifests.iter().chain(&stored.layers);
+            let links = stored.manifests.links.iter().chain(&stored.layers.links);
+            let links = links.filter(|link| link.target != LinkTarget::Missing);
             for finding in links.filter_map(|link| wanted.remove(&link.name)).flatten() {
                 finding.ownership = Ownership::Other(stored.name.clone());
             }
@@ -327,7 +320,7 @@ impl StoreVerifier {
         let findings = Box::pin(RepositoryCheck::new(self, sizes, &stored).run()).await?;
         Ok(VerifyReport {
             tags: stored.tags.len(),
-            manifests: stored.manifests.len(),
+            manifests: stored.manifests.links.len(),
             findings,
             ..VerifyReport::default()
         })

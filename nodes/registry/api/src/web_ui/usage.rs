@@ -13,9 +13,11 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) async fn usage(api: &Api, viewer: Viewer, frame: &Frame) -> String {
     let counter = Arc::clone(&api.registry.browser.counter);
+    let mirrors = Arc::clone(&api.registry.content.backend.mirrored);
     let audience = viewer.audience();
     let count = async move {
-        let (usage, untagged) = (counter.count().await?, counter.count_untagged().await?);
+        let usage = counter.count().await?;
+        let untagged = counter.count_untagged(&mirrors).await?;
         let objects = usage.total.manifests + usage.total.tags;
         let summary = SpaceSummary::of(&usage, &untagged, ROWS, |it| viewer.may_read(Some(it)));
         Ok((summary, objects))

@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use futures::future::try_join_all;
 use roadstead_oci::Name;
+use roadstead_repository::{Hold, MirrorScope};
 
 use super::UsageCounter;
-use super::untagged::{ImageHolds, UntaggedImage, UntaggedState, untagged_images};
 use crate::catalog::RepositoryNames;
 use crate::error::RegistryError;
-use crate::manifest_graph::RepositoryGraph;
+use crate::images::{ImageReader, UntaggedImage};
 use crate::usage_report::ContentId;
 
 /// Bytes that no tagged image needs. Shared content counts for the first of these that has it.
@@ -26,23 +27,14 @@ pub struct UntaggedReport {
     pub repositories: BTreeMap<Name, UntaggedBytes>,
 }
 
-/// The strongest first.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum KeptAs {
-    Tagged,
-    Restorable,
-    InUse,
-    Untagged,
-}
-
 #[derive(Default)]
-struct KeptContent(HashMap<ContentId, (KeptAs, u64)>);
+struct KeptContent(HashMap<ContentId, (Hold, u64)>);
 
 impl KeptContent {
-    fn add(&mut self, content: &[(ContentId, u64)], kept: KeptAs) {
+    fn add(&mut self, content: &[(ContentId, u64)], kept: Hold) {
         for (id, bytes) in content {
             let (strongest, _) = self.0.entry(*id).or_insert((kept, *bytes));
-            *strongest = kept.min(*strongest);
+            *strongest = kept.max(*strongest);
         }
     }
 
@@ -50,10 +42,10 @@ impl KeptContent {
         let mut sum = UntaggedBytes::default();
         for (kept, bytes) in self.0.values() {
             match kept {
-                KeptAs::Tagged => {}
-                KeptAs::Restorable => sum.restorable += bytes,
-                KeptAs::InUse => sum.in_use += bytes,
-                KeptAs::Untagged => sum.untagged += bytes,
+                Hold::Tagged | Hold::Attached => {}
+                Hold::Restorable(_) => sum.restorable += bytes,
+                Hold::InUse(_) => sum.in_use += bytes,
+                _ => sum.untagged += bytes,
             }
         }
         sum
@@ -62,39 +54,42 @@ impl KeptContent {
 
 impl UsageCounter {
     /// To be called after [`count`](Self::count), which reads the sizes.
-    pub async fn count_untagged(&self) -> Result<UntaggedReport, RegistryError> {
-        let holds = ImageHolds::read(&*self.store).await?;
+    pub async fn count_untagged(
+        &self,
+        mirrors: &MirrorScope,
+    ) -> Result<UntaggedReport, RegistryError> {
+        let reader = ImageReader::new(&self.store, &self.reader, mirrors);
         let (mut report, mut total) = (UntaggedReport::default(), KeptContent::default());
         let mut names = RepositoryNames::new(None, "");
-        while let Some(name) = names.next(&*self.store, &self.scope).await? {
-            let graph = RepositoryGraph::read_whole(&*self.store, &self.reader, &name).await?;
-            let states = holds.states(&*self.store, &name, &graph).await?;
-            let mut own = KeptContent::default();
-            for digest in graph.pushed.keys() {
-                let kept = match states.get(digest) {
-                    None | Some(UntaggedState::Attached) => KeptAs::Tagged,
-                    Some(UntaggedState::Restorable(_)) => KeptAs::Restorable,
-                    Some(UntaggedState::InUse(_)) => KeptAs::InUse,
-                    Some(UntaggedState::Released | UntaggedState::Unused) => KeptAs::Untagged,
-                };
-                let content = self.content_of(digest, &HashMap::new()).await?;
-                own.add(&content, kept);
-                total.add(&content, kept);
+        while let Some(batch) = names.next_batch(&*self.store, &self.scope).await? {
+            let read = try_join_all(batch.iter().map(|name| reader.read(name))).await?;
+            for (name, images) in batch.into_iter().zip(read) {
+                let mut own = KeptContent::default();
+                for (revision, kept) in images.view.revisions.iter().zip(images.holds) {
+                    let digest = &images.inventory.digest(revision.name);
+                    let content = self.content_of(digest, &HashMap::new()).await?;
+                    own.add(&content, kept);
+                    total.add(&content, kept);
+                }
+                report.repositories.insert(name, own.sum());
             }
-            report.repositories.insert(name, own.sum());
         }
         report.total = total.sum();
         Ok(report)
     }
 
     /// The same images without their sizes, for which no count is needed.
-    pub async fn list_untagged(&self) -> Result<Vec<(Name, UntaggedImage)>, RegistryError> {
-        let holds = ImageHolds::read(&*self.store).await?;
+    pub async fn list_untagged(
+        &self,
+        mirrors: &MirrorScope,
+    ) -> Result<Vec<(Name, UntaggedImage)>, RegistryError> {
+        let reader = ImageReader::new(&self.store, &self.reader, mirrors);
         let (mut names, mut all) = (RepositoryNames::new(None, ""), Vec::new());
-        while let Some(name) = names.next(&*self.store, &self.scope).await? {
-            let graph = RepositoryGraph::read_whole(&*self.store, &self.reader, &name).await?;
-            let images = untagged_images(&graph, &holds.states(&*self.store, &name, &graph).await?);
-            all.extend(images.into_iter().map(|image| (name.clone(), image)));
+        while let Some(batch) = names.next_batch(&*self.store, &self.scope).await? {
+            let read = try_join_all(batch.iter().map(|name| reader.read(name))).await?;
+            for (name, images) in batch.into_iter().zip(read) {
+                all.extend(images.untagged().into_iter().map(|it| (name.clone(), it)));
+            }
         }
         Ok(all)
     }

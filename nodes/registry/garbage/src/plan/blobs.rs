@@ -1,11 +1,12 @@
 //! Blobs and the content of manifests: the store keeps those that any repository needs.
 
-use roadstead_oci::{Algorithm, Digest};
-use roadstead_repository::blobs::{self, BlobDirectory};
-use roadstead_repository::{CollectError, CollectRefusal, UnreadableEntry, walk};
-use roadstead_storage_driver::{ScannedEntry, layout};
+use futures::TryStreamExt as _;
+use roadstead_oci::Digest;
+use roadstead_repository::walk::{self, side_by_side};
+use roadstead_repository::{BlobDirectory, CollectError, CollectRefusal};
+use roadstead_storage_driver::{ScannedFile, layout};
 
-use super::{Candidate, Planner, RemovalKind};
+use super::{Candidate, GarbageReason, Planner};
 
 impl Planner<'_> {
     pub(super) async fn plan_blobs(&mut self) -> Result<(), CollectError> {
@@ -14,10 +15,14 @@ impl Planner<'_> {
         if shards.is_empty() {
             self.check_manifest_content()?;
         }
-        blobs::list(self.store, &shards, |algorithm, leaf| {
-            self.plan_blob(algorithm, leaf)
-        })
-        .await
+        let store = self.store;
+        let mut listings = side_by_side(shards.iter().map(|it| it.entries(store)));
+        while let Some(entries) = listings.try_next().await? {
+            for (digest, file) in entries {
+                self.plan_blob(digest, file.as_ref())?;
+            }
+        }
+        Ok(())
     }
 
     /// Refuses a store of which one half is missing: it may be a disk that is not mounted.
@@ -40,40 +45,35 @@ impl Planner<'_> {
         let mut unreadable = self.plan.repositories.iter().flat_map(|it| &it.unreadable);
         let missing =
             unreadable.find(|it| matches!(it.refusal, CollectRefusal::MissingManifest(_)));
-        match missing {
-            Some(UnreadableEntry { path, refusal, .. }) => {
-                Err(refusal.clone().at_text(path.clone()))
-            }
-            None => Ok(()),
-        }
+        missing.map_or(Ok(()), |it| Err(it.refusal.clone().at(&it.path)))
     }
 
-    fn plan_blob(&mut self, algorithm: Algorithm, leaf: ScannedEntry) -> Result<(), CollectError> {
-        // No registry wrote an entry of another name: it stays.
-        let Ok(digest) = Digest::from_parts(algorithm, &leaf.name) else {
-            return Ok(());
-        };
+    fn plan_blob(
+        &mut self,
+        digest: Digest,
+        file: Option<&ScannedFile>,
+    ) -> Result<(), CollectError> {
         if self.plan.repositories.is_empty() && !self.policy.may_be_empty {
             return Err(CollectRefusal::NoRepositories.at(&layout::repositories()));
         }
         let id = self.inventory.digests.find(&digest);
-        if let (Some(id), Some(_)) = (id, &leaf.file) {
+        if let (Some(id), Some(_)) = (id, file) {
             self.parts.stored.add(id);
         }
         if id.is_some_and(|id| self.needed.contains(id)) {
             return Ok(());
         }
-        let modified = leaf.file.as_ref().and_then(|file| file.modified);
+        let modified = file.and_then(|file| file.modified);
         // A directory without a file is being written.
-        if self.is_online() && (leaf.file.is_none() || self.rules.is_young(modified)) {
+        if self.is_online() && (file.is_none() || self.rules.is_young(modified)) {
             return Ok(());
         }
         self.try_remove(Candidate {
-            kind: RemovalKind::Data,
+            reason: GarbageReason::Unreferenced,
             repository: 0,
             digest,
             modified,
-            bytes: leaf.file.map_or(0, |file| file.size),
+            bytes: file.map_or(0, |file| file.size),
         });
         Ok(())
     }

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use roadstead_repository::walk::{LAYERS, REVISIONS, digest_path};
 use roadstead_repository::{
-    CollectRefusal, DamagedEntry, DigestId, DigestSet, ManifestRefs, Repository, Revision, halves,
+    CollectRefusal, DigestId, DigestSet, ManifestRefs, RepositoryView, Revision, halves,
 };
 
 use super::Planner;
@@ -20,7 +20,10 @@ pub(super) struct FoundParts {
 }
 
 /// The pushed manifests of a repository that stay.
-fn staying<'a>(repository: &'a Repository, kept: &'a [bool]) -> impl Iterator<Item = &'a Revision> {
+fn staying<'a>(
+    repository: &'a RepositoryView,
+    kept: &'a [bool],
+) -> impl Iterator<Item = &'a Revision> {
     let revisions = repository.revisions.iter().zip(kept);
     revisions
         .filter_map(|(revision, is_kept)| (*is_kept && !revision.is_fetched).then_some(revision))
@@ -36,24 +39,24 @@ impl Planner<'_> {
         for id in own {
             self.parts.linked.add(*id);
         }
-        let manifests = &self.inventory.manifests;
         let refs = staying(repository, &self.plan.kept[at]);
-        let refs = refs.filter_map(|revision| manifests.get(&revision.content));
+        let refs = refs.map(|revision| self.inventory.refs(revision.content));
         let blobs = refs.flat_map(ManifestRefs::blobs).copied();
         let unlinked: HashSet<DigestId> = blobs.filter(|id| !links.contains(id)).collect();
         let unlinked = unlinked.into_iter().map(|id| (at, id));
         self.parts.unlinked.extend(unlinked);
-        let implied = repository.implied.all.iter();
-        for id in implied.filter(|id| !repository.implied.tagged.contains(id)) {
+        for id in repository
+            .implied
+            .all
+            .difference(&repository.implied.tagged)
+        {
             // Clients delete a referrer without updating the lists that name it.
-            let refs = manifests.get(id).filter(|it| it.subjects().is_empty());
-            let blobs = refs.map_or(&[][..], ManifestRefs::blobs);
-            if blobs.iter().any(|blob| links.contains(blob)) {
+            let refs = self.inventory.refs(*id);
+            if refs.subjects().is_empty() && refs.blobs().iter().any(|blob| links.contains(blob)) {
                 let digest = self.inventory.digests.digest(*id);
                 let path = format!("{}/{}", repository.path, digest_path(REVISIONS, &digest));
-                let entry =
-                    DamagedEntry::without_repair(path, CollectRefusal::UnlinkedManifest(digest));
-                self.plan.damaged.push(entry);
+                let entry = CollectRefusal::UnlinkedManifest(digest).entry(&path);
+                self.plan.result.damaged.push(entry);
             }
         }
     }
@@ -69,8 +72,7 @@ impl Planner<'_> {
         for (at, repository) in self.plan.repositories.iter().enumerate() {
             let mut missing = HashSet::new();
             for revision in staying(repository, &self.plan.kept[at]) {
-                let refs = self.inventory.manifests.get(&revision.content);
-                let children = refs.map_or(&[][..], ManifestRefs::children).iter();
+                let children = self.inventory.refs(revision.content).children().iter();
                 let all = children.chain([&revision.content]).copied();
                 missing.extend(all.filter(|id| !parts.stored.contains(*id)));
             }
@@ -84,8 +86,8 @@ impl Planner<'_> {
         for (at, id) in lacking {
             let (repository, digest) = (&self.plan.repositories[at].path, digests.digest(id));
             let path = format!("{repository}/{}", digest_path(LAYERS, &digest));
-            let entry = DamagedEntry::without_repair(path, CollectRefusal::MissingLayer(digest));
-            self.plan.damaged.push(entry);
+            let entry = CollectRefusal::MissingLayer(digest).entry(&path);
+            self.plan.result.damaged.push(entry);
         }
         self.plan.blobs.retain(|blob| {
             let halves = halves(&blob.digest);

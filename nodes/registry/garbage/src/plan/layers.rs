@@ -1,35 +1,23 @@
 //! Links to layers: a repository keeps those that its manifests reference.
 
 use std::collections::HashSet;
+use std::sync::Arc;
 
-use futures::{StreamExt as _, stream};
+use futures::StreamExt as _;
 use roadstead_oci::Digest;
-use roadstead_repository::links::{self, LinkListing, LinkTarget, RepositoryLink};
+use roadstead_repository::links::{LinkListing, LinkTarget, RepositoryLink};
 use roadstead_repository::walk::{self, LAYERS, below, digest_path};
-use roadstead_repository::{CollectError, DamagedEntry, DigestId, ManifestRefs};
+use roadstead_repository::{CollectError, DamagedEntry, DigestId};
 use roadstead_storage_driver::{Put, layout};
 
-use super::{Candidate, Planner, RemovalKind};
-
-/// Repositories whose links are read at a time, of as many that are prepared together.
-const CONCURRENT_READS: usize = 8;
-const CHUNK: usize = 64;
+use super::{Candidate, GarbageReason, Planner};
 
 impl Planner<'_> {
     pub(super) async fn plan_layers(&mut self) -> Result<(), CollectError> {
-        let store = self.store;
-        let count = self.plan.repositories.len();
-        for from in (0..count).step_by(CHUNK) {
-            let mut reads = Vec::with_capacity(CHUNK);
-            for repository in &self.plan.repositories[from..count.min(from + CHUNK)] {
-                let known = self.inventory.known_layers(&repository.path);
-                let directory = below(&repository.path, LAYERS)?;
-                reads.push(async move { links::layers(store, &directory, &known).await });
-            }
-            let mut listings = stream::iter(reads).buffered(CONCURRENT_READS).enumerate();
-            while let Some((at, listing)) = listings.next().await {
-                self.plan_repository_layers(from + at, listing?).await?;
-            }
+        let views = Arc::clone(&self.plan.repositories);
+        let mut listings = self.inventory.read_layers(self.store, &views).enumerate();
+        while let Some((at, listing)) = listings.next().await {
+            self.plan_repository_layers(at, listing?).await?;
         }
         Ok(())
     }
@@ -39,7 +27,8 @@ impl Planner<'_> {
         repository: usize,
         listing: LinkListing,
     ) -> Result<(), CollectError> {
-        self.plan.read += listing.read;
+        let path = &self.plan.repositories[repository].path;
+        self.inventory.remember_layers(path, &listing);
         let referenced = self.referenced_in(repository, false);
         let is_mirror = self.plan.repositories[repository].is_mirror;
         let pushed = is_mirror.then(|| self.referenced_in(repository, true));
@@ -72,8 +61,6 @@ impl Planner<'_> {
                 self.plan_unreferenced_link(repository, &link);
             }
         }
-        let path = self.plan.repositories[repository].path.clone();
-        self.inventory.remember_layers(&path, listing.known);
         Ok(())
     }
 
@@ -84,10 +71,7 @@ impl Planner<'_> {
             &self.plan.repositories[repository],
             &self.plan.kept[repository],
         );
-        let children = |id: &DigestId| {
-            let refs = self.inventory.manifests.get(id);
-            refs.map_or(&[][..], ManifestRefs::children)
-        };
+        let children = |id: &DigestId| self.inventory.refs(*id).children();
         let mut referenced = HashSet::<DigestId>::new();
         if !only_pushed {
             referenced.extend(&content.implied.tagged);
@@ -129,7 +113,7 @@ impl Planner<'_> {
     fn plan_unreferenced_link(&mut self, repository: usize, link: &RepositoryLink) {
         self.has_unneeded_links = true;
         let content = &self.plan.repositories[repository];
-        let stays = content.has_unreadable()
+        let stays = !content.unreadable.is_empty()
             || (self.is_online()
                 && link.target != LinkTarget::Missing
                 && (content.name.is_none() || self.rules.is_young(link.modified)));
@@ -147,7 +131,7 @@ impl Planner<'_> {
             self.need_target(link);
         }
         let is_removed = self.try_remove(Candidate {
-            kind: RemovalKind::Layer,
+            reason: GarbageReason::UnreferencedInRepository,
             repository,
             digest: link.name.clone(),
             modified: link.modified,
@@ -160,7 +144,7 @@ impl Planner<'_> {
 
     /// A mirror serves content only through its own links: without one, a fetched manifest keeps nothing.
     fn keep_mirrored_link(&mut self, link: &RepositoryLink) {
-        if !matches!(link.target, LinkTarget::Torn | LinkTarget::Missing) {
+        if link.content().is_some() {
             self.need(&link.name);
             self.need_target(link);
         }
@@ -172,7 +156,7 @@ impl Planner<'_> {
         link: RepositoryLink,
     ) -> Result<(), CollectError> {
         self.need_target(&link);
-        if !matches!(link.target, LinkTarget::Torn | LinkTarget::Missing) {
+        if link.content().is_some() {
             return Ok(());
         }
         let path = &self.plan.repositories[repository].path;
@@ -184,11 +168,11 @@ impl Planner<'_> {
                     path: path.clone(),
                     content: link.name.to_string().into(),
                 });
-                self.plan.damaged.push(DamagedEntry {
-                    path: path.to_string(),
-                    refusal,
-                    repair,
-                });
+                let entry = refusal.entry(&path);
+                self.plan
+                    .result
+                    .damaged
+                    .push(DamagedEntry { repair, ..entry });
             }
             Err(error) => return Err(error),
             Ok(Some(digest)) => self.need(&digest),

@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use roadstead_oci::{Algorithm, Digest};
 use roadstead_storage_driver::{
     BulkReads, DirectoryEntry, Expected, FencedPut, FencedWrites, FencingToken, FileStore,
     FileVersion, OpenFile, PublishAttempt, PublishOutcome, Put, RemovalOutcome, ScanContent,
@@ -63,7 +64,7 @@ impl SimulatedStore {
     fn new(repositories: u64) -> Self {
         let digest = |m| {
             let content = Self::manifest(m * OBJECTS);
-            let digest = Digest::of(roadstead_oci::Algorithm::Sha256, &content);
+            let digest = Digest::of(Algorithm::Sha256, &content);
             digest.hex().to_owned()
         };
         let digests: Vec<String> = (0..repositories * MANIFESTS).map(digest).collect();

@@ -2,14 +2,14 @@
 //!
 //! A time in the future is recorded when it is first seen: it must not turn into a push when it comes.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
-use roadstead_garbage::StoreCopy;
 use roadstead_metadata_client::Timestamp;
-use roadstead_oci::{Digest, Name};
-use roadstead_storage_driver::layout::{self, own};
-use roadstead_storage_driver::{Driver, JsonRecord, ScanContent, StoreError};
+use roadstead_oci::Name;
+use roadstead_repository::{StoreCopy, read_revisions};
+use roadstead_storage_driver::layout::own;
+use roadstead_storage_driver::{Driver, JsonRecord, StoreError};
 use roadstead_tag_rules::{DoubtCause, TaggedImage, TimeDoubt, find_doubts};
 use serde::{Deserialize, Serialize};
 
@@ -100,7 +100,9 @@ impl DoubtRecord {
             }
             doubt.apply(images);
         }
-        let mut found = find_doubts(images, &link_times(store, name, images).await?, now);
+        let links = read_revisions(store, name).await?.into_iter();
+        let links: Vec<_> = links.filter_map(|it| Some((it.0, it.1?))).collect();
+        let mut found = find_doubts(images, &links, now);
         let copied = span(copy.from, copy.to, DoubtCause::Copied);
         let is_new = |it: &TaggedImage| copied.contains(it) && !doubts.is_confirmed(it);
         if images.iter().any(is_new) {
@@ -116,28 +118,9 @@ impl DoubtRecord {
     }
 }
 
-/// When the links of the repository's manifests were written.
-async fn link_times(
-    store: &dyn Driver,
-    name: &Name,
-    images: &[TaggedImage],
-) -> Result<Vec<(Digest, SystemTime)>, StoreError> {
-    let algorithms: HashSet<_> = images.iter().map(|it| it.digest.algorithm()).collect();
-    let mut times = Vec::new();
-    for algorithm in algorithms {
-        let directory = layout::revisions(name).join(algorithm.as_str())?;
-        let links = store.scan(&directory, "link", ScanContent::Nothing).await?;
-        times.extend(links.into_iter().filter_map(|link| {
-            let digest = Digest::from_parts(algorithm, &link.name).ok()?;
-            Some((digest, link.file?.modified?))
-        }));
-    }
-    Ok(times)
-}
-
 #[cfg(test)]
 mod tests {
-    use roadstead_oci::Algorithm;
+    use roadstead_oci::{Algorithm, Digest};
     use roadstead_storage_driver::MemoryDriver;
     use roadstead_tag_rules::PushTime;
 

@@ -1,7 +1,7 @@
 //! Marks for images that run: a machine may run an image for months without pulling it.
 
 use roadstead_content::RegistryError;
-use roadstead_garbage::ManifestKey;
+use roadstead_repository::ManifestKey;
 use roadstead_tag_rules::Age;
 
 use super::Retention;

@@ -5,19 +5,24 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use roadstead_config::Config;
-use roadstead_content::{
-    ImageHolds, ManifestReader, RegistryError, RepositoryGraph, UntaggedImage, UntaggedState,
-    references, untagged_images,
-};
+use roadstead_content::{ImageReader, RegistryError, UntaggedImage, references};
 use roadstead_oci::{Digest, Name, Tag};
-use roadstead_storage_driver::{Driver, StorePath, layout};
+use roadstead_repository::{Hold, ManifestKey};
+use roadstead_storage_driver::{StorePath, layout};
 use roadstead_tag_rules::{
     Decision, ImmutableTags, KeepReason, LeftoverRules, RemoveReason, TaggedImage,
-    cosign_subject_of,
+    cosign_subject_of, subject_of,
 };
-use tokio::sync::OnceCell;
 
-use super::presence::{ImagePresence, Presence};
+/// Whether an image is anywhere in the registry: its signatures may be in a repository of their own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Presence {
+    Present,
+    /// It was in the registry: its content is still stored, or it was pulled, or retention released it.
+    Gone,
+    /// It is not in the registry, and perhaps never was.
+    Unknown,
+}
 
 /// The settings, for all walks.
 #[derive(Debug)]
@@ -31,11 +36,12 @@ pub(super) struct LeftoverSettings {
 /// Decides during one walk over the repositories.
 #[derive(Debug)]
 pub(super) struct Leftovers {
-    store: Arc<dyn Driver>,
-    reader: ManifestReader,
+    reader: ImageReader,
     settings: Arc<LeftoverSettings>,
-    holds: OnceCell<ImageHolds>,
-    presence: OnceLock<ImagePresence>,
+    /// The beginning of the walk.
+    now: SystemTime,
+    /// By retention, in any repository.
+    released: OnceLock<HashSet<Digest>>,
 }
 
 /// An image without a tag.
@@ -51,7 +57,7 @@ pub struct UntaggedDecision {
 impl UntaggedDecision {
     /// The tag under which the image can be restored.
     pub fn tag(&self) -> Option<Tag> {
-        roadstead_garbage::RemovedTag::name_of_untagged(&self.image.digest)
+        roadstead_repository::RemovedTag::name_of_untagged(&self.image.digest)
     }
 }
 
@@ -67,34 +73,44 @@ impl LeftoverSettings {
 }
 
 impl Leftovers {
-    pub(super) fn new(store: &Arc<dyn Driver>, settings: &Arc<LeftoverSettings>) -> Self {
+    pub(super) fn new(
+        reader: ImageReader,
+        settings: &Arc<LeftoverSettings>,
+        now: SystemTime,
+    ) -> Self {
         Self {
-            store: Arc::clone(store),
-            reader: ManifestReader::uncached(Arc::clone(store)),
+            reader,
             settings: Arc::clone(settings),
-            holds: OnceCell::new(),
-            presence: OnceLock::new(),
+            now,
+            released: OnceLock::new(),
         }
-    }
-
-    async fn holds(&self) -> Result<&ImageHolds, RegistryError> {
-        self.holds
-            .get_or_try_init(|| ImageHolds::read(&*self.store))
-            .await
     }
 
     /// Where an image is that this repository lacks.
     async fn locate(&self, name: &Name, image: &Digest) -> Result<Presence, RegistryError> {
-        let (store, holds) = (&*self.store, self.holds().await?);
-        let presence = self.presence.get_or_init(|| ImagePresence::new(holds));
-        Ok(presence.of(store, holds, name, image).await?)
+        let (store, records) = (&*self.reader.store, self.reader.records().await?);
+        if self.reader.present.contains(store, image).await? {
+            return Ok(Presence::Present);
+        }
+        let stored = store.stat_optional(&layout::blob_data(image)).await?;
+        let released = self.released.get_or_init(|| {
+            let tags = records.removed.values().flatten();
+            tags.flat_map(|it| it.released.clone()).collect()
+        });
+        let pulled = records.pulls.find(ManifestKey::of(name, image)).pulled;
+        Ok(match stored.map(|stat| stat.modified) {
+            Some(Some(written)) if written < self.now => Presence::Gone,
+            // It may have been pushed since the listing.
+            Some(_) => Presence::Present,
+            None if released.contains(image) || pulled.is_some() => Presence::Gone,
+            None => Presence::Unknown,
+        })
     }
 
     /// Whether the rest of a push from this time may still come: the image of a signature, the index of a platform.
-    async fn is_early(&self, pushed: Option<SystemTime>) -> Result<bool, RegistryError> {
-        let now = SystemTime::from(self.holds().await?.now);
-        let age = pushed.and_then(|pushed| now.duration_since(pushed).ok());
-        Ok(age.is_none_or(|age| age <= self.settings.window))
+    fn is_early(&self, pushed: Option<SystemTime>) -> bool {
+        let age = pushed.and_then(|pushed| self.now.duration_since(pushed).ok());
+        age.is_none_or(|age| age <= self.settings.window)
     }
 
     /// Corrects the decisions of the rules, for all tags of a repository: immutable tags may stay, and attachments go.
@@ -116,7 +132,7 @@ impl Leftovers {
             .iter()
             .map(|(it, ..)| layout::revision_link(name, it));
         let links: Vec<StorePath> = links.collect();
-        let exist = self.store.which_exist(&links).await?;
+        let exist = self.reader.store.which_exist(&links).await?;
         for ((subject, image, decision), exists) in attachments.into_iter().zip(exist) {
             if !exists {
                 *decision = self
@@ -136,11 +152,10 @@ impl Leftovers {
     ) -> Result<Decision, RegistryError> {
         let (rules, tag) = (&self.settings.rules, &image.tag);
         let presence = self.locate(name, &subject).await?;
-        let now = SystemTime::from(self.holds().await?.now);
         let is_unknown = presence == Presence::Unknown;
         let why = if presence == Presence::Present {
             return Ok(Decision::Keep(KeepReason::Attachment(subject)));
-        } else if let Some(Ok(left)) = image.marked_until.map(|it| it.duration_since(now)) {
+        } else if let Some(Ok(left)) = image.marked_until.map(|it| it.duration_since(self.now)) {
             return Ok(Decision::Keep(KeepReason::Marked { left }));
         } else if image.pushed.is_none() {
             return Ok(Decision::Keep(KeepReason::UnknownPush));
@@ -148,7 +163,7 @@ impl Leftovers {
             || (is_unknown && !has_images && rules.keeps(name, tag))
         {
             "a rule always keeps the tag"
-        } else if is_unknown && self.is_early(image.pushed).await? {
+        } else if is_unknown && self.is_early(image.pushed) {
             "may still be pushed: the tag is younger than gc.window"
         } else if is_unknown && !self.is_attachment(image, &subject).await? {
             "the tag may hold something else than a signature"
@@ -167,12 +182,12 @@ impl Leftovers {
         if cosign_subject_of(&image.tag).is_some() {
             return Ok(true);
         }
-        let list = references(&self.reader, &image.digest).await?;
+        let list = references(&self.reader.manifests, &image.digest).await?;
         let Some(list) = list.filter(|it| it.blobs.is_empty()) else {
             return Ok(false);
         };
         for referrer in &list.manifests {
-            let referrer = references(&self.reader, referrer).await?;
+            let referrer = references(&self.reader.manifests, referrer).await?;
             if !referrer.is_some_and(|it| it.subjects.contains(subject)) {
                 return Ok(false);
             }
@@ -186,22 +201,28 @@ impl Leftovers {
         name: &Name,
         wants_all: bool,
     ) -> Result<Vec<UntaggedDecision>, RegistryError> {
-        let mut graph = RepositoryGraph::read(&*self.store, &self.reader, name).await?;
-        let has_detached = graph
-            .subjects
-            .values()
-            .flatten()
-            .any(|it| !graph.contains(it));
-        if !wants_all && !has_detached && !self.settings.rules.removes_untagged(name) {
-            return Ok(Vec::new());
+        let mut images;
+        if wants_all || self.settings.rules.removes_untagged(name) {
+            images = self.reader.read(name).await?;
+        } else {
+            images = self.reader.read_untagged(name, false).await?;
+            if images.absent_subjects().is_empty() {
+                return Ok(Vec::new());
+            }
+            self.reader.decide(&mut images).await?;
         }
-        graph.read_tagged(&self.reader).await?;
+        let has_images = images.view.tags.iter().any(|(tag, digest)| {
+            let subject = tag.parse().ok().and_then(|tag| subject_of(&tag));
+            subject.is_none_or(|it| it == *digest)
+        });
         let mut decided = Vec::new();
-        let states = self.holds().await?.states(&*self.store, name, &graph);
-        for image in untagged_images(&graph, &states.await?) {
-            let removal = self.reason_to_remove(name, &graph, &image).await?;
+        for image in images.untagged() {
+            let mut removal = None;
+            if image.state == Hold::Unused && !images.is_damaged && image.pushed.is_some() {
+                removal = self.reason_to_remove(name, has_images, &image).await?;
+            }
             if wants_all || removal.is_some() {
-                let manifests = graph.below([image.digest.clone()]).into_iter().collect();
+                let manifests = images.below(vec![image.digest.clone()]);
                 decided.push(UntaggedDecision {
                     image,
                     removal,
@@ -215,25 +236,22 @@ impl Leftovers {
     async fn reason_to_remove(
         &self,
         name: &Name,
-        graph: &RepositoryGraph,
+        has_images: bool,
         image: &UntaggedImage,
     ) -> Result<Option<String>, RegistryError> {
-        if image.state != UntaggedState::Unused || graph.is_damaged || image.pushed.is_none() {
-            return Ok(None);
-        }
         // A repository without tagged images is used by digest, or holds signatures for another registry.
-        let Some(subjects) = graph.subjects.get(&image.digest) else {
-            let goes = graph.has_images
+        if image.subjects.is_empty() {
+            let goes = has_images
                 && self.settings.rules.removes_untagged(name)
-                && !self.is_early(image.pushed).await?;
+                && !self.is_early(image.pushed);
             return Ok(goes.then(|| "untagged, and a rule has removeuntagged".to_owned()));
-        };
+        }
         let mut reason = None;
-        for subject in subjects {
+        for subject in &image.subjects {
             let stays = match self.locate(name, subject).await? {
                 Presence::Present => true,
                 Presence::Gone => false,
-                Presence::Unknown => !graph.has_images || self.is_early(image.pushed).await?,
+                Presence::Unknown => !has_images || self.is_early(image.pushed),
             };
             if stays {
                 return Ok(None);

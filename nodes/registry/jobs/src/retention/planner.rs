@@ -2,20 +2,21 @@
 //! registry.
 
 use std::collections::HashMap;
-use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_config::{Config, RetentionRule};
 use roadstead_content::{
-    ManifestReader, RegistryError, RepositoryFilter, RepositoryNames, mirror_scope,
+    ImageReader, ManifestReader, RegistryError, RepositoryFilter, RepositoryNames, mirror_scope,
 };
-use roadstead_garbage::{ManifestKey, ManifestUse, MirrorScope, PullTimes, StoreCopy, store_time};
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_replication::{OriginalPush, Records};
-use roadstead_storage_driver::{Driver, ScanContent, ScannedEntry, StorePath, layout};
+use roadstead_repository::{
+    ManifestKey, ManifestUse, MirrorScope, PullTimes, StoreCopy, TagEntry, read_tags, store_time,
+};
+use roadstead_storage_driver::{Driver, StorePath};
 use roadstead_tag_rules::{
     Decision, DecisionTime, KeepReason, PushTime, RemoveReason, RetentionRules, TaggedImage,
     UnmatchedPatterns,
@@ -31,7 +32,8 @@ use super::restored::apply_restorations;
 const PULLS_VALID: Duration = Duration::from_mins(1);
 
 /// Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("RetentionPlanner({:?})", scope.rules)]
 pub struct RetentionPlanner {
     store: Arc<dyn Driver>,
     reader: ManifestReader,
@@ -191,11 +193,13 @@ impl RetentionPlanner {
     /// Begins after the repository of this name.
     pub async fn walk_after(&self, last: &str) -> Result<RepositoryWalk, RegistryError> {
         self.records.refresh().await?;
+        let pulls = KnownPulls::read(&*self.store).await?;
+        let images = ImageReader::new(&self.store, &self.reader, &self.scope.mirrors);
         Ok(RepositoryWalk {
             planner: self.clone(),
             names: RepositoryNames::new(None, last),
-            pulls: KnownPulls::read(&*self.store).await?,
-            leftovers: Leftovers::new(&self.store, &self.leftovers),
+            leftovers: Leftovers::new(images, &self.leftovers, pulls.time.now),
+            pulls,
             doubts: DoubtRecord::load(&*self.store).await?,
             copy: StoreCopy::find(&*self.store).await?,
             unmatched: UnmatchedPatterns::new(&self.scope.written),
@@ -204,14 +208,8 @@ impl RetentionPlanner {
 }
 
 /// Tags with an invalid name or a torn link are left alone.
-fn tagged_image(entry: ScannedEntry) -> Option<TaggedImage> {
-    let file = entry.file?;
-    let digest = layout::link_target(&file.content?)?;
-    Some(TaggedImage::new(
-        entry.name.parse().ok()?,
-        digest,
-        file.modified,
-    ))
+fn tagged_image(tag: TagEntry) -> Option<TaggedImage> {
+    Some(TaggedImage::new(tag.tag()?, tag.target?, tag.modified))
 }
 
 /// Gives replicated tags the times of their first pushes. A signature keeps that of its file: its image may be on its way.
@@ -251,11 +249,8 @@ impl RepositoryWalk {
 
     pub(super) async fn decide(&self, name: Name) -> Result<RepositoryDecisions, RegistryError> {
         let RetentionPlanner { store, scope, .. } = &self.planner;
-        let read = ScanContent::Unless(layout::LINK_LIMIT, &|_name| None);
-        let directory = layout::tags(&name);
-        let tags = store.scan(&directory, layout::CURRENT_LINK, read);
-        let mut images: Vec<TaggedImage> =
-            tags.await?.into_iter().filter_map(tagged_image).collect();
+        let tags = read_tags(&**store, &name).await?.into_iter();
+        let mut images: Vec<TaggedImage> = tags.filter_map(tagged_image).collect();
         images.sort_unstable_by(|one, other| one.tag.cmp(&other.tag));
         let now = self.pulls.time.now + self.pulls.read.elapsed();
         let obsolete_records = apply_restorations(&**store, &name, &mut images, now.into()).await?;
@@ -332,13 +327,5 @@ impl RepositoryWalk {
             self.pulls.credit(&mut images[at], name, &tree);
         }
         Ok(())
-    }
-}
-
-impl fmt::Debug for RetentionPlanner {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("RetentionPlanner")
-            .field(&self.scope.rules)
-            .finish()
     }
 }

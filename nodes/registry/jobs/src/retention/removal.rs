@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use futures::future::try_join_all;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_content::{
-    Cause, LinkChange, Origin, RegistryError, RepositoryGraph, TagEdit, TagEditor, TagUpdate,
+    Cause, LinkChange, Origin, RegistryError, RepositoryImages, TagEdit, TagEditor, TagUpdate,
 };
 use roadstead_garbage::{RemovedTag, store_time};
 use roadstead_metadata_client::Timestamp;
@@ -39,8 +39,8 @@ impl Retention {
         if to_remove.is_empty() {
             return Ok(0);
         }
-        let graph =
-            RepositoryGraph::read(self.store(), &self.content.manifests.reader, name).await?;
+        let reader = self.content.image_reader();
+        let graph = reader.read_untagged(name, false).await?;
         let (tags, origin, mut removed) = (&self.content.tags, Origin::of(Cause::Retention), 0);
         for batch in to_remove.chunks(BATCH) {
             let entries = self.list_entries(name, batch, &kept, &graph).await?;
@@ -81,7 +81,7 @@ impl Retention {
         repository: &Name,
         to_remove: &[TagToRemove<'_>],
         kept: &HashSet<&Digest>,
-        graph: &RepositoryGraph,
+        graph: &RepositoryImages,
     ) -> Result<Vec<RemovedTag>, RegistryError> {
         let removed = Timestamp::from(store_time(self.store()).await?);
         let undo = self.settings().map_or(Duration::ZERO, |it| it.undo);
@@ -90,7 +90,7 @@ impl Retention {
                 Vec::new()
             } else {
                 let tree = self.content.manifests.reader.tree(&image.digest).await?;
-                graph.below(tree).into_iter().collect()
+                graph.below(tree)
             };
             Ok::<_, RegistryError>(RemovedTag {
                 repository: repository.clone(),

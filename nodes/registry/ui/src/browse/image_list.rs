@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 use std::sync::OnceLock;
 use std::time::SystemTime;
 
-use roadstead_content::UntaggedState;
 use roadstead_oci::{Digest, Tag};
+use roadstead_repository::Hold;
 
 use crate::ImageOrder;
 use crate::views::marks::{ImageTags, SomeTags};
@@ -21,7 +21,7 @@ pub(super) struct ListedImage {
     /// `latest`, versions from the most exact, and the others from the newest.
     pub(super) tags: Vec<(Option<SystemTime>, Tag)>,
     pub(super) immutable: SomeTags,
-    pub(super) untagged: Option<UntaggedState>,
+    pub(super) untagged: Option<Hold>,
 }
 
 #[derive(Debug, Default)]

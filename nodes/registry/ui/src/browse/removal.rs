@@ -1,14 +1,14 @@
 //! What a deletion would remove. The answers are read for the question, not taken from an old list.
 
 use std::cmp::Reverse;
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
 
-use roadstead_content::{ImageHolds, RegistryError, RepositoryGraph};
-use roadstead_garbage::removed_tags;
+use roadstead_content::{RegistryError, RepositoryImages};
 use roadstead_oci::{Algorithm, Digest, Name, Tag};
+use roadstead_repository::{DigestId, manifests_to_delete, read_tags};
 use roadstead_tag_rules::subject_of;
 
-use super::tagged_images::ListedTag;
 use super::{Browser, ROWS};
 use crate::{Amount, SelectedImage, SelectedTag};
 
@@ -24,7 +24,7 @@ pub struct RemovalPlan {
     /// A selected manifest that cannot go, and the index that contains it.
     pub needed: Option<(Digest, Digest)>,
     /// The tags of the repository that the plan has considered.
-    known: HashMap<Tag, Digest>,
+    known: Arc<BTreeMap<String, Digest>>,
 }
 
 impl RemovalPlan {
@@ -56,13 +56,8 @@ impl Browser {
                 .iter()
                 .take(limit)
                 .map(|(_, tag, digest)| selected(tag, digest));
-            return Ok((
-                tags.collect(),
-                Amount {
-                    counted: all.len(),
-                    more: false,
-                },
-            ));
+            let (counted, more) = (all.len(), false);
+            return Ok((tags.collect(), Amount { counted, more }));
         }
         let names = self.tag_names(name, None, ROWS + 1).await?;
         let tags: Vec<Tag> = names
@@ -74,13 +69,8 @@ impl Browser {
         let targets = self.targets(name, &tags).await?;
         let tags = tags.into_iter().zip(targets);
         let tags = tags.filter_map(|(tag, digest)| Some(selected(tag, &digest?)));
-        Ok((
-            tags.collect(),
-            Amount {
-                counted: names.len().min(ROWS),
-                more: names.len() > ROWS,
-            },
-        ))
+        let (counted, more) = (names.len().min(ROWS), names.len() > ROWS);
+        Ok((tags.collect(), Amount { counted, more }))
     }
 
     /// Those of images that may be deleted. Empty if the store cannot tell them soon enough.
@@ -124,73 +114,81 @@ impl Browser {
         name: &Name,
         selected: &[Digest],
     ) -> Result<RemovalPlan, RegistryError> {
-        let (store, reader) = (&*self.backend.store, &self.content.manifests.reader);
-        let mut graph = RepositoryGraph::read(store, reader, name).await?;
-        let tagged: Vec<Digest> = graph.tagged.iter().cloned().collect();
-        graph.add(reader, &tagged).await?;
-        let holds = ImageHolds::read(store).await?;
-        let states = holds.states(store, name, &graph).await?;
-        let restorable = self.restorable(name, &holds).await?;
-        let mut tags = self.times.scan(name).await?;
-        // Those that were pushed meanwhile are left to `is_undisturbed`.
-        tags.retain(|(_, _, digest)| graph.contains(digest));
-        tags.sort_unstable_by(|one, other| one.1.cmp(&other.1));
-        let roots: HashSet<Digest> = selected
-            .iter()
-            .filter(|it| graph.contains(it))
-            .cloned()
-            .collect();
-        let reached = going(&graph, &tags, &roots, &restorable, &HashSet::new());
-        let named = tags
-            .iter()
-            .filter(|(_, tag, digest)| subject_of(tag).is_some() && reached.contains(digest));
-        let named: Vec<Digest> = named.map(|(_, _, digest)| digest.clone()).collect();
-        let images = self.times.own_images.among(name, &named).await?;
-        let going = going(&graph, &tags, &roots, &restorable, &images);
-        let needed = roots.iter().find_map(|root| {
-            let subjects = graph.subjects.get(root).map_or(&[][..], Vec::as_slice);
-            let mut indexes = graph.owners(root).filter(|it| !subjects.contains(it));
-            Some((
-                root.clone(),
-                indexes.find(|it| !going.contains(it))?.clone(),
-            ))
+        // In two steps, the records are read after the tags: retention lists a tag before it removes it.
+        let reader = self.content.image_reader();
+        let mut read = reader.read_untagged(name, false).await?;
+        reader.decide(&mut read).await?;
+        let (view, inventory, linked) = (&read.view, &read.inventory, read.view.linked());
+        let id_of = |digest: &Digest| inventory.digests.find(digest);
+        let mut roots: Vec<DigestId> = selected.iter().filter_map(id_of).collect();
+        roots.retain(|id| linked.contains(id) || view.roots.tagged.contains(id));
+        let deleted = self.manifests_to_delete(name, &read, &roots).await?;
+        // Also an index whose link is lost, or was written after the listing.
+        let unlinked = view.implied.tagged.iter().map(|id| (*id, *id));
+        let all = view.revisions.iter().map(|it| (it.name, it.content));
+        let mut staying = all.chain(unlinked).filter(|it| !deleted.contains(&it.0));
+        let needed = staying.find_map(|(index, content)| {
+            let mut children = inventory.refs(content).children().iter();
+            let root = children.find(|id| roots.contains(id))?;
+            Some((inventory.digest(*root), inventory.digest(index)))
         });
         let tags_of = |is_wanted: &dyn Fn(&Digest) -> bool| -> Vec<Tag> {
-            let wanted = tags.iter().filter(|(_, _, digest)| is_wanted(digest));
-            wanted.map(|(_, tag, _)| tag.clone()).collect()
+            let wanted = view.tags.iter().filter(|(_, digest)| is_wanted(digest));
+            wanted.filter_map(|(tag, _)| tag.parse().ok()).collect()
         };
-        let images = selected
-            .iter()
-            .filter(|it| roots.contains(it))
-            .map(|digest| SelectedImage {
-                digest: digest.clone(),
-                tags: tags_of(&|it| it == digest),
-                untagged: states.get(digest).copied(),
-            });
-        let mut manifests: Vec<Digest> = going.iter().cloned().collect();
-        manifests.sort_by_cached_key(|it| (Reverse(graph.below([it.clone()]).len()), it.clone()));
+        let images = roots.iter().map(|id| {
+            let digest = inventory.digest(*id);
+            let at = view.revisions.iter().position(|it| it.name == *id);
+            SelectedImage {
+                tags: tags_of(&|it| *it == digest),
+                untagged: at.map(|at| read.holds[at]),
+                digest,
+            }
+        });
+        let mut manifests: Vec<Digest> = deleted.iter().map(|id| inventory.digest(*id)).collect();
+        manifests
+            .sort_by_cached_key(|it| (Reverse(read.below(vec![it.clone()]).len()), it.clone()));
         Ok(RemovalPlan {
             images: images.collect(),
-            tags: tags_of(&|it| going.contains(it)),
+            tags: tags_of(&|it| id_of(it).is_some_and(|id| deleted.contains(&id))),
             manifests,
             needed,
-            known: tags
-                .into_iter()
-                .map(|(_, tag, digest)| (tag, digest))
-                .collect(),
+            known: Arc::clone(&view.tags),
         })
     }
 
-    /// The manifests of removed tags that can still be restored. The states of untagged images lack those in a tagged index.
-    async fn restorable(
+    /// The roots, and all that belongs to them and to nothing else.
+    async fn manifests_to_delete(
         &self,
         name: &Name,
-        holds: &ImageHolds,
-    ) -> Result<HashSet<Digest>, RegistryError> {
-        let lists = removed_tags(&*self.backend.store).await?;
-        let tags = lists.into_iter().flat_map(|list| list.tags);
-        let tags = tags.filter(|it| it.repository == *name && it.until > holds.now);
-        Ok(tags.map(|it| it.digest).collect())
+        read: &RepositoryImages,
+        roots: &[DigestId],
+    ) -> Result<HashSet<DigestId>, RegistryError> {
+        if read.is_damaged {
+            return Ok(roots.iter().copied().collect());
+        }
+        let (digests, mut tags) = (&read.inventory.digests, Vec::new());
+        for (tag, digest) in read.view.tags.iter() {
+            let subject = tag.parse().ok().and_then(|tag| subject_of(&tag));
+            let subject = subject.and_then(|it| digests.find(&it).filter(|_| it != *digest));
+            tags.extend(digests.find(digest).map(|id| (id, subject)));
+        }
+        let reached = manifests_to_delete(&read.view, &read.inventory, roots, &tags);
+        // An image of its own is no attachment, whatever the name of its tag.
+        let named = tags
+            .iter()
+            .filter(|it| it.1.is_some() && reached.contains(&it.0));
+        let named: Vec<Digest> = named.map(|it| digests.digest(it.0)).collect();
+        let images = self.times.own_images.among(name, &named).await?;
+        for (id, subject) in &mut tags {
+            subject.take_if(|_| images.contains(&digests.digest(*id)));
+        }
+        Ok(manifests_to_delete(
+            &read.view,
+            &read.inventory,
+            roots,
+            &tags,
+        ))
     }
 
     /// Whether no tag that was pushed since the plan was made leads to one of its manifests.
@@ -199,8 +197,10 @@ impl Browser {
         name: &Name,
         plan: &RemovalPlan,
     ) -> Result<bool, RegistryError> {
-        for (_, tag, digest) in self.times.scan(name).await? {
-            if plan.known.get(&tag) != Some(&digest) {
+        for tag in read_tags(&*self.backend.store, name).await? {
+            if let Some(digest) = tag.target
+                && plan.known.get(&tag.name) != Some(&digest)
+            {
                 let tree = self.content.manifests.reader.tree(&digest).await?;
                 if tree.iter().any(|it| plan.manifests.contains(it)) {
                     return Ok(false);
@@ -209,52 +209,4 @@ impl Browser {
         }
         Ok(true)
     }
-}
-
-/// The roots, and all that belongs to them and to nothing else. No tag makes one of `images` an attachment.
-fn going(
-    graph: &RepositoryGraph,
-    tags: &[ListedTag],
-    roots: &HashSet<Digest>,
-    restorable: &HashSet<Digest>,
-    images: &HashSet<Digest>,
-) -> HashSet<Digest> {
-    // A manifest that cannot be read may need any other one.
-    if graph.is_damaged {
-        return roots.clone();
-    }
-    let attached = |tag: &Tag, digest: &Digest| {
-        subject_of(tag).filter(|it| it != digest && !images.contains(digest))
-    };
-    let with_attachments = |start: Vec<Digest>| {
-        let mut reached = graph.below(start);
-        loop {
-            let more = tags.iter().filter(|(_, tag, digest)| {
-                !reached.contains(digest)
-                    && attached(tag, digest).is_some_and(|it| reached.contains(&it))
-            });
-            let more = graph.below(more.map(|(_, _, digest)| digest.clone()));
-            if more.is_empty() {
-                return reached;
-            }
-            reached.extend(more);
-        }
-    };
-    let mut going = with_attachments(roots.iter().cloned().collect());
-    let own_tags = tags.iter().filter(|(_, tag, digest)| {
-        !roots.contains(digest) && attached(tag, digest).is_none_or(|it| !going.contains(&it))
-    });
-    // A platform may have had a tag of its own, which can still be restored.
-    let others = graph
-        .pushed
-        .keys()
-        .filter(|it| !going.contains(it) || (restorable.contains(*it) && !roots.contains(*it)));
-    let staying = with_attachments(
-        others
-            .chain(own_tags.map(|(_, _, digest)| digest))
-            .cloned()
-            .collect(),
-    );
-    going.retain(|it| roots.contains(it) || !staying.contains(it));
-    going
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use roadstead_content::{ImageHolds, RegistryError, RepositoryGraph, untagged_images};
+use roadstead_content::RegistryError;
 use roadstead_oci::{Digest, Name, Reference, Tag};
 use roadstead_repository::tag_names;
 use roadstead_storage_driver::DirectoryEntry;
@@ -184,11 +184,8 @@ impl Browser {
     async fn untagged(&self, name: &Name, is_large: bool) -> (Option<Arc<ImageList>>, bool) {
         let (content, of) = (Arc::clone(&self.content), name.clone());
         let read = async move {
-            let store = &*content.backend.store;
-            let graph = RepositoryGraph::read_whole(store, &content.manifests.reader, &of).await?;
-            let holds = ImageHolds::read(store).await?;
-            let states = holds.states(store, &of, &graph).await?;
-            let images = untagged_images(&graph, &states).into_iter().rev();
+            let images = content.image_reader().read(&of).await?;
+            let images = images.untagged().into_iter().rev();
             let images = images.map(|it| ListedImage {
                 digest: it.digest,
                 pushed: it.pushed,

@@ -1,8 +1,8 @@
 //! Deletions: a page that names what will go, and one that says what went.
 
 use askama::Template;
-use roadstead_content::UntaggedState;
 use roadstead_oci::{Algorithm, Digest, Name, Tag};
+use roadstead_repository::Hold;
 
 use crate::format;
 use crate::frame::Frame;
@@ -39,7 +39,7 @@ pub struct DeletionQuestion<'a> {
 pub struct SelectedImage {
     pub digest: Digest,
     pub tags: Vec<Tag>,
-    pub untagged: Option<UntaggedState>,
+    pub untagged: Option<Hold>,
 }
 
 /// Asks whether to delete images with their tags, platforms and attachments.

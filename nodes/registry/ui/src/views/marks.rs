@@ -1,7 +1,7 @@
 //! The marks of an image, in its row and in its view.
 
-use roadstead_content::UntaggedState;
 use roadstead_oci::Tag;
+use roadstead_repository::Hold;
 
 use crate::attachment::{Attachment, AttachmentKind};
 use crate::format;
@@ -112,15 +112,15 @@ impl ImageTags {
 }
 
 /// Why an untagged image should stay.
-pub(super) fn hold(state: Option<UntaggedState>) -> Option<String> {
+pub(super) fn hold(state: Option<Hold>) -> Option<String> {
     match state? {
-        UntaggedState::Restorable(left) => Some(format!(
+        Hold::Restorable(left) => Some(format!(
             "its tag can be restored for {}",
             format::duration(left)
         )),
-        UntaggedState::InUse(_) => Some("in use: pulled by digest".to_owned()),
-        attached @ UntaggedState::Attached => Some(attached.to_string()),
-        UntaggedState::Released => Some("goes with the next garbage collection".to_owned()),
-        UntaggedState::Unused => None,
+        Hold::InUse(_) => Some("in use: pulled by digest".to_owned()),
+        Hold::Attached => Some("attached to an image in another repository".to_owned()),
+        Hold::Released => Some("goes with the next garbage collection".to_owned()),
+        _ => None,
     }
 }

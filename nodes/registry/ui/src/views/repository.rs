@@ -3,8 +3,8 @@
 use std::time::{Duration, SystemTime};
 
 use askama::Template;
-use roadstead_content::UntaggedState;
 use roadstead_oci::{Digest, Name, Reference};
+use roadstead_repository::Hold;
 
 use super::marks::{Attached, ImageTags, Mark, hold};
 use super::{Crumb, last_part, namespaces_above, query};
@@ -89,7 +89,7 @@ pub(crate) struct ImageRow {
     pub(crate) digest: Digest,
     pub(crate) tags: ImageTags,
     pub(crate) pushed: Option<SystemTime>,
-    pub(crate) untagged: Option<UntaggedState>,
+    pub(crate) untagged: Option<Hold>,
     /// The page did not wait for the manifest, so the fields below are empty.
     pub(crate) is_unread: bool,
     /// `None` if no pull is recorded.

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
-use roadstead_garbage::{BlobDirectory, store_time};
 use roadstead_oci::Digest;
+use roadstead_repository::{BlobDirectory, store_time};
 use roadstead_storage_driver::{JsonRecord, StoreError};
 use tokio::time::Instant;
 

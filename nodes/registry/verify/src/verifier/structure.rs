@@ -3,22 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use bytes::Bytes;
+use futures::{StreamExt as _, stream};
 use roadstead_config::RequiredPlatforms;
-use roadstead_garbage::{StoredLink, StoredRepository};
 use roadstead_oci::{Child, Digest, Manifest, Name, References, Tag};
-use roadstead_storage_driver::{StoreError, StorePath, layout};
+use roadstead_repository::StoredRepository;
+use roadstead_repository::links::{LinkListing, LinkTarget, RepositoryLink};
+use roadstead_repository::manifests::{BATCH, READ_LIMIT, contents};
+use roadstead_storage_driver::{StoreError, layout};
 
 use super::{StoreVerifier, VerifyError};
 use crate::finding::{DamageKind, Finding, Ownership, Repair};
 use crate::records::ContentState;
 use crate::sizes::BlobSizes;
 use crate::tags::intended_target;
-
-/// Manifests read by one call to the store. Larger ones than `SMALL` are read one by one, which bounds the memory.
-const BATCH: usize = 64;
-const SMALL: usize = 64 << 10;
-/// Manifests may have been pushed under a larger limit than the present one.
-const READ_LIMIT: usize = 64 << 20;
 
 /// How a repository leads to content.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,16 +27,15 @@ enum LinkState<'a> {
 }
 
 impl<'a> LinkState<'a> {
-    fn of(links: &'a [StoredLink], digest: &Digest) -> Self {
-        let Ok(at) = links.binary_search_by(|link| link.name.cmp(digest)) else {
-            return Self::Absent;
-        };
-        match &links[at].target {
+    fn of(listing: &'a LinkListing, digest: &Digest) -> Self {
+        match find(listing, digest).map(|link| (&link.name, &link.target)) {
+            None | Some((_, LinkTarget::Missing)) => Self::Absent,
+            Some((name, LinkTarget::Name)) => Self::To(name),
             // Registries store content under another digest only if a client names it by another algorithm.
-            Some(target) if target == digest || target.algorithm() != digest.algorithm() => {
-                Self::To(target)
+            Some((_, LinkTarget::Other(to))) if to.algorithm() != digest.algorithm() => {
+                Self::To(to)
             }
-            _ => Self::Damaged,
+            Some(_) => Self::Damaged,
         }
     }
 
@@ -49,6 +45,12 @@ impl<'a> LinkState<'a> {
             Self::Damaged | Self::Absent => None,
         }
     }
+}
+
+/// Also a layer of which only the directory is left.
+fn find<'a>(listing: &'a LinkListing, digest: &Digest) -> Option<&'a RepositoryLink> {
+    let at = listing.links.binary_search_by(|link| link.name.cmp(digest));
+    listing.links.get(at.ok()?)
 }
 
 pub(super) struct RepositoryCheck<'a> {
@@ -80,6 +82,7 @@ impl<'a> RepositoryCheck<'a> {
         stored: &'a StoredRepository,
     ) -> Self {
         let name = stored.name.parse::<Name>().ok();
+        let manifests = stored.manifests.links.iter();
         Self {
             verifier,
             sizes,
@@ -90,11 +93,7 @@ impl<'a> RepositoryCheck<'a> {
             name,
             tags: HashMap::new(),
             indexes: HashMap::new(),
-            pending: stored
-                .manifests
-                .iter()
-                .map(|link| link.name.clone())
-                .collect(),
+            pending: manifests.map(|link| link.name.clone()).collect(),
             unlinked: HashSet::new(),
             unknown_blobs: HashSet::new(),
             missing: HashSet::new(),
@@ -105,26 +104,20 @@ impl<'a> RepositoryCheck<'a> {
 
     pub(super) async fn run(mut self) -> Result<Vec<Finding>, VerifyError> {
         let (stored, store) = (self.stored, &*self.verifier.store);
-        for (tag, target) in &stored.tags {
-            self.check_tag(tag, target.as_ref()).await?;
+        for tag in &stored.tags {
+            self.check_tag(&tag.name, tag.target.as_ref()).await?;
         }
         while !self.pending.is_empty() {
             let batch = self
                 .pending
                 .split_off(self.pending.len().saturating_sub(BATCH));
-            let paths = batch.iter().map(|digest| {
+            let stored_as = batch.iter().map(|digest| {
                 let link = LinkState::of(&stored.manifests, digest);
-                layout::blob_data(link.content().unwrap_or(digest))
+                link.content().unwrap_or(digest).clone()
             });
-            let paths: Vec<StorePath> = paths.collect();
-            let mut contents = store.get_each(&paths, SMALL).await?.into_iter();
-            for (digest, path) in batch.iter().zip(&paths) {
-                let content = match contents.next() {
-                    None | Some(Err(StoreError::TooLarge { .. })) => {
-                        store.get(path, READ_LIMIT).await
-                    }
-                    Some(content) => content,
-                };
+            let stored_as: Vec<Digest> = stored_as.collect();
+            let mut contents = contents(store, &stored_as).await?.zip(stream::iter(&batch));
+            while let Some((content, digest)) = contents.next().await {
                 if let Err(error) = self.check_manifest(digest, content).await {
                     self.verifier
                         .unchecked(format!("{}: manifest {digest}: {error}", stored.name))?;
@@ -276,8 +269,7 @@ impl<'a> RepositoryCheck<'a> {
         if link == LinkState::Absent && !is_needed {
             return Ok(());
         }
-        let is_known =
-            link != LinkState::Absent || self.stored.former_layers.binary_search(digest).is_ok();
+        let is_known = find(&self.stored.layers, digest).is_some();
         if !is_known {
             self.unknown_blobs.insert(digest.clone());
         }
@@ -342,7 +334,7 @@ impl<'a> RepositoryCheck<'a> {
             | DamageKind::BrokenTag => {
                 !self.unlinked.contains(digest)
                     || self.tags.contains_key(digest)
-                    || self.stored.former_manifests.binary_search(digest).is_ok()
+                    || self.stored.manifests.emptied.binary_search(digest).is_ok()
             }
         };
         let is_trusted = |name| self.verifier.trusted.contains(name);

@@ -1,0 +1,199 @@
+//! The holds of one repository, for reports: the collector's reader and rule, with manifests from the cache.
+
+use std::slice;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use futures::future::try_join_all;
+use roadstead_oci::{Digest, Name, References};
+use roadstead_repository::{
+    DigestId, Hold, HoldRecords, Inventory, ManifestGraph, MarkRules, MirrorScope,
+    PresentManifests, RepositoryView, holds,
+};
+use roadstead_storage_driver::Driver;
+use tokio::sync::OnceCell;
+
+use crate::error::RegistryError;
+use crate::manifest_reader::ManifestReader;
+
+/// Manifests that are read at a time.
+const AT_ONCE: usize = 16;
+
+/// Reads the repositories of one report. It reads the records once.
+#[derive(Debug)]
+pub struct ImageReader {
+    pub store: Arc<dyn Driver>,
+    pub manifests: ManifestReader,
+    pub present: PresentManifests,
+    mirrors: MirrorScope,
+    records: OnceCell<HoldRecords>,
+}
+
+#[derive(Debug)]
+pub struct RepositoryImages {
+    pub inventory: Inventory,
+    pub view: RepositoryView,
+    /// Of the view's revisions, after [`ImageReader::decide`].
+    pub holds: Vec<Hold>,
+    /// A tag or a manifest cannot be read, or leads nowhere: it could refer to any manifest.
+    pub is_damaged: bool,
+    graph: ManifestGraph,
+}
+
+/// The top of a tree of manifests without a tag.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct UntaggedImage {
+    pub pushed: Option<SystemTime>,
+    pub digest: Digest,
+    pub state: Hold,
+    pub subjects: Vec<Digest>,
+}
+
+impl ImageReader {
+    pub fn new(store: &Arc<dyn Driver>, manifests: &ManifestReader, mirrors: &MirrorScope) -> Self {
+        Self {
+            store: Arc::clone(store),
+            manifests: manifests.clone(),
+            present: PresentManifests::default(),
+            mirrors: mirrors.clone(),
+            records: OnceCell::new(),
+        }
+    }
+
+    pub async fn records(&self) -> Result<&HoldRecords, RegistryError> {
+        let read = || HoldRecords::read(&*self.store);
+        Ok(self.records.get_or_try_init(read).await?)
+    }
+
+    /// Both steps. If all manifests have a tag, none is read.
+    pub async fn read(&self, name: &Name) -> Result<RepositoryImages, RegistryError> {
+        // Damage changes the result of a plain collection only where retention has released an image.
+        let is_strict = self.records().await?.may_release(name);
+        let mut images = self.read_untagged(name, is_strict).await?;
+        if images.view.without_tag().next().is_some() {
+            self.decide(&mut images).await?;
+        } else {
+            images.apply_rule();
+        }
+        Ok(images)
+    }
+
+    /// The first step reads the tags, and the manifests that have none. Some questions need no more.
+    pub async fn read_untagged(
+        &self,
+        name: &Name,
+        is_strict: bool,
+    ) -> Result<RepositoryImages, RegistryError> {
+        let mut inventory = Inventory::default();
+        let view = inventory.read_repository(&*self.store, name, &self.mirrors, is_strict);
+        let view = Box::pin(view).await?;
+        let unread = inventory.unread(view.without_tag().map(|it| it.content));
+        self.load(&mut inventory, &unread).await?;
+        Ok(RepositoryImages {
+            graph: ManifestGraph::new(slice::from_ref(&view), &inventory),
+            is_damaged: view.has_unreadable(),
+            holds: Vec::new(),
+            inventory,
+            view,
+        })
+    }
+
+    /// The second step reads the other manifests, and finds the holds.
+    pub async fn decide(&self, images: &mut RepositoryImages) -> Result<(), RegistryError> {
+        let (store, inventory, view) = (&*self.store, &mut images.inventory, &mut images.view);
+        self.records().await?.add_to(view, &mut inventory.digests);
+        let unread = inventory.unread(view.revisions.iter().map(|it| it.content));
+        self.load(inventory, &unread).await?;
+        let views = slice::from_mut(view);
+        inventory.read_manifests(store, views).await?;
+        // A mirror lacks many manifests, and keeps all others anyway.
+        if !views[0].is_mirror {
+            match inventory.add_implied(store, views).await {
+                Ok(dangling) => images.is_damaged |= !dangling.is_empty(),
+                Err(error) => views[0].unreadable.push(error.into_entry()?),
+            }
+        }
+        images.graph = ManifestGraph::new(views, inventory);
+        images.is_damaged |= images.view.has_unreadable();
+        // Other repositories are listed only for a referrer to which no tag leads.
+        images.apply_rule();
+        for id in images.absent_subjects() {
+            let subject = images.inventory.digest(id);
+            if self.present.contains(store, &subject).await? {
+                images.view.roots.subjects.push((Hold::Attached, id));
+            }
+        }
+        images.apply_rule();
+        Ok(())
+    }
+
+    /// Reads within the registry's limits of memory. Damaged manifests are left to the inventory.
+    async fn load(&self, inventory: &mut Inventory, ids: &[DigestId]) -> Result<(), RegistryError> {
+        for ids in ids.chunks(AT_ONCE) {
+            let digests: Vec<_> = ids.iter().map(|id| inventory.digest(*id)).collect();
+            let read = try_join_all(digests.iter().map(|it| references(&self.manifests, it)));
+            for (id, references) in ids.iter().zip(read.await?) {
+                if let Some(references) = references {
+                    inventory.remember(*id, &references);
+                }
+            }
+            // Cached files are read without a wait, and requests share this thread.
+            tokio::task::yield_now().await;
+        }
+        Ok(())
+    }
+}
+
+impl RepositoryImages {
+    fn apply_rule(&mut self) {
+        let views = slice::from_ref(&self.view);
+        self.holds = holds(views, &self.inventory, &MarkRules::PLAIN).concat();
+    }
+
+    /// The subjects that the repository lacks, except those of referrers that are known to have a hold by a tag.
+    pub fn absent_subjects(&self) -> Vec<DigestId> {
+        let (linked, all) = (self.view.linked(), self.view.revisions.iter().enumerate());
+        let untagged = all.filter(|(at, _)| self.holds.get(*at) != Some(&Hold::Tagged));
+        let named = untagged.flat_map(|(_, it)| self.inventory.refs(it.content).subjects());
+        named.copied().filter(|id| !linked.contains(id)).collect()
+    }
+
+    /// These manifests, those in them, and all that refer to any of them, also through others.
+    pub fn below(&self, mut roots: Vec<Digest>) -> Vec<Digest> {
+        let known = &self.inventory.digests;
+        let below = self
+            .graph
+            .below(roots.iter().filter_map(|it| known.find(it)));
+        roots.extend(below.into_iter().map(|id| known.digest(id)));
+        roots.sort_unstable();
+        roots.dedup();
+        roots
+    }
+
+    /// The manifests without a tag that belong to no other one, the oldest first.
+    pub fn untagged(&self) -> Vec<UntaggedImage> {
+        let (parts, mut tops) = (self.graph.below(self.view.linked()), Vec::new());
+        for (revision, hold) in self.view.revisions.iter().zip(&self.holds) {
+            if *hold != Hold::Tagged && !parts.contains(&revision.name) {
+                let subjects = self.inventory.refs(revision.content).subjects().iter();
+                tops.push(UntaggedImage {
+                    pushed: revision.modified,
+                    digest: self.inventory.digest(revision.name),
+                    state: *hold,
+                    subjects: subjects.map(|id| self.inventory.digest(*id)).collect(),
+                });
+            }
+        }
+        tops.sort_unstable();
+        tops
+    }
+}
+
+/// `None` if the content is missing or damaged.
+pub async fn references(
+    reader: &ManifestReader,
+    digest: &Digest,
+) -> Result<Option<References>, RegistryError> {
+    let content = reader.peek(digest).await?;
+    Ok(content.map(|it| References::of(&it)))
+}

@@ -1,0 +1,125 @@
+use std::sync::Arc;
+
+use roadstead_oci::{Algorithm, Digest, Name, References};
+use roadstead_storage_driver::layout;
+
+use super::*;
+use crate::refusal::CollectRefusal;
+use crate::view::Hold::{Attached, BelowTop, Damage, InUse, Released, Restorable, Tagged, Unused};
+use crate::view::ImpliedManifests;
+
+const HOUR: Duration = Duration::from_hours(1);
+const UNTAGGED: MarkRules = MarkRules {
+    untagged: true,
+    ..MarkRules::PLAIN
+};
+
+/// Each manifest is a letter, followed by the letters of its children and of its subject.
+fn repository<const N: usize>(
+    inventory: &mut Inventory,
+    manifests: [(char, &str, &str); N],
+) -> (RepositoryView, [DigestId; N]) {
+    let digest = |letter: char| Digest::of(Algorithm::Sha256, letter.to_string().as_bytes());
+    let ids = manifests.map(|(letter, children, subjects)| {
+        let id = inventory.digests.id(&digest(letter));
+        let references = References {
+            blobs: Vec::new(),
+            manifests: children.chars().map(digest).collect(),
+            subjects: subjects.chars().map(digest).collect(),
+        };
+        inventory.remember(id, &references);
+        id
+    });
+    let revisions = ids.map(|id| Revision {
+        name: id,
+        content: id,
+        is_fetched: false,
+        modified: Some(SystemTime::UNIX_EPOCH),
+    });
+    let name: Name = "a".parse().unwrap();
+    let view = RepositoryView {
+        path: layout::repository(&name),
+        name: Some(name),
+        is_mirror: false,
+        revisions: revisions.into(),
+        tags: Arc::default(),
+        roots: Roots::default(),
+        unreadable: Vec::new(),
+        unreadable_tags: Vec::new(),
+        implied: ImpliedManifests::default(),
+    };
+    (view, ids)
+}
+
+/// An index, its two platforms, and its signature.
+const SIGNED: [(char, &str, &str); 4] = [
+    ('i', "ab", ""),
+    ('a', "", ""),
+    ('b', "", ""),
+    ('s', "", "i"),
+];
+
+#[test]
+fn each_manifest_has_the_strongest_hold_that_reaches_it() {
+    let mut inventory = Inventory::default();
+    let (mut view, [index, one, other, _]) = repository(&mut inventory, SIGNED);
+    let of = |view: &RepositoryView, rules| {
+        holds(std::slice::from_ref(view), &inventory, &rules).concat()
+    };
+    assert_eq!(of(&view, MarkRules::PLAIN), [Unused; 4]);
+    assert_eq!(of(&view, UNTAGGED), [Released; 4]);
+    let online = MarkRules {
+        depth: Depth::TopOnly,
+        ..UNTAGGED
+    };
+    assert_eq!(of(&view, online), [Released, BelowTop, BelowTop, BelowTop]);
+    view.roots.released = [index, one].map(|id| (id, SystemTime::UNIX_EPOCH)).into();
+    assert_eq!(
+        of(&view, MarkRules::PLAIN),
+        [Released, Released, Unused, Released]
+    );
+    view.unreadable_tags
+        .push(CollectRefusal::TornLink.entry(&"v1"));
+    assert_eq!(of(&view, UNTAGGED), [Damage; 4]);
+    view.roots.in_use = vec![(InUse(2 * HOUR), one), (InUse(HOUR), other)];
+    assert_eq!(of(&view, UNTAGGED), [InUse(2 * HOUR); 4]);
+    let undo = Restorable(HOUR);
+    (view.roots.held, view.roots.tagged) = (vec![(undo, index)], vec![one]);
+    assert_eq!(of(&view, UNTAGGED), [undo, Tagged, undo, undo]);
+}
+
+#[test]
+fn holds_reach_referrers_and_missing_platforms_in_other_repositories() {
+    let mut inventory = Inventory::default();
+    let (mut first, [index, _]) = repository(&mut inventory, [SIGNED[0], SIGNED[1]]);
+    let (mut second, _) = repository(&mut inventory, [SIGNED[1], SIGNED[2], SIGNED[3]]);
+    first.roots.tagged.push(index);
+    let both = holds(&[first, second.clone()], &inventory, &UNTAGGED);
+    assert_eq!(both[1], [Released, Tagged, Tagged]);
+    second.roots.subjects.push((Attached, index));
+    assert_eq!(
+        holds(&[second], &inventory, &UNTAGGED),
+        [[Released, Released, Attached]]
+    );
+}
+
+#[test]
+fn a_deletion_takes_only_the_parts_that_nothing_else_holds() {
+    let mut inventory = Inventory::default();
+    let manifests = [
+        ('i', "abcd", ""),
+        ('a', "", ""),
+        ('b', "", ""),
+        ('c', "", ""),
+        ('d', "", ""),
+        ('j', "d", ""),
+        ('s', "", ""),
+    ];
+    let (mut view, [index, used, tagged, restorable, _shared, _, signature]) =
+        repository(&mut inventory, manifests);
+    view.roots.in_use.push((InUse(HOUR), used));
+    view.roots.held.push((Restorable(HOUR), restorable));
+    let tags = [(index, None), (tagged, None), (signature, Some(index))];
+    let deleted = manifests_to_delete(&view, &inventory, &[index], &tags);
+    assert_eq!(deleted, [index, used, signature].into());
+}

@@ -1,0 +1,84 @@
+//! What the records of retention say about manifests without a tag.
+
+use std::collections::HashMap;
+use std::time::{Duration, SystemTime};
+
+use roadstead_machine::Timestamp;
+use roadstead_oci::{Digest, Name};
+use roadstead_storage_driver::Driver;
+
+use crate::digest_ids::DigestIds;
+use crate::pull_times::{ManifestKey, PullTimes};
+use crate::refusal::CollectError;
+use crate::removed_tags::{RemovedTag, removed_tags, store_time};
+use crate::store_copy::StoreCopy;
+use crate::view::{Hold, RepositoryView};
+
+/// The records that keep or release images without a tag, at one moment.
+#[derive(Debug, Default)]
+pub struct HoldRecords {
+    pub removed: HashMap<Name, Vec<RemovedTag>>,
+    pub pulls: PullTimes,
+    copy: StoreCopy,
+    now: Timestamp,
+}
+
+impl HoldRecords {
+    pub async fn read(store: &dyn Driver) -> Result<Self, CollectError> {
+        let (mut records, lists) = (Self::default(), removed_tags(store).await?);
+        for tag in lists.into_iter().flat_map(|list| list.tags) {
+            let listed = records.removed.entry(tag.repository.clone());
+            listed.or_default().push(tag);
+        }
+        records.pulls = PullTimes::load(store).await?;
+        if !records.removed.is_empty() || records.pulls.manifests() > 0 {
+            records.now = store_time(store).await?.into();
+        }
+        if records.removed.keys().any(|it| records.may_release(it)) {
+            records.copy = StoreCopy::find(store).await?;
+        }
+        Ok(records)
+    }
+
+    /// Whether a removed tag of this repository can no longer be restored.
+    pub fn may_release(&self, name: &Name) -> bool {
+        let mut removed = self.removed.get(name).into_iter().flatten();
+        removed.any(|tag| tag.until <= self.now)
+    }
+
+    pub fn add_to(&self, view: &mut RepositoryView, digests: &mut DigestIds) {
+        let Some(name) = &view.name else { return };
+        let left = |until: Timestamp| {
+            (until > self.now).then(|| Duration::from_millis(until.0 - self.now.0))
+        };
+        let in_use = |digest: &Digest| {
+            let used = self.pulls.find(ManifestKey::of(name, digest));
+            left(used.pinned_until.max(used.marked_until)?).map(Hold::InUse)
+        };
+        let roots = &mut view.roots;
+        for tag in self.removed.get(name).into_iter().flatten() {
+            // One platform that runs keeps its index, and so the signatures of the index.
+            let used = tag.released.iter().filter_map(in_use).max();
+            if let Some(hold) = left(tag.until).map(Hold::Restorable).or(used) {
+                roots.held.push((hold, digests.id(&tag.digest)));
+                continue;
+            }
+            let removed = SystemTime::from(tag.removed);
+            for digest in &tag.released {
+                let last = roots.released.entry(digests.id(digest)).or_insert(removed);
+                *last = removed.max(*last);
+            }
+        }
+        for revision in &view.revisions {
+            let used = in_use(&digests.digest(revision.name));
+            roots.in_use.extend(used.zip(Some(revision.name)));
+            // A link that a copy has written was not pushed again.
+            if let Some(written) = revision.modified
+                && self.copy.contains(written.into())
+                && let Some(released) = roots.released.get_mut(&revision.name)
+            {
+                *released = written.max(*released);
+            }
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! A repository as it was read. Its digests are numbers of an inventory.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use roadstead_oci::{Digest, Name};
+use roadstead_storage_driver::StorePath;
+
+use crate::digest_ids::DigestId;
+use crate::refusal::DamagedEntry;
+
+/// Why a manifest stays, from the weakest reason to the strongest. Times are those that are left.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Hold {
+    /// No reason: the only value with which a collection removes a manifest.
+    Released,
+    /// While clients push, its index or its subject goes first.
+    BelowTop,
+    /// The collection keeps untagged manifests.
+    Unused,
+    Young,
+    /// A mirror's manifests go by their last use, which a collection does not know.
+    Mirrored,
+    /// A tag, a link or a manifest that is lost or unreadable may lead to it.
+    Damage,
+    InUse(Duration),
+    Restorable(Duration),
+    /// Its subject is in a repository that was only listed.
+    Attached,
+    Tagged,
+}
+
+#[derive(Debug, Clone)]
+pub struct RepositoryView {
+    pub path: StorePath,
+    /// `None` for an invalid name, which no request can reach.
+    pub name: Option<Name>,
+    pub is_mirror: bool,
+    pub revisions: Vec<Revision>,
+    /// A tag with an invalid name keeps its manifest, too.
+    pub tags: Arc<BTreeMap<String, Digest>>,
+    pub roots: Roots,
+    /// Entries that may reference any content of the repository.
+    pub unreadable: Vec<DamagedEntry>,
+    /// Tags that may point to any manifest of the repository.
+    pub unreadable_tags: Vec<DamagedEntry>,
+    pub implied: ImpliedManifests,
+}
+
+/// A link to a manifest.
+#[derive(Debug, Clone, Copy)]
+pub struct Revision {
+    /// The digest in the link's path, by which tags and manifests reference it.
+    pub name: DigestId,
+    /// The digest that the link holds: where the content is stored.
+    pub content: DigestId,
+    /// A mirror has fetched it, and can fetch it and its children again.
+    pub is_fetched: bool,
+    pub modified: Option<SystemTime>,
+}
+
+/// The manifests that tags and records name.
+#[derive(Debug, Clone, Default)]
+pub struct Roots {
+    pub tagged: Vec<DigestId>,
+    pub(crate) held: Vec<(Hold, DigestId)>,
+    /// Manifests without a link here that keep their referrers.
+    pub subjects: Vec<(Hold, DigestId)>,
+    /// Subjects, each with a manifest that refers to it only by the name of a tag.
+    pub(crate) attachments: Vec<(DigestId, DigestId)>,
+    /// Manifests whose last tag retention removed, and when. They may go although others stay without a tag.
+    pub(crate) released: HashMap<DigestId, SystemTime>,
+    /// Pulled by digest, or marked.
+    pub(crate) in_use: Vec<(Hold, DigestId)>,
+}
+
+/// The manifests of a repository that have no link.
+#[derive(Debug, Clone, Default)]
+pub struct ImpliedManifests {
+    /// Those that tags name.
+    pub tagged: HashSet<DigestId>,
+    /// Also those that indexes name, at any depth.
+    pub all: HashSet<DigestId>,
+}
+
+impl RepositoryView {
+    pub fn linked(&self) -> HashSet<DigestId> {
+        self.revisions.iter().map(|it| it.name).collect()
+    }
+
+    /// The manifests that have no tag of their own.
+    pub fn without_tag(&self) -> impl Iterator<Item = &Revision> {
+        let tagged: HashSet<_> = self.roots.tagged.iter().collect();
+        let revisions = self.revisions.iter();
+        revisions.filter(move |it| !tagged.contains(&it.name))
+    }
+
+    pub fn has_unreadable(&self) -> bool {
+        !self.unreadable.is_empty() || !self.unreadable_tags.is_empty()
+    }
+}

@@ -1,0 +1,191 @@
+//! The report of untagged images says what the collector does. With `ROADSTEAD_OLD_BIN`, that program's dry runs and
+//! preview have to remove the same.
+
+use std::collections::BTreeSet;
+use std::ffi::OsStr;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use roadstead_tests::registry::command;
+use roadstead_tests::{Image, Options, Registry, Run, scratch, wait_until};
+use serde_json::Value;
+
+use super::files::copy_without_times;
+use super::world::DEADLINE;
+use crate::failures::rng::Rng;
+use crate::retention::runs::retention;
+
+const RULES: &str = "gc: {window: 1s}\nretention: {interval: 0, undo: 1s, rules: \
+    [{repositories: ['team/**'], tags: ['v*'], keep: {newest: 1}, removeuntagged: true}]}\n";
+
+/// Checks a copy of a stopped registry's storage.
+pub(super) fn check(root: &Path, mirrors: &str) {
+    let home = scratch();
+    let (copy, config) = (home.path().join("copy"), home.path().join("config.yml"));
+    Run::new("cp").arg("-a").arg(root).arg(&copy).ok();
+    settle_records(&copy);
+    let storage = format!(
+        "storage: {{filesystem: {{rootdirectory: '{}'}}}}",
+        copy.display()
+    );
+    fs::write(
+        &config,
+        format!("version: 0.1\n{storage}\n{RULES}{mirrors}"),
+    )
+    .expect("a file");
+    assert_agreement(&config);
+    if let Some(old) = std::env::var_os("ROADSTEAD_OLD_BIN") {
+        compare(&old, &config);
+    }
+}
+
+/// Ends the undo period of most removed tags. Each use ends or lasts for years, so that none ends between two commands.
+fn settle_records(root: &Path) {
+    let files = |name: &str| -> Vec<PathBuf> {
+        let entries = fs::read_dir(root.join("roadstead/retention").join(name));
+        entries
+            .into_iter()
+            .flatten()
+            .map(|it| it.expect("an entry").path())
+            .collect()
+    };
+    for list in files("removed") {
+        let text = fs::read_to_string(&list).expect("a list");
+        let lines = text.lines().map(|line| {
+            let mut fields: Vec<&str> = line.split(' ').collect();
+            if let [_, _, digest, _, removed, until, _] = fields.as_mut_slice()
+                && digest.ends_with(|digit| digit > '3')
+            {
+                *until = *removed;
+            }
+            fields.join(" ") + "\n"
+        });
+        fs::write(&list, lines.collect::<String>()).expect("a list");
+    }
+    for file in files("pulls") {
+        let mut bytes = fs::read(&file).expect("pull times");
+        let entries = &mut bytes["roadstead pull times 1\n".len() + 16..];
+        for entry in entries.chunks_mut(32) {
+            let pinned_until: u64 = if entry[0] < 48 { 1 << 42 } else { 0 };
+            entry[16..24].copy_from_slice(&pinned_until.to_be_bytes());
+        }
+        fs::write(&file, bytes).expect("pull times");
+    }
+}
+
+fn json(program: Run, arguments: &str, config: &Path) -> Vec<Value> {
+    let program = program
+        .args(arguments.split(' '))
+        .args(["--json", "--config"]);
+    let text = program.arg(config).deadline(DEADLINE).ok().text();
+    let values = serde_json::Deserializer::from_str(&text).into_iter();
+    values.map(|it| it.expect("JSON")).collect()
+}
+
+fn list(value: &Value) -> &[Value] {
+    value.as_array().expect("a list")
+}
+
+/// Returns the states of the untagged images.
+fn assert_agreement(config: &Path) -> Vec<Value> {
+    let [report, plain, untagged] = [
+        "usage --untagged",
+        "garbage-collect -d",
+        "garbage-collect -d -m",
+    ]
+    .map(|it| json(command(), it, config).remove(0));
+    let images = list(&report["images"]);
+    for image in images {
+        let goes = |run: &Value| {
+            list(&run["manifests"]).iter().any(|it| {
+                it["repository"] == image["repository"] && it["digest"] == image["digest"]
+            })
+        };
+        let state = &image["state"];
+        assert_eq!(goes(&plain), state == "released", "{image}: {plain}");
+        let is_held = state == "restorable" || state == "inuse";
+        assert!(!(is_held && goes(&untagged)), "{image}: {untagged}");
+    }
+    images.iter().map(|it| it["state"].clone()).collect()
+}
+
+fn removals(program: Run, arguments: &str, config: &Path) -> BTreeSet<String> {
+    let mut found = BTreeSet::new();
+    for it in json(program, arguments, config) {
+        if it["decision"] == "remove" {
+            found.insert(format!(
+                "{} {} {}",
+                it["repository"], it["tag"], it["digest"]
+            ));
+        }
+        for kind in ["manifests", "layer_links", "blobs"] {
+            let objects = it[kind].as_array().into_iter().flatten();
+            found.extend(objects.map(|object| format!("{kind} {object}")));
+        }
+    }
+    found
+}
+
+#[expect(clippy::print_stdout, reason = "the counts of a comparison")]
+fn compare(old: &OsStr, config: &Path) {
+    for arguments in [
+        "garbage-collect -d",
+        "garbage-collect -d -m",
+        "retention preview",
+    ] {
+        let of_old = || removals(Run::new(old), arguments, config);
+        // An image may grow older than `gc.window` in between.
+        let (before, new, after) = (of_old(), removals(command(), arguments, config), of_old());
+        let (more, fewer) = (&new - &after, &before - &new);
+        println!(
+            "compared {arguments}: {} removals, more: {more:?}, fewer: {fewer:?}",
+            new.len()
+        );
+        assert!(more.is_empty(), "{arguments} also removes {more:?}");
+        // An earlier release's retention releases images again that are released already.
+        for spared in fewer {
+            let report = json(command(), "usage --untagged", config).remove(0);
+            let image = list(&report["images"])
+                .iter()
+                .find(|it| spared.contains(&it["digest"].to_string()));
+            let is_released = image.is_some_and(|it| it["state"] == "released");
+            assert!(
+                is_released && arguments == "retention preview",
+                "{arguments} spares {spared}: {image:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_released_image_is_reported_as_the_collector_treats_it_after_a_copy_and_beside_damage() {
+    let mut registry = Registry::roadstead(Options::default().yaml(RULES));
+    let (config, kept) = (registry.config(), Image::new(2).build());
+    registry
+        .repository("team/app")
+        .push("old", &Image::new(1).build());
+    registry.repository("team/app").push("v1", &kept);
+    retention(&config, &["run"]);
+    wait_until("the tag can no longer be restored", DEADLINE, || {
+        json(command(), "usage --untagged", &config)[0]["images"][0]["state"] == "released"
+    });
+    registry.stop();
+    copy_without_times(registry.root(), true, &mut Rng::new(1));
+    registry.restart();
+    registry.stop();
+    assert_eq!(assert_agreement(&config), ["released"]);
+
+    let manifests = registry
+        .root()
+        .join("docker/registry/v2/repositories/team/app/_manifests");
+    let revision = format!("revisions/sha256/{}/link", kept.root().digest.hex());
+    for link in [revision.as_str(), "tags/v1/current/link"] {
+        fs::write(manifests.join(link), "").expect("a torn link");
+        let states = assert_agreement(&config);
+        assert!(
+            !states.is_empty() && states.iter().all(|it| it == "unused"),
+            "{states:?}"
+        );
+        fs::write(manifests.join(link), kept.root().digest.to_string()).expect("a link");
+    }
+}
