@@ -8,6 +8,7 @@ mod bucket;
 mod changes;
 mod clocks;
 mod cold;
+mod commands;
 mod copies;
 mod deleted;
 mod earlier;

@@ -62,13 +62,13 @@ access:
 }
 
 /// A visitor with the cookie of a login.
-struct Visitor {
+pub(crate) struct Visitor {
     client: Client,
     cookie: String,
 }
 
 impl Visitor {
-    fn anonymous(client: Client) -> Self {
+    pub(crate) fn anonymous(client: Client) -> Self {
         let cookie = String::new();
         Self { client, cookie }
     }
@@ -96,14 +96,14 @@ impl Visitor {
     }
 
     #[track_caller]
-    fn get(&self, path: &str) -> Answer {
+    pub(crate) fn get(&self, path: &str) -> Answer {
         let call = self.client.call("GET", path);
         call.header("cookie", &self.cookie).send()
     }
 
     /// Sends a form with the token of the page that has it.
     #[track_caller]
-    fn submit(&self, page: &Answer, path: &str, fields: &[(&str, &str)]) -> Answer {
+    pub(crate) fn submit(&self, page: &Answer, path: &str, fields: &[(&str, &str)]) -> Answer {
         let token = token_in(page);
         let fields: Vec<(&str, &str)> = [("token", token.as_str())]
             .into_iter()

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, bail};
 use roadstead_config::{Config, DriverKind};
-use roadstead_jobs::{AdminClient, SocketKind};
+use roadstead_jobs::AdminClient;
 use roadstead_storage_driver::claim::Claim;
 use roadstead_storage_driver::layout;
 
@@ -48,9 +48,7 @@ async fn socket(config: &Config) -> io::Result<AdminClient> {
     let DriverKind::Filesystem { root, .. } = &config.storage.driver else {
         return Err(ErrorKind::NotFound.into());
     };
-    let path = SocketKind::Storage.path(&roadstead_storage_driver::home(root));
-    let connected = AdminClient::connect(path.clone()).await;
-    connected.map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))
+    AdminClient::connect(&roadstead_storage_driver::home(root), false).await
 }
 
 /// Reaches a registry or cluster that has claimed the storage.

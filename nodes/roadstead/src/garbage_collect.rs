@@ -1,7 +1,6 @@
 //! `roadstead garbage-collect`: the registry or cluster that serves the storage collects; without one, this process does.
 
-mod document;
-
+use std::collections::BTreeSet;
 use std::io::{self, BufWriter, Write as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -13,16 +12,17 @@ use clap::Args;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_config::Config;
 use roadstead_content::mirror_scope;
-use roadstead_garbage::CollectOptions;
 use roadstead_jobs::{AdminClient, AdminCommand, AdminError, AdminReply};
+use roadstead_oci::Digest;
+use roadstead_repository::{CollectEvent, CollectOptions};
 use roadstead_storage_driver::layout;
-use serde_json::json;
+use serde::Serialize;
+use serde_json::{Value, json};
 
 use crate::admin::{self, Executor};
 use crate::output::{self, Output};
 use crate::wiring::storage::{self, OpenStorage};
 use crate::{configuration, log, process, progress, untagged};
-use document::{CollectDocument, CollectLine};
 
 /// Requests to the storage at a time.
 const AT_ONCE: usize = 16;
@@ -87,11 +87,10 @@ pub(crate) fn run(
 async fn cancel(config: &Config) -> Result<()> {
     admin::check_storage(config)?;
     let server = admin::server(config).await?;
-    let mut server =
-        server.context("no registry serves the storage: there is nothing to cancel")?;
+    let server = server.context("no registry serves the storage: there is nothing to cancel")?;
     progress::step("waiting for the registry");
     let command = AdminCommand::CancelCollection;
-    Ok(server.send(&command, &mut |_reply| Ok(())).await?)
+    Ok(server.send(command, &mut |_reply| Ok(())).await?)
 }
 
 async fn executor(config: &Config, instance: &str, is_dry_run: bool) -> Result<Executor> {
@@ -108,6 +107,27 @@ async fn executor(config: &Config, instance: &str, is_dry_run: bool) -> Result<E
         ),
         opened => opened,
     }
+}
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+struct Link {
+    repository: String,
+    digest: Digest,
+}
+
+/// The result as JSON. Sets, since a later round of a running registry may list an object again.
+#[derive(Debug, Default, Serialize)]
+struct CollectDocument {
+    dry_run: bool,
+    online: bool,
+    marked_blobs: usize,
+    removed: usize,
+    bytes: u64,
+    blobs: BTreeSet<Digest>,
+    manifests: BTreeSet<Link>,
+    layer_links: BTreeSet<Link>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    untagged: Option<Value>,
 }
 
 struct Collection<'a> {
@@ -145,15 +165,20 @@ impl Collection<'_> {
         Ok(())
     }
 
-    async fn online(&mut self, mut server: AdminClient) -> Result<()> {
+    async fn online(&mut self, server: AdminClient) -> Result<()> {
         self.document.online = true;
         progress::step(COLLECTING);
         let command = AdminCommand::Collect(self.options);
-        let mut on_reply = |reply| match reply {
-            AdminReply::Line(line) => self.add(&line).and_then(|()| self.flush()),
-            _ => Ok(()),
+        let mut on_reply = |reply| {
+            match reply {
+                AdminReply::Collect(event) => self.add(event)?,
+                AdminReply::Warning(text) if self.is_json => log::warn(&text),
+                AdminReply::Warning(text) => self.print(text)?,
+                _ => {}
+            }
+            self.flush()
         };
-        let result = server.send(&command, &mut on_reply).await;
+        let result = server.send(command, &mut on_reply).await;
         result.map_err(|error| match error {
             AdminError::Failed(reason) => {
                 anyhow!("the registry that serves the storage failed to collect: {reason}")
@@ -169,7 +194,7 @@ impl Collection<'_> {
         Ok(())
     }
 
-    /// The lines of a dry run have no sizes.
+    /// The replies to a dry run have no sizes.
     async fn size_of_blobs(&self) -> Result<u64> {
         progress::step("reading the sizes of the blobs");
         let store = &progress::metered(storage::open_unclaimed(self.config).await?);
@@ -186,8 +211,8 @@ impl Collection<'_> {
         progress::step("marking");
         let store = progress::metered(Arc::clone(&storage.driver));
         let (options, mirrors, mut unwritten) = (self.options, mirror_scope(self.config), None);
-        let mut print = |line: String| {
-            if let Err(error) = self.add(&line) {
+        let mut print = |event| {
+            if let Err(error) = self.add(event) {
                 unwritten.get_or_insert(error);
             }
         };
@@ -198,8 +223,7 @@ impl Collection<'_> {
         let summary = collected?;
         self.document.bytes = summary.bytes;
         if !options.dry_run {
-            self.document.removed =
-                (summary.blobs + summary.manifests + summary.layer_links) as u64;
+            self.document.removed = summary.blobs + summary.manifests + summary.layer_links;
         }
         unwritten.map_or(Ok(()), |error| Err(error.into()))
     }
@@ -208,49 +232,50 @@ impl Collection<'_> {
         self.text.as_mut().map_or(Ok(()), BufWriter::flush)
     }
 
-    fn add(&mut self, line: &str) -> io::Result<()> {
-        let meaning = CollectLine::parse(line);
-        let is_marked = matches!(meaning, Some(CollectLine::Marked(_)));
-        match meaning {
-            Some(meaning) => {
-                self.show_progress(&meaning);
-                if self.is_json {
-                    self.document.add(meaning);
-                }
-            }
-            None if self.is_json => log::warn(line),
-            None => {}
-        }
-        let Some(out) = &mut self.text else {
-            return Ok(());
-        };
-        writeln!(out, "{line}")?;
-        let grace = self.config.gc.grace;
-        if is_marked && self.document.online && !grace.is_zero() {
-            // An operator who has just deleted content expects it in this number.
-            let seconds = grace.as_secs();
-            writeln!(
-                out,
-                "a registry serves the storage: content that is younger than gc.grace ({seconds} s) is kept for now; to remove it at once, stop the registry first, or reduce gc.grace"
-            )?;
-        }
-        Ok(())
+    fn print(&mut self, line: impl std::fmt::Display) -> io::Result<()> {
+        let text = self.text.as_mut();
+        text.map_or(Ok(()), |out| writeln!(out, "{line}"))
     }
 
-    fn show_progress(&self, line: &CollectLine<'_>) {
-        match line {
-            CollectLine::Marked(_) if !self.document.online && !self.options.dry_run => {
-                progress::step("removing");
+    fn add(&mut self, event: CollectEvent) -> io::Result<()> {
+        self.print(&event)?;
+        let (document, grace) = (&mut self.document, self.config.gc.grace);
+        match event {
+            CollectEvent::UnneededManifest(repository, digest, _) if self.is_json => {
+                document.manifests.insert(Link { repository, digest });
             }
-            CollectLine::Waiting(seconds) => {
+            CollectEvent::UnneededLink(repository, digest, _) if self.is_json => {
+                document.layer_links.insert(Link { repository, digest });
+            }
+            CollectEvent::UnneededBlob(digest, _) if self.is_json => {
+                document.blobs.insert(digest);
+            }
+            CollectEvent::Marked { needed, .. } => {
+                document.marked_blobs = needed;
+                if !document.online && !document.dry_run {
+                    progress::step("removing");
+                } else if document.online && !grace.is_zero() {
+                    // An operator who has just deleted content expects it in this number.
+                    let seconds = grace.as_secs();
+                    self.print(format_args!(
+                        "a registry serves the storage: content that is younger than gc.grace ({seconds} s) is kept for now; to remove it at once, stop the registry first, or reduce gc.grace"
+                    ))?;
+                }
+            }
+            CollectEvent::Waiting { seconds } => {
                 let text = "the registry waits for open pushes, then marks again";
-                progress::wait(text, Duration::from_secs(*seconds));
+                progress::wait(text, Duration::from_secs(seconds));
             }
-            CollectLine::Removing(count) => {
-                progress::step(&format!("the registry removes {count} objects"));
+            CollectEvent::Removing { unneeded, .. } => {
+                progress::step(&format!("the registry removes {unneeded} objects"));
             }
-            CollectLine::Removed { .. } => progress::step(COLLECTING),
+            CollectEvent::Removed { removed, bytes } => {
+                document.removed += removed;
+                document.bytes += bytes;
+                progress::step(COLLECTING);
+            }
             _ => {}
         }
+        Ok(())
     }
 }

@@ -121,9 +121,9 @@ pub(crate) fn run(
     let _progress = progress::start("waiting for the registry");
     let ended = process::block_on(async {
         let server = admin::server(&config).await?;
-        let mut server = server.context("no registry serves the storage; start it first")?;
+        let server = server.context("no registry serves the storage; start it first")?;
         let command = AdminCommand::Mirror(command.into());
-        Ok(server.send(&command, &mut on_reply).await?)
+        Ok(server.send(command, &mut on_reply).await?)
     });
     output.finish(form, ended)
 }

@@ -4,31 +4,27 @@
 //! without one, this process does.
 
 mod answer;
-mod lines;
 
 use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::sync::Arc;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Subcommand;
 use roadstead_config::Config;
 use roadstead_jobs::{
-    ImageReference, RepositoryDecisions, Retention, RetentionCommand, RetentionFingerprint,
-    RetentionPlanner, TagSelection,
+    ImageReference, RepositoryDecisions, Retention, RetentionCommand, RetentionPlanner,
+    TagSelection, retention_fingerprint,
 };
 use roadstead_tag_rules::Decision;
 use roadstead_telemetry::metrics::RetentionMetrics;
 use serde_json::{Value, json};
 
-use crate::admin::{self, Executor};
 use crate::log::warn;
 use crate::output::{self, Output};
 use crate::table::columns;
 use crate::wiring::storage;
-use crate::{configuration, process, progress, untagged};
-use lines::RetentionLines;
+use crate::{admin, configuration, process, progress, untagged};
 
 /// Hex digits of a digest in the table.
 const SHORT: usize = 12;
@@ -73,7 +69,7 @@ pub(crate) fn run(action: Action, path: Option<PathBuf>, output: &Output) -> Res
         admin::check_storage(config)?;
         let command = match action {
             Action::Preview => return preview(config, output.is_json).await,
-            Action::Run => RetentionCommand::RunWith(RetentionFingerprint::of(config)),
+            Action::Run => RetentionCommand::Run(retention_fingerprint(config)),
             Action::Restore { images } if !images.is_empty() => RetentionCommand::Restore(images),
             Action::Restore { .. } if output.is_json => {
                 let restorable = Box::pin(restorable(config)).await?;
@@ -82,14 +78,12 @@ pub(crate) fn run(action: Action, path: Option<PathBuf>, output: &Output) -> Res
             Action::Restore { .. } => RetentionCommand::List,
             Action::Mark { images } => RetentionCommand::Mark(images),
         };
-        let lines = RetentionLines::new(output.is_json);
-        let ended = Box::pin(carry_out(config, instance, &command, &lines)).await;
-        output.finish(&lines.document(&command), ended)
+        answer::run(config, instance, &command, output).await
     })?;
     Ok(ExitCode::SUCCESS)
 }
 
-/// From the storage, since the lines of a registry have only rounded periods.
+/// From the storage, since the replies of a registry have no times.
 async fn restorable(config: &Config) -> Result<Value> {
     let content = storage::content_to_read(config).await?;
     let retention = Retention::new(&content, RetentionMetrics::default());
@@ -103,31 +97,6 @@ async fn restorable(config: &Config) -> Result<Value> {
         })
     });
     Ok(objects.collect())
-}
-
-async fn carry_out(
-    config: &Config,
-    instance: &str,
-    command: &RetentionCommand,
-    lines: &RetentionLines,
-) -> Result<()> {
-    let executor = admin::executor(config, instance).await;
-    let mut storage = match executor.context("could not use the storage")? {
-        Executor::Server(server) => return answer::send(server, config, command, lines).await,
-        Executor::ThisProcess(storage) => storage,
-    };
-    if config.storage.read_only {
-        bail!("storage.maintenance.readonly: the storage is read-only");
-    }
-    progress::step("working on the tags");
-    storage.driver = progress::metered(Arc::clone(&storage.driver));
-    let carrying_out = async {
-        let content = storage.content(config).await?;
-        let print = |line: String| drop(lines.add(line));
-        let retention = Retention::new(&content, RetentionMetrics::default());
-        Ok(retention.carry_out(command, &print).await?)
-    };
-    storage.while_claimed(Box::pin(carrying_out)).await
 }
 
 async fn preview(config: &Config, json: bool) -> Result<()> {

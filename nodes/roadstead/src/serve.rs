@@ -10,7 +10,7 @@ use roadstead_check::Role;
 use roadstead_config::{Config, DriverKind, systemd_variables};
 use roadstead_content::{Backend, Content};
 use roadstead_http_server::{self as http_server, DrainOutcome};
-use roadstead_jobs::{AdminSocket, SocketKind};
+use roadstead_jobs::AdminSocket;
 use roadstead_listen::{ServerTls, SystemdSockets};
 use roadstead_metadata_client::LocalMetadata;
 use roadstead_mirror::Upstreams;
@@ -181,9 +181,9 @@ async fn serve_from(
     let api = wiring::http_options(config, ready, &registry, requests, commands).await?;
     let watched = process.file.as_ref().zip(api.authenticator.access_rules());
     access_reload::start(watched, config, role, metrics, &mut signals)?;
-    logins::start(role, &registry, &api, membership.cold.as_ref(), workers).await;
+    logins::start(&registry, &api, membership.cold.as_ref(), workers).await;
     // Scripts send commands as soon as the log says that the registry listens.
-    let socket = open_socket(config, role);
+    let sockets = open_sockets(config, role);
     startup_report::log(config, role, &listeners, process.file.is_some());
     start_maintenance(content, metrics, workers).await;
     let cluster = config.cluster.as_ref().zip(shared);
@@ -198,7 +198,7 @@ async fn serve_from(
         lease_reader: membership.lease_reader.take(),
     };
     debug::serve(config.http.debug.as_ref(), sources, drain.clone()).await?;
-    let jobs = jobs.start(socket).await?;
+    let jobs = jobs.start(sockets).await?;
     end_interrupted_downloads(&registry, store.local_log.as_deref());
     let webhooks = Supervisor::default();
     webhooks.spawn_graceful("notifications", deliveries.run(webhooks.stop.clone()));
@@ -248,16 +248,11 @@ fn end_interrupted_downloads(registry: &Registry, log: Option<&LocalMetadata>) {
     }
 }
 
-/// The socket for commands, if this is a single registry in a directory.
-fn open_socket(config: &Config, role: ServerRole) -> Option<AdminSocket> {
-    match &config.storage.driver {
-        DriverKind::Filesystem { root, .. }
-            if role == ServerRole::Alone && !config.storage.read_only =>
-        {
-            AdminSocket::open(SocketKind::Storage, &roadstead_storage_driver::home(root))
-        }
-        _ => None,
-    }
+/// The sockets for commands, if this is a single registry.
+fn open_sockets(config: &Config, role: ServerRole) -> Vec<AdminSocket> {
+    let has_log = role == ServerRole::Alone && !config.storage.read_only;
+    let directory = storage::log_directory(config).filter(|_| has_log);
+    directory.map_or_else(Vec::new, |it| AdminSocket::open_all(&it))
 }
 
 fn server_options(

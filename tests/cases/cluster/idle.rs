@@ -52,7 +52,7 @@ fn wait_for_rate(proxy: &FaultProxy, hourly: u64) {
     });
 }
 
-/// Runs commands that reach the server through both directories of the mailbox.
+/// Runs commands that reach the server through the mailbox.
 #[track_caller]
 fn takes_commands(config: &Path, proxy: &FaultProxy) {
     proxy.seen();

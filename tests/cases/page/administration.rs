@@ -83,7 +83,7 @@ fn assert_audit_names_the_client(log: impl Fn() -> String, audit: &str) {
 
 /// The oldest node leads.
 #[test]
-fn in_a_cluster_the_leader_runs_retention_unless_a_collection_occupies_the_mailbox() {
+fn in_a_cluster_the_leader_runs_retention_also_during_a_collection() {
     let keys = "http:\n  addr: 127.0.0.1:0\ngc: {grace: 0s, window: 1h}\n\
         retention: {interval: 0, rules: [{repositories: [shop/**], tags: [v*], keep: {always: true}}]}\n";
     let mut cluster = Cluster::start(0);
@@ -104,7 +104,7 @@ fn in_a_cluster_the_leader_runs_retention_unless_a_collection_occupies_the_mailb
     assert!(!other.has_logged(removed), "{}", other.log());
     assert_audit_names_the_client(|| leader.log(), "audit=retention");
     let request = cluster.root().join("roadstead/collect/asked");
-    wait_until("the run ends", DEADLINE, || !request.is_file());
+    wait_until("the run ends", DEADLINE, || repository.tags().len() == 1);
     assert_eq!(repository.tags(), ["v1"]);
     submit("restore", "shop/api:old").expect_status(303);
     assert_eq!(repository.tags(), ["old", "v1"]);
@@ -116,7 +116,6 @@ fn in_a_cluster_the_leader_runs_retention_unless_a_collection_occupies_the_mailb
     let blob = unused.config();
     repository.push_blob(&blob.bytes, &blob.digest);
     repository.push("other", &Image::new(2).build());
-    wait_until("the mailbox is free", DEADLINE, || !request.is_file());
     let id = "01020304-0506-0708-090a-0b0c0d0e0f10";
     let collection = format!(r#"{{"id":"{id}","dry_run":false,"untagged":false}}"#);
     std::fs::create_dir_all(cluster.root().join("roadstead/collect")).expect("a directory");
@@ -125,6 +124,7 @@ fn in_a_cluster_the_leader_runs_retention_unless_a_collection_occupies_the_mailb
         &submit("sure", "1"),
         &["1 tag removed; it can be restored for 3 days"],
     );
+    assert!(!other.has_logged(removed), "{}", other.log());
     submit("restore", "shop/api:other").expect_status(303);
     assert_eq!(repository.tags(), ["old", "other", "v1"]);
 }

@@ -1,7 +1,5 @@
 //! Commands whose file has other settings than the registry that carries them out.
 
-use std::io::{BufRead as _, BufReader};
-use std::os::unix::net::UnixListener;
 use std::path::Path;
 
 use roadstead_tests::registry::command;
@@ -76,26 +74,6 @@ fn restorations_and_marks_are_carried_out_and_name_the_difference() {
     let marked = with_edit(&registry.config(), period, &["mark", "team/app:prod"]);
     let is_named = marked.stderr.contains("(retention.inuse)");
     assert!(!marked.status.success() && is_named, "{}", marked.printed());
-}
-
-/// Earlier releases carry out `run` whatever follows it, and end the connection after any other word.
-#[test]
-fn an_earlier_release_is_not_asked_to_run() {
-    let mut registry = Registry::roadstead(Options::default().yaml(ONLY_V3));
-    push(&registry.client(), &["v3"]);
-    registry.stop();
-    let socket = registry.root().join("roadstead/collect.sock");
-    let socket = UnixListener::bind(socket).expect("a socket");
-    let server = std::thread::spawn(move || {
-        let (client, _) = socket.accept().expect("a client");
-        let line = BufReader::new(client).lines().next();
-        line.expect("a line").expect("a text")
-    });
-    let run = command().args(["retention", "run", "--config"]);
-    let output = run.arg(registry.config()).fails().printed();
-    let asked = server.join().expect("a request");
-    assert_ne!(asked.split(' ').nth(1), Some("run"), "{asked}");
-    assert!(output.contains("of an earlier release"), "{output}");
 }
 
 #[test]

@@ -37,7 +37,7 @@ pub trait Receiver {
     fn deliver(
         &mut self,
         batch: ImportBatch,
-        replies: &mut Vec<String>,
+        replies: &mut Vec<ImageReply>,
     ) -> impl Future<Output = Result<(), String>>;
 }
 
@@ -324,15 +324,12 @@ async fn send(
     overwrite: bool,
 ) -> Result<(Vec<(Image, ImageReply)>, Result<(), ArchiveError>), ArchiveError> {
     let (batch, images) = batch.finish(receiver.store(), overwrite).await?;
-    let (staged, mut lines) = ([batch.staging_key.clone()], Vec::new());
-    let delivered = receiver.deliver(batch, &mut lines).await;
+    let (staged, mut replies) = ([batch.staging_key.clone()], Vec::new());
+    let delivered = receiver.deliver(batch, &mut replies).await;
     if delivered.is_err() {
         let _or_by_the_purge_of_uploads = receiver.store().discard(&staged).await;
     }
-    let replies = lines
-        .iter()
-        .filter_map(|it| serde_json::from_str::<ImageReply>(it).ok());
-    let mut replies: HashMap<_, _> = replies.map(|it| (it.image, it)).collect();
+    let mut replies: HashMap<_, _> = replies.into_iter().map(|it| (it.image, it)).collect();
     let mut answered = Vec::new();
     for (number, image) in images.into_iter().enumerate() {
         let Some(reply) = replies.remove(&number) else {

@@ -13,7 +13,7 @@ mod selection;
 
 pub use error::ArchiveError;
 pub use export::{ExportOptions, export};
-pub use import::batch::ImportBatch;
+pub use import::batch::{ImageReply, ImportBatch};
 pub use import::importer::Importer;
 pub use import::names::{Destination, Renaming};
 pub use import::referrer_tags::tag_referrers;

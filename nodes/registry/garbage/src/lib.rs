@@ -14,14 +14,15 @@ mod remove;
 
 pub use extent::{MarkExtent, object_key};
 pub use mark::mark;
-pub use offline::{CollectOptions, CollectSummary, collect};
+pub use offline::{CollectSummary, collect};
 pub use plan::{GarbageReason, MarkPolicy, MarkResult, UnneededObject};
 pub use remove::{TagIndexEntries, remove_objects};
 pub use roadstead_repository::{
-    CachedContent, CachedLink, CachedManifest, CachedRepository, CollectError, CollectRefusal,
-    DamagedEntry, Departed, DigestId, DigestIds, FetchRecord, Inventory as Marker, ManifestKey,
-    ManifestUse, MirrorHoldings, MirrorScope, NodeFiles, PullFormat, PullTimes, RemovedTag,
-    RemovedTagList, StoreCopy, UnmanagedContent, record_removed_tags, removed_tags, store_time,
+    CachedContent, CachedLink, CachedManifest, CachedRepository, CollectError, CollectOptions,
+    CollectRefusal, DamagedEntry, Departed, DigestId, DigestIds, FetchRecord, Inventory as Marker,
+    ManifestKey, ManifestUse, MirrorHoldings, MirrorScope, NodeFiles, PullFormat, PullTimes,
+    RemovedTag, RemovedTagList, StoreCopy, UnmanagedContent, record_removed_tags, removed_tags,
+    store_time,
 };
 
 #[cfg(test)]

@@ -1,12 +1,12 @@
 //! Collects a store that no registry serves.
-//!
-//! The lines that it prints are those of the CNCF registry's `garbage-collect`: scripts read them.
 
 use std::time::{Duration, SystemTime};
 
 use futures::FutureExt as _;
 use roadstead_repository::walk::{LAYERS, REVISIONS, below, digest_path, repository_name};
-use roadstead_repository::{CollectError, Depth, Inventory, MirrorScope};
+use roadstead_repository::{
+    CollectError, CollectEvent, CollectOptions, Depth, Inventory, MirrorScope,
+};
 use roadstead_storage_driver::{Driver, StorePath, layout};
 
 use crate::extent::MarkExtent;
@@ -15,14 +15,6 @@ use crate::remove::{ManifestsByRepository, TagIndexEntries};
 
 /// Directories that are printed, and then removed, together.
 const REMOVED_TOGETHER: usize = 256;
-
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct CollectOptions {
-    /// Prints the removals without carrying them out.
-    pub dry_run: bool,
-    /// Removes untagged manifests, too, unless they refer to a manifest that stays, or belong to a mirror.
-    pub delete_untagged: bool,
-}
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CollectSummary {
@@ -36,8 +28,7 @@ pub struct CollectSummary {
     pub bytes: u64,
 }
 
-/// Receives the output line by line.
-type CollectOutput<'a> = &'a mut (dyn FnMut(String) + Send);
+type CollectOutput<'a> = &'a mut (dyn FnMut(CollectEvent) + Send);
 
 pub async fn collect(
     store: &dyn Driver,
@@ -81,7 +72,7 @@ impl OfflineCollection<'_> {
         }
         for (repository, kept) in self.plan.repositories.iter().zip(&self.plan.kept) {
             let name = repository_name(&repository.path);
-            print(name.to_owned());
+            print(CollectEvent::Repository(name.to_owned()));
             if repository.name.is_none() {
                 tracing::warn!(
                     repository = %name,
@@ -91,13 +82,13 @@ impl OfflineCollection<'_> {
             for (revision, is_kept) in repository.revisions.iter().zip(kept) {
                 let digest = self.inventory.digests.digest(revision.name);
                 if !is_kept {
-                    print(format!("manifest eligible for deletion: {digest}"));
+                    print(CollectEvent::UnneededManifest(name.into(), digest, None));
                     continue;
                 }
-                print(format!("{name}: marking manifest {digest} "));
+                print(CollectEvent::NeededManifest(name.into(), digest));
                 for child in self.inventory.refs(revision.content).children() {
                     let child = self.inventory.digests.digest(*child);
-                    print(format!("{name}: marking blob {child}"));
+                    print(CollectEvent::NeededBlob(name.into(), child));
                 }
             }
         }
@@ -113,10 +104,11 @@ impl OfflineCollection<'_> {
             layer_links: plan.layers.len(),
             bytes: plan.blobs.iter().map(|blob| blob.bytes).sum(),
         };
-        print(format!(
-            "\n{} blobs marked, {} blobs and {} manifests eligible for deletion",
-            summary.marked, summary.blobs, summary.manifests
-        ));
+        print(CollectEvent::Marked {
+            needed: summary.marked,
+            blobs: summary.blobs,
+            manifests: summary.manifests,
+        });
         self.remove_manifests().await?;
         for layers in plan.layers.chunks(REMOVED_TOGETHER) {
             let mut links = Vec::with_capacity(layers.len());
@@ -126,8 +118,10 @@ impl OfflineCollection<'_> {
             {
                 let repository = &plan.repositories[*repository].path;
                 let name = repository_name(repository);
-                print(format!(
-                    "{name}: layer link eligible for deletion: {digest}"
+                print(CollectEvent::UnneededLink(
+                    name.into(),
+                    digest.clone(),
+                    None,
                 ));
                 links.push(below(repository, &digest_path(LAYERS, digest))?);
             }
@@ -135,7 +129,7 @@ impl OfflineCollection<'_> {
         }
         for blobs in plan.blobs.chunks(REMOVED_TOGETHER) {
             for Candidate { digest, .. } in blobs {
-                print(format!("blob eligible for deletion: {digest}"));
+                print(CollectEvent::UnneededBlob(digest.clone(), None));
             }
             let blobs: Vec<_> = blobs
                 .iter()

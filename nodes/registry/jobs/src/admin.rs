@@ -2,30 +2,32 @@
 //!
 //! ```text
 //! client ──▶ socket ───┐
-//!        └─▶ mailbox ──┴─▶ dispatcher ──▶ the queue of a job, mirrors, repairs, imports, the log of access tokens
+//!        └─▶ mailbox ──┴─▶ a `Handler` ──▶ replies, from which the client makes text or JSON
 //! ```
-//! Only `codec` knows the bytes on the way.
+//! Both travel as lines of JSON, between processes of different releases: add variants, and change none.
 
 pub(crate) mod client;
-mod codec;
-pub(crate) mod dispatcher;
+pub(crate) mod codec;
+mod legacy;
 pub(crate) mod mailbox;
+pub(crate) mod retention;
 pub(crate) mod socket;
 
-use std::path::{Path, PathBuf};
-
-use roadstead_archive::ImportBatch;
-use roadstead_garbage::CollectOptions;
-use roadstead_metadata_client::{AccessTokenCommand, AccessTokenOutcome, AccessTokens};
+use roadstead_archive::{ImageReply, ImportBatch};
+use roadstead_content::Backend;
+use roadstead_metadata_client::{AccessTokenCommand, AccessTokenOutcome, Timestamp};
 use roadstead_mirror::{MirrorCommand, MirrorReply};
+use roadstead_repository::{CollectEvent, CollectOptions};
 use roadstead_verify::Repair;
 use serde::{Deserialize, Serialize};
-use tracing::Span;
+use tokio::sync::mpsc;
+use uuid::Uuid;
 
-use crate::retention::{RetentionCommand, RetentionFingerprint};
 use crate::scheduler::StopReason;
+use retention::{RetentionCommand, RetentionFingerprint, RetentionReply};
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum AdminCommand {
     /// A dry run begins beside the present run; a collection waits for its end.
     Collect(CollectOptions),
@@ -38,6 +40,34 @@ pub enum AdminCommand {
     Import(ImportBatch),
     ReadTokens,
     ChangeTokens(Box<AccessTokenCommand>),
+    /// A command that the server cannot read, and refuses.
+    #[default]
+    Unknown,
+}
+
+impl AdminCommand {
+    fn is_collection(&self) -> bool {
+        matches!(self, Self::Collect(options) if !options.dry_run)
+    }
+
+    /// Whether the next leader continues it. Otherwise the client asks the operator to repeat it.
+    fn is_resumed(&self) -> bool {
+        !matches!(self, Self::Mirror(_) | Self::Import(_))
+    }
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Envelope {
+    pub command: AdminCommand,
+    pub requester: Option<Requester>,
+}
+
+impl From<AdminCommand> for Envelope {
+    fn from(command: AdminCommand) -> Self {
+        let requester = None;
+        Self { command, requester }
+    }
 }
 
 /// The request of the web UI that led to a command. The leader's log names it like a request of its own.
@@ -48,48 +78,42 @@ pub struct Requester {
     pub request: String,
 }
 
-impl Requester {
-    fn span(&self) -> Span {
-        tracing::error_span!(
-            "request",
-            http.request.id = self.request,
-            http.request.remoteaddr = self.address,
-            auth.user.name = self.user,
-        )
-    }
-}
-
 /// A part of the response to a command. A server that stops sends no last reply.
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum AdminReply {
-    /// Output for the operator.
-    Line(String),
+    Warning(String),
+    Collect(CollectEvent),
     /// The settings of the server: the first reply to a command for retention.
     RetentionSettings(RetentionFingerprint),
+    Retention(RetentionReply),
     Mirror(MirrorReply),
-    Tokens(AccessTokens),
+    Import(ImageReply),
+    /// In the format of the metadata service, which alone has the owners' groups.
+    Tokens(Vec<u8>),
     TokensChanged(AccessTokenOutcome),
     /// The last reply.
-    End(Result<(), StopReason>),
+    End(Result<(), String>),
 }
 
-/// The sockets of a single registry.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SocketKind {
-    /// Beside the lock of a storage directory, for all commands but those for access tokens.
-    Storage,
-    /// Beside the log with the access tokens, which a registry on a bucket has, too.
-    Tokens,
+/// Its receiver may be gone: only a command for mirrors ends then.
+pub(crate) type Output = mpsc::UnboundedSender<AdminReply>;
+pub(crate) type Replies = mpsc::UnboundedReceiver<AdminReply>;
+
+/// A command in the mailbox. Each leader reads it again, until it has ended.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct PostedCommand {
+    pub(crate) id: Uuid,
+    pub(crate) at: Timestamp,
 }
 
-impl SocketKind {
-    pub fn path(self, directory: &Path) -> PathBuf {
-        directory.join(match self {
-            Self::Storage => "collect.sock",
-            Self::Tokens => "tokens.sock",
-        })
-    }
-}
+/// The server behind a socket or the mailbox.
+pub(crate) trait Handler: Clone + Send + Sync + 'static {
+    fn backend(&self) -> &Backend;
 
-#[cfg(test)]
-mod tests;
+    /// Carries out a command in the background, until its end or the drain.
+    fn start(&self, envelope: Envelope, posted: Option<PostedCommand>) -> Replies;
+
+    /// Continues the collections that were requested from the former leader.
+    fn resume(&self) -> impl Future<Output = Result<(), StopReason>> + Send;
+}

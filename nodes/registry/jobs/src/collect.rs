@@ -12,7 +12,7 @@ mod schedule;
 mod survey;
 mod unlinked;
 
-pub(crate) use collector::{Collector, PostedCommand};
+pub(crate) use collector::Collector;
 pub(crate) use coordinator::Coordinator;
 
 #[cfg(test)]

@@ -5,6 +5,7 @@
 
 mod admin;
 mod collect;
+mod dispatcher;
 mod repair;
 mod replication;
 mod retention;
@@ -13,17 +14,20 @@ mod tasks;
 mod verification;
 
 pub use admin::client::{AdminClient, AdminError, OnReply};
-pub use admin::dispatcher::Dispatcher;
+pub use admin::codec::Codec;
 pub use admin::mailbox::post_command;
+pub use admin::retention::{
+    ImageReference, InvalidRetentionCommand, RetentionCommand, RetentionFingerprint,
+    RetentionReply, TagSelection,
+};
 pub use admin::socket::AdminSocket;
-pub use admin::{AdminCommand, AdminReply, Requester, SocketKind};
+pub use admin::{AdminCommand, AdminReply, Envelope, Requester};
+pub use dispatcher::Dispatcher;
 pub use repair::Repairer;
 pub use retention::run::{RetentionOutput, TagCount};
 pub use retention::{
-    ImageReference, InvalidRetentionCommand, RepositoryDecisions, RepositoryWalk, Retention,
-    RetentionCommand, RetentionFingerprint, RetentionPlanner, ScheduledRun, TagSelection,
-    UntaggedDecision, retention_differences,
+    RepositoryDecisions, RepositoryWalk, Retention, RetentionPlanner, ScheduledRun,
+    UntaggedDecision, retention_differences, retention_fingerprint,
 };
-pub use roadstead_garbage::CollectOptions;
 pub use scheduler::StopReason;
 pub use tasks::Jobs;

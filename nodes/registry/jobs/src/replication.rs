@@ -35,7 +35,6 @@ impl ReplicationJob {
 
 impl Job for ReplicationJob {
     const NAME: &str = "replication";
-    type Command = ();
 
     fn schedule(&self) -> Schedule {
         Schedule {
@@ -45,7 +44,7 @@ impl Job for ReplicationJob {
         }
     }
 
-    async fn run(&mut self, turn: Turn<'_, ()>) -> NextRun {
+    async fn run(&mut self, turn: Turn<'_>) -> NextRun {
         tokio::select! {
             led = Box::pin(self.replication.lead(turn.epoch)) => led?,
             never = Box::pin(self.keep_cleaning_up()) => match never {},

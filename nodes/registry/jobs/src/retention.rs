@@ -6,7 +6,6 @@
 //! ```
 //! `roadstead_tag_rules` decides; `retention/DESIGN.md` explains why no image is lost.
 
-mod command;
 mod doubts;
 mod fingerprint;
 mod in_use;
@@ -24,15 +23,18 @@ mod state;
 mod undo_lists;
 mod waiting;
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use roadstead_config::{Config, RetentionSettings};
 use roadstead_content::Content;
+use roadstead_repository::ManifestKey;
 use roadstead_storage_driver::Driver;
 use roadstead_telemetry::metrics::RetentionMetrics;
+use tokio::sync::Mutex;
 
-pub use command::{ImageReference, InvalidRetentionCommand, RetentionCommand, TagSelection};
-pub use fingerprint::RetentionFingerprint;
+use crate::admin::retention::RetentionFingerprint;
+pub use fingerprint::retention_fingerprint;
 pub use leftovers::UntaggedDecision;
 pub use node_settings::retention_differences;
 pub use planner::{RepositoryDecisions, RepositoryWalk, RetentionPlanner};
@@ -49,6 +51,10 @@ const AT_ONCE: usize = 16;
 pub struct Retention {
     content: Arc<Content>,
     metrics: RetentionMetrics,
+    /// Held by a run.
+    running: Arc<Mutex<()>>,
+    /// The images that were marked since the present run began. Held during a mark, and during a removal.
+    marked: Arc<Mutex<HashSet<ManifestKey>>>,
     /// `None` without rules: tags can be restored all the same.
     pub planner: Option<RetentionPlanner>,
 }
@@ -60,6 +66,8 @@ impl Retention {
             planner: RetentionPlanner::new(Arc::clone(&backend.store), &backend.config),
             content: Arc::clone(content),
             metrics,
+            running: Arc::default(),
+            marked: Arc::default(),
         }
     }
 
@@ -79,7 +87,7 @@ impl Retention {
     }
 
     pub fn fingerprint(&self) -> RetentionFingerprint {
-        RetentionFingerprint::of(self.config())
+        retention_fingerprint(self.config())
     }
 
     fn settings(&self) -> Option<&RetentionSettings> {

@@ -12,14 +12,15 @@ use roadstead_telemetry::metrics::Metrics;
 use roadstead_util::Supervisor;
 use tokio_util::sync::CancellationToken;
 
-use crate::admin::dispatcher::Dispatcher;
+use crate::admin::Handler as _;
 use crate::admin::mailbox::responder;
 use crate::admin::socket::AdminSocket;
 use crate::collect::{Collector, Coordinator};
+use crate::dispatcher::Dispatcher;
 use crate::repair::Repairer;
 use crate::replication::ReplicationJob;
-use crate::retention::{Retention, RetentionCommand, RetentionJob};
-use crate::scheduler::{Requests, Scheduler, queue};
+use crate::retention::{Retention, RetentionJob};
+use crate::scheduler::Scheduler;
 use crate::verification::Verification;
 
 /// Short, since a tag that is pushed before a copy of the storage is recorded counts as copied.
@@ -29,7 +30,6 @@ const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 pub struct Jobs {
     pub dispatcher: Dispatcher,
-    retentions: Requests<RetentionCommand>,
     metrics: Metrics,
     replication: Option<Arc<Replication>>,
 }
@@ -42,7 +42,6 @@ impl Jobs {
         metrics: &Metrics,
         drain: &CancellationToken,
     ) -> Self {
-        let (retention_queue, retentions) = queue();
         let dispatcher = Dispatcher {
             importer: Importer {
                 content: Arc::clone(content),
@@ -54,13 +53,11 @@ impl Jobs {
                 content: Arc::clone(content),
                 mirrors: mirrors.clone(),
             },
-            retentions: retention_queue,
             preview: Arc::default(),
             drain: drain.clone(),
         };
         Self {
             dispatcher,
-            retentions,
             metrics: metrics.clone(),
             replication: None,
         }
@@ -80,15 +77,16 @@ impl Jobs {
     }
 
     /// Call it before serving, and end the result after the last request: open requests need some of its workers.
-    /// `socket` is that of a single registry in a directory.
-    pub async fn start(self, socket: Option<AdminSocket>) -> Result<Supervisor, Unavailable> {
-        self.start_checking(socket, responder::CHECK_INTERVAL).await
+    /// `sockets` are those of a single registry.
+    pub async fn start(self, sockets: Vec<AdminSocket>) -> Result<Supervisor, Unavailable> {
+        self.start_checking(sockets, responder::CHECK_INTERVAL)
+            .await
     }
 
     /// `interval` is that of the check for commands in the store.
     pub(crate) async fn start_checking(
         self,
-        socket: Option<AdminSocket>,
+        sockets: Vec<AdminSocket>,
         interval: Duration,
     ) -> Result<Supervisor, Unavailable> {
         let (dispatcher, metrics) = (self.dispatcher, self.metrics);
@@ -118,18 +116,19 @@ impl Jobs {
         // A read-only single registry leaves the storage to `garbage-collect`. A node keeps it, so it takes the request.
         if writes || !backend.lease.is_unlimited() {
             let coordinator = Coordinator::new(collector.clone());
-            tasks.spawn_graceful("gc", scheduler.clone().run(coordinator, queue().1));
-            tasks.spawn_graceful(
-                "mailbox",
-                responder::serve_collect(dispatcher.clone(), interval),
-            );
+            tasks.spawn_graceful("gc", scheduler.clone().run(coordinator));
+            let uses_socket = !sockets.is_empty() && !backend.is_on_bucket();
+            let mirrors = writes && !uses_socket && collector.evictor.is_enabled();
+            let answering = responder::serve(dispatcher.clone(), interval, mirrors);
+            let drain = dispatcher.drain.clone();
+            tasks.spawn_graceful("mailbox", drain.run_until_cancelled_owned(answering));
         }
         if !writes {
             return Ok(tasks);
         }
         let content = Arc::clone(&dispatcher.repairer.content);
         tasks.spawn_graceful("accounting", account(content, metrics, tasks.stop.clone()));
-        tasks.spawn_graceful("verify", scheduler.clone().run(verification, queue().1));
+        tasks.spawn_graceful("verify", scheduler.clone().run(verification));
         let retention = dispatcher.retention.clone();
         if let Some(replication) = self.replication {
             let retention = retention.clone();
@@ -137,18 +136,17 @@ impl Jobs {
                 replication,
                 retention,
             };
-            tasks.spawn_graceful("replication", scheduler.clone().run(job, queue().1));
+            tasks.spawn_graceful("replication", scheduler.clone().run(job));
         }
-        let retaining = scheduler.run(RetentionJob::new(retention.clone()), self.retentions);
+        let retaining = scheduler.run(RetentionJob::new(retention.clone()));
         tasks.spawn_graceful("retention", async move {
             retaining.await;
             retention.prepare_exit().await;
         });
 
-        if let Some(socket) = socket {
-            tasks.spawn_graceful("socket", socket.serve(dispatcher.clone()));
-        } else if collector.evictor.is_enabled() {
-            tasks.spawn_graceful("mailbox", responder::serve_mirror(dispatcher.clone()));
+        for socket in sockets {
+            let answering = socket.serve(dispatcher.clone(), dispatcher.drain.clone());
+            tasks.spawn_graceful("socket", answering);
         }
         Ok(tasks)
     }

@@ -1,6 +1,5 @@
 //! Scheduled verifications, and the records of damaged content that every node follows.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -15,7 +14,7 @@ use roadstead_verify::{
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::scheduler::{Job, NextRun, Schedule, Turn};
+use crate::scheduler::{Job, NextRun, Schedule, StopReason, Turn};
 
 /// Interval of the check in the store whether a verification is due.
 const CHECK_INTERVAL: Duration = Duration::from_mins(15);
@@ -98,7 +97,6 @@ impl Verification {
 
 impl Job for Verification {
     const NAME: &str = "verification";
-    type Command = Infallible;
 
     /// A stopped verification saves its position, and the next leader continues there.
     fn schedule(&self) -> Schedule {
@@ -109,10 +107,10 @@ impl Job for Verification {
         }
     }
 
-    async fn run(&mut self, turn: Turn<'_, Infallible>) -> NextRun {
+    async fn run(&mut self, turn: Turn<'_>) -> NextRun {
         match self.verify_if_due(turn.stop).await {
             Ok(()) | Err(VerifyError::Interrupted) => Ok(Some(CHECK_INTERVAL)),
-            Err(error) => Err(error.into()),
+            Err(error) => Err(StopReason::failed(error)),
         }
     }
 

@@ -9,7 +9,6 @@ mod refresh;
 use roadstead_content::{Backend, RegistryError};
 use roadstead_oci::Digest;
 use serde::{Deserialize, Serialize};
-use tokio::sync::mpsc;
 
 use crate::error::OperatorError;
 use crate::eviction::requested::CachedImage;
@@ -65,12 +64,6 @@ pub enum MirrorReply {
         text: String,
     },
     Result(ImageResult),
-    /// The last reply.
-    Done,
-    /// The last reply: the command as a whole has failed.
-    Failed {
-        reason: String,
-    },
 }
 
 /// The outcome of a command for an image.
@@ -109,8 +102,7 @@ enum Action {
     Adopt,
 }
 
-/// The receiver of replies. A command goes on without one until its next reply.
-type Replies = mpsc::Sender<MirrorReply>;
+type Replies<'a> = &'a (dyn Fn(MirrorReply) + Sync);
 
 /// Carries out the commands of operators. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -136,26 +128,15 @@ impl MirrorAdmin {
         self.evictor.caches.space()
     }
 
-    /// Carries out a command. The last reply is `Done` or `Failed`.
-    pub async fn manage_mirrors(&self, command: MirrorCommand, replies: Replies) {
-        let last = match self.execute(command, &replies).await {
-            Ok(()) => MirrorReply::Done,
-            Err(error) => MirrorReply::Failed {
-                reason: error.to_string(),
-            },
-        };
-        let _reader_gone = replies.send(last).await;
-    }
-
-    async fn execute(
+    pub async fn execute(
         &self,
         command: MirrorCommand,
-        replies: &Replies,
+        replies: Replies<'_>,
     ) -> Result<(), OperatorError> {
         let (images, action) = match command {
             MirrorCommand::Status => {
                 for mirror in self.count_cached().await? {
-                    let _reader_gone = replies.send(MirrorReply::Mirror(mirror)).await;
+                    replies(MirrorReply::Mirror(mirror));
                 }
                 return Ok(());
             }
@@ -186,7 +167,7 @@ impl MirrorAdmin {
             };
             let result =
                 result.unwrap_or_else(|it| done(image, ImageOutcome::Failed, &it.to_string()));
-            let _reader_gone = replies.send(MirrorReply::Result(result)).await;
+            replies(MirrorReply::Result(result));
         }
         Ok(())
     }

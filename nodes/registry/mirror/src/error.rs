@@ -16,7 +16,7 @@ pub enum MirrorError {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum OperatorError {
+pub enum OperatorError {
     #[error("no mirror has this repository; `roadstead mirror status` lists the mirrors")]
     NotMirrored,
     #[error("the setting `repositories` of this mirror excludes the repository")]

@@ -14,7 +14,7 @@ pub use admin::{
     ImageOutcome, ImageResult, MirrorAdmin, MirrorCommand, MirrorReply, PlatformError,
     WantedPlatform,
 };
-pub use error::MirrorError;
+pub use error::{MirrorError, OperatorError};
 pub use eviction::pass::EvictionPass;
 pub use eviction::requested::CachedImage;
 pub use eviction::schedule::EvictionSchedule;

@@ -1,6 +1,7 @@
 //! Reads repositories from the store, and decides which manifests stay. No other crate scans tags or manifests.
 
 mod blobs;
+mod collect_events;
 mod digest_ids;
 mod fetched;
 mod graph;
@@ -28,6 +29,7 @@ mod view;
 pub mod walk;
 
 pub use blobs::BlobDirectory;
+pub use collect_events::{CollectEvent, CollectOptions};
 pub use digest_ids::{DigestId, DigestIds, DigestSet};
 pub use fetched::FetchRecord;
 pub use graph::ManifestGraph;

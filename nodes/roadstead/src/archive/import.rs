@@ -8,8 +8,8 @@ use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use parking_lot::Mutex;
 use roadstead_archive::{
-    Destination, ImportBatch, ImportOptions, Importer, Layout, Receiver, Renaming, Selection,
-    import,
+    Destination, ImageReply, ImportBatch, ImportOptions, Importer, Layout, Receiver, Renaming,
+    Selection, import,
 };
 use roadstead_config::{Config, DriverKind};
 use roadstead_jobs::{AdminClient, AdminCommand, AdminError, AdminReply};
@@ -179,18 +179,18 @@ impl Receiver for Registry {
     async fn deliver(
         &mut self,
         batch: ImportBatch,
-        replies: &mut Vec<String>,
+        replies: &mut Vec<ImageReply>,
     ) -> Result<(), String> {
         match self {
             Self::Running(server, _) => {
                 let mut on_reply = |reply| {
-                    if let AdminReply::Line(line) = reply {
-                        replies.push(line);
+                    if let AdminReply::Import(it) = reply {
+                        replies.push(it);
                     }
                     Ok(())
                 };
                 let sent = server
-                    .send(&AdminCommand::Import(batch), &mut on_reply)
+                    .send(AdminCommand::Import(batch), &mut on_reply)
                     .await;
                 sent.map_err(|error| match error {
                     AdminError::NoResponse => format!(
@@ -201,9 +201,7 @@ impl Receiver for Registry {
             }
             Self::Stopped(importer) => {
                 let replies = Mutex::new(replies);
-                let stored = importer
-                    .store(&batch, &|line| replies.lock().push(line))
-                    .await;
+                let stored = importer.store(&batch, &|it| replies.lock().push(it)).await;
                 stored.map_err(|error| error.to_string())
             }
         }

@@ -61,7 +61,6 @@ impl MirrorOutput {
                     output::line(result_line(&result))?;
                 }
             }
-            MirrorReply::Done | MirrorReply::Failed { .. } => {}
         }
         Ok(())
     }

@@ -1,54 +1,131 @@
-//! Sends a command to the registry, prints its output, and compares the registry's settings with those of the file.
+//! Has a command carried out, prints its replies, and compares the registry's settings with those of the file.
 //!
 //! A registry reads `retention` when it starts. It refuses a run by other settings itself; it restores and marks all the
 //! same, since that removes nothing.
 
-use anyhow::{Result, bail};
+use std::io;
+use std::sync::Arc;
+
+use anyhow::{Context as _, Result, bail};
+use parking_lot::Mutex;
 use roadstead_config::Config;
 use roadstead_jobs::{
-    AdminClient, AdminCommand, AdminError, AdminReply, RetentionCommand, RetentionFingerprint,
+    AdminClient, AdminCommand, AdminError, AdminReply, Retention, RetentionCommand,
+    RetentionFingerprint, RetentionReply as Reply, TagSelection, retention_fingerprint,
 };
+use roadstead_oci::Tag;
+use roadstead_telemetry::metrics::RetentionMetrics;
+use serde_json::{Value, json};
 
-use super::lines::RetentionLines;
+use crate::admin::{self, Executor};
 use crate::log::warn;
+use crate::output::{self, Output};
 use crate::progress;
 
 const WORKING: &str = "the registry works on the tags";
 
 const RESTART: &str = "restart the registry (in a cluster: every node) with this file, or name the file and the variables that it runs with";
 
-pub(super) async fn send(
-    mut server: AdminClient,
+type Print<'a> = &'a (dyn Fn(Reply) -> io::Result<()> + Sync);
+
+pub(super) async fn run(
+    config: &Config,
+    instance: &str,
+    command: &RetentionCommand,
+    output: &Output,
+) -> Result<()> {
+    let document = Mutex::new(match command {
+        RetentionCommand::Restore(_) => json!({"restored": [], "failed": []}),
+        RetentionCommand::Mark(_) => json!({"marked": 0, "unknown": []}),
+        _ => json!({"removed": [], "warnings": []}),
+    });
+    let print = |reply| {
+        if !output.is_json {
+            return output::line(reply);
+        }
+        add(&mut document.lock(), reply);
+        Ok(())
+    };
+    let ended = async {
+        let executor = admin::executor(config, instance).await;
+        let mut storage = match executor.context("could not use the storage")? {
+            Executor::Server(server) => return send(server, config, command, &print).await,
+            Executor::ThisProcess(storage) => storage,
+        };
+        if config.storage.read_only {
+            bail!("storage.maintenance.readonly: the storage is read-only");
+        }
+        progress::step("working on the tags");
+        storage.driver = progress::metered(Arc::clone(&storage.driver));
+        let carrying_out = async {
+            let content = storage.content(config).await?;
+            let retention = Retention::new(&content, RetentionMetrics::default());
+            Ok(retention.carry_out(command, &|it| drop(print(it))).await?)
+        };
+        storage.while_claimed(Box::pin(carrying_out)).await
+    };
+    let ended = Box::pin(ended).await;
+    output.finish(&document.into_inner(), ended)
+}
+
+/// Adds a reply to the list that the document has for it.
+fn add(document: &mut Value, reply: Reply) {
+    let tag = |it: TagSelection, field: &str, value: &str| {
+        let tag = it.tag.as_ref().map(Tag::as_str);
+        json!({"repository": it.repository, "tag": tag, field: value})
+    };
+    let (list, entry) = match reply {
+        Reply::Warning(text) => ("warnings", text.into()),
+        Reply::Removed(it, reason) => ("removed", tag(it, "reason", &reason)),
+        Reply::UntaggedRemoved(it, digest, reason) => {
+            let mut entry = tag(it, "reason", &reason);
+            entry["digest"] = digest.as_str().into();
+            ("removed", entry)
+        }
+        Reply::Restored(it, digest) => ("restored", tag(it, "digest", digest.as_str())),
+        Reply::NotRestored(it, error) => ("failed", tag(it, "error", &error)),
+        Reply::UnknownImage(image) => ("unknown", json!(image)),
+        Reply::Marked(images, _) => {
+            document["marked"] = json!(document["marked"].as_u64().map(|it| it + images as u64));
+            return;
+        }
+        _ => return,
+    };
+    if let Some(Value::Array(list)) = document.get_mut(list) {
+        list.push(entry);
+    }
+}
+
+async fn send(
+    server: AdminClient,
     config: &Config,
     command: &RetentionCommand,
-    lines: &RetentionLines,
+    print: Print<'_>,
 ) -> Result<()> {
     progress::step(WORKING);
-    // Earlier releases do not send them.
     let mut settings = None;
     let mut on_reply = |reply| match reply {
         AdminReply::RetentionSettings(sent) => {
             settings = Some(sent);
             Ok(())
         }
-        AdminReply::Line(line) => {
-            let first = line.split(' ').next().unwrap_or_default();
-            if let Some((repository, _)) = first.split_once([':', '@']) {
-                progress::update(|| format!("{WORKING}, at {repository}"));
+        AdminReply::Retention(reply) => {
+            if let Reply::Removed(it, _) | Reply::UntaggedRemoved(it, ..) | Reply::Restored(it, _) =
+                &reply
+            {
+                progress::update(|| format!("{WORKING}, at {}", it.repository));
             }
-            lines.add(line)
+            print(reply)
         }
+        AdminReply::Warning(text) => print(Reply::Warning(text)),
         _ => Ok(()),
     };
     let sent = AdminCommand::Retention(command.clone());
-    let result = server.send(&sent, &mut on_reply).await;
+    let result = server.send(sent, &mut on_reply).await;
     match (&result, settings) {
         (Ok(()) | Err(AdminError::Failed(_)), Some(settings)) => {
             compare(config, command, &settings)?;
         }
-        (Ok(()), None) if matches!(command, RetentionCommand::Restore(_)) => warn(
-            "the registry is of an earlier release, which counts restored tags as just pushed: under `newest`, its next run removes newer tags in their place",
-        ),
         (Err(AdminError::Disconnected), _) => bail!(
             "the registry that serves the storage stopped before the end; run the command again"
         ),
@@ -62,7 +139,7 @@ fn compare(
     command: &RetentionCommand,
     settings: &RetentionFingerprint,
 ) -> Result<()> {
-    let configured = RetentionFingerprint::of(config);
+    let configured = retention_fingerprint(config);
     let keys = configured.differences(settings);
     if keys.is_empty() {
         return Ok(());
@@ -73,7 +150,7 @@ fn compare(
     );
     let is_other_period = config.retention.is_some() && keys.contains(&"retention.inuse");
     match command {
-        RetentionCommand::RunWith(_) => bail!("nothing was removed: {differs}; {RESTART}"),
+        RetentionCommand::Run(_) => bail!("nothing was removed: {differs}; {RESTART}"),
         RetentionCommand::Mark(_) if is_other_period => {
             bail!("the images are not marked for this file's period: {differs}; {RESTART}")
         }

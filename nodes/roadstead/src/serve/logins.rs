@@ -6,14 +6,12 @@ use std::time::Duration;
 use anyhow::Result;
 use roadstead_api::{HttpOptions, Registry};
 use roadstead_config::{AuthSettings, Config};
-use roadstead_jobs::{AdminSocket, SocketKind};
 use roadstead_metadata_client::Metadata;
 use roadstead_util::Supervisor;
 
 use super::ServerRole;
 use crate::token::log;
 use crate::wiring::cluster::ColdNode;
-use crate::wiring::storage;
 
 /// A start waits this long for the tokens. After that, clients with a token get 503 until they are read.
 const TOKENS_WITHIN: Duration = Duration::from_secs(3);
@@ -34,9 +32,8 @@ pub(super) async fn read_only_log(
     Ok(Some(copy))
 }
 
-/// Follows the access tokens, and lets `roadstead token` change them where this process has their log.
+/// Follows the access tokens.
 pub(super) async fn start(
-    role: ServerRole,
     registry: &Registry,
     http: &HttpOptions,
     cold: Option<&ColdNode>,
@@ -45,20 +42,12 @@ pub(super) async fn start(
     let Some(users) = http.authenticator.accounts() else {
         return;
     };
-    let (backend, config) = (&registry.content.backend, registry.config());
+    let backend = &registry.content.backend;
     let tokens = &registry.logins.access_tokens;
     tokens.share_checks(&backend.doorbell);
     if let Some(cold) = cold {
         tokens.refuse(cold.revoked_tokens.iter().copied());
         tokens.begin_without_log(&cold.token_hashes);
-    }
-    if role == ServerRole::Alone
-        && !config.storage.read_only
-        && let Some(directory) = storage::log_directory(config)
-        && let Some(socket) = AdminSocket::open(SocketKind::Tokens, &directory)
-    {
-        let answering = socket.serve(http.commands.clone());
-        backend.background.spawn(answering);
     }
     let workers = workers.clone().tracked_by(backend.background.clone());
     let following = registry.logins.follow(users, &workers);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result, bail};
 use roadstead_auth::HtpasswdFile;
 use roadstead_config::{AuthSettings, Config, OIDC_PREFIX};
-use roadstead_jobs::SocketKind;
+use roadstead_jobs::AdminClient;
 use roadstead_logins::{AccessTokenAdmin, AccessTokenLog, TokenFiles};
 use roadstead_metadata_client::{BUDGET, LocalMetadata, LogLocation, Metadata};
 use roadstead_util::{Clock, system_clock};
@@ -17,11 +17,9 @@ use crate::log::warn;
 use crate::metadata;
 use crate::wiring::storage;
 
-pub(super) type TokenAdmin = AccessTokenAdmin;
-
 /// The tokens, as far as this process reaches them.
 pub(super) struct TokenLog {
-    pub(super) admin: TokenAdmin,
+    pub(super) admin: AccessTokenAdmin,
     /// Why no registry follows this log. Tokens can then be listed and revoked in the storage, but not created.
     pub(super) detached: Option<String>,
 }
@@ -102,9 +100,8 @@ async fn of_registry(
     }
     let directory = storage::log_directory(config)
         .context("storage: a registry in memory stores no access tokens")?;
-    let socket = SocketKind::Tokens.path(&directory);
     // If no registry listens, none has the log open, or the lock will report it.
-    if tokio::net::UnixStream::connect(&socket).await.is_ok() {
+    if let Ok(socket) = AdminClient::connect(&directory, true).await {
         return Ok(TokenLog::new(SocketLog(socket), files.ok(), true));
     }
     let file = directory.join(storage::SESSIONS);

@@ -1,29 +1,28 @@
 //! The access tokens of a running registry, through the socket beside its log.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use roadstead_jobs::{AdminClient, AdminCommand, AdminReply};
 use roadstead_logins::AccessTokenLog;
 use roadstead_metadata_client::{
-    AccessTokenCommand, AccessTokenOutcome, AccessTokens, Unavailable,
+    AccessTokenCommand, AccessTokenOutcome, AccessTokens, Unavailable, decode_access_tokens,
 };
 use tokio::time::timeout;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
-pub(super) struct SocketLog(pub(super) PathBuf);
+pub(super) struct SocketLog(pub(super) AdminClient);
 
 impl SocketLog {
     async fn send(&self, command: AdminCommand) -> Result<Option<AdminReply>, Unavailable> {
-        let (mut client, mut last) = (AdminClient::Socket(self.0.clone(), None), None);
+        let mut last = None;
         let mut on_reply = |reply| {
             last = Some(reply);
             Ok(())
         };
-        match timeout(TIMEOUT, client.send(&command, &mut on_reply)).await {
+        match timeout(TIMEOUT, self.0.send(command, &mut on_reply)).await {
             Ok(Ok(())) => Ok(last),
             Ok(Err(error)) => Err(unanswered(&error.to_string())),
             Err(elapsed) => Err(unanswered(&elapsed.to_string())),
@@ -52,7 +51,7 @@ impl AccessTokenLog for SocketLog {
 
     async fn read(&self) -> Result<AccessTokens, Unavailable> {
         match self.send(AdminCommand::ReadTokens).await? {
-            Some(AdminReply::Tokens(tokens)) => Ok(tokens),
+            Some(AdminReply::Tokens(it)) => decode_access_tokens(&it).map_err(Unavailable::because),
             _ => Err(unanswered("unexpected reply")),
         }
     }

@@ -16,15 +16,15 @@ use crate::{output, progress};
 pub(super) async fn carry_out(config: &Config, instance: &str, repairs: Vec<Repair>) -> Result<()> {
     progress::step("repairing");
     match admin::executor(config, instance).await? {
-        Executor::Server(mut server) => {
+        Executor::Server(server) => {
             let mut on_reply = |reply| {
-                if let AdminReply::Line(line) = reply {
+                if let AdminReply::Warning(line) = reply {
                     output::note(line);
                 }
                 Ok(())
             };
             let command = AdminCommand::Repair(repairs);
-            Ok(server.send(&command, &mut on_reply).await?)
+            Ok(server.send(command, &mut on_reply).await?)
         }
         Executor::ThisProcess(storage) => {
             let repairing = repair_here(config, &storage, &repairs);

@@ -9,8 +9,9 @@ use axum::body::Body;
 use axum::extract::{Request, State};
 use http::{Response, StatusCode};
 use roadstead_http_server::ConnectionInfo;
-use roadstead_jobs::{AdminCommand, AdminError, CollectOptions, post_command};
+use roadstead_jobs::{AdminCommand, AdminError, post_command};
 use roadstead_metadata_client::{CollectionRun, CollectionState, Timestamp, Unavailable};
+use roadstead_repository::CollectOptions;
 use serde_json::{Value, json};
 
 use super::Debug;
@@ -74,7 +75,7 @@ pub(super) async fn start(State(debug): State<Debug>, request: Request) -> Respo
         dry_run: false,
         delete_untagged: untagged,
     });
-    post(&debug, &command, "is asked for").await
+    post(&debug, command, "is asked for").await
 }
 
 pub(super) async fn end(State(debug): State<Debug>, request: Request) -> Response<Body> {
@@ -82,16 +83,17 @@ pub(super) async fn end(State(debug): State<Debug>, request: Request) -> Respons
         return refused;
     }
     tracing::warn!("cancellation of the garbage collection requested (/debug/collect/cancel)");
-    post(&debug, &AdminCommand::CancelCollection, "is to end").await
+    post(&debug, AdminCommand::CancelCollection, "is to end").await
 }
 
-async fn post(debug: &Debug, command: &AdminCommand, accepted: &str) -> Response<Body> {
-    let (status, text) =
-        match post_command(&*debug.registry.content.backend.store, command, None).await {
-            Ok(_posted) => (StatusCode::ACCEPTED, accepted.to_owned()),
-            Err(error @ AdminError::Conflict) => (StatusCode::CONFLICT, error.to_string()),
-            Err(error) => (StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
-        };
+async fn post(debug: &Debug, command: AdminCommand, accepted: &str) -> Response<Body> {
+    let (status, text) = match post_command(&*debug.registry.content.backend.store, command).await {
+        Ok(()) => (StatusCode::ACCEPTED, accepted.to_owned()),
+        Err(AdminError::Conflict | AdminError::Occupied) => {
+            (StatusCode::CONFLICT, AdminError::Conflict.to_string())
+        }
+        Err(error) => (StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
+    };
     collection_response(status, &text)
 }
 

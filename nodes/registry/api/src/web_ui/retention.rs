@@ -10,8 +10,8 @@ use roadstead_config::RetentionRule;
 use roadstead_content::RegistryError;
 use roadstead_http_server::body::Body as Incoming;
 use roadstead_jobs::{
-    AdminError, Requester, Retention, RetentionCommand, RetentionPlanner, StopReason, TagCount,
-    TagSelection,
+    AdminCommand, AdminError, AdminReply, Envelope, Requester, Retention, RetentionCommand,
+    RetentionPlanner, StopReason, TagCount, TagSelection,
 };
 use roadstead_metadata_client::Unavailable;
 use roadstead_ui::{
@@ -126,7 +126,9 @@ pub(super) async fn answer(
     let retention = api.registry.retention.clone();
     if let Ok(tag) = form.field("restore").parse::<TagSelection>() {
         check_pull(api, request, &tag.repository)?;
-        api.options.commands.restore(vec![tag]).await?;
+        // Like a push, this needs no leader.
+        let command = RetentionCommand::Restore(vec![tag]);
+        Box::pin(api.options.commands.retention.carry_out(&command, &drop)).await?;
         forget_counts(api);
         return Ok(redirect(frame, &format!("/{}", form.field("restore"))));
     }
@@ -160,11 +162,28 @@ pub(super) async fn answer(
         };
         return Ok(html_response(StatusCode::OK, render(&question)));
     }
-    let command = RetentionCommand::RunWith(retention.fingerprint());
+    run(api, request, frame).await
+}
+
+async fn run(api: &Api, request: &ApiRequest, frame: &Frame) -> PageResult {
     let commands = api.options.commands.clone();
-    let requester = requester(request);
+    let envelope = Envelope {
+        command: AdminCommand::Retention(RetentionCommand::Run(commands.retention.fingerprint())),
+        requester: Some(Requester {
+            user: request.user().map(str::to_owned),
+            address: request.remote(),
+            request: request.id.to_string(),
+        }),
+    };
     let running = async move {
-        let ended = commands.run_retention(command, requester).await;
+        let mut last = String::new();
+        let mut on_reply = |reply| {
+            if let AdminReply::Retention(reply) = reply {
+                last = reply.to_string();
+            }
+            Ok(())
+        };
+        let ended = commands.send(envelope, &mut on_reply).await.map(|()| last);
         ended.inspect_err(|error| tracing::error!(%error, "a requested run of retention failed"))
     };
     let background = &api.registry.content.backend.background;
@@ -211,14 +230,6 @@ async fn check_settings(retention: &Retention, previewed: &str) -> Result<(), Pa
         "Nothing was removed",
         text,
     ))
-}
-
-fn requester(request: &ApiRequest) -> Requester {
-    Requester {
-        user: request.user().map(str::to_owned),
-        address: request.remote(),
-        request: request.id.to_string(),
-    }
 }
 
 fn command_error(error: AdminError) -> RegistryError {

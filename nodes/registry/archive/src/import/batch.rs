@@ -30,9 +30,9 @@ pub struct ImportBatch {
     pub(super) overwrite: bool,
 }
 
-/// The registry's answer for one image, as a line of JSON.
+/// The registry's answer for one image.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct ImageReply {
+pub struct ImageReply {
     /// Its position in the list.
     pub(super) image: usize,
     pub(super) status: ImageStatus,

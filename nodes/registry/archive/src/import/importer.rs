@@ -35,11 +35,11 @@ pub struct Importer {
 }
 
 impl Importer {
-    /// Answers with a line for each image. May be repeated, and dropped at any point.
+    /// Answers for each image. May be repeated, and dropped at any point.
     pub async fn store(
         &self,
         batch: &ImportBatch,
-        reply: &(dyn Fn(String) + Sync),
+        reply: &(dyn Fn(ImageReply) + Sync),
     ) -> Result<(), ArchiveError> {
         let stored = Box::pin(self.store_all(batch, reply)).await;
         let store = &self.content.backend.store;
@@ -55,7 +55,7 @@ impl Importer {
     async fn store_all(
         &self,
         batch: &ImportBatch,
-        reply: &(dyn Fn(String) + Sync),
+        reply: &(dyn Fn(ImageReply) + Sync),
     ) -> Result<(), ArchiveError> {
         self.check_writable()?;
         let list = self.read(batch, &batch.list, LIST_LIMIT).await?;
@@ -82,7 +82,7 @@ impl Importer {
                         .map(|()| status),
                     failed => failed,
                 };
-                reply(serde_json::to_string(&answer(number, tagged)).unwrap_or_default());
+                reply(answer(number, tagged));
                 number += 1;
             }
         }

@@ -129,7 +129,7 @@ impl<F: Future<Output = ()>> Receiver for Delayed<'_, F> {
     async fn deliver(
         &mut self,
         batch: ImportBatch,
-        replies: &mut Vec<String>,
+        replies: &mut Vec<ImageReply>,
     ) -> Result<(), String> {
         if let Some(meanwhile) = self.meanwhile.take() {
             meanwhile.await;

@@ -55,7 +55,7 @@ impl TestStore {
             dry_run: false,
             delete_untagged,
         };
-        let mut print = |_line: String| {};
+        let mut print = |_event| {};
         let collected = collect(&*self.driver, options, &self.mirrors, &mut print);
         collected.await.unwrap()
     }

@@ -1,16 +1,22 @@
 //! Sends a command to the server, and reads its replies.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use roadstead_storage_driver::{Driver, StoreError};
-use tokio::io::{AsyncWriteExt as _, BufReader};
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::UnixStream;
 
-use super::{AdminCommand, AdminReply, codec, mailbox};
-use crate::retention::RetentionCommand;
+use super::codec::{Codec, Reader};
+use super::retention::RetentionCommand::{Mark, Restore};
+use super::socket::SOCKET;
+use super::{AdminCommand, AdminReply, Envelope, legacy, mailbox};
 use crate::scheduler::StopReason;
+
+/// Images and repairs that fit into one command.
+const IMAGES_AT_ONCE: usize = 150;
+const REPAIRS_AT_ONCE: usize = 120;
 
 /// Receives each reply but the last. An error ends the wait; the command may go on.
 pub type OnReply<'a> = &'a mut (dyn FnMut(AdminReply) -> io::Result<()> + Send);
@@ -19,17 +25,13 @@ pub type OnReply<'a> = &'a mut (dyn FnMut(AdminReply) -> io::Result<()> + Send);
 pub enum AdminError {
     /// The server's last reply.
     #[error(transparent)]
-    Failed(StopReason),
+    Failed(#[from] StopReason),
     #[error("could not communicate with the registry that serves the storage: {0}")]
     Connection(#[from] io::Error),
     #[error(
         "the registry ended the connection: it has stopped, or its release is older than this command"
     )]
     Disconnected,
-    #[error(
-        "the registry that serves the storage has stopped, or is of an earlier release, which cannot compare its rules with those of this file; nothing was removed. Start this release there first"
-    )]
-    EarlierRelease,
     #[error(transparent)]
     Store(#[from] StoreError),
     #[error("another collection has been requested and has not ended; cancel it with --cancel")]
@@ -48,121 +50,85 @@ pub enum AdminError {
 /// The way to a server.
 #[derive(Debug)]
 pub enum AdminClient {
-    /// A socket, with a connection that no command has used yet.
-    Socket(PathBuf, Option<UnixStream>),
+    Socket(PathBuf, Codec),
     /// The mailbox in this store.
     Store(Arc<dyn Driver>),
 }
 
 impl AdminClient {
-    pub async fn connect(socket: PathBuf) -> io::Result<Self> {
-        let stream = UnixStream::connect(&socket).await?;
-        Ok(Self::Socket(socket, Some(stream)))
+    /// Finds the socket of the single registry whose log is in this directory.
+    pub async fn connect(directory: &Path, for_tokens: bool) -> io::Result<Self> {
+        let path = directory.join(SOCKET);
+        if UnixStream::connect(&path).await.is_ok() {
+            return Ok(Self::Socket(path, Codec::Json));
+        }
+        let name = for_tokens.then_some(legacy::TOKEN_SOCKET);
+        let path = directory.join(name.unwrap_or(legacy::SOCKET));
+        let named = |it: io::Error| io::Error::new(it.kind(), format!("{}: {it}", path.display()));
+        UnixStream::connect(&path).await.map_err(named)?;
+        Ok(Self::Socket(path, Codec::Legacy))
     }
 
     /// Waits for the end of the command. A long one is sent in parts: if the server refuses one, the others follow.
     pub async fn send(
-        &mut self,
-        command: &AdminCommand,
+        &self,
+        command: AdminCommand,
         on_reply: OnReply<'_>,
     ) -> Result<(), AdminError> {
         let mut result = Ok(());
-        for part in codec::split(command) {
-            let response = Response::new(&part, on_reply);
-            let ended = match self {
-                Self::Socket(path, unused) => match unused.take() {
-                    Some(stream) => exchange(stream, response).await,
-                    None => exchange(UnixStream::connect(path).await?, response).await,
-                },
-                Self::Store(store) => mailbox::exchange(&**store, response, None).await,
-            };
-            match ended {
-                Err(AdminError::Failed(_)) => result = result.and(ended),
+        for part in split(command) {
+            match self.exchange(&part.into(), on_reply).await {
+                failed @ Err(AdminError::Failed(_)) => result = result.and(failed),
                 ended => ended?,
             }
         }
         result
     }
-}
 
-async fn exchange(stream: UnixStream, mut response: Response<'_>) -> Result<(), AdminError> {
-    let (mut stream, command) = (BufReader::new(stream), response.command);
-    stream.write_all(&codec::write_command(command)?).await?;
-    loop {
-        let replies = codec::read_replies(command, &mut stream).await?;
-        if replies.is_empty() {
-            return Err(response.disconnected());
-        }
-        if let Some(result) = response.add(replies)? {
-            return result;
-        }
+    async fn exchange(&self, sent: &Envelope, on_reply: OnReply<'_>) -> Result<(), AdminError> {
+        let (mut stream, codec) = match self {
+            Self::Socket(path, codec) => (BufReader::new(UnixStream::connect(path).await?), *codec),
+            Self::Store(store) => return mailbox::exchange(&**store, sent, on_reply).await,
+        };
+        stream.write_all(&codec.write_command(sent)?).await?;
+        read_replies(codec, &sent.command, &mut stream, on_reply).await
     }
 }
 
-/// The replies to one command, whichever way they come.
-pub(super) struct Response<'a> {
-    pub(super) command: &'a AdminCommand,
-    on_reply: OnReply<'a>,
-    /// A release that cannot compare settings sends none: it ends the connection, or lists garbage.
-    awaits_settings: bool,
+/// Passes on the replies of a connection or a page. Without the last reply, the result is [`AdminError::Disconnected`].
+pub(super) async fn read_replies(
+    codec: Codec,
+    to: &AdminCommand,
+    reader: Reader<'_>,
+    on_reply: OnReply<'_>,
+) -> Result<(), AdminError> {
+    if let AdminCommand::ReadTokens | AdminCommand::ChangeTokens(_) = to
+        && let Some(frame) = legacy::read_frame(codec, reader, legacy::FRAME_LIMIT).await?
+    {
+        return Ok(on_reply(legacy::read_token_reply(to, frame)?)?);
+    }
+    let mut lines = reader.lines();
+    while let Some(line) = lines.next_line().await? {
+        match codec.read_reply(to, line) {
+            Some(AdminReply::End(result)) => return Ok(result.map_err(StopReason::Other)?),
+            Some(reply) => on_reply(reply).map_err(AdminError::Output)?,
+            None => {}
+        }
+    }
+    Err(AdminError::Disconnected)
 }
 
-impl<'a> Response<'a> {
-    pub(super) fn new(command: &'a AdminCommand, on_reply: OnReply<'a>) -> Self {
-        let awaits_settings = matches!(
-            command,
-            AdminCommand::Retention(RetentionCommand::RunWith(_))
-        );
-        Self {
-            command,
-            on_reply,
-            awaits_settings,
-        }
+/// Divides a command into commands within the limit of their size.
+pub(super) fn split(command: AdminCommand) -> Vec<AdminCommand> {
+    use AdminCommand::{Repair, Retention};
+    fn parts<T: Clone>(all: &[T], size: usize) -> impl Iterator<Item = Vec<T>> {
+        all.chunks(size).map(<[T]>::to_vec)
     }
-
-    /// Passes replies on. Returns the result of the command after its last reply.
-    pub(super) fn add(
-        &mut self,
-        replies: Vec<AdminReply>,
-    ) -> Result<Option<Result<(), AdminError>>, AdminError> {
-        for reply in replies {
-            self.awaits_settings &= !matches!(reply, AdminReply::RetentionSettings(_));
-            match reply {
-                AdminReply::End(Ok(())) if self.awaits_settings => {
-                    return Ok(Some(Err(AdminError::EarlierRelease)));
-                }
-                AdminReply::End(result) => return Ok(Some(result.map_err(AdminError::Failed))),
-                _ if self.awaits_settings => {}
-                reply => (self.on_reply)(reply).map_err(AdminError::Output)?,
-            }
-        }
-        Ok(None)
-    }
-
-    fn disconnected(&self) -> AdminError {
-        if self.awaits_settings {
-            AdminError::EarlierRelease
-        } else {
-            AdminError::Disconnected
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use roadstead_config::Config;
-
-    use super::*;
-    use crate::retention::RetentionFingerprint;
-
-    /// Through the storage, an earlier release answers an unknown command with a preview of the garbage collection.
-    #[test]
-    fn a_run_that_an_earlier_release_answers_has_failed() {
-        let settings = RetentionFingerprint::of(&Config::default());
-        let command = AdminCommand::Retention(RetentionCommand::RunWith(settings));
-        let replies = codec::read_page(&command, b"3 blobs marked\ndone").unwrap();
-        let mut on_reply = |reply| panic!("{reply:?} is shown");
-        let result = Response::new(&command, &mut on_reply).add(replies);
-        assert!(matches!(result, Ok(Some(Err(AdminError::EarlierRelease)))));
-    }
+    let parts: Vec<_> = match command {
+        Retention(Restore(tags)) => parts(&tags, IMAGES_AT_ONCE).map(Restore).collect(),
+        Retention(Mark(images)) => parts(&images, IMAGES_AT_ONCE).map(Mark).collect(),
+        Repair(repairs) => return parts(&repairs, REPAIRS_AT_ONCE).map(Repair).collect(),
+        whole => return vec![whole],
+    };
+    parts.into_iter().map(Retention).collect()
 }

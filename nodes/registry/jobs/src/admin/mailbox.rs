@@ -1,12 +1,8 @@
 //! Commands through files in the store: to a cluster, or to the registry that serves a bucket.
 //!
 //! ```text
-//! /roadstead/collect/asked           a command for a collection, retention or repairs, until its response is complete
-//! /roadstead/collect/said/ID/N       the pages of its replies
-//! /roadstead/collect/cancel          cancels the collection
-//! /roadstead/collect/import-ID       a batch of an import, until a node takes it
-//! /roadstead/mirror/requests/ID      a command for mirrors, until a node takes it
-//! /roadstead/mirror/replies/ID/N     the pages of the replies to these two
+//! /roadstead/collect/command-ID      a command
+//! /roadstead/collect/said/ID/0-N     the pages of its replies
 //! ```
 //! A client that can write here can also remove all content, so a command needs no further right. No removal depends on
 //! these files: a late, torn or repeated one costs a line of output.
@@ -14,22 +10,26 @@
 pub(crate) mod responder;
 mod schedule;
 
-use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
 use roadstead_storage_driver::claim::{Addressee, Doorbell};
 use roadstead_storage_driver::layout::own::{
-    COLLECT as COLLECT_DIRECTORY, COLLECT_CANCEL, COLLECT_REQUEST, COLLECT_RESPONSES,
-    MIRROR_REPLIES, MIRROR_REQUESTS,
+    COLLECT, COLLECT_CANCEL, COLLECT_REQUEST, COLLECT_RESPONSES, MIRROR_REPLIES,
 };
-use roadstead_storage_driver::{Driver, Put, StoreError, StorePath};
+use roadstead_storage_driver::{Driver, Expected, Optional as _, Put, StoreError, StorePath};
+use serde_json::from_slice;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
-use super::client::{AdminError, Response};
-use super::codec::{self, COMMAND_LIMIT, RequestFile};
-use super::{AdminCommand, Requester};
+use super::client::{AdminError, OnReply, read_replies};
+use super::codec::{COMMAND_LIMIT, Codec};
+use super::{AdminCommand, Envelope, legacy};
+
+const PREFIX: &str = "command-";
+
+/// Sorts before the pages of [`Codec::Legacy`], whose writer continues after the last name.
+const PAGE_PREFIX: &str = "0-";
 
 /// A page is complete with this many bytes.
 const PAGE_LIMIT: usize = 1 << 20;
@@ -37,204 +37,225 @@ const PAGE_LIMIT: usize = 1 << 20;
 /// How long a client waits for a page: a paused node loses its lease first, and another node reads the command.
 const RESPONSE_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// Interval of the check for the next page after that, during a long collection.
+/// Interval of the check for the next page; and after that time, during a long collection.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const LATER_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Interval at which a client without a response rings again: a node of an earlier release may have removed the ring.
+/// Interval at which a client without a response rings again: the node that heard it may have stopped.
 const RING_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Begins the name of an import's request. The leader lists `collect/` anyway, so an idle bucket gets no further request.
-const IMPORT: &str = "import-";
+/// A leader takes a command within this time. If not, it may know only [`Codec::Legacy`].
+const TAKEN_WITHIN: Duration = Duration::from_secs(6);
 
-/// The differences between the two directories.
-struct Mailbox {
-    replies: StorePath,
-    /// Interval of a client's check for the next page.
-    poll_interval: Duration,
-    /// Replies within this time share a page.
-    page_time: Duration,
-    /// After this time without a reply, an empty page shows the client that the node works.
-    heartbeat: Duration,
-    /// Attempts to write a page.
-    attempts: u32,
+/// After this time without a reply, an empty page shows the client that the node works.
+const HEARTBEAT: Duration = Duration::from_secs(15);
+
+struct CommandFile {
+    id: Uuid,
+    envelope: Envelope,
+    path: StorePath,
+    content: Bytes,
 }
 
-/// A collection may take days. Its file stays, so that the next leader continues the response.
-static COLLECT: Mailbox = Mailbox {
-    replies: COLLECT_RESPONSES,
-    poll_interval: Duration::from_millis(500),
-    page_time: Duration::from_secs(1),
-    heartbeat: Duration::MAX,
-    attempts: 10,
-};
-
-/// Every command for mirrors, and every import, can be repeated: if its node fails, the client says so.
-static MIRROR: Mailbox = Mailbox {
-    replies: MIRROR_REPLIES,
-    poll_interval: Duration::from_millis(200),
-    page_time: Duration::from_millis(200),
-    heartbeat: Duration::from_secs(15),
-    attempts: 1,
-};
-
-impl Mailbox {
-    fn of(command: &AdminCommand) -> &'static Self {
-        match command {
-            AdminCommand::Mirror(_) | AdminCommand::Import(_) => &MIRROR,
-            _ => &COLLECT,
-        }
+impl CommandFile {
+    /// A file without an id counts as absent.
+    async fn read(store: &dyn Driver, path: StorePath) -> Result<Option<Self>, StoreError> {
+        let content = match store.get(&path, COMMAND_LIMIT).await {
+            Err(StoreError::TooLarge { .. }) => Some(Bytes::new()),
+            content => content.optional()?,
+        };
+        Ok(content.and_then(|content| {
+            let (id, envelope) = match path.name().strip_prefix(PREFIX) {
+                Some(id) => (id.parse().ok()?, from_slice(&content).unwrap_or_default()),
+                None => legacy::files::read(&path, &content)?,
+            };
+            Some(Self {
+                id,
+                envelope,
+                path,
+                content,
+            })
+        }))
     }
 
-    fn page(&self, id: &str, number: u64) -> Result<StorePath, StoreError> {
-        Ok(self.replies.join(&format!("{id}/{number:08}"))?)
+    /// A collection outlives its client, so it and its cancellation go where the leaders of all releases look.
+    async fn post(store: &dyn Driver, envelope: &Envelope) -> Result<Self, AdminError> {
+        let codec = match &envelope.command {
+            AdminCommand::CancelCollection => Codec::Legacy,
+            command if command.is_collection() => Codec::Legacy,
+            _ => Codec::Json,
+        };
+        let file = Self::write(store, codec, Uuid::new_v4(), envelope.clone()).await?;
+        Doorbell::ring(store, Addressee::Leader).await;
+        Ok(file)
     }
-}
 
-/// The command in `collect/`, parsed and as stored. Invalid content counts as absent.
-async fn read_request(store: &dyn Driver) -> Result<Option<(RequestFile, Bytes)>, StoreError> {
-    let content = store.get_lenient(&COLLECT_REQUEST, COMMAND_LIMIT).await?;
-    Ok(content.and_then(|content| Some((serde_json::from_slice(&content).ok()?, content))))
-}
-
-/// Leaves a command for the leading node. Returns its file, and the id of its response.
-pub async fn post_command(
-    store: &dyn Driver,
-    command: &AdminCommand,
-    requester: Option<&Requester>,
-) -> Result<(StorePath, String), AdminError> {
-    let posted = write_command(store, command, requester).await?;
-    Doorbell::ring(store, Addressee::Leader).await;
-    Ok(posted)
-}
-
-async fn write_command(
-    store: &dyn Driver,
-    command: &AdminCommand,
-    requester: Option<&Requester>,
-) -> Result<(StorePath, String), AdminError> {
-    let id = Uuid::new_v4();
-    let (path, content) = match command {
-        AdminCommand::CancelCollection => (COLLECT_CANCEL, Ok(codec::CANCEL.into())),
-        AdminCommand::Mirror(command) => {
-            let path = MIRROR_REQUESTS.join(&id.to_string());
-            (path.map_err(StoreError::from)?, serde_json::to_vec(command))
-        }
-        AdminCommand::Import(batch) => {
-            let path = COLLECT_DIRECTORY.join(&format!("{IMPORT}{id}"));
-            (path.map_err(StoreError::from)?, serde_json::to_vec(batch))
-        }
-        _ => {
-            let request = RequestFile::new(id, command);
-            let mut request = request.ok_or_else(|| io::Error::from(io::ErrorKind::Unsupported))?;
-            request.requester = requester.cloned();
-            return Ok((
-                COLLECT_REQUEST,
-                post_request(store, &request).await?.to_string(),
-            ));
-        }
-    };
-    let content = content.map_err(io::Error::from)?;
-    store.put_one(&path, content.into()).await?;
-    Ok((path, id.to_string()))
-}
-
-/// Of clients that post at the same time, one creates the file. If the same command is there, the client follows that
-/// response.
-async fn post_request(store: &dyn Driver, request: &RequestFile) -> Result<Uuid, AdminError> {
-    let content = Bytes::from(serde_json::to_vec(request).map_err(io::Error::from)?);
-    let put = Put {
-        path: COLLECT_REQUEST,
-        content: content.clone(),
-    };
-    if store.put_new(put).await? {
-        return Ok(request.id);
-    }
-    let (id, content) = match read_request(store).await? {
-        Some((present, _)) if !present.has_same_command(request) => {
-            return Err(AdminError::Conflict);
-        }
-        // Written again, since a command without a response expires.
-        Some((present, content)) => (present.id, content),
-        None => (request.id, content),
-    };
-    store.put_one(&COLLECT_REQUEST, content).await?;
-    Ok(id)
-}
-
-/// Waits for a command that is ahead, unless it is a collection: that may take days.
-async fn post_in_turn(
-    store: &dyn Driver,
-    command: &AdminCommand,
-    requester: Option<&Requester>,
-) -> Result<(StorePath, String), AdminError> {
-    let began = Instant::now();
-    loop {
-        let posted = post_command(store, command, requester).await;
-        if !matches!(posted, Err(AdminError::Conflict)) {
-            return posted;
-        }
-        while let Some((present, _)) = read_request(store).await? {
-            if present.is_collection() {
-                return posted;
+    /// Of clients that write one file at the same time, one creates it. Clients of the same collection share its response.
+    async fn write(
+        store: &dyn Driver,
+        codec: Codec,
+        id: Uuid,
+        envelope: Envelope,
+    ) -> Result<Self, AdminError> {
+        let own = COLLECT.join(&format!("{PREFIX}{id}"));
+        let (path, content) = match codec {
+            Codec::Json => (
+                own.map_err(StoreError::from)?,
+                codec.write_command(&envelope)?,
+            ),
+            Codec::Legacy => legacy::files::write(id, &envelope)?,
+        };
+        let mut file = Self {
+            id,
+            envelope,
+            path,
+            content: content.into(),
+        };
+        if file.path == COLLECT_REQUEST {
+            let (path, content) = (COLLECT_REQUEST, file.content.clone());
+            if store.put_new(Put { path, content }).await? {
+                return Ok(file);
             }
-            if began.elapsed() > RESPONSE_TIMEOUT {
-                return Err(AdminError::Occupied);
+            match Self::read(store, COLLECT_REQUEST).await? {
+                Some(it) if !it.command().is_collection() => return Err(AdminError::Occupied),
+                Some(it) if it.command() != file.command() => return Err(AdminError::Conflict),
+                // Written again, since a command without a response expires.
+                present => file = present.unwrap_or(file),
             }
-            sleep(COLLECT.poll_interval).await;
         }
-        // The leader removes that response when it takes the next command, so its client reads it first.
-        sleep(2 * COLLECT.poll_interval).await;
+        store.put_one(&file.path, file.content.clone()).await?;
+        Ok(file)
     }
-}
 
-/// Posts a command, and reads the pages of its response.
-pub(super) async fn exchange(
-    store: &dyn Driver,
-    mut response: Response<'_>,
-    requester: Option<&Requester>,
-) -> Result<(), AdminError> {
-    let (command, mailbox) = (response.command, Mailbox::of(response.command));
-    let (file, id) = post_in_turn(store, command, requester).await?;
-    let (mut number, mut last_page, mut rung) = (0, Instant::now(), Instant::now());
-    loop {
-        if matches!(command, AdminCommand::CancelCollection) {
-            // It has no replies: the node that accepts it removes it.
-            if store.get_optional(&file, COMMAND_LIMIT).await?.is_none() {
+    /// Leaves a later command of the same name.
+    async fn remove(&self, store: &dyn Driver) -> Result<(), StoreError> {
+        if self.path != COLLECT_REQUEST {
+            return store.remove_if_exists(&self.path).await;
+        }
+        let own = Expected::Content(&self.content);
+        store.remove_if(&self.path, own).await.map(drop)
+    }
+
+    fn command(&self) -> &AdminCommand {
+        &self.envelope.command
+    }
+
+    /// Each page is written in these, since clients of any release may wait for it.
+    fn codecs(&self) -> &'static [Codec] {
+        if self.path.name().starts_with(PREFIX) {
+            &[Codec::Json]
+        } else {
+            &[Codec::Json, Codec::Legacy]
+        }
+    }
+
+    fn pages(&self, codec: Codec) -> Result<StorePath, StoreError> {
+        let directory = match codec {
+            Codec::Legacy if !self.command().is_resumed() => MIRROR_REPLIES,
+            _ => COLLECT_RESPONSES,
+        };
+        Ok(directory.join(&self.id.to_string())?)
+    }
+
+    fn page(&self, codec: Codec, number: u64) -> Result<StorePath, StoreError> {
+        Ok(self.pages(codec)?.join(&match codec {
+            Codec::Json => format!("{PAGE_PREFIX}{number:08}"),
+            Codec::Legacy => format!("{number:08}"),
+        })?)
+    }
+
+    /// Moves the command to where a leader of an earlier release finds it, and continues with page `number`.
+    async fn fall_back(&mut self, store: &dyn Driver, number: u64) -> Result<(), AdminError> {
+        if let Some(last) = number.checked_sub(1) {
+            let last = self.page(Codec::Legacy, last)?;
+            store.put_one(&last, Bytes::new()).await?;
+        }
+        let moved = Self::write(store, Codec::Legacy, self.id, self.envelope.clone()).await?;
+        Ok(std::mem::replace(self, moved).remove(store).await?)
+    }
+
+    /// Reads the pages of the response. Returns its last reply.
+    async fn follow(
+        &mut self,
+        store: &dyn Driver,
+        on_reply: OnReply<'_>,
+    ) -> Result<(), AdminError> {
+        let (mut number, mut last_page, mut rung) = (0, Instant::now(), Instant::now());
+        let mut obstacle = None;
+        'pages: loop {
+            for &codec in self.codecs() {
+                // Its last line may end beyond the limit.
+                let path = self.page(codec, number)?;
+                if let Some(page) = store.get_optional(&path, 2 * PAGE_LIMIT).await? {
+                    match read_replies(codec, self.command(), &mut &*page, on_reply).await {
+                        Err(AdminError::Disconnected) => last_page = Instant::now(),
+                        ended => return ended,
+                    }
+                    number += 1;
+                    continue 'pages;
+                }
+            }
+            if self.path == COLLECT_CANCEL && store.stat_optional(&self.path).await?.is_none() {
                 return Ok(());
             }
-        } else if let Some(page) = read_page(store, mailbox.page(&id, number)?).await? {
-            if let Some(result) = response.add(codec::read_page(command, &page)?)? {
-                let replies = mailbox.replies.join(&id).map_err(StoreError::from)?;
-                let _or_by_the_server_later = store.remove_if_exists(&replies).await;
-                return result;
+            let silence = last_page.elapsed();
+            if silence > RESPONSE_TIMEOUT {
+                if number == 0 {
+                    return Err(obstacle.unwrap_or(AdminError::NoResponse));
+                }
+                // The response to this file needs no heartbeat: another node takes over if one fails.
+                let pending = Self::read(store, COLLECT_REQUEST).await?;
+                if pending.is_none_or(|it| it.id != self.id) {
+                    return Err(AdminError::Interrupted);
+                }
+                sleep(LATER_POLL_INTERVAL).await;
             }
-            (number, last_page) = (number + 1, Instant::now());
-            continue;
-        }
-        if number == 0 && rung.elapsed() >= RING_INTERVAL {
-            Doorbell::ring(store, Addressee::Leader).await;
-            rung = Instant::now();
-        }
-        if last_page.elapsed() < RESPONSE_TIMEOUT {
-            sleep(mailbox.poll_interval).await;
-        } else if number == 0 {
-            store.remove_if_exists(&file).await?;
-            return Err(AdminError::NoResponse);
-        } else if file == COLLECT_REQUEST && is_pending(store, &id).await? {
-            sleep(LATER_POLL_INTERVAL).await;
-        } else {
-            return Err(AdminError::Interrupted);
+            let is_overdue = self.codecs() == [Codec::Json]
+                && match number {
+                    0 => silence > TAKEN_WITHIN,
+                    _ => silence > 2 * HEARTBEAT && self.command().is_resumed(),
+                };
+            if (number == 0 || is_overdue) && rung.elapsed() >= RING_INTERVAL {
+                if is_overdue {
+                    obstacle = self.fall_back(store, number).await.err();
+                }
+                Doorbell::ring(store, Addressee::Leader).await;
+                rung = Instant::now();
+            }
+            sleep(POLL_INTERVAL).await;
         }
     }
 }
 
-/// Its last line may end beyond the limit.
-async fn read_page(store: &dyn Driver, page: StorePath) -> Result<Option<Bytes>, StoreError> {
-    store.get_optional(&page, 2 * PAGE_LIMIT).await
+/// Leaves a command for the leading node, and does not wait.
+pub async fn post_command(store: &dyn Driver, command: AdminCommand) -> Result<(), AdminError> {
+    CommandFile::post(store, &command.into()).await.map(drop)
 }
 
-/// While the file exists, its response continues: another node takes over if one fails.
-async fn is_pending(store: &dyn Driver, id: &str) -> Result<bool, StoreError> {
-    let request = read_request(store).await?;
-    Ok(request.is_some_and(|(request, _)| request.id.to_string() == id))
+/// Posts a command, and reads its response.
+pub(crate) async fn exchange(
+    store: &dyn Driver,
+    envelope: &Envelope,
+    on_reply: OnReply<'_>,
+) -> Result<(), AdminError> {
+    let deadline = Instant::now() + RESPONSE_TIMEOUT;
+    let mut file = loop {
+        match CommandFile::post(store, envelope).await {
+            Err(AdminError::Occupied) if Instant::now() < deadline => sleep(RING_INTERVAL).await,
+            posted => break posted?,
+        }
+    };
+    let ended = file.follow(store, on_reply).await;
+    // After a failure of the client, the command goes on.
+    if let Err(AdminError::Store(_) | AdminError::Connection(_) | AdminError::Output(_)) = ended {
+        return ended;
+    }
+    let _or_by_the_server = file.remove(store).await;
+    // Other clients may still read the pages of a collection.
+    if !file.command().is_collection() {
+        for &codec in file.codecs() {
+            let _or_by_the_server = store.remove_if_exists(&file.pages(codec)?).await;
+        }
+    }
+    ended
 }

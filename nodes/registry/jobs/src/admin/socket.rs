@@ -10,46 +10,56 @@ use tokio::io::{AsyncWriteExt as _, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 
-use super::dispatcher::Dispatcher;
-use super::{SocketKind, codec};
+use super::codec::Codec;
+use super::{Handler, legacy};
 
-/// Concurrent clients. Further connections are closed.
-const CLIENTS: usize = 8;
+pub(super) const SOCKET: &str = "admin.sock";
+
+/// Concurrent clients, with those that have left a waiting collection. Further connections are closed.
+const CLIENTS: usize = 256;
 
 /// The time limit for reading a command, and for writing a reply.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 pub struct AdminSocket {
-    kind: SocketKind,
+    codec: Codec,
     path: PathBuf,
     listener: UnixListener,
 }
 
 impl AdminSocket {
     /// The caller holds the lock in the directory, so a socket that is there is stale. Logs a failure.
-    pub fn open(kind: SocketKind, directory: &Path) -> Option<Self> {
-        let path = kind.path(directory);
+    pub fn open_all(directory: &Path) -> Vec<Self> {
+        let earlier = [legacy::TOKEN_SOCKET, legacy::SOCKET].map(|it| (it, Codec::Legacy));
+        let all = [(SOCKET, Codec::Json)].into_iter().chain(earlier);
+        let open = |(name, codec): (&str, _)| Self::open(directory.join(name), codec);
+        all.map_while(open).collect()
+    }
+
+    fn open(path: PathBuf, codec: Codec) -> Option<Self> {
         let listener = bind(&path).inspect_err(|error| {
             tracing::warn!(%error, socket = %path.display(), "could not create the socket for commands");
         });
         Some(Self {
-            kind,
+            codec,
             listener: listener.ok()?,
             path,
         })
     }
 
     /// Answers until the drain.
-    pub async fn serve(self, dispatcher: Dispatcher) {
-        let (mut clients, drain) = (JoinSet::new(), &dispatcher.drain);
+    pub(crate) async fn serve(self, handler: impl Handler, drain: CancellationToken) {
+        let mut clients = JoinSet::new();
         while let Some(accepted) = drain.run_until_cancelled(self.listener.accept()).await {
             let Ok((stream, _)) = accepted else { continue };
             // Forgets finished connections.
             while clients.try_join_next().is_some() {}
             if clients.len() < CLIENTS {
-                clients.spawn(serve_client(self.kind, stream, dispatcher.clone()));
+                // A failure means that the client is gone, or only checked whether a registry runs.
+                clients.spawn(answer(self.codec, stream, handler.clone()));
             }
         }
         clients.shutdown().await;
@@ -74,28 +84,12 @@ fn bind(path: &Path) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
-async fn serve_client(kind: SocketKind, stream: UnixStream, dispatcher: Dispatcher) {
-    match answer(kind, BufReader::new(stream), &dispatcher).await {
-        Ok(()) => {}
-        // The client only checked whether a registry runs.
-        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {}
-        // Its client gets no reason.
-        Err(error) if kind == SocketKind::Tokens => {
-            tracing::warn!(%error, "could not answer roadstead token");
-        }
-        Err(error) => tracing::debug!(%error, "could not answer a command"),
-    }
-}
-
-async fn answer(
-    kind: SocketKind,
-    mut stream: BufReader<UnixStream>,
-    dispatcher: &Dispatcher,
-) -> io::Result<()> {
-    let command = timeout(TIMEOUT, codec::read_command(kind, &mut stream)).await??;
-    let mut replies = dispatcher.start(command.clone());
+async fn answer(codec: Codec, stream: UnixStream, handler: impl Handler) -> io::Result<()> {
+    let mut stream = BufReader::new(stream);
+    let envelope = timeout(TIMEOUT, codec.read_command(&mut stream)).await??;
+    let mut replies = handler.start(envelope.clone(), None);
     while let Some(reply) = replies.recv().await {
-        let bytes = codec::write_reply(&command, &reply)?;
+        let bytes = codec.write_reply(&envelope.command, &reply)?;
         timeout(TIMEOUT, stream.write_all(&bytes)).await??;
     }
     Ok(())

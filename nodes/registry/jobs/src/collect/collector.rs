@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use roadstead_config::{DriverKind, GcSettings};
 use roadstead_content::{Backend, CollectionTracker};
 use roadstead_events::Notifier;
-use roadstead_metadata_client::{CollectCommand, CollectOutcome, Lease, Metadata, Timestamp};
+use roadstead_metadata_client::{CollectCommand, CollectOutcome, Lease, Metadata};
 use roadstead_mirror::{Evictor, Mirrors};
 use roadstead_storage_driver::Driver;
 use roadstead_telemetry::metrics::CollectionMetrics;
@@ -17,17 +17,11 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::requests::{CollectRequest, RequestRecord};
-use crate::scheduler::{Output, StopReason};
+use crate::admin::{Output, PostedCommand};
+use crate::scheduler::StopReason;
 
 /// Each has its scope in memory. Enough for a daily request, which takes up to five days by default.
 const OPEN_REQUESTS: usize = 8;
-
-/// A command in the mailbox. Each leader reads it again, until it has ended.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct PostedCommand {
-    pub(crate) id: Uuid,
-    pub(crate) at: Timestamp,
-}
 
 /// Collects garbage while the registry serves. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -122,8 +116,11 @@ impl Collector {
         &self,
         untagged: bool,
         posted: Option<PostedCommand>,
-        output: Output,
+        output: &Output,
     ) -> Result<(), StopReason> {
+        if let Some(refusal) = &self.refusal {
+            return Err(StopReason::Other(refusal.clone()));
+        }
         let (id, at) = match posted {
             Some(posted) => (Some(posted.id), posted.at),
             None => (None, self.metadata.now().await?),
@@ -134,7 +131,7 @@ impl Collector {
             if let Some(error) = requests.answered.get(&id) {
                 return error.clone().map(StopReason::Other).map_or(Ok(()), Err);
             }
-            // The mailbox holds one command.
+            // The mailbox holds one collection.
             requests.answered.clear();
         }
         let (result, ended) = oneshot::channel();

@@ -27,7 +27,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::collector::Collector;
 use super::report::CollectReport;
-use crate::scheduler::{Output, StopReason};
+use crate::admin::Output;
+use crate::scheduler::StopReason;
 
 /// Interval of the check whether all nodes have acknowledged.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -95,7 +96,7 @@ impl Coordinator {
     pub(crate) async fn preview(
         mut self,
         untagged: bool,
-        output: Output,
+        output: &Output,
     ) -> Result<(), StopReason> {
         self.settings.untagged |= untagged;
         self.report.copy_to(vec![output.downgrade()]);

@@ -7,8 +7,11 @@ use roadstead_events::{Actor, EventKind, EventTarget, Notifier};
 use roadstead_garbage::{DamagedEntry, MarkResult, UnneededObject};
 use roadstead_metadata_client::GcObject;
 use roadstead_oci::Reference;
+use roadstead_repository::CollectEvent;
 use roadstead_telemetry::metrics::{CollectionMetrics, Phase};
 use tokio::sync::mpsc::WeakUnboundedSender;
+
+use crate::admin::AdminReply::{self, Collect};
 
 /// Damaged entries logged in one mark.
 const LOGGED: usize = 20;
@@ -27,7 +30,7 @@ pub(super) struct CollectReport {
     /// The paths of the damaged entries in the last mark.
     damaged: HashSet<String>,
     /// Of the requests that are being carried out. Weak, since a command ends when its output is closed.
-    outputs: Vec<WeakUnboundedSender<String>>,
+    outputs: Vec<WeakUnboundedSender<AdminReply>>,
 }
 
 fn freed_by(objects: &[GcObject], unneeded: &[UnneededObject]) -> u64 {
@@ -49,13 +52,13 @@ impl CollectReport {
         }
     }
 
-    pub(super) fn copy_to(&mut self, outputs: Vec<WeakUnboundedSender<String>>) {
+    pub(super) fn copy_to(&mut self, outputs: Vec<WeakUnboundedSender<AdminReply>>) {
         self.outputs = outputs;
     }
 
-    fn print(&self, line: impl Fn() -> String) {
+    fn print(&self, reply: impl Fn() -> AdminReply) {
         for output in self.outputs.iter().filter_map(WeakUnboundedSender::upgrade) {
-            let _reader_gone = output.send(line());
+            let _reader_gone = output.send(reply());
         }
     }
 
@@ -89,41 +92,39 @@ impl CollectReport {
         self.damaged = remembered.map(|entry| entry.path.clone()).collect();
     }
 
-    /// In the format of the CNCF registry's `garbage-collect`.
     fn print_marked(&self, marked: &MarkResult) {
         for entry in &marked.damaged {
-            self.print(|| entry.to_string());
+            self.print(|| AdminReply::Warning(entry.to_string()));
         }
         let (mut blobs, mut manifests) = (0, 0);
         for UnneededObject { object, reason, .. } in &marked.unneeded {
-            match object {
-                GcObject::Revision { .. } => manifests += 1,
-                GcObject::Data { .. } => blobs += 1,
-                GcObject::Layer { .. } => {}
-            }
-            self.print(|| match object {
+            let reason = Some(reason.to_string());
+            let event = match object.clone() {
                 GcObject::Revision { repository, digest } => {
-                    format!("{repository}: manifest eligible for deletion: {digest} ({reason})")
+                    manifests += 1;
+                    CollectEvent::UnneededManifest(repository.to_string(), digest, reason)
                 }
                 GcObject::Layer { repository, digest } => {
-                    format!("{repository}: layer link eligible for deletion: {digest} ({reason})")
+                    CollectEvent::UnneededLink(repository.to_string(), digest, reason)
                 }
                 GcObject::Data { digest } => {
-                    format!("blob eligible for deletion: {digest} ({reason})")
+                    blobs += 1;
+                    CollectEvent::UnneededBlob(digest, reason)
                 }
-            });
+            };
+            self.print(|| Collect(event.clone()));
         }
-        let needed = marked.needed;
-        self.print(|| {
-            format!("\n{needed} blobs marked, {blobs} blobs and {manifests} manifests eligible for deletion")
-        });
+        let event = CollectEvent::Marked {
+            needed: marked.needed,
+            blobs,
+            manifests,
+        };
+        self.print(|| Collect(event.clone()));
     }
 
     pub(super) fn condemned(&mut self, objects: usize, wait: Duration) {
         let seconds = wait.as_secs();
-        self.print(|| {
-            format!("waiting {seconds} s; content that clients request in this time stays")
-        });
+        self.print(|| Collect(CollectEvent::Waiting { seconds }));
         self.condemned = objects;
         self.metrics.condemned(objects);
         self.metrics.set_phase(Phase::Waiting);
@@ -141,7 +142,7 @@ impl CollectReport {
         let spared = before.saturating_sub(unneeded);
         self.metrics.spared(spared);
         self.metrics.set_phase(Phase::Removing);
-        self.print(|| format!("removing {unneeded}; {spared} are needed again"));
+        self.print(|| Collect(CollectEvent::Removing { unneeded, spared }));
         tracing::info!(unneeded, spared, "garbage collection: removing");
     }
 
@@ -186,7 +187,7 @@ impl CollectReport {
         self.metrics.set_phase(Phase::Idle);
         let (removed, bytes) = (self.removed, self.freed);
         tracing::info!(removed, bytes, "garbage collection: run finished");
-        self.print(|| format!("{removed} removed, {bytes} bytes freed"));
+        self.print(|| Collect(CollectEvent::Removed { removed, bytes }));
     }
 
     pub(super) fn nothing_to_collect(&self) {

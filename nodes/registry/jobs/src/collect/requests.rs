@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 use uuid::Uuid;
 
+use crate::admin::AdminReply;
 use crate::scheduler::StopReason;
 
 /// An object takes 21 bytes: enough for twelve million.
@@ -39,7 +40,7 @@ pub(super) struct CollectRequest {
     #[serde(skip)]
     pub(super) is_new: bool,
     #[serde(skip)]
-    pub(super) output: Option<mpsc::WeakUnboundedSender<String>>,
+    pub(super) output: Option<mpsc::WeakUnboundedSender<AdminReply>>,
     #[serde(skip)]
     pub(super) result: Option<ResultSender>,
 }

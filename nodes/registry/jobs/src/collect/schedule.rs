@@ -1,6 +1,5 @@
 //! Garbage collection and eviction as one job: both need the lead that the metadata service grants.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
@@ -17,9 +16,6 @@ const FAILURE_PAUSE: Duration = Duration::from_secs(5);
 
 impl Job for Coordinator {
     const NAME: &str = "garbage collection";
-
-    /// Requests outlive a turn, so they go to the `Collector`.
-    type Command = Infallible;
 
     fn schedule(&self) -> Schedule {
         Schedule {
@@ -46,7 +42,7 @@ impl Job for Coordinator {
         self.collector.requested.notified().await;
     }
 
-    async fn run(&mut self, turn: Turn<'_, Infallible>) -> NextRun {
+    async fn run(&mut self, turn: Turn<'_>) -> NextRun {
         // A turn that continues a run also obeys a cancellation from before it.
         if !self.has_open_run() {
             self.forget_cancellation();

@@ -12,7 +12,7 @@ use roadstead_util::system_clock;
 use tokio_util::sync::CancellationToken;
 
 use super::{Collector, Coordinator};
-use crate::scheduler::{Scheduler, queue};
+use crate::scheduler::Scheduler;
 
 fn collector_of(content: &Content, mirrors: &Mirrors) -> Collector {
     let metrics = Metrics::new("1", system_clock()()).collection();
@@ -35,5 +35,5 @@ async fn collect(collector: Collector, settings: GcSettings, drain: Cancellation
         settings,
         ..collector
     });
-    scheduler.run(coordinator, queue().1).await;
+    scheduler.run(coordinator).await;
 }

@@ -1,12 +1,15 @@
 //! Marks for images that run: a machine may run an image for months without pulling it.
 
+use std::collections::HashSet;
+
 use roadstead_content::RegistryError;
+use roadstead_oci::Name;
 use roadstead_repository::ManifestKey;
-use roadstead_tag_rules::Age;
 
 use super::Retention;
-use super::command::ImageReference;
+use super::planner::TagToRemove;
 use super::run::{NO_RULES, RetentionOutput};
+use crate::admin::retention::{ImageReference, RetentionReply};
 
 impl Retention {
     /// Marks the images durably. An unknown one is an error, after the others are marked.
@@ -24,28 +27,44 @@ impl Retention {
                 "retention.inuse is 0, so a mark would end at once",
             ));
         }
-        let mut keys = Vec::new();
+        let (mut keys, mut marked) = (Vec::new(), self.marked.lock().await);
         for image in images {
             let name = &image.repository;
             match self.content.manifests.find(name, &image.reference).await {
                 Ok(found) => keys.push(ManifestKey::of(name, &found.digest)),
                 Err(RegistryError::ManifestUnknown { .. }) => {
-                    print(format!("{image} is not in the registry"));
+                    print(RetentionReply::UnknownImage(image.clone()));
                 }
                 Err(error) => return Err(error),
             }
         }
         self.content.pulls.save(&keys).await?;
-        print(format!(
-            "{} images marked as in use for {}",
-            keys.len(),
-            Age(period)
-        ));
+        if self.running.try_lock().is_err() {
+            marked.extend(&keys);
+        }
+        print(RetentionReply::Marked(keys.len(), period));
         if keys.len() < images.len() {
             return Err(RegistryError::Unsupported(
                 "some images are unknown; name them without the host of the registry",
             ));
         }
         Ok(())
+    }
+
+    /// Leaves out the tags whose image, or a platform of it, was marked after the run had read the marks.
+    pub(super) async fn unmarked<'a>(
+        &self,
+        name: &Name,
+        tags: &[TagToRemove<'a>],
+        marked: &HashSet<ManifestKey>,
+    ) -> Result<Vec<TagToRemove<'a>>, RegistryError> {
+        let (reader, mut unmarked) = (&self.content.manifests.reader, Vec::new());
+        let is_marked = |it: &_| marked.contains(&ManifestKey::of(name, it));
+        for tag in tags {
+            if marked.is_empty() || !reader.tree(&tag.0.digest).await?.iter().any(is_marked) {
+                unmarked.push(*tag);
+            }
+        }
+        Ok(unmarked)
     }
 }

@@ -12,7 +12,7 @@ use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{Driver, StoreError, StorePath};
 
 use super::Retention;
-use super::fingerprint::RetentionFingerprint;
+use crate::admin::retention::RetentionFingerprint;
 
 const FILES: NodeFiles = NodeFiles {
     directory: own::RETENTION_NODES,

@@ -10,6 +10,7 @@ use roadstead_oci::Name;
 use super::Retention;
 use super::leftovers::UntaggedDecision;
 use super::run::RetentionOutput;
+use crate::admin::retention::{RetentionReply, TagSelection};
 
 impl Retention {
     /// Lists each image that goes like a removed tag: so the collection spares it for `undo`, and it can be restored.
@@ -43,9 +44,8 @@ impl Retention {
         for (it, tag, reason) in to_remove {
             let digest = &it.image.digest;
             tracing::info!(audit = "retention", repository = %name, %tag, %digest, %reason, "retention: removed an untagged image");
-            print(format!(
-                "{name}@{digest} removed: {reason}; it can be restored as {name}:{tag}"
-            ));
+            let (tag, reason) = (TagSelection::of(name, &tag), reason.clone());
+            print(RetentionReply::UntaggedRemoved(tag, digest.clone(), reason));
         }
         Ok(())
     }

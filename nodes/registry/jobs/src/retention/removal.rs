@@ -17,6 +17,7 @@ use roadstead_tag_rules::Decision;
 use super::planner::{RepositoryDecisions, TagToRemove};
 use super::run::RetentionOutput;
 use super::{AT_ONCE, Retention};
+use crate::admin::retention::{RetentionReply, TagSelection};
 
 /// Tags that are listed, announced, and then removed, together.
 const BATCH: usize = 1000;
@@ -66,12 +67,16 @@ impl Retention {
         to_remove: &[TagToRemove<'_>],
         print: RetentionOutput<'_>,
     ) -> Result<(), RegistryError> {
+        let marked = self.marked.lock().await;
+        let to_remove = self.unmarked(name, to_remove, &marked).await?;
         let unmoved = try_join_all(to_remove.iter().map(|it| self.unmoved(name, *it))).await?;
         let removed = editor.remove(unmoved.into_iter().flatten().collect()).await;
         for change in editor.changes().iter().filter(|it| it.is_confirmed) {
-            let (tag, reason) = (&change.reference, change.reason.as_deref().unwrap_or(""));
             self.metrics.removed();
-            print(format!("{name}:{tag} removed: {reason}"));
+            if let Reference::Tag(tag) = &change.reference {
+                let reason = change.reason.clone().unwrap_or_default();
+                print(RetentionReply::Removed(TagSelection::of(name, tag), reason));
+            }
         }
         removed
     }

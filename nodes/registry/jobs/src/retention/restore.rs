@@ -8,12 +8,11 @@ use roadstead_garbage::{RemovedTag, removed_tags, store_time};
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Name, Tag};
 use roadstead_storage_driver::{StorePath, layout};
-use roadstead_tag_rules::Age;
 
 use super::Retention;
-use super::command::{RetentionCommand, TagSelection};
 use super::restored::{Restoration, TAGS_IN_RECORD};
 use super::run::RetentionOutput;
+use crate::admin::retention::{RetentionCommand, RetentionReply, TagSelection};
 
 /// Restored tags stay for this time where `retention.inuse` names none: long enough to mend the rules.
 const STAY: Duration = Duration::from_hours(720);
@@ -25,21 +24,8 @@ impl Retention {
         command: &RetentionCommand,
         print: RetentionOutput<'_>,
     ) -> Result<(), RegistryError> {
-        if let Some(refusal) = self.config().doubts.retention()
-            && matches!(
-                command,
-                RetentionCommand::Run | RetentionCommand::RunWith(_)
-            )
-        {
-            return Err(RegistryError::SwitchedOff(refusal));
-        }
         match command {
-            RetentionCommand::RunWith(settings) if *settings != self.fingerprint() => Err(
-                RegistryError::Unsupported("the registry runs with other settings for retention"),
-            ),
-            RetentionCommand::Run | RetentionCommand::RunWith(_) => {
-                Box::pin(self.run_on_request(print)).await
-            }
+            RetentionCommand::Run(settings) => Box::pin(self.run_on_request(settings, print)).await,
             RetentionCommand::List => self.list_restorable(print).await,
             RetentionCommand::Restore(selected) => self.restore(selected, print).await,
             RetentionCommand::Mark(images) => self.mark(images, print).await,
@@ -75,18 +61,12 @@ impl Retention {
     async fn list_restorable(&self, print: RetentionOutput<'_>) -> Result<(), RegistryError> {
         let restorable = self.restorable().await?;
         let now = Timestamp::from(store_time(self.store()).await?);
-        for removed in &restorable {
-            let RemovedTag {
-                repository,
-                tag,
-                digest,
-                until,
-                ..
-            } = removed;
-            let left = Age(Duration::from_millis(until.0.saturating_sub(now.0)));
-            print(format!("{repository}:{tag} {digest}, for another {left}"));
+        for it in &restorable {
+            let tag = TagSelection::of(&it.repository, &it.tag);
+            let left = Duration::from_millis(it.until.0.saturating_sub(now.0));
+            print(RetentionReply::Restorable(tag, it.digest.clone(), left));
         }
-        print(format!("{} tags can be restored", restorable.len()));
+        print(RetentionReply::ListEnded(restorable.len()));
         Ok(())
     }
 
@@ -110,7 +90,7 @@ impl Retention {
                 "no removed tag matches, or it exists again; `roadstead retention restore` lists those that can be restored",
             ));
         }
-        print(format!("{restored} tags restored, {failed} failed"));
+        print(RetentionReply::RestoreEnded(restored, failed));
         if failed > 0 {
             return Err(RegistryError::Unsupported(
                 "some tags could not be restored",
@@ -133,6 +113,7 @@ impl Retention {
         file.save(store, &record).await?;
         let mut restored = 0;
         for (at, RemovedTag { tag, digest, .. }) in removed.iter().enumerate() {
+            let named = TagSelection::of(repository, tag);
             if let Err(error) = self
                 .content
                 .manifests
@@ -140,12 +121,12 @@ impl Retention {
                 .await
             {
                 tracing::warn!(%error, %repository, %tag, "retention: could not restore a tag");
-                print(format!("{repository}:{tag} not restored: {error}"));
+                print(RetentionReply::NotRestored(named, error.to_string()));
                 continue;
             }
             restored += 1;
             self.metrics.restored();
-            print(format!("{repository}:{tag} restored: {digest}"));
+            print(RetentionReply::Restored(named, digest.clone()));
             // Without this time, the tag has no rank either.
             let written = store.stat(&layout::tag_current(repository, tag)).await;
             if let Some(written) = written.ok().and_then(|it| it.modified) {

@@ -3,21 +3,20 @@
 use roadstead_content::RegistryError;
 use roadstead_garbage::{StoreCopy, store_time};
 use roadstead_metadata_client::Timestamp;
-use roadstead_tag_rules::Age;
 
 use super::Retention;
 use super::doubts::DoubtRecord;
 use super::planner::{RepositoryDecisions, RetentionPlanner};
 use super::state::{RetentionState, identity};
 use super::waiting::WaitReason;
+use crate::admin::retention::{RetentionFingerprint, RetentionReply};
 
 pub(super) const NO_RULES: &str = "the configuration has no retention.rules";
 
 /// Warnings about repositories that a count collects.
 const WARNINGS: usize = 20;
 
-/// Receives the output line by line.
-pub type RetentionOutput<'a> = &'a (dyn Fn(String) + Send + Sync);
+pub type RetentionOutput<'a> = &'a (dyn Fn(RetentionReply) + Send + Sync);
 
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct TagCount {
@@ -65,6 +64,7 @@ impl Retention {
             );
             return Ok(());
         }
+        let _only_run = self.running.lock().await;
         let mut state = self.begin_run().await?;
         let (rules, limit) = (
             Some(identity(settings, &self.config().immutable)),
@@ -96,29 +96,35 @@ impl Retention {
         self.end_run(&state).await
     }
 
-    /// Removes all tags that no rule keeps.
+    /// Removes all tags that no rule keeps, after the present run.
     pub(super) async fn run_on_request(
         &self,
+        expected: &RetentionFingerprint,
         print: RetentionOutput<'_>,
     ) -> Result<(), RegistryError> {
+        if let Some(refusal) = self.config().doubts.retention() {
+            return Err(RegistryError::SwitchedOff(refusal));
+        }
+        if *expected != self.fingerprint() {
+            let refusal = "the registry runs with other settings for retention";
+            return Err(RegistryError::Unsupported(refusal));
+        }
         let (Some(planner), Some(settings)) = (&self.planner, self.settings()) else {
             return Err(RegistryError::Unsupported(NO_RULES));
         };
+        let _only_run = self.running.lock().await;
         let mut state = self.begin_run().await?;
         let result = self.pass(planner, RunMode::Requested, print).await?;
         let rules = Some(identity(settings, &self.config().immutable));
         if state.rules != rules {
-            result.unmatched.into_iter().for_each(print);
+            let warnings = result.unmatched.into_iter();
+            warnings.map(RetentionReply::Warning).for_each(print);
         }
         state.rules = rules;
         state.add_run(result.removed);
         self.metrics.set_waiting(0);
         self.end_run(&state).await?;
-        let (removed, undo) = (result.removed, Age(settings.undo));
-        print(match removed {
-            1 => format!("1 tag removed; it can be restored for {undo}"),
-            _ => format!("{removed} tags removed; they can be restored for {undo}"),
-        });
+        print(RetentionReply::RunEnded(result.removed, settings.undo));
         Ok(())
     }
 
@@ -138,7 +144,8 @@ impl Retention {
             let to_remove = result.removed + decided.removed().count() + untagged.len();
             match (mode, decided.wait_reason()) {
                 (RunMode::Requested, Some(reason)) => {
-                    print(format!("{}: {reason}. This run confirms it", decided.name));
+                    let warning = format!("{}: {reason}. This run confirms it", decided.name);
+                    print(RetentionReply::Warning(warning));
                 }
                 (_, Some(reason)) => {
                     report_repository(&decided, reason);
@@ -173,6 +180,7 @@ impl Retention {
     /// Saves the pulls of this node, so that they count, and returns the state for a run that begins now.
     async fn begin_run(&self) -> Result<RetentionState, RegistryError> {
         let store = self.store();
+        self.marked.lock().await.clear();
         self.content.pulls.save(&[]).await?;
         StoreCopy::record(store, true).await?;
         self.keep_pushed_again().await?;

@@ -8,7 +8,6 @@ use roadstead_metadata_client::Timestamp;
 use tokio::time::timeout;
 
 use super::Retention;
-use super::command::RetentionCommand;
 use super::state::{RetentionState, identity};
 use crate::scheduler::{Job, NextRun, Schedule, StopReason, Turn};
 
@@ -46,7 +45,6 @@ impl RetentionJob {
 
 impl Job for RetentionJob {
     const NAME: &str = "retention";
-    type Command = RetentionCommand;
 
     fn schedule(&self) -> Schedule {
         Schedule::every(self.retention.settings().and_then(|it| it.interval))
@@ -65,14 +63,11 @@ impl Job for RetentionJob {
         false
     }
 
-    async fn run(&mut self, turn: Turn<'_, RetentionCommand>) -> NextRun {
-        if let Some((command, output)) = turn.request {
-            let print = |line| drop(output.send(line));
-            self.retention.carry_out(command, &print).await?;
-        } else if let Some(interval) = self.schedule().interval {
-            return self.run_if_due(interval).await.map(Some);
+    async fn run(&mut self, _turn: Turn<'_>) -> NextRun {
+        match self.schedule().interval {
+            Some(interval) => self.run_if_due(interval).await.map(Some),
+            None => Ok(None),
         }
-        Ok(None)
     }
 
     fn failed(&mut self) {

@@ -22,6 +22,7 @@ use roadstead_telemetry::metrics::RetentionMetrics;
 use roadstead_util::system_clock;
 
 use super::*;
+use crate::admin::retention::{RetentionCommand, RetentionReply};
 
 const HOUR: Duration = Duration::from_hours(1);
 
@@ -100,9 +101,14 @@ pub(super) async fn carried_out(
     command: &str,
 ) -> Result<String, RegistryError> {
     let lines = Mutex::new(Vec::new());
-    let print = |line| lines.lock().unwrap().push(line);
-    let command = command.parse().unwrap();
+    let print = |it: RetentionReply| lines.lock().unwrap().push(it.to_string());
     let retention = Retention::new(registry, RetentionMetrics::default());
+    let command = match command.split_once(' ') {
+        Some(("mark", image)) => RetentionCommand::Mark(vec![image.parse().unwrap()]),
+        Some((_restore, tag)) => RetentionCommand::Restore(vec![tag.parse().unwrap()]),
+        None if command == "list" => RetentionCommand::List,
+        None => RetentionCommand::Run(retention.fingerprint()),
+    };
     retention.carry_out(&command, &print).await?;
     Ok(lines.into_inner().unwrap().join("\n"))
 }
@@ -152,6 +158,20 @@ async fn a_tag_that_moved_since_the_decision_stays() {
     let moved = push(&registry, "v1", "moved").await;
     assert_eq!(retention.remove_tags(&decided, &drop).await.unwrap(), 0);
     assert_eq!(tagged(&registry).await["v1"], moved);
+}
+
+#[tokio::test]
+async fn a_mark_does_not_wait_for_a_run_and_counts_in_it() {
+    let registry = registry(Arc::new(MemoryDriver::new()), 1).await;
+    push_all(&registry, &["v1", "v2", "v3"]).await;
+    let retention = Retention::new(&registry, RetentionMetrics::default());
+    let _run = retention.running.lock().await;
+    let mut walk = retention.planner.as_ref().unwrap().walk().await.unwrap();
+    let decided = walk.next().await.unwrap().unwrap();
+    let mark = RetentionCommand::Mark(vec!["team/app:v1".parse().unwrap()]);
+    retention.carry_out(&mark, &drop).await.unwrap();
+    assert_eq!(retention.remove_tags(&decided, &drop).await.unwrap(), 1);
+    assert!(tagged(&registry).await.contains_key("v1"));
 }
 
 #[tokio::test]

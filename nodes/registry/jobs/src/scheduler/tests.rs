@@ -5,10 +5,11 @@ use roadstead_content::Content;
 use roadstead_metadata_client::{LocalMetadata, LogLocation};
 use roadstead_storage_driver::MemoryDriver;
 use roadstead_util::system_clock;
+use tokio::sync::mpsc;
 
 use super::*;
 
-/// Fails in its second scheduled run, and on every request.
+/// Fails in its second scheduled run.
 struct TestJob {
     began: Instant,
     scheduled_runs: usize,
@@ -18,7 +19,6 @@ struct TestJob {
 
 impl Job for TestJob {
     const NAME: &str = "test";
-    type Command = ();
 
     fn schedule(&self) -> Schedule {
         Schedule {
@@ -28,10 +28,7 @@ impl Job for TestJob {
         }
     }
 
-    async fn run(&mut self, turn: Turn<'_, ()>) -> NextRun {
-        if turn.request.is_some() {
-            return Err(StopReason::NotRemoved(7));
-        }
+    async fn run(&mut self, _turn: Turn<'_>) -> NextRun {
         self.runs.send(self.began.elapsed().as_secs()).unwrap();
         self.scheduled_runs += 1;
         match self.scheduled_runs {
@@ -44,7 +41,7 @@ impl Job for TestJob {
 }
 
 #[tokio::test]
-async fn a_job_runs_after_its_delays_whatever_requests_return() {
+async fn a_job_runs_after_its_delays() {
     let metadata = Arc::new(LocalMetadata::open(LogLocation::Memory, system_clock()).unwrap());
     let content = Content::open(Arc::new(MemoryDriver::new()), metadata, Config::default());
     let backend = content.await.unwrap().backend.clone();
@@ -55,15 +52,13 @@ async fn a_job_runs_after_its_delays_whatever_requests_return() {
         collection: backend.collection,
         drain: drain.clone(),
     };
-    let ((runs, mut seconds), (queue, requests)) = (mpsc::unbounded_channel(), queue());
+    let (runs, mut seconds) = mpsc::unbounded_channel();
     let job = TestJob {
         began: Instant::now(),
         scheduled_runs: 0,
         runs,
     };
-    let running = tokio::spawn(scheduler.run(job, requests));
-    let submit = || queue.submit((), mpsc::unbounded_channel().0, "full");
-    assert!(matches!(submit().await, Err(StopReason::NotRemoved(7))));
+    let running = tokio::spawn(scheduler.run(job));
     let mut before = 0;
     for delay in [10, 100, 30, 100] {
         let second = seconds.recv().await.unwrap();
@@ -72,5 +67,4 @@ async fn a_job_runs_after_its_delays_whatever_requests_return() {
     }
     drain.cancel();
     running.await.unwrap();
-    assert!(matches!(submit().await, Err(StopReason::Stopping)));
 }

@@ -55,7 +55,7 @@ impl MirrorAdmin {
     pub(super) async fn list_cached(
         &self,
         only: Option<ImageName>,
-        replies: &Replies,
+        replies: Replies<'_>,
     ) -> Result<(), OperatorError> {
         let (caches, store) = (&self.evictor.caches, &*self.backend().store);
         let only = only.map(|image| self.mirrored(&image)).transpose()?;
@@ -83,13 +83,13 @@ impl MirrorAdmin {
             for image in self.evictor.images(repository, tags, &read) {
                 uncached.retain(|pin| !pin.includes(&image.image));
                 if is_wanted(&image.image) {
-                    let _reader_gone = replies.send(MirrorReply::Cached(image)).await;
+                    replies(MirrorReply::Cached(image));
                 }
             }
         }
         for pin in uncached {
             let pinned = CachedImage::uncached(pin);
-            let _reader_gone = replies.send(MirrorReply::Cached(pinned)).await;
+            replies(MirrorReply::Cached(pinned));
         }
         Ok(())
     }

@@ -23,7 +23,7 @@ impl MirrorAdmin {
         &self,
         image: &ImageName,
         platforms: &[WantedPlatform],
-        replies: &Replies,
+        replies: Replies<'_>,
     ) -> Result<ImageResult, OperatorError> {
         let (repository, mut image) = self.fetched(image)?;
         if image.reference.is_none() {
@@ -43,9 +43,7 @@ impl MirrorAdmin {
             text,
         };
         let (all, size) = (blobs.len(), format_size(bytes));
-        let _reader_gone = replies
-            .send(progress(format!("fetching {all} blobs")))
-            .await;
+        replies(progress(format!("fetching {all} blobs")));
         let downloads = blobs
             .iter()
             .map(|(digest, &size)| repository.prefetch_blob(digest).map_ok(move |()| size));
@@ -55,7 +53,7 @@ impl MirrorAdmin {
         while let Some(size_of_blob) = downloads.try_next().await? {
             (count, fetched) = (count + 1, fetched + size_of_blob);
             let text = format!("{count} of {all} blobs, {} of {size}", format_size(fetched));
-            let _reader_gone = replies.send(progress(text)).await;
+            replies(progress(text));
         }
         Ok(ImageResult {
             digest: Some(digest),

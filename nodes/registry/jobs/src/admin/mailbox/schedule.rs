@@ -1,26 +1,34 @@
-//! The times at which a node checks a directory of the mailbox.
+//! The times at which a node checks the mailbox.
 
 use std::time::Duration;
 
 use roadstead_content::Backend;
+use roadstead_storage_driver::layout::own::COLLECT;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
-/// Clients of earlier releases do not ring, and give up after a minute.
+use super::PREFIX;
+
+/// Commands for mirrors are frequent and short, so nodes with mirrors list a directory this often.
+const LIST_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A ring may be lost, and clients give up after a minute.
 const UNRUNG_INTERVAL: Duration = Duration::from_secs(45);
 
 /// At each interval. In a bucket only at the leader, and once the directory is empty, only after a ring or rarely.
 pub(super) struct CheckSchedule {
     backend: Backend,
     interval: Duration,
+    lists: bool,
     rings: watch::Receiver<()>,
     /// When this node found no command, if it has led since then.
     empty_at: Option<Instant>,
 }
 
 impl CheckSchedule {
-    pub(super) fn new(backend: &Backend, interval: Duration) -> Self {
+    pub(super) fn new(backend: &Backend, interval: Duration, mirrors: bool) -> Self {
         Self {
+            lists: mirrors && !backend.is_on_bucket(),
             rings: backend.doorbell.rings(),
             backend: backend.clone(),
             interval,
@@ -31,7 +39,7 @@ impl CheckSchedule {
     /// Waits until a check is due.
     pub(super) async fn due(&mut self) {
         loop {
-            let is_rung = timeout(self.interval, self.rings.changed()).await.is_ok();
+            let is_rung = timeout(self.interval, self.woken()).await.is_ok();
             if !self.backend.doorbell.is_connected() {
                 return;
             }
@@ -47,6 +55,19 @@ impl CheckSchedule {
                 if self.empty_at.is_none() {
                     return;
                 }
+            }
+        }
+    }
+
+    async fn woken(&mut self) {
+        if !self.lists {
+            return self.rings.changed().await.unwrap_or_default();
+        }
+        loop {
+            sleep(LIST_INTERVAL).await;
+            let files = self.backend.store.list_or_empty(&COLLECT).await;
+            if files.iter().flatten().any(|it| it.name.starts_with(PREFIX)) {
+                return;
             }
         }
     }

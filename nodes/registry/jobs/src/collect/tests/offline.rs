@@ -93,7 +93,7 @@ impl TestStore {
 
     async fn collect(&mut self, options: CollectOptions) -> CollectSummary {
         let output = &mut self.output;
-        let mut print = |line: String| output.push(line);
+        let mut print = |it: roadstead_repository::CollectEvent| output.push(it.to_string());
         let mirrors = &MirrorScope::None;
         let collected = collect(&self.store, options, mirrors, &mut print);
         collected.await.unwrap()

@@ -1,5 +1,4 @@
 use roadstead_oci::Algorithm;
-use tokio::sync::mpsc;
 
 use super::*;
 use crate::admin::{ImageOutcome, ImageResult, MirrorAdmin, MirrorCommand, MirrorReply};
@@ -42,16 +41,12 @@ fn names(images: &[&str]) -> Vec<ImageName> {
 
 impl TestMirror {
     async fn replies(&self, command: MirrorCommand) -> Vec<MirrorReply> {
-        let (sender, mut replies) = mpsc::channel(64);
-        MirrorAdmin::new(&self.mirrors)
-            .manage_mirrors(command, sender)
-            .await;
-        let mut all = Vec::new();
-        while let Some(reply) = replies.recv().await {
-            all.push(reply);
-        }
-        assert_eq!(all.pop(), Some(MirrorReply::Done));
-        all
+        let all = std::sync::Mutex::new(Vec::new());
+        let add = |reply| all.lock().unwrap().push(reply);
+        Box::pin(MirrorAdmin::new(&self.mirrors).execute(command, &add))
+            .await
+            .unwrap();
+        all.into_inner().unwrap()
     }
 
     /// The outcome and the text for each image.

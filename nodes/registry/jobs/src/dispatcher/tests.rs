@@ -16,15 +16,13 @@ use roadstead_oci::{Algorithm, Digest, Name};
 use roadstead_storage_driver::{Driver, FilesystemDriver, MemoryDriver, Put, layout};
 use roadstead_telemetry::metrics::Metrics;
 use roadstead_util::system_clock;
-use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use super::client::{AdminClient, AdminError};
-use super::dispatcher::Dispatcher;
-use super::mailbox::post_command;
-use super::{AdminCommand, AdminReply, Requester};
-use crate::retention::RetentionCommand;
-use crate::scheduler::StopReason;
+use super::Dispatcher;
+use crate::admin::client::{AdminClient, AdminError};
+use crate::admin::mailbox::post_command;
+use crate::admin::retention::RetentionCommand;
+use crate::admin::{AdminCommand, AdminReply, Handler as _, Replies};
 use crate::tasks::Jobs;
 
 const SOON: Duration = Duration::from_mins(1);
@@ -80,7 +78,7 @@ impl TestRegistry {
         let cancelled = CancellationToken::new();
         let jobs = Jobs::new(&registry, &mirrors, &metrics, &cancelled);
         let dispatcher = jobs.dispatcher.clone();
-        let starting = Box::pin(jobs.start_checking(None, POLL_INTERVAL));
+        let starting = Box::pin(jobs.start_checking(Vec::new(), POLL_INTERVAL));
         let jobs = starting.await.unwrap();
         let this = Self {
             store,
@@ -99,6 +97,10 @@ impl TestRegistry {
         };
         this.store.put(vec![entry]).await.unwrap();
         this
+    }
+
+    fn start(&self, command: AdminCommand) -> Replies {
+        self.dispatcher.start(command.into(), None)
     }
 
     async fn push(&self, content: &'static str) {
@@ -134,17 +136,22 @@ impl TestRegistry {
     }
 }
 
+fn text(reply: &AdminReply) -> Option<String> {
+    match reply {
+        AdminReply::Collect(event) => Some(event.to_string()),
+        AdminReply::Retention(reply) => Some(reply.to_string()),
+        _ => None,
+    }
+}
+
 /// The lines of the output, and the result.
-async fn read_all(
-    mut replies: mpsc::Receiver<AdminReply>,
-) -> (Vec<String>, Result<(), StopReason>) {
+async fn read_all(mut replies: Replies) -> (Vec<String>, Result<(), String>) {
     let mut lines = Vec::new();
     loop {
         let reply = tokio::time::timeout(SOON, replies.recv()).await;
         match reply.expect("the output ends").expect("a last reply") {
-            AdminReply::Line(line) => lines.push(line),
             AdminReply::End(result) => return (lines, result),
-            other => panic!("{other:?}"),
+            other => lines.extend(text(&other)),
         }
     }
 }
@@ -153,21 +160,19 @@ async fn send_through(
     store: Arc<dyn Driver>,
     command: AdminCommand,
 ) -> Result<Vec<String>, AdminError> {
-    let (mut client, mut lines) = (AdminClient::Store(store), Vec::new());
+    let (client, mut lines) = (AdminClient::Store(store), Vec::new());
     let mut on_reply = |reply| {
-        if let AdminReply::Line(line) = reply {
-            lines.push(line);
-        }
+        lines.extend(text(&reply));
         Ok(())
     };
-    let sent = tokio::time::timeout(2 * SOON, client.send(&command, &mut on_reply)).await;
+    let sent = tokio::time::timeout(2 * SOON, client.send(command, &mut on_reply)).await;
     sent.expect("the response ends").map(|()| lines)
 }
 
 async fn has_no_requests(store: &dyn Driver) -> bool {
     let requests = "/roadstead/collect".parse().unwrap();
     let files = store.list(&requests, None, 10).await;
-    files.map_or(true, |files| files.is_empty())
+    files.map_or(true, |files| files.iter().all(|it| it.name == "said"))
 }
 
 fn contains(lines: &[String], text: &str) -> bool {
@@ -177,22 +182,26 @@ fn contains(lines: &[String], text: &str) -> bool {
 #[tokio::test]
 async fn a_waiting_collection_can_be_previewed_and_cancelled() {
     let registry = TestRegistry::new(Duration::from_hours(1)).await;
-    let collection = registry.dispatcher.start(collect(false, false));
+    let collection = registry.start(collect(false, false));
     registry.wait_for_run(true).await;
-    let (preview, result) = read_all(registry.dispatcher.start(collect(true, false))).await;
+    let (preview, result) = read_all(registry.start(collect(true, false))).await;
     let eligible = format!(
         "blob eligible for deletion: {} (no manifest references it)",
         digest("lost")
     );
     assert!(contains(&preview, &eligible), "{preview:?}");
     result.unwrap();
-    let cancelled = read_all(registry.dispatcher.start(AdminCommand::CancelCollection)).await;
+    let cancelled = read_all(registry.start(AdminCommand::CancelCollection)).await;
     assert!(
         cancelled.0.is_empty() && cancelled.1.is_ok(),
         "{cancelled:?}"
     );
     let (lines, result) = read_all(collection).await;
-    assert!(matches!(result, Err(StopReason::Cancelled)), "{lines:?}");
+    assert_eq!(
+        result.unwrap_err(),
+        "the collection was cancelled",
+        "{lines:?}"
+    );
     registry.wait_for_run(false).await;
     assert!(registry.has_lost_blob().await);
     registry.end().await;
@@ -225,7 +234,7 @@ async fn a_requested_collection_can_be_cancelled_through_the_store() {
     let send = |command| send_through(Arc::clone(&registry.store), command);
     let collection = tokio::spawn(send(collect(false, false)));
     registry.wait_for_run(true).await;
-    let other = post_command(&*registry.store, &collect(false, true), None).await;
+    let other = post_command(&*registry.store, collect(false, true)).await;
     assert!(matches!(other, Err(AdminError::Conflict)));
     send(AdminCommand::CancelCollection).await.unwrap();
     let error = collection.await.unwrap().unwrap_err();
@@ -237,7 +246,7 @@ async fn a_requested_collection_can_be_cancelled_through_the_store() {
 }
 
 #[tokio::test]
-async fn a_command_through_the_store_waits_for_a_short_one() {
+async fn commands_through_the_store_run_side_by_side() {
     let registry = TestRegistry::new(Duration::ZERO).await;
     let send = |command| send_through(Arc::clone(&registry.store), command);
     let listed = send(AdminCommand::Retention(RetentionCommand::List));
@@ -253,7 +262,7 @@ async fn commands_for_mirrors_come_through_the_store() {
         "version: 0.1\nstorage: inmemory\nmirrors: {hub: {remoteurl: 'https://upstream.example'}}";
     let config = Config::load(text, []).unwrap().config;
     let registry = Box::pin(TestRegistry::with(config, Duration::ZERO)).await;
-    let mut client = AdminClient::Store(Arc::clone(&registry.store));
+    let client = AdminClient::Store(Arc::clone(&registry.store));
     let images = vec!["hub/a/b:v1".parse().unwrap()];
     for command in [
         MirrorCommand::Status,
@@ -266,13 +275,13 @@ async fn commands_for_mirrors_come_through_the_store() {
             Ok(())
         };
         let command = AdminCommand::Mirror(command);
-        client.send(&command, &mut on_reply).await.unwrap();
+        client.send(command, &mut on_reply).await.unwrap();
         assert!(
             matches!(replies[..], [AdminReply::Mirror(_)]),
             "{replies:?}"
         );
     }
-    let replies = layout::own::MIRROR_REPLIES;
+    let replies = layout::own::COLLECT_RESPONSES;
     let left = registry.store.list_paths(&replies).await;
     assert_eq!(left.unwrap(), []);
     registry.end().await;
@@ -298,19 +307,30 @@ async fn requests_without_a_response_are_removed() {
 }
 
 #[tokio::test]
-async fn the_web_ui_gets_the_last_line_of_a_command_beside_a_collection() {
+async fn the_web_ui_gets_the_replies_to_a_command_beside_a_collection() {
     let registry = TestRegistry::new(Duration::from_hours(1)).await;
-    let _collection = registry.dispatcher.start(collect(false, false));
+    let _collection = registry.start(collect(false, false));
     registry.wait_for_run(true).await;
-    let listed = registry.dispatcher.run_retention(
-        RetentionCommand::List,
-        Requester {
-            user: None,
-            address: String::new(),
-            request: String::new(),
-        },
-    );
-    assert_eq!(listed.await.unwrap(), "0 tags can be restored");
+    let mut lines = Vec::new();
+    let mut on_reply = |reply| {
+        lines.extend(text(&reply));
+        Ok(())
+    };
+    let list = AdminCommand::Retention(RetentionCommand::List);
+    registry
+        .dispatcher
+        .send(list.into(), &mut on_reply)
+        .await
+        .unwrap();
+    assert_eq!(lines, ["0 tags can be restored"]);
+    registry.end().await;
+}
+
+#[tokio::test]
+async fn the_mailbox_takes_no_commands_for_tokens() {
+    let registry = TestRegistry::new(Duration::ZERO).await;
+    let sent = send_through(Arc::clone(&registry.store), AdminCommand::ReadTokens).await;
+    assert_eq!(sent.unwrap_err().to_string(), super::UNKNOWN);
     registry.end().await;
 }
 

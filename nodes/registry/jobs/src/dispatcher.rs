@@ -1,0 +1,154 @@
+//! Carries out commands in the server.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use roadstead_archive::Importer;
+use roadstead_content::Backend;
+use roadstead_metadata_client::{Command, Outcome, encode_access_tokens};
+use roadstead_mirror::MirrorAdmin;
+use tokio::sync::{Mutex, mpsc};
+use tokio_util::sync::CancellationToken;
+use tracing::{Instrument as _, Span};
+
+use crate::admin::client::{AdminError, OnReply};
+use crate::admin::{
+    AdminCommand, AdminReply, Envelope, Handler, Output, PostedCommand, Replies, mailbox,
+};
+use crate::collect::{Collector, Coordinator};
+use crate::repair::Repairer;
+use crate::retention::Retention;
+use crate::scheduler::StopReason;
+
+const READ_ONLY: &str = "storage.maintenance.readonly: the storage is read-only";
+const UNKNOWN: &str = "the registry does not know this command, or it is too long; nothing was done. Use the program of the registry's release";
+
+/// Passes each command to the job or the feature that it is for. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct Dispatcher {
+    pub(crate) collector: Collector,
+    pub retention: Retention,
+    pub(crate) repairer: Repairer,
+    pub(crate) importer: Importer,
+    /// Held during a dry run of the collection: each reads the whole store.
+    pub(crate) preview: Arc<Mutex<()>>,
+    pub(crate) drain: CancellationToken,
+}
+
+impl Handler for Dispatcher {
+    fn backend(&self) -> &Backend {
+        &self.repairer.content.backend
+    }
+
+    fn start(&self, envelope: Envelope, posted: Option<PostedCommand>) -> Replies {
+        let span = envelope.requester.map_or_else(Span::current, |it| {
+            tracing::error_span!(
+                "request",
+                http.request.id = it.request,
+                http.request.remoteaddr = it.address,
+                auth.user.name = it.user,
+            )
+        });
+        let (this, (output, replies)) = (self.clone(), mpsc::unbounded_channel());
+        let running = async move {
+            match Box::pin(this.execute(envelope.command, posted, &output)).await {
+                Err(StopReason::Stopping) => {}
+                // The next leader answers.
+                Err(StopReason::NotLeading) if posted.is_some() => {}
+                result => drop(output.send(AdminReply::End(result.map_err(|it| it.to_string())))),
+            }
+        };
+        let running = self.drain.clone().run_until_cancelled_owned(running);
+        self.backend().background.spawn(running.instrument(span));
+        replies
+    }
+
+    async fn resume(&self) -> Result<(), StopReason> {
+        self.collector.resume().await
+    }
+}
+
+impl Dispatcher {
+    async fn execute(
+        &self,
+        command: AdminCommand,
+        posted: Option<PostedCommand>,
+        output: &Output,
+    ) -> Result<(), StopReason> {
+        let (metadata, collector) = (&self.backend().metadata, &self.collector);
+        let reply = |reply| drop(output.send(reply));
+        match command {
+            AdminCommand::Unknown => return Err(StopReason::Other(UNKNOWN.to_owned())),
+            AdminCommand::Collect(options) if options.dry_run => {
+                let _only_preview = self.preview.lock().await;
+                let coordinator = Coordinator::new(collector.clone());
+                Box::pin(coordinator.preview(options.delete_untagged, output)).await?;
+            }
+            AdminCommand::Collect(options) => {
+                let untagged = options.delete_untagged;
+                collector.collect(untagged, posted, output).await?;
+            }
+            AdminCommand::CancelCollection => collector.cancel(posted.map(|it| it.id)).await?,
+            _ if self.backend().config.storage.read_only => {
+                return Err(StopReason::Other(READ_ONLY.to_owned()));
+            }
+            AdminCommand::Retention(command) => {
+                reply(AdminReply::RetentionSettings(self.retention.fingerprint()));
+                let print = |it| reply(AdminReply::Retention(it));
+                Box::pin(self.retention.carry_out(&command, &print)).await?;
+            }
+            AdminCommand::Repair(repairs) => {
+                let warn = |it| reply(AdminReply::Warning(it));
+                self.repairer.carry_out(&repairs, &warn).await;
+            }
+            AdminCommand::Mirror(command) => {
+                let admin = MirrorAdmin::new(&self.repairer.mirrors);
+                let print = |it| reply(AdminReply::Mirror(it));
+                tokio::select! {
+                    ended = Box::pin(admin.execute(command, &print)) => ended.map_err(StopReason::failed)?,
+                    () = output.closed() => {}
+                }
+            }
+            AdminCommand::Import(batch) => {
+                let print = |it| reply(AdminReply::Import(it));
+                let stored = self.importer.store(&batch, &print).await;
+                stored.map_err(StopReason::failed)?;
+            }
+            AdminCommand::ReadTokens => {
+                let tokens = metadata.access_tokens(None, Duration::ZERO).await?;
+                let encoded = encode_access_tokens(&tokens.unwrap_or_default());
+                reply(AdminReply::Tokens(encoded.map_err(StopReason::failed)?));
+            }
+            AdminCommand::ChangeTokens(command) => {
+                match metadata.propose(Command::AccessTokens(*command)).await? {
+                    Outcome::AccessTokens(outcome) => reply(AdminReply::TokensChanged(outcome)),
+                    other => return Err(StopReason::Other(format!("unexpected reply: {other:?}"))),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Carries out a command of the web UI at the leading node, until the drain.
+    pub async fn send(&self, envelope: Envelope, on_reply: OnReply<'_>) -> Result<(), AdminError> {
+        let backend = self.backend();
+        let sending = Box::pin(async {
+            if !backend.collection.is_leader(&backend.lease).await {
+                tracing::info!("retention: passing the run on to the leading node");
+                match mailbox::exchange(&*backend.store, &envelope, on_reply).await {
+                    // A leader of release 1.0.0 takes no command during a requested collection.
+                    Err(AdminError::Conflict | AdminError::Occupied) => {}
+                    ended => return ended,
+                }
+            }
+            let (output, mut replies) = mpsc::unbounded_channel();
+            Box::pin(self.execute(envelope.command, None, &output)).await?;
+            Ok(std::iter::from_fn(|| replies.try_recv().ok()).try_for_each(on_reply)?)
+        });
+        let ended = self.drain.run_until_cancelled(sending).await;
+        ended.unwrap_or(Err(AdminError::Disconnected))
+    }
+}
+
+#[cfg(test)]
+mod tests;

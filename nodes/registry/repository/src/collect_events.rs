@@ -1,0 +1,54 @@
+//! The options and the output of a garbage collection, with or without a running registry.
+
+use derive_more::Display;
+use roadstead_oci::Digest;
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct CollectOptions {
+    /// Prints the removals without carrying them out.
+    pub dry_run: bool,
+    /// Removes untagged manifests, too, unless they refer to a manifest that stays, or belong to a mirror.
+    pub delete_untagged: bool,
+}
+
+/// Repositories are text, since a store may have invalid names. Only a running registry gives the reason why an object
+/// is unneeded. The sentences are those of the CNCF registry's `garbage-collect`: scripts read them.
+#[derive(Debug, Clone, PartialEq, Eq, Display, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum CollectEvent {
+    /// The heading of a repository's manifests, which then have no reason.
+    Repository(String),
+    #[display("{_0}: marking manifest {_1} ")]
+    NeededManifest(String, Digest),
+    #[display("{_0}: marking blob {_1}")]
+    NeededBlob(String, Digest),
+    #[display("{}manifest {}", _2.as_ref().map(|_| format!("{_0}: ")).unwrap_or_default(), eligible(_1, _2.as_ref()))]
+    UnneededManifest(String, Digest, Option<String>),
+    #[display("{_0}: layer link {}", eligible(_1, _2.as_ref()))]
+    UnneededLink(String, Digest, Option<String>),
+    #[display("blob {}", eligible(_0, _1.as_ref()))]
+    UnneededBlob(Digest, Option<String>),
+    #[display(
+        "\n{needed} blobs marked, {blobs} blobs and {manifests} manifests eligible for deletion"
+    )]
+    Marked {
+        needed: usize,
+        blobs: usize,
+        manifests: usize,
+    },
+    #[display("waiting {seconds} s; content that clients request in this time stays")]
+    Waiting { seconds: u64 },
+    #[display("removing {unneeded}; {spared} are needed again")]
+    Removing { unneeded: usize, spared: usize },
+    #[display("{removed} removed, {bytes} bytes freed")]
+    Removed { removed: usize, bytes: u64 },
+}
+
+fn eligible(digest: &Digest, reason: Option<&String>) -> String {
+    match reason {
+        Some(reason) => format!("eligible for deletion: {digest} ({reason})"),
+        None => format!("eligible for deletion: {digest}"),
+    }
+}
