@@ -1,28 +1,13 @@
-//! Node discovery: the current list of nodes.
+//! Node discovery: the current list of nodes. While a source fails, its last list stays valid.
 
 mod cluster;
 mod configured;
 mod known_nodes;
 
-use std::sync::Arc;
-
 use roadstead_config::ExpectedStatus;
-use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
 
 pub use cluster::{ClusterKnowledge, ClusterNodes};
 pub use configured::ConfiguredNodes;
-
-/// A source of nodes. While it fails, its last list stays valid.
-pub trait NodeDiscovery: Send + Sync + std::fmt::Debug {
-    /// The current list, kept up to date until the drain.
-    fn watch(self: Box<Self>, drain: CancellationToken) -> watch::Receiver<Vec<NodeInfo>>;
-
-    /// Only if the nodes are those of a cluster.
-    fn cluster(&self) -> Option<Arc<ClusterKnowledge>> {
-        None
-    }
-}
 
 /// The discovered properties of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]

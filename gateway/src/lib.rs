@@ -1,7 +1,7 @@
 //! The gateway: forwards requests to registry nodes, and retries on another node when one fails.
 //!
 //! [`roadstead_http_server`] accepts a request, [`route`] classifies it, and [`pool`] selects a node. [`replay`],
-//! [`download`] and [`upload`] forward it, each with its own way to recover from the loss of a node. [`NodeDiscovery`]
+//! [`download`] and [`upload`] forward it, each with its own way to recover from the loss of a node. [`discovery`]
 //! lists the nodes, and [`health`] checks them.
 
 mod access_record;
@@ -43,9 +43,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use access_record::GatewayTelemetry;
 pub use connector::{ClientTls, UpstreamConnector, UpstreamTlsError, proof_key};
-pub use discovery::{
-    ClusterKnowledge, ClusterNodes, ConfiguredNodes, ExpectedProof, NodeDiscovery, NodeInfo,
-};
+pub use discovery::{ClusterKnowledge, ClusterNodes, ConfiguredNodes, ExpectedProof, NodeInfo};
 pub use health::try_node;
 pub use options::GatewayOptions;
 pub use redirect::redirect_router;
@@ -67,15 +65,15 @@ pub struct Gateway {
 }
 
 impl Gateway {
-    /// Creates a gateway to the discovered nodes, and checks them until the drain.
+    /// Creates a gateway to the configured nodes and those of the cluster, and checks them until the drain.
     pub fn build(
         options: GatewayOptions,
         connector: UpstreamConnector,
-        nodes: Vec<Box<dyn NodeDiscovery>>,
+        nodes: Option<ClusterNodes>,
         telemetry: GatewayTelemetry,
         drain: &CancellationToken,
     ) -> Arc<Self> {
-        let cluster = nodes.iter().find_map(|nodes| nodes.cluster());
+        let cluster = nodes.as_ref().map(|nodes| Arc::clone(&nodes.knowledge));
         let pool = NodePool::build(&options, connector, cluster, telemetry.metrics.clone());
         pool.follow(nodes, drain);
         Arc::new(Self {

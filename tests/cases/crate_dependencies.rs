@@ -22,7 +22,7 @@ const ALLOWED: &str = "
     proto:
     metadata-client: machine oci pem proto
     metadata-server: machine metadata-client proto telemetry
-    acme: http-client listen metadata-client pem
+    acme: config http-client listen metadata-client pem telemetry
     storage-driver: oci
     sharing: oci storage-driver
     disk-cache: config oci storage-driver telemetry

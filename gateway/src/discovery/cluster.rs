@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::known_nodes::{KnownNodes, NodeList};
-use super::{ConfiguredNodes, NodeDiscovery, NodeInfo};
+use super::{ConfiguredNodes, NodeInfo};
 use crate::StateFile;
 
 /// The polling interval. Health checks detect lost nodes; polling finds new, draining and removed ones.
@@ -36,7 +36,7 @@ pub struct ClusterNodes {
     members: Vec<String>,
     fallback: ConfiguredNodes,
     file: Option<StateFile>,
-    knowledge: Arc<ClusterKnowledge>,
+    pub(crate) knowledge: Arc<ClusterKnowledge>,
 }
 
 /// The gateway's knowledge of a cluster's nodes, to which discovery and health checks contribute.
@@ -174,7 +174,7 @@ impl ClusterNodes {
             let mut resolved = None;
             let until_confirmed = resolving.clone().drop_guard();
             while self.known().is_unconfirmed() {
-                let start = || Box::new(self.fallback.clone()).watch(resolving.clone());
+                let start = || self.fallback.clone().watch(&resolving);
                 let is_resolved = resolved.is_some() || self.fallback.is_fixed();
                 let resolved = resolved.get_or_insert_with(start);
                 let nodes = resolved.borrow_and_update().clone();
@@ -230,12 +230,11 @@ impl ClusterNodes {
             let _unchanged = tokio::time::timeout(POLL_INTERVAL, changed).await;
         }
     }
-}
 
-impl NodeDiscovery for ClusterNodes {
-    fn watch(self: Box<Self>, drain: CancellationToken) -> watch::Receiver<Vec<NodeInfo>> {
+    /// The current list, kept up to date until the drain.
+    pub(crate) fn watch(self, drain: &CancellationToken) -> watch::Receiver<Vec<NodeInfo>> {
         let receiver = self.knowledge.sender.subscribe();
-        Supervisor::until(&drain).spawn("cluster discovery", async move {
+        Supervisor::until(drain).spawn("cluster discovery", async move {
             let saved = self.restore().await;
             tokio::join!(
                 self.identify(),
@@ -246,10 +245,6 @@ impl NodeDiscovery for ClusterNodes {
             );
         });
         receiver
-    }
-
-    fn cluster(&self) -> Option<Arc<ClusterKnowledge>> {
-        Some(Arc::clone(&self.knowledge))
     }
 }
 

@@ -11,7 +11,7 @@ use roadstead_util::Supervisor;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::{NodeDiscovery, NodeInfo};
+use super::NodeInfo;
 
 /// The DNS timeout, so that one slow name server does not delay other names.
 const DNS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -79,13 +79,12 @@ impl ConfiguredNodes {
             tokio::time::sleep(self.resolve_every).await;
         }
     }
-}
 
-impl NodeDiscovery for ConfiguredNodes {
-    fn watch(self: Box<Self>, drain: CancellationToken) -> watch::Receiver<Vec<NodeInfo>> {
+    /// The current list, kept up to date until the drain.
+    pub(crate) fn watch(self, drain: &CancellationToken) -> watch::Receiver<Vec<NodeInfo>> {
         let fixed: Vec<NodeInfo> = self.upstreams.iter().flat_map(fixed).collect();
         let (sender, receiver) = watch::channel(fixed);
-        Supervisor::until(&drain).spawn("DNS discovery", self.keep_resolving(sender));
+        Supervisor::until(drain).spawn("DNS discovery", self.keep_resolving(sender));
         receiver
     }
 }
@@ -179,7 +178,7 @@ mod tests {
         ];
         let drain = CancellationToken::new();
         let configured = ConfiguredNodes::new(upstreams, Duration::from_millis(10));
-        let mut receiver = Box::new(configured).watch(drain.clone());
+        let mut receiver = configured.watch(&drain);
         let names = |nodes: &[NodeInfo]| -> Vec<String> {
             nodes.iter().map(|node| node.name.clone()).collect()
         };

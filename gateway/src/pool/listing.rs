@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::NodePool;
-use crate::discovery::{NodeDiscovery, NodeInfo};
+use crate::discovery::{ClusterNodes, ConfiguredNodes, NodeInfo};
 use crate::health;
 use crate::upstream_node::UpstreamNode;
 
@@ -22,13 +22,13 @@ impl NodePool {
     /// Follows all discoveries until the drain.
     pub(crate) fn follow(
         self: &Arc<Self>,
-        all: Vec<Box<dyn NodeDiscovery>>,
+        cluster: Option<ClusterNodes>,
         drain: &CancellationToken,
     ) {
-        let mut watched: Vec<_> = all
-            .into_iter()
-            .map(|nodes| nodes.watch(drain.clone()))
-            .collect();
+        let settings = &self.options.settings;
+        let configured = ConfiguredNodes::new(settings.upstreams.clone(), settings.resolve);
+        let mut watched = vec![configured.watch(drain)];
+        watched.extend(cluster.map(|nodes| nodes.watch(drain)));
         self.take_over(&watched);
         let pool = Arc::clone(self);
         Supervisor::until(drain).spawn("node list", async move {

@@ -22,58 +22,32 @@ mod store;
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use async_trait::async_trait;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use instant_acme::ExternalAccountKey;
+use roadstead_config::{ExternalAccount, LetsEncryptSettings};
 use roadstead_http_client::NoSystemCertificates;
 use roadstead_metadata_client::{Metadata, SealedRecords};
 use roadstead_pem::FileError;
+use roadstead_telemetry::metrics::CertificateMetrics;
 use roadstead_util::Clock;
 
 pub use challenge_responses::ChallengeResponses;
 pub use service::Acme;
 pub use store::{DecryptionError, DocumentStoreError, Seal};
 
-/// Called with each event, for metrics.
-pub type OnCertificateEvent = Arc<dyn Fn(CertificateEvent) + Send + Sync>;
-
 /// The certificate to order, and the storage for account, order and certificate.
 #[derive(Clone, derive_more::Debug)]
-#[debug("Options({setting:?}, {hosts:?}, {storage:?})")]
+#[debug("Options({setting:?}, {:?}, {storage:?})", settings.hosts)]
 pub struct AcmeOptions {
     /// The section of the configuration, for messages: `http.tls.letsencrypt`.
     pub setting: &'static str,
-    /// In lower case, sorted, without duplicates.
-    pub hosts: Vec<String>,
-    pub email: Option<String>,
-    pub directory_url: String,
-    /// CA certificates for the ACME server's own certificate. Default: those of the machine.
-    pub directory_ca: Option<PathBuf>,
-    /// For authorities that require it.
-    pub external_account: Option<ExternalAccountBinding>,
-    pub challenge: ChallengeMethod,
+    pub settings: LetsEncryptSettings,
     pub storage: AcmeStorage,
     pub clock: Clock,
-    pub on_event: OnCertificateEvent,
-}
-
-/// Binds the ACME account to a customer's account at the authority (RFC 8555, section 7.3.4).
-#[derive(Clone, derive_more::Debug)]
-#[debug("ExternalAccountBinding({key_id:?})")]
-pub struct ExternalAccountBinding {
-    pub key_id: String,
-    /// In base64url.
-    pub key: String,
-}
-
-/// How the authority validates a name.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ChallengeMethod {
-    TlsAlpn01,
-    Http01,
+    pub metrics: CertificateMetrics,
 }
 
 /// Where account, order and certificate are stored.
@@ -104,29 +78,11 @@ pub trait CopySource: Send + Sync {
     async fn read(&self) -> Vec<SealedRecords>;
 }
 
-/// An event of a certificate.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum CertificateEvent {
-    /// This process serves a certificate.
-    Serving { not_after: SystemTime },
-    /// The authority issued a certificate to this process.
-    Issued,
-    /// An attempt of this process failed.
-    Failed,
-}
-
-impl ExternalAccountBinding {
-    /// Fails if the key cannot be decoded.
-    pub fn validate(&self) -> Result<(), AcmeError> {
-        self.key().map(drop)
-    }
-
-    /// The key that signs the binding.
-    pub(crate) fn key(&self) -> Result<ExternalAccountKey, AcmeError> {
-        let key = URL_SAFE_NO_PAD.decode(self.key.trim_end_matches('='));
-        let key = key.map_err(|_encoding| AcmeError::ExternalKey)?;
-        Ok(ExternalAccountKey::new(self.key_id.clone(), &key))
-    }
+/// The key that binds the ACME account to a customer's account at the authority (RFC 8555, section 7.3.4).
+pub fn external_key(account: &ExternalAccount) -> Result<ExternalAccountKey, AcmeError> {
+    let key = URL_SAFE_NO_PAD.decode(account.key.expose().trim_end_matches('='));
+    let key = key.map_err(|_encoding| AcmeError::ExternalKey)?;
+    Ok(ExternalAccountKey::new(account.key_id.clone(), &key))
 }
 
 /// Why the ACME task cannot start. An unreachable authority is no reason: it is retried.

@@ -20,6 +20,7 @@ use instant_acme::{
     Error as ApiError, Identifier, NewAccount, NewOrder, Order, OrderStatus, Problem, RetryPolicy,
 };
 use rcgen::{CertificateParams, DistinguishedName, KeyPair};
+use roadstead_config::Challenge;
 use roadstead_util::error_chain;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -28,7 +29,7 @@ use crate::document::{
 };
 use crate::service::{AcmeService, OrderLease};
 use crate::store::DocumentStoreError;
-use crate::{AcmeError, CertificateEvent, ChallengeMethod, ExternalAccountBinding, renewal};
+use crate::{AcmeError, external_key, renewal};
 
 /// For one attempt. Authorities validate within seconds, and sign within minutes.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_mins(10);
@@ -118,7 +119,10 @@ fn remedy(problem: &Problem) -> OrderRecovery {
 /// One attempt to get a certificate. Stores its outcome.
 pub(crate) async fn run(inner: Arc<AcmeService>, term: u64) {
     let mut document = inner.document();
-    document.fit(&inner.options.directory_url, &inner.options.hosts);
+    document.fit(
+        &inner.options.settings.directory_url,
+        &inner.options.settings.hosts,
+    );
     let mut attempt = OrderAttempt {
         inner: &inner,
         term,
@@ -130,10 +134,10 @@ pub(crate) async fn run(inner: Arc<AcmeService>, term: u64) {
     match tried {
         Ok(()) => {
             tracing::info!(
-                hosts = inner.options.hosts.join(" "),
+                hosts = inner.options.settings.hosts.join(" "),
                 "{setting}: a certificate was issued"
             );
-            (inner.options.on_event)(CertificateEvent::Issued);
+            inner.options.metrics.ordered(true);
         }
         Err(failure) if failure.remedy() == OrderRecovery::Stop => {
             tracing::warn!(
@@ -197,8 +201,8 @@ impl OrderAttempt<'_> {
                 serde_json::from_value(kept).map_err(|_quotes_the_key| OrderFailure::Account)?;
             return Ok(builder.from_credentials(credentials).await?);
         }
-        let options = &self.inner.options;
-        let contact = options
+        let settings = &self.inner.options.settings;
+        let contact = settings
             .email
             .as_ref()
             .map(|email| format!("mailto:{email}"));
@@ -208,14 +212,14 @@ impl OrderAttempt<'_> {
             terms_of_service_agreed: true,
             only_return_existing: false,
         };
-        let external = options.external_account.as_ref();
-        let external = external.map(ExternalAccountBinding::key).transpose()?;
-        let directory = options.directory_url.clone();
+        let external = settings.external_account.as_ref();
+        let external = external.map(external_key).transpose()?;
+        let directory = settings.directory_url.clone();
         let (account, credentials) = builder.create(&new, directory, external.as_ref()).await?;
         tracing::info!(
-            directory = options.directory_url,
+            directory = settings.directory_url,
             "{}: registered with the authority",
-            options.setting
+            self.inner.options.setting
         );
         let kept = serde_json::to_value(credentials);
         self.document.account = Some(kept.map_err(|_quotes_the_key| OrderFailure::Account)?);
@@ -225,25 +229,28 @@ impl OrderAttempt<'_> {
 
     /// The stored order, or a new one.
     async fn order(&mut self, account: &Account) -> Result<Order, OrderFailure> {
-        let options = &self.inner.options;
+        let settings = &self.inner.options.settings;
         if let Some(kept) = &self.document.order {
-            tracing::info!("{}: continuing the stored order", options.setting);
+            tracing::info!(
+                "{}: continuing the stored order",
+                self.inner.options.setting
+            );
             return Ok(account.order(kept.url.clone()).await?);
         }
         let key = KeyPair::generate()?.serialize_pem();
-        let names = options.hosts.iter().cloned().map(Identifier::Dns);
+        let names = settings.hosts.iter().cloned().map(Identifier::Dns);
         let names: Vec<Identifier> = names.collect();
         let order = account.new_order(&NewOrder::new(&names)).await?;
         self.document.order = Some(PendingOrder {
             url: order.url().to_owned(),
-            hosts: options.hosts.clone(),
+            hosts: settings.hosts.clone(),
             key,
         });
         self.write().await?;
         tracing::info!(
-            hosts = options.hosts.join(" "),
+            hosts = settings.hosts.join(" "),
             "{}: ordering a certificate",
-            options.setting
+            self.inner.options.setting
         );
         Ok(order)
     }
@@ -276,9 +283,9 @@ impl OrderAttempt<'_> {
     }
 
     fn kind(&self) -> (ChallengeType, &'static str) {
-        match self.inner.options.challenge {
-            ChallengeMethod::TlsAlpn01 => (ChallengeType::TlsAlpn01, "tls-alpn-01"),
-            ChallengeMethod::Http01 => (ChallengeType::Http01, "http-01"),
+        match self.inner.options.settings.challenge {
+            Challenge::TlsAlpn01 => (ChallengeType::TlsAlpn01, "tls-alpn-01"),
+            Challenge::Http01 => (ChallengeType::Http01, "http-01"),
         }
     }
 
@@ -351,7 +358,7 @@ impl OrderAttempt<'_> {
     fn request(&self) -> Result<Vec<u8>, OrderFailure> {
         let key = self.document.order.as_ref();
         let key = KeyPair::from_pem(key.map_or("", |order| &order.key))?;
-        let mut params = CertificateParams::new(self.inner.options.hosts.clone())?;
+        let mut params = CertificateParams::new(self.inner.options.settings.hosts.clone())?;
         params.distinguished_name = DistinguishedName::new();
         Ok(params.serialize_request(&key)?.der().to_vec())
     }
@@ -360,7 +367,7 @@ impl OrderAttempt<'_> {
         let order = self.document.order.take();
         let mut certificate =
             IssuedCertificate::of(chain, order.map(|order| order.key).unwrap_or_default())?;
-        if !certificate.is_for(&self.inner.options.hosts) {
+        if !certificate.is_for(&self.inner.options.settings.hosts) {
             return Err(InvalidCertificate::Malformed.into());
         }
         certificate.renew_at = renewal::renew_at(&certificate, random());
@@ -400,7 +407,7 @@ impl OrderAttempt<'_> {
             self.inner.options.setting
         );
         document.failure = Some(words);
-        (self.inner.options.on_event)(CertificateEvent::Failed);
+        self.inner.options.metrics.ordered(false);
         if let Err(error) = self.write().await {
             tracing::warn!(
                 error = error_chain(&error),

@@ -20,14 +20,14 @@ use crate::challenge_responses::{self, ChallengeResponses};
 use crate::client::AuthorityClient;
 use crate::document::{AcmeDocument, ChallengeResponse, IssuedCertificate};
 use crate::store::{ClusterStore, DocumentFile, DocumentStore, DocumentStoreError, KeyChange};
-use crate::{AcmeError, AcmeOptions, AcmeStorage, CertificateEvent, order, renewal, renewal_info};
+use crate::{AcmeError, AcmeOptions, AcmeStorage, order, renewal, renewal_info};
 
 /// The start waits for the stored certificate, so that the first connection gets it, but no longer than this.
 const FIRST_REFRESH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Orders, renews and serves a certificate.
 #[derive(derive_more::Debug)]
-#[debug("Acme({:?})", self.0.options.hosts)]
+#[debug("Acme({:?})", self.0.options.settings.hosts)]
 pub struct Acme(Arc<AcmeService>);
 
 pub(crate) struct AcmeService {
@@ -68,10 +68,10 @@ pub(crate) struct Refreshed {
 impl Acme {
     /// Opens the store, and adopts its state if it answers soon. `tls` must be configured for a supplied certificate.
     pub async fn build(options: AcmeOptions, tls: ServerTls) -> Result<Self, AcmeError> {
-        if let Some(external) = &options.external_account {
-            external.key()?;
+        if let Some(external) = &options.settings.external_account {
+            crate::external_key(external)?;
         }
-        let authorities = options.directory_ca.clone();
+        let authorities = options.settings.directory_ca.clone();
         let trust = tokio::task::spawn_blocking(move || trust(authorities.as_deref()));
         let trust = trust.await.map_err(DocumentStoreError::Task)??;
         let store = open_store(&options).await?;
@@ -156,7 +156,7 @@ async fn open_store(options: &AcmeOptions) -> Result<Box<dyn DocumentStore>, Doc
             previous_secret,
             ..
         } => {
-            let (directory, hosts) = (&options.directory_url, &options.hosts);
+            let (directory, hosts) = (&options.settings.directory_url, &options.settings.hosts);
             let previous = previous_secret.as_deref();
             let kept = ClusterStore::new(metadata, &secret, previous, directory, hosts)?;
             Ok(Box::new(kept))
@@ -177,19 +177,23 @@ impl AcmeService {
     /// The adopted state, without parts for another configuration.
     fn fitting(&self) -> AcmeDocument {
         let mut document = self.document();
-        document.fit(&self.options.directory_url, &self.options.hosts);
+        document.fit(
+            &self.options.settings.directory_url,
+            &self.options.settings.hosts,
+        );
         document
     }
 
     fn is_due(&self) -> bool {
-        renewal::is_due(&self.fitting(), &self.options.hosts, self.now())
+        renewal::is_due(&self.fitting(), &self.options.settings.hosts, self.now())
     }
 
     fn refresh_after(&self, refreshed: &Refreshed) -> Duration {
         if refreshed.lease == OrderLease::Unknown {
             return renewal::REFRESH_INTERVAL;
         }
-        let after = renewal::refresh_after(&self.fitting(), &self.options.hosts, self.now());
+        let after =
+            renewal::refresh_after(&self.fitting(), &self.options.settings.hosts, self.now());
         match refreshed.key_change {
             KeyChange::None => after,
             KeyChange::Waiting | KeyChange::NeedsRewrite => after.min(renewal::REFRESH_INTERVAL),
@@ -303,8 +307,9 @@ impl AcmeService {
         // It logs its own errors.
         if self.tls.reload_now().await.is_ok() {
             *served_until = Some(certificate.not_after);
-            let not_after = certificate.not_after();
-            (self.options.on_event)(CertificateEvent::Serving { not_after });
+            for host in &self.options.settings.hosts {
+                self.options.metrics.expires(host, certificate.not_after());
+            }
         }
     }
 }

@@ -1,11 +1,12 @@
 //! Certificates and keys in files: whether they match, their validity, their chains and their names.
 
 use std::path::Path;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use http::Uri;
 use roadstead_config::{CertificateSource, ClusterCredentials, Config, TlsSettings};
 use roadstead_pem::Pair;
+use roadstead_util::{since_epoch, system_clock};
 use roadstead_wiring::listeners;
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -170,17 +171,15 @@ fn parsed<'a>(der: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>> {
     Some(X509Certificate::from_der(der).ok()?.1)
 }
 
-fn since_1970() -> Duration {
-    let now = roadstead_util::system_clock()();
-    now.duration_since(UNIX_EPOCH).unwrap_or_default()
-}
-
 fn validity(setting: &str, file: &Path, pair: &Pair) -> Finding {
     let (name, file) = (format!("{setting}: certificate"), file.display());
     let Some(leaf) = pair.chain.first().and_then(parsed) else {
         return Finding::failed(name, format!("{file} has no certificate"), FILES);
     };
-    let (now, valid) = (since_1970().as_secs().cast_signed(), leaf.validity());
+    let (now, valid) = (
+        since_epoch(system_clock()()).as_secs().cast_signed(),
+        leaf.validity(),
+    );
     let (from, until) = (
         valid.not_before.to_datetime(),
         valid.not_after.to_datetime(),
@@ -267,7 +266,7 @@ fn trusted(chain: &[CertificateDer<'static>]) -> Result<(), rustls::Error> {
         &ParsedCertificate::try_from(leaf)?,
         &roots,
         rest,
-        UnixTime::since_unix_epoch(since_1970()),
+        UnixTime::since_unix_epoch(since_epoch(system_clock()())),
         provider.signature_verification_algorithms.all,
     )
 }

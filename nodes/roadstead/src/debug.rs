@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use parking_lot::Mutex;
-use roadstead_api::{Debug, Health, ProcessStatus, Registry};
+use roadstead_api::{Debug, Health, Registry};
 use roadstead_config::{DebugServer, HostPort};
 use roadstead_events::{EndpointStats, Events};
 use roadstead_listen::Listener;
@@ -62,10 +62,8 @@ pub(crate) async fn serve_member(
 ) -> Result<()> {
     let listeners = listen("metadata.debug.addr", addr).await?;
     let health = monitor.clone();
-    let service = roadstead_api::status_router(ProcessStatus {
-        metrics: Arc::new(move || monitor.metrics()),
-        problem: Arc::new(move || health.problem()),
-    });
+    let metrics = Arc::new(move || monitor.metrics());
+    let service = roadstead_api::status_router(metrics, move || health.problem());
     side_server::spawn(listeners, service, ended);
     Ok(())
 }

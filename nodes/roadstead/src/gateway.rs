@@ -10,8 +10,8 @@ use roadstead_acme::CopySource;
 use roadstead_check::Role;
 use roadstead_config::{CertificateSource, Config, GatewaySettings};
 use roadstead_gateway::{
-    ClusterNodes, ConfiguredNodes, Gateway, GatewayOptions, GatewayTelemetry, NodeDiscovery,
-    StateFile, UpstreamConnector, debug_router,
+    ClusterNodes, Gateway, GatewayOptions, GatewayTelemetry, StateFile, UpstreamConnector,
+    debug_router,
 };
 use roadstead_http_server::{self as http_server, DrainOutcome, Readiness, Router, Workers};
 use roadstead_listen::Listener;
@@ -151,15 +151,10 @@ fn nodes(
     config: &Config,
     settings: &GatewaySettings,
     remote: Option<&Arc<RemoteMetadata>>,
-) -> Vec<Box<dyn NodeDiscovery>> {
-    let configured = ConfiguredNodes::new(settings.upstreams.clone(), settings.resolve);
-    let mut nodes: Vec<Box<dyn NodeDiscovery>> = vec![Box::new(configured)];
-    if let Some((remote, cluster)) = remote.zip(config.cluster.as_ref()) {
-        let (members, file) = (cluster.metadata.clone(), state_file(config, NODES_FILE));
-        let found = ClusterNodes::new(Arc::clone(remote), members, settings, file);
-        nodes.push(Box::new(found));
-    }
-    nodes
+) -> Option<ClusterNodes> {
+    let members = config.cluster.as_ref()?.metadata.clone();
+    let (remote, file) = (Arc::clone(remote?), state_file(config, NODES_FILE));
+    Some(ClusterNodes::new(remote, members, settings, file))
 }
 
 /// The cluster of a gateway with ACME. Keeps the copy of its state in `metadata.dir` up to date.

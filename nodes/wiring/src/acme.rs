@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
-use roadstead_acme::ExternalAccountBinding;
 use roadstead_config::{
     CertificateSource, ClusterCredentials, ClusterSettings, HostPort, LetsEncryptSettings, Secret,
     TlsSettings,
@@ -22,8 +21,8 @@ pub fn validate<'a>(
         Some(cluster) => secret(setting, settings, cluster).map(drop),
         None => cache(setting, settings).map(drop),
     }?;
-    if let Some(account) = external_account(settings) {
-        account.validate().context(setting)?;
+    if let Some(account) = &settings.external_account {
+        roadstead_acme::external_key(account).context(setting)?;
     }
     Ok(settings.challenge_addr.as_ref())
 }
@@ -47,14 +46,5 @@ pub fn secret<'a>(
     };
     settings.encryption_key.as_ref().or(shared).with_context(|| {
         format!("{setting}.encryptionkey is missing from the configuration; write the same for all processes (openssl rand -base64 32)")
-    })
-}
-
-/// `eab`.
-pub fn external_account(settings: &LetsEncryptSettings) -> Option<ExternalAccountBinding> {
-    let configured = settings.external_account.as_ref()?;
-    Some(ExternalAccountBinding {
-        key_id: configured.key_id.clone(),
-        key: configured.key.expose().to_owned(),
     })
 }

@@ -10,7 +10,6 @@ use roadstead_listen::TlsOptions;
 use roadstead_util::Clock;
 
 use super::*;
-use crate::ChallengeMethod;
 use crate::store::StoredDocument;
 
 const DAY: Duration = Duration::from_hours(24);
@@ -81,15 +80,14 @@ fn process(clock: &Clock) -> (Arc<AcmeService>, Arc<AtomicUsize>) {
     let tls = ServerTls::load(TlsOptions::new(TlsSettings::new(source)));
     let options = AcmeOptions {
         setting: "letsencrypt",
-        hosts: hosts(),
-        email: None,
-        directory_url: "https://ca.invalid/directory".to_owned(),
-        directory_ca: None,
-        external_account: None,
-        challenge: ChallengeMethod::Http01,
+        settings: LetsEncryptSettings {
+            directory_url: "https://ca.invalid/directory".to_owned(),
+            challenge: roadstead_config::Challenge::Http01,
+            ..LetsEncryptSettings::new(hosts())
+        },
         storage: AcmeStorage::Path("unused".into()),
         clock: Arc::clone(clock),
-        on_event: Arc::new(|_| {}),
+        metrics: roadstead_telemetry::metrics::Metrics::new("1", clock()).certificates(),
     };
     let inner = AcmeService {
         store: Box::new(stored),
@@ -113,7 +111,7 @@ async fn an_idle_process_refreshes_seldom() {
         panic!("there is no other process");
     };
     let document = AcmeDocument {
-        directory: inner.options.directory_url.clone(),
+        directory: inner.options.settings.directory_url.clone(),
         certificate: Some(certificate(clock(), 2 * DAY)),
         ..AcmeDocument::default()
     };

@@ -14,18 +14,21 @@
 
 mod collection;
 
+use std::future::ready;
 use std::sync::Arc;
 
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::middleware::{self, Next};
+use axum::response::IntoResponse as _;
 use axum::routing::{get, post};
-use http::{HeaderValue, Method, Response, StatusCode, header};
+use http::header::ALLOW;
+use http::{Method, Response, StatusCode, header};
 use serde_json::{Value, json};
 
 use crate::health::Health;
 use crate::registry::Registry;
-use crate::responses::{json as json_answer, page_not_found, set};
+use crate::responses::{empty, json as json_answer, page_not_found, set};
 
 /// The services of the debug address.
 #[derive(Clone, derive_more::Debug)]
@@ -68,49 +71,30 @@ async fn refuse_browsers(request: Request, next: Next) -> Response<Body> {
         return next.run(request).await;
     }
     let reason = "the debug address takes no commands from browsers; use curl";
-    let mut response = json_answer(&json!({ "error": reason }));
-    *response.status_mut() = StatusCode::FORBIDDEN;
-    response
+    refusal(StatusCode::FORBIDDEN, &json!({ "error": reason }))
 }
 
-/// The state of a process that is not a registry.
-#[derive(Clone, derive_more::Debug)]
-#[debug("ProcessStatus")]
-pub struct ProcessStatus {
-    /// Renders `/metrics`.
-    pub metrics: MetricsText,
-    /// Reports at `/readyz` why the process is not ready.
-    pub problem: ReadinessProblem,
-}
-
-/// Returns the reason why a process is not ready.
-pub type ReadinessProblem = Arc<dyn Fn() -> Option<String> + Send + Sync>;
-
-/// `/metrics`, `/livez` and `/readyz` of a process that is not a registry.
-pub fn status_router(status: ProcessStatus) -> axum::Router {
+/// `/metrics`, `/livez` and `/readyz` of a process that is not a registry. `problem` returns why it is not ready.
+pub fn status_router(
+    metrics: MetricsText,
+    problem: impl Fn() -> Option<String> + Clone + Send + Sync + 'static,
+) -> axum::Router {
+    let readiness = move || match problem() {
+        Some(problem) => refusal(
+            StatusCode::SERVICE_UNAVAILABLE,
+            &json!({ "metadata": problem }),
+        ),
+        None => json_answer(&json!({})),
+    };
     axum::Router::new()
-        .route("/livez", get(|| async { Response::new(Body::empty()) }))
-        .route("/readyz", get(ready))
-        .route(
-            "/metrics",
-            get(
-                |State(status): State<ProcessStatus>| async move { exposition((status.metrics)()) },
-            ),
-        )
+        .route("/livez", get(|| async { empty(StatusCode::OK) }))
+        .route("/readyz", get(move || ready(readiness())))
+        .route("/metrics", get(move || ready(exposition(metrics()))))
         .fallback(|| async { page_not_found() })
-        .with_state(status)
 }
 
-async fn ready(State(status): State<ProcessStatus>) -> Response<Body> {
-    let problem = (status.problem)();
-    let mut response = json_answer(&match &problem {
-        Some(problem) => json!({ "metadata": problem }),
-        None => json!({}),
-    });
-    if problem.is_some() {
-        *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
-    }
-    response
+fn refusal(status: StatusCode, document: &Value) -> Response<Body> {
+    (status, json_answer(document)).into_response()
 }
 
 /// Serves the metrics at the configured path.
@@ -118,18 +102,10 @@ async fn metrics(State(debug): State<Debug>, request: Request) -> Response<Body>
     match &debug.metrics {
         Some((path, text)) if path == request.uri().path() => match *request.method() {
             Method::GET | Method::HEAD => exposition(text()),
-            _ => method_not_allowed(),
+            _ => (StatusCode::METHOD_NOT_ALLOWED, [(ALLOW, "GET,HEAD")]).into_response(),
         },
         _ => page_not_found(),
     }
-}
-
-fn method_not_allowed() -> Response<Body> {
-    let mut response = Response::new(Body::empty());
-    *response.status_mut() = StatusCode::METHOD_NOT_ALLOWED;
-    let allowed = HeaderValue::from_static("GET,HEAD");
-    response.headers_mut().insert(header::ALLOW, allowed);
-    response
 }
 
 async fn health(State(debug): State<Debug>) -> Response<Body> {
@@ -175,9 +151,10 @@ async fn read_only_on(State(debug): State<Debug>) -> Response<Body> {
 async fn read_only_off(State(debug): State<Debug>) -> Response<Body> {
     if debug.registry.config().storage.read_only {
         let why = "storage.maintenance.readonly makes the storage read-only: change it and restart";
-        let mut response = json_answer(&json!({ "readonly": true, "error": why }));
-        *response.status_mut() = StatusCode::CONFLICT;
-        return response;
+        return refusal(
+            StatusCode::CONFLICT,
+            &json!({ "readonly": true, "error": why }),
+        );
     }
     tracing::warn!("registry accepts pushes and deletions again (/debug/readonly/off)");
     debug.registry.content.backend.set_read_only(false);

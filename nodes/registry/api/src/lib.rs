@@ -43,9 +43,7 @@ mod uploads;
 mod visibility;
 mod web_ui;
 
-pub use debug::{
-    Debug, DebugVars, MetricsText, ProcessStatus, ReadinessProblem, debug_router, status_router,
-};
+pub use debug::{Debug, DebugVars, MetricsText, debug_router, status_router};
 pub use health::{Health, HealthCheck, HealthProbe};
 pub use registry::Registry;
 pub use service::ApiService;

@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::error::{superseded, unhealthy};
 use crate::health::storage_is_present;
 use crate::request::ApiRequest;
-use crate::responses::{empty, json, set, set_shared};
+use crate::responses::{empty, json, plain, set, set_shared};
 use crate::route::PathMatch;
 use crate::state::Api;
 
@@ -69,12 +69,7 @@ pub(crate) async fn ready(api: &Api, request: &ApiRequest) -> Response<Body> {
         failures.push("auth".to_owned());
     }
     if failures.is_empty() && mode == ProbeMode::Always && api.options.health.is_degraded() {
-        let mut response = Response::new(Body::from(DEGRADED));
-        set_shared(
-            &mut response,
-            header::CONTENT_TYPE,
-            "text/plain; charset=utf-8",
-        );
+        let mut response = plain(StatusCode::OK, DEGRADED);
         set(&mut response, header::CACHE_CONTROL, "no-cache");
         return response;
     }

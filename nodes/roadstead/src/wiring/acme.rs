@@ -4,18 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use roadstead_acme::{
-    Acme, AcmeOptions, AcmeStorage, CertificateEvent, ChallengeMethod, CopySource,
-};
-use roadstead_config::{
-    CertificateSource, Challenge, ClusterSettings, LetsEncryptSettings, TlsSettings,
-};
+use roadstead_acme::{Acme, AcmeOptions, AcmeStorage, CopySource};
+use roadstead_config::{CertificateSource, ClusterSettings, LetsEncryptSettings, TlsSettings};
 use roadstead_http_server::{self as http_server, Router};
 use roadstead_listen::ServerTls;
 use roadstead_metadata_client::Metadata;
 use roadstead_telemetry::metrics::CertificateMetrics;
 use roadstead_util::{Supervisor, system_clock};
-use roadstead_wiring::acme::{cache, external_account, secret};
+use roadstead_wiring::acme::{cache, secret};
 
 use super::side_server;
 
@@ -64,29 +60,12 @@ pub(crate) async fn start(
     else {
         return Ok(None);
     };
-    let hosts = settings.hosts.clone();
     let options = AcmeOptions {
         setting,
-        hosts: settings.hosts.clone(),
-        email: settings.email.clone(),
-        directory_url: settings.directory_url.clone(),
-        directory_ca: settings.directory_ca.clone(),
-        external_account: external_account(settings),
-        challenge: match settings.challenge {
-            Challenge::TlsAlpn01 => ChallengeMethod::TlsAlpn01,
-            Challenge::Http01 => ChallengeMethod::Http01,
-        },
+        settings: LetsEncryptSettings::clone(settings),
         storage: storage(setting, settings, cluster)?,
         clock: system_clock(),
-        on_event: Arc::new(move |event| match event {
-            CertificateEvent::Serving { not_after } => {
-                for host in &hosts {
-                    metrics.expires(host, not_after);
-                }
-            }
-            CertificateEvent::Issued => metrics.ordered(true),
-            CertificateEvent::Failed => metrics.ordered(false),
-        }),
+        metrics,
     };
     let acme = Acme::build(options, tls.clone()).await.context(setting)?;
     let answers = acme.answers();
