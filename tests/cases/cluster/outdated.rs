@@ -108,7 +108,7 @@ fn an_outdated_node_gets_no_lease() {
 
 #[test]
 fn no_process_starts_beside_outdated_members() {
-    let group = Group::new([1, 2]);
+    let group = Group::new([1, 2, 3]);
     let (_outdated, home) = (outdated_member(2, &group.peers[&2]), group.home.path());
     let (member, other) = (group.configure(1, SECRET), home.join("other.yml"));
     let text = format!(

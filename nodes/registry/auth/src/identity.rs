@@ -111,7 +111,7 @@ impl TokenIssuer {
     }
 
     /// Each session can be ended alone, so no two may be equal. A random earlier time takes the place of the time of issue:
-    /// nodes of earlier releases accept that, and no further field.
+    /// nodes of 1.0.0 accept that, and no further field.
     pub(crate) fn for_sessions(self) -> Self {
         Self {
             is_unique: true,

@@ -110,8 +110,8 @@ pub struct PullTimes {
     uses: Vec<(ManifestKey, ManifestUse)>,
     /// Merged files that the next save removes.
     files: Vec<StorePath>,
-    /// Merged files of other nodes' mirrors. They stay for an hour, since an evicting node of an earlier release skips a
-    /// file that vanishes between listing and reading.
+    /// Merged files of other nodes' mirrors. They stay for an hour, since their nodes may still run, and replace
+    /// them themselves.
     node_files: Vec<StorePath>,
 }
 
@@ -206,7 +206,7 @@ impl PullTimes {
         };
         self.forget_beyond(limit);
         store.put_one(&path, self.encode().into()).await?;
-        // The files of an earlier release show which content it has fetched.
+        // The files of a build before 1.0.0 show which content it has fetched.
         let is_replaced =
             |it: &mut StorePath| !is_of_earlier_release(it) && is_superseded(it, &path, now);
         self.files

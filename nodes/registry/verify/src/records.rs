@@ -176,7 +176,7 @@ impl DamageRecords {
         Box::pin(self.is_still_damaged(digest)).await
     }
 
-    /// An earlier release, another registry or an operator may have replaced the file, and left the record.
+    /// Another registry or an operator may have replaced the file, and left the record.
     async fn is_still_damaged(&self, digest: &Digest) -> Result<bool, StoreError> {
         let Some(record) = files::record_of(digest)?.load_lenient(&*self.store).await? else {
             self.forget(digest);

@@ -130,7 +130,7 @@ impl ClusterReport {
         failure.filter(|_| answers || (member.calls && status.is_none()))
     }
 
-    /// Absent from members of earlier releases.
+    /// Absent from members of builds before 1.0.0.
     pub(super) fn changes(&self) -> Option<&SettingChanges> {
         self.best()?.changes.as_ref()
     }

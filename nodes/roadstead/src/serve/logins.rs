@@ -16,7 +16,7 @@ use crate::wiring::cluster::ColdNode;
 /// A start waits this long for the tokens. After that, clients with a token get 503 until they are read.
 const TOKENS_WITHIN: Duration = Duration::from_secs(3);
 
-/// Gives a single registry that starts in read-only mode a copy of its log, which may have tokens of an earlier release.
+/// Gives a single registry that starts in read-only mode a copy of its log, which may have tokens of a build before 1.0.0.
 pub(super) async fn read_only_log(
     config: &Config,
     role: ServerRole,

@@ -53,7 +53,7 @@ pub(super) async fn answer(
     let is_sure = form.field("sure") == "yes";
     if form.field("what") == "repository" {
         let mut confirmation = repository_question(api, frame, name.clone()).await?;
-        // The page of a node of an earlier release has no such field.
+        // A script, or an open page from before 1.0.0, sends no such field.
         let named = form.field("named");
         confirmation.has_changed =
             is_sure && !named.is_empty() && named != confirmation.fingerprint().as_str();

@@ -67,7 +67,7 @@ impl RequestRecord {
         }
         let mut record = RECORD.load_lenient(store).await?.unwrap_or_default();
         if !record.open.is_empty() {
-            // A leader of an earlier release ends a command without changing the record.
+            // A leader of 1.0.0 ends a command without changing the record.
             let posted = JsonRecord::<PostedId>::new(COLLECT_REQUEST, LIMIT);
             let posted = posted.load_lenient(store).await?.map(|it| it.id);
             record.open.retain(|it| it.id.is_none() || it.id == posted);

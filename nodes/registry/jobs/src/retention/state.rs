@@ -64,7 +64,7 @@ pub(super) fn identity(settings: &RetentionSettings, immutable: &[ImmutableRule]
         let periods = [keep.pushed_within, keep.pulled_within];
         let periods = periods.map(|period| period.as_ref().map(Duration::as_secs));
         let rule = serde_json::json!([repositories, tags, keep.newest, periods, keep.always]);
-        // Rules without it have the identity that earlier releases stored.
+        // Rules without it have the identity that builds before 1.0.0 stored.
         if *remove_untagged {
             serde_json::json!([rule, "removeuntagged"])
         } else {

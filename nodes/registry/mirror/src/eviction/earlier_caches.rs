@@ -11,7 +11,7 @@ use super::scheduler_state::{read_scheduler_state, scheduler_state_written};
 
 #[derive(Debug)]
 pub(super) struct EarlierCaches {
-    /// Pulls through a mirror of an earlier release, also of pushed images.
+    /// Pulls through a mirror of a build before 1.0.0, also of pushed images.
     uses: PullTimes,
     latest_use: Option<Timestamp>,
     /// The content that the CNCF registry has fetched, and when it last wrote that list.
@@ -29,7 +29,7 @@ impl EarlierCaches {
         }
     }
 
-    /// Reads the files that have changed: during an upgrade, nodes of an earlier release still write theirs.
+    /// Reads the files that have changed: a backup may bring some back.
     pub(super) async fn update(&mut self, store: &dyn Driver) -> Result<(), CollectError> {
         self.uses.merge_earlier_releases(store).await?;
         self.latest_use = self.uses.latest_pull();
@@ -45,7 +45,7 @@ impl EarlierCaches {
         self.uses.find(key).pulled
     }
 
-    /// Whether an earlier release was a mirror after this time: then no copy has set the time.
+    /// Whether a build before 1.0.0 was a mirror after this time: then no copy has set the time.
     pub(super) fn has_mirrored_since(&self, written: Option<Timestamp>) -> bool {
         written.is_some() && written <= self.latest_use
     }

@@ -39,7 +39,7 @@ type Reports = BTreeMap<String, MirrorReport>;
 struct MirrorReport {
     #[serde(flatten)]
     space: SpaceReport,
-    /// Earlier releases do not report it.
+    /// Absent from files from before 1.0.0.
     #[serde(default, skip_serializing_if = "MirrorTraffic::is_empty")]
     traffic: MirrorTraffic,
 }

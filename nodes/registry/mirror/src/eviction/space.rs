@@ -31,7 +31,7 @@ pub(super) struct SpaceReport {
     measured: u64,
     /// Bytes that the node has stored since.
     stored: u64,
-    /// The images of the measurement. Earlier releases do not count them.
+    /// The images of the measurement. Absent from files from before 1.0.0.
     #[serde(default, skip_serializing_if = "is_zero")]
     images: u64,
 }

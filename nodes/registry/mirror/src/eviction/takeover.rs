@@ -1,7 +1,7 @@
-//! Recognizes the fetched content of caches that have no records: those of the CNCF registry and of earlier releases.
+//! Recognizes the fetched content of caches that have no records: those of the CNCF registry and of builds before 1.0.0.
 //!
 //! A push stores the layers of an image and then its manifest; a mirror stores them in the opposite order. A copy
-//! without times has any order: so an order counts only for files that are older than a pull which an earlier release
+//! without times has any order: so an order counts only for files that are older than a pull which a build before 1.0.0
 //! has recorded, and only if the times of `blobs` and `repositories` alternate, or a pull of the image confirms them.
 
 use std::collections::{HashMap, HashSet};
@@ -92,7 +92,7 @@ impl<'a> CacheTakeover<'a> {
         self.earlier.is_scheduled(self.key(link.name), link.written)
     }
 
-    /// Whether an earlier release has served the manifest since its link was written: then no push and no copy came
+    /// Whether a build before 1.0.0 has served the manifest since its link was written: then no push and no copy came
     /// after that release.
     fn was_served(&self, link: &CachedLink) -> bool {
         let used = self.earlier.last_use(self.key(link.name));
@@ -154,7 +154,7 @@ impl<'a> CacheTakeover<'a> {
             })
     }
 
-    /// The number of layers that entered the store after the manifest, and through this repository. An earlier release
+    /// The number of layers that entered the store after the manifest, and through this repository. A build before 1.0.0
     /// wrote the manifest's link again when it compared a tag: then the manifest's content has the time of the fetch.
     async fn later_layers(
         &self,

@@ -22,8 +22,7 @@ use crate::error::MirrorError;
 /// A tag compared by a clock that is this much ahead counts as fresh.
 const CLOCK_SKEW: Duration = Duration::from_mins(1);
 
-/// Time for which a tag is not examined again that was found not to be the mirror's. During an upgrade, a node of an
-/// earlier release saves its pulls this often.
+/// Time for which a tag is not examined again that was found not to be the mirror's.
 const PUSHED_FOR: Duration = Duration::from_mins(5);
 
 /// Calls that compare a tag, by repository and tag.
