@@ -40,10 +40,16 @@ impl Watched {
                 continue;
             }
             let (_, tag) = name.split_once(':').expect("a tag");
+            let fields = [
+                format!(" tag={tag} "),
+                format!(" reference={tag} "),
+                format!(" image={name} "),
+            ];
             let line = || {
                 let log = site.log().replace('"', "");
                 let mut lines = log.lines().skip(logged).map(str::to_owned);
-                lines.find(|it| it.contains(marker) && it.contains(tag))
+                lines
+                    .find(|it| it.contains(marker) && fields.iter().any(|field| it.contains(field)))
             };
             site.wait_for(&format!("{name} has {marker}"), || line().is_some());
             let line = line().expect("a line");

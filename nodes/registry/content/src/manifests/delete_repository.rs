@@ -23,12 +23,12 @@ impl Manifests {
         is_stopping: &(dyn Fn() -> bool + Send + Sync),
     ) -> Result<(), RegistryError> {
         self.backend.check_deletion()?;
-        if let Some(tag) = self.tags.undeletable_tags(name).await?.first() {
-            self.tags.check_deletable(name, tag)?;
-        }
         self.tags.check_repository(name).await?;
         let store = &*self.backend.store;
         let tags = list_tags(store, name, None, usize::MAX).await?;
+        for tag in &tags {
+            self.tags.check_deletable(name, tag)?;
+        }
         for tags in tags.chunks(AT_ONCE) {
             let each = tags
                 .iter()

@@ -40,15 +40,4 @@ impl Tags {
         tags.retain(|tag| self.is_protected(name, tag));
         Ok(tags)
     }
-
-    /// Those of them that may not be deleted.
-    pub(crate) async fn undeletable_tags(&self, name: &Name) -> Result<Vec<Tag>, RegistryError> {
-        let rules = &self.backend.immutable;
-        if !rules.has_undeletable_in(name) {
-            return Ok(Vec::new());
-        }
-        let mut tags = self.immutable_tags(name).await?;
-        tags.retain(|tag| rules.is_undeletable(name, tag));
-        Ok(tags)
-    }
 }
