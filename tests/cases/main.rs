@@ -34,6 +34,7 @@ mod monitoring;
 mod operations;
 mod optimize;
 mod outgoing;
+mod ownership;
 mod packages;
 mod page;
 mod proxies;

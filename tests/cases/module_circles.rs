@@ -15,7 +15,7 @@ fn entries(directory: &Path) -> Vec<PathBuf> {
 }
 
 /// The files below a path, without those of tests.
-fn sources(path: &Path) -> Vec<PathBuf> {
+pub(crate) fn sources(path: &Path) -> Vec<PathBuf> {
     if path.file_stem().is_some_and(|stem| stem == "tests") {
         Vec::new()
     } else if path.is_dir() {
@@ -28,7 +28,7 @@ fn sources(path: &Path) -> Vec<PathBuf> {
 }
 
 /// Without comments and inline tests.
-fn code(file: &Path) -> String {
+pub(crate) fn code(file: &Path) -> String {
     let text = fs::read_to_string(file).expect("a source file");
     let production = text
         .split("#[cfg(test)]\nmod tests {")
@@ -39,13 +39,13 @@ fn code(file: &Path) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
-fn words(text: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn words(text: &str) -> impl Iterator<Item = &str> {
     let words = text.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
     words.filter(|word| !word.is_empty())
 }
 
 /// The names that follow the prefix in paths: `a` and `c` in `crate::{a::B, c}`.
-fn names_after<'a>(code: &'a str, prefix: &str) -> Vec<&'a str> {
+pub(crate) fn names_after<'a>(code: &'a str, prefix: &str) -> Vec<&'a str> {
     let mut names = Vec::new();
     for rest in code.split(prefix).skip(1) {
         let Some(list) = rest.strip_prefix('{') else {

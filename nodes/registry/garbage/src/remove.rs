@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use roadstead_machine::GcObject;
 use roadstead_oci::Digest;
-use roadstead_repository::walk::{self, TAGS, below, digest_path, revision_link, side_by_side};
+use roadstead_repository::walk::{self, below, digest_path, revision_link, side_by_side};
 use roadstead_repository::{CollectError, read_index};
 use roadstead_storage_driver::{Driver, RemovalOutcome, StillAllowed, StorePath, layout};
 
@@ -125,7 +125,7 @@ impl TagIndexEntries {
         digests: &BTreeSet<Digest>,
     ) -> Result<Self, CollectError> {
         let mut found = Self::default();
-        let tags = walk::directories(store, &below(repository, TAGS)?).await?;
+        let tags = walk::tag_directories(store, repository).await?;
         for tags in tags.chunks(CHUNK) {
             let mut others = Vec::new();
             let reads: Vec<_> = tags.iter().map(|(_, tag)| read_index(store, tag)).collect();

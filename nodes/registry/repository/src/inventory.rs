@@ -63,7 +63,7 @@ impl Inventory {
         let mut views = Vec::with_capacity(paths.len());
         let paths = paths.into_iter().zip(known);
         let mut listings = side_by_side(paths.map(|(path, known)| async move {
-            let listing = Listing::strict(store, &path, &known.revisions, &known.tags).await;
+            let listing = Listing::strict(store, &path, &known.revisions).await;
             listing.map(|listing| (path, listing))
         }));
         while let Some((path, listing)) = listings.try_next().await? {
@@ -83,7 +83,7 @@ impl Inventory {
     ) -> Result<RepositoryView, CollectError> {
         let (path, mut refused) = (layout::repository(name), None);
         if is_strict {
-            match Listing::strict(store, &path, &KnownLinks::default(), &BTreeMap::new()).await {
+            match Listing::strict(store, &path, &KnownLinks::default()).await {
                 Ok(listing) => return self.add(path, listing, mirrors),
                 Err(error) => refused = Some(error.into_entry()?),
             }

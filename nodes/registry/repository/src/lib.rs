@@ -45,7 +45,7 @@ pub use records::HoldRecords;
 pub use references::ManifestRefs;
 pub use refusal::{CollectError, CollectRefusal, DamagedEntry};
 pub use removed_tags::{RemovedTag, RemovedTagList, record_removed_tags, removed_tags, store_time};
-pub use revisions::{last_change, list_revisions, read_revisions, revisions_like};
+pub use revisions::{last_change, list_revisions, read_revisions, revision_times, revisions_like};
 pub use store_copy::StoreCopy;
 pub use stored::StoredRepository;
 pub use tag_history::{keep_moved_since, read_index};

@@ -130,7 +130,7 @@ async fn targets_in(
     store: &dyn Driver,
     directory: &StorePath,
 ) -> Result<Vec<Digest>, CollectError> {
-    let read = ScanContent::Unless(layout::LINK_LIMIT, &|_name| None);
+    let read = ScanContent::All(layout::LINK_LIMIT);
     let leaves = store.scan(directory, "link", read).await?;
     let contents = leaves.into_iter().filter_map(|leaf| leaf.file?.content);
     Ok(contents
@@ -175,7 +175,7 @@ impl<'a> LinkReader<'a> {
         let name = move |hex: &str| Some(Bytes::from(format!("{algorithm}:{hex}")));
         let (store, known) = (self.store, self.known);
         if known.fingerprints.is_empty() && !known.has_all {
-            let read = ScanContent::Unless(layout::LINK_LIMIT, &name);
+            let read = ScanContent::All(layout::LINK_LIMIT);
             let leaves = store.scan(path, "link", read).await?;
             self.listing.read += leaves.iter().filter(|leaf| leaf.file.is_some()).count() as u64;
             return Ok(leaves);

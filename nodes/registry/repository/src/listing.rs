@@ -66,17 +66,15 @@ impl Listing {
         Ok(listing)
     }
 
-    /// Misses no entry that may keep a manifest. `links` and `tags` are those of the last listing.
+    /// Misses no entry that may keep a manifest. `links` are those of the last listing.
     pub(crate) async fn strict(
         store: &dyn Driver,
         repository: &StorePath,
         links: &KnownLinks,
-        tags: &BTreeMap<String, Digest>,
     ) -> Result<Self, CollectError> {
         let mut listing = Self::of_manifests(store, repository, links).await?;
         let directory = &below(repository, TAGS)?;
-        let known_content = |tag: &str| tags.get(tag).map(|digest| digest.to_string().into());
-        let read = ScanContent::Unless(layout::LINK_LIMIT, &known_content);
+        let read = ScanContent::All(layout::LINK_LIMIT);
         let leaves = store.scan(directory, layout::CURRENT_LINK, read).await?;
         if leaves.is_empty() {
             walk::entries(store, directory).await?;

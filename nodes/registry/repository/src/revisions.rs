@@ -61,3 +61,16 @@ pub async fn list_revisions(
     }
     Ok(found)
 }
+
+/// For each algorithm that has manifests, when one last came or went. `None` in a bucket.
+pub async fn revision_times(
+    store: &dyn Driver,
+    name: &Name,
+) -> Result<Vec<Option<SystemTime>>, StoreError> {
+    let mut times = Vec::new();
+    for algorithm in Algorithm::ALL {
+        let directory = layout::revisions(name).join(algorithm.as_str())?;
+        times.extend(store.stat_optional(&directory).await?.map(|it| it.modified));
+    }
+    Ok(times)
+}

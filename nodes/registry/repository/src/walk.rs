@@ -58,6 +58,14 @@ pub async fn directories(
     Ok(found)
 }
 
+/// The directories of a repository's tags, with or without their links.
+pub async fn tag_directories(
+    store: &dyn Driver,
+    repository: &StorePath,
+) -> Result<Vec<(String, StorePath)>, CollectError> {
+    directories(store, &below(repository, TAGS)?).await
+}
+
 /// The path of an entry, if it is a directory.
 pub async fn directory(
     store: &dyn Driver,
@@ -167,7 +175,7 @@ pub(crate) async fn check_file(store: &dyn Driver, path: &StorePath) -> Result<(
 /// Directories of a repository.
 pub const LAYERS: &str = "_layers";
 pub const REVISIONS: &str = "_manifests/revisions";
-pub const TAGS: &str = "_manifests/tags";
+pub(crate) const TAGS: &str = "_manifests/tags";
 
 /// The name of a repository, also of one with an invalid name.
 pub fn repository_name(repository: &StorePath) -> &str {

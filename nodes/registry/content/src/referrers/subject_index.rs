@@ -12,9 +12,9 @@ use futures::future::{BoxFuture, FutureExt as _};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
 use roadstead_garbage::DigestIds;
-use roadstead_oci::{Algorithm, Digest, Manifest, Name, References};
-use roadstead_repository::list_revisions;
-use roadstead_storage_driver::{StoreError, layout};
+use roadstead_oci::{Digest, Manifest, Name, References};
+use roadstead_repository::{list_revisions, revision_times};
+use roadstead_storage_driver::StoreError;
 use roadstead_util::{Reading, Refreshed};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -189,13 +189,8 @@ impl SubjectIndex {
     /// For each directory of revisions that exists, its time if that has settled.
     async fn directory_times(&self, name: &Name) -> Result<Vec<Option<SystemTime>>, StoreError> {
         let is_settled = |time: &SystemTime| time.elapsed().is_ok_and(|age| age > SETTLED_AFTER);
-        let mut times = Vec::new();
-        for algorithm in Algorithm::ALL {
-            let directory = layout::revisions(name).join(algorithm.as_str())?;
-            let stat = self.backend.store.stat_optional(&directory).await?;
-            times.extend(stat.map(|it| it.modified.filter(is_settled)));
-        }
-        Ok(times)
+        let times = revision_times(&*self.backend.store, name).await?;
+        Ok(times.into_iter().map(|it| it.filter(is_settled)).collect())
     }
 
     fn search(

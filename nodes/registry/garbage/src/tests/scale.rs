@@ -292,16 +292,8 @@ impl BulkReads for SimulatedStore {
         let names = self.names(&parts(path));
         self.counted(names.len());
         let leaf = |(name, held): (String, Option<String>)| {
-            let content = match (read, held) {
-                (ScanContent::Unless(_, guess), Some(held)) => {
-                    // As a bucket compares entity tags.
-                    let is_guessed = guess(&name).is_some_and(|guess| guess == held);
-                    self.reads
-                        .fetch_add(u64::from(!is_guessed), Ordering::Relaxed);
-                    Some(held.into())
-                }
-                _ => None,
-            };
+            // A bucket tells the content of links by their entity tags.
+            let content = read.limit().and(held).map(Bytes::from);
             let file = ScannedFile {
                 size: 1,
                 modified: Some(SystemTime::UNIX_EPOCH),
@@ -367,8 +359,7 @@ async fn a_mark_costs_listings_and_later_ones_nothing_else() {
             store.repositories * each + shards + 2 * (store.repositories / PAGE) + 9;
         assert!(listings <= most_listings, "{listings} of {most_listings}");
         let most_reads = match run {
-            // Each manifest and its tag.
-            1 => 2 * store.manifests(),
+            1 => store.manifests(),
             _ => 0,
         };
         assert_eq!(reads, most_reads, "in run {run}");
