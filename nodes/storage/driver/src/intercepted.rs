@@ -367,7 +367,7 @@ impl<I: Interceptor> BulkReads for Intercepted<I> {
         &self,
         directory: &StorePath,
         file: &str,
-        read: ScanContent<'_>,
+        read: ScanContent,
     ) -> Result<Vec<ScannedEntry>, StoreError> {
         let leaves = self.driver.scan(directory, file, read);
         let size = |leaves: &Vec<ScannedEntry>| {

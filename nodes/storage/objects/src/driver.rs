@@ -332,7 +332,7 @@ impl BulkReads for ObjectDriver {
         &self,
         directory: &StorePath,
         file: &str,
-        read: ScanContent<'_>,
+        read: ScanContent,
     ) -> Result<Vec<ScannedEntry>, StoreError> {
         self.read(scan::scan(self.service(), directory, file, read))
             .await

@@ -21,7 +21,7 @@ pub(crate) async fn scan(
     service: &dyn ObjectService,
     directory: &StorePath,
     file: &str,
-    read: ScanContent<'_>,
+    read: ScanContent,
 ) -> Result<Vec<ScannedEntry>, StoreError> {
     let mut scan = ObjectScan {
         file,

@@ -287,7 +287,7 @@ impl BulkReads for SimulatedStore {
         &self,
         path: &StorePath,
         _file: &str,
-        read: ScanContent<'_>,
+        read: ScanContent,
     ) -> Result<Vec<ScannedEntry>> {
         let names = self.names(&parts(path));
         self.counted(names.len());

@@ -15,12 +15,7 @@ pub(super) async fn of_directories(driver: &dyn Driver) {
     put(driver, "/l/file", b"x").await;
     put(driver, "/l/deeper/in/link/link", b"x").await;
     let directory = path("/l");
-    let guess = |name: &str| (name != "0007").then(|| "sixteen letters!".into());
-    for read in [
-        ScanContent::Nothing,
-        ScanContent::All(256),
-        ScanContent::Unless(256, &guess),
-    ] {
+    for read in [ScanContent::Nothing, ScanContent::All(256)] {
         let leaves = driver.scan(&directory, "in/link", read).await;
         let mut leaves = leaves.expect("a directory is scanned");
         leaves.sort_by(|one, other| one.name.cmp(&other.name));

@@ -70,7 +70,7 @@ pub trait BulkReads: FileStore {
         &self,
         directory: &StorePath,
         file: &str,
-        read: ScanContent<'_>,
+        read: ScanContent,
     ) -> Result<Vec<ScannedEntry>, StoreError>;
 }
 
@@ -87,25 +87,19 @@ pub(super) async fn each<'a, T, F: Future<Output = Result<T, StoreError>>>(
 }
 
 /// How much of each file [`BulkReads::scan`] reads.
-#[derive(Clone, Copy, derive_more::Debug)]
-pub enum ScanContent<'a> {
-    #[debug("Nothing")]
+#[derive(Clone, Copy, Debug)]
+pub enum ScanContent {
     Nothing,
-    /// Files up to so many bytes.
-    #[debug("All")]
+    /// Files up to so many bytes. A bucket's listing tells the content of most links without a read.
     All(usize),
-    /// The same, except where the store can tell without reading that the file has the content guessed from its directory's
-    /// name.
-    #[debug("Unless")]
-    Unless(usize, &'a (dyn Fn(&str) -> Option<Bytes> + Send + Sync)),
 }
 
-impl ScanContent<'_> {
+impl ScanContent {
     /// The size of the longest file that is read.
     pub fn limit(self) -> Option<usize> {
         match self {
             Self::Nothing => None,
-            Self::All(limit) | Self::Unless(limit, _) => Some(limit),
+            Self::All(limit) => Some(limit),
         }
     }
 }

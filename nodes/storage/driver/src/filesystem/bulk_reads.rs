@@ -96,7 +96,7 @@ impl BulkReads for FilesystemDriver {
         &self,
         directory: &StorePath,
         file: &str,
-        read: ScanContent<'_>,
+        read: ScanContent,
     ) -> Result<Vec<ScannedEntry>, StoreError> {
         let (path, file): (_, Arc<str>) = (directory.clone(), file.into());
         let limit = read.limit();

@@ -7,7 +7,7 @@ use crate::driver::{BulkReads, FileStore as _, ScanContent, ScannedEntry, Scanne
 use crate::{Optional as _, StoreError, StorePath};
 
 impl MemoryDriver {
-    async fn scanned(&self, path: String, read: ScanContent<'_>) -> Option<ScannedFile> {
+    async fn scanned(&self, path: String, read: ScanContent) -> Option<ScannedFile> {
         let path = path.parse().ok()?;
         let stat = self.stat(&path).await.ok().filter(|it| !it.is_directory)?;
         let content = match read.limit() {
@@ -44,7 +44,7 @@ impl BulkReads for MemoryDriver {
         &self,
         directory: &StorePath,
         file: &str,
-        read: ScanContent<'_>,
+        read: ScanContent,
     ) -> Result<Vec<ScannedEntry>, StoreError> {
         let (listed, mut entries) = (self.list(directory, None, usize::MAX).await, Vec::new());
         for entry in listed.optional()?.unwrap_or_default() {
