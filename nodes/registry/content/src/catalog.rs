@@ -32,15 +32,9 @@ const REPOSITORIES_AT_ONCE: usize = 16;
 
 /// The list of repositories: `/v2/_catalog`.
 #[derive(Debug)]
-pub struct Catalog {
-    backend: Backend,
-}
+pub struct Catalog(pub(crate) Backend);
 
 impl Catalog {
-    pub(crate) fn new(backend: Backend) -> Self {
-        Self { backend }
-    }
-
     /// At most `limit` repositories after `last` that pass the filter.
     pub async fn list(
         &self,
@@ -59,9 +53,9 @@ impl Catalog {
         limit: usize,
         shown: &dyn RepositoryFilter,
     ) -> Result<Page<Name>, RegistryError> {
-        let slot = self.backend.slots.long_list();
+        let slot = self.0.slots.long_list();
         let names = (namespace, last);
-        page(&*self.backend.store, names, limit, shown, &slot).await
+        page(&*self.0.store, names, limit, shown, &slot).await
     }
 }
 
@@ -154,7 +148,15 @@ pub trait RepositoryFilter: Send + Sync {
     fn has(&self, name: &Name) -> bool;
 
     /// Whether a repository whose name begins like this may pass.
-    fn may_have(&self, beginning: &str) -> bool;
+    fn may_have(&self, _beginning: &str) -> bool {
+        true
+    }
+}
+
+impl<F: Fn(&Name) -> bool + Send + Sync> RepositoryFilter for F {
+    fn has(&self, name: &Name) -> bool {
+        self(name)
+    }
 }
 
 struct CatalogWalk<'a> {

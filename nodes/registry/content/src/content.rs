@@ -59,7 +59,7 @@ impl Content {
             ),
             tags,
             referrers: Referrers(subjects),
-            catalog: Catalog::new(backend.clone()),
+            catalog: Catalog(backend.clone()),
             quotas,
             pulls: Arc::new(PullRecorder::for_retention(Arc::clone(store), config)),
             maintenance: Maintenance::new(backend.clone()),

@@ -66,5 +66,5 @@ pub use upload_token::UploadState;
 pub use uploads::session::{ResumePoint, UploadSession};
 pub use uploads::{AppendedChunk, BlobObserver, Chunk, Uploads};
 pub use usage::quotas::{Quotas, SpaceReservation};
-pub use usage::{QuotaStatus, UntaggedBytes, UntaggedReport, UsageCounter, UsageScope};
+pub use usage::{QuotaStatus, UntaggedBytes, UntaggedReport, UsageCounter};
 pub use usage_report::{ContentId, ContentSizes, QuotaRefusal, SpaceUsage, UsageReport};

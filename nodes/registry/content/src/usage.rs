@@ -5,6 +5,6 @@ mod counter;
 pub(crate) mod quotas;
 
 pub use breakdown::{UntaggedBytes, UntaggedReport};
-pub use counter::{UsageCounter, UsageScope};
+pub use counter::UsageCounter;
 pub use quotas::QuotaStatus;
 pub(crate) use quotas::Quotas;

@@ -6,7 +6,7 @@ use std::hash::BuildHasher;
 
 use bytes::Bytes;
 use futures::future::try_join_all;
-use roadstead_content::{Content, RepositoryNames, UsageScope};
+use roadstead_content::{Content, RepositoryNames};
 use roadstead_oci::{Algorithm, Child, Descriptor, Digest, Manifest, MediaType, Name, Tag};
 use roadstead_repository::{read_revisions, tag_names};
 use roadstead_storage_driver::layout;
@@ -35,10 +35,8 @@ pub async fn tag_referrers(
         Tracker::new(observer, 0, HashMap::new()),
     );
     let (mut names, mut batch) = (RepositoryNames::new(None, ""), OpenBatch::default());
-    while let Some(name) = Box::pin(names.next(store, &UsageScope::default())).await? {
-        if content.backend.mirrored.contains(&name) {
-            continue;
-        }
+    let is_own = |name: &Name| !content.backend.mirrored.contains(name);
+    while let Some(name) = Box::pin(names.next(store, &is_own)).await? {
         let manifests = read_revisions(store, &name)
             .await?
             .into_iter()

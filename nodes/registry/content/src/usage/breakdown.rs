@@ -61,7 +61,7 @@ impl UsageCounter {
         let reader = ImageReader::new(&self.store, &self.reader, mirrors);
         let (mut report, mut total) = (UntaggedReport::default(), KeptContent::default());
         let mut names = RepositoryNames::new(None, "");
-        while let Some(batch) = names.next_batch(&*self.store, &self.scope).await? {
+        while let Some(batch) = names.next_batch(&*self.store, self).await? {
             let read = try_join_all(batch.iter().map(|name| reader.read(name))).await?;
             for (name, images) in batch.into_iter().zip(read) {
                 let mut own = KeptContent::default();
@@ -85,7 +85,7 @@ impl UsageCounter {
     ) -> Result<Vec<(Name, UntaggedImage)>, RegistryError> {
         let reader = ImageReader::new(&self.store, &self.reader, mirrors);
         let (mut names, mut all) = (RepositoryNames::new(None, ""), Vec::new());
-        while let Some(batch) = names.next_batch(&*self.store, &self.scope).await? {
+        while let Some(batch) = names.next_batch(&*self.store, self).await? {
             let read = try_join_all(batch.iter().map(|name| reader.read(name))).await?;
             for (name, images) in batch.into_iter().zip(read) {
                 all.extend(images.untagged().into_iter().map(|it| (name.clone(), it)));

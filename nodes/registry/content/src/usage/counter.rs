@@ -29,27 +29,17 @@ type ManifestSizes = Arc<[(ContentId, u64)]>;
 pub struct UsageCounter {
     pub(super) store: Arc<dyn Driver>,
     pub(super) reader: ManifestReader,
-    pub(super) scope: UsageScope,
+    prefix: Option<Name>,
+    excluded: MirrorScope,
     /// The content of each manifest, itself included, if the store has all of it.
     known: Mutex<HashMap<ContentId, ManifestSizes>>,
     reads: Semaphore,
 }
 
-/// The repositories that are counted. By default, all.
-#[derive(Debug, Clone, Default)]
-pub struct UsageScope {
-    prefix: Option<Name>,
-    excluded: MirrorScope,
-}
-
-impl RepositoryFilter for UsageScope {
+impl RepositoryFilter for UsageCounter {
     fn has(&self, name: &Name) -> bool {
         let prefix = self.prefix.as_ref();
         prefix.is_none_or(|it| it == name || is_below(name, it)) && !self.excluded.contains(name)
-    }
-
-    fn may_have(&self, _beginning: &str) -> bool {
-        true
     }
 }
 
@@ -92,7 +82,8 @@ impl UsageCounter {
         Self {
             reader: ManifestReader::uncached(Arc::clone(&store)),
             store,
-            scope: UsageScope::default(),
+            prefix: None,
+            excluded: MirrorScope::default(),
             known: Mutex::default(),
             reads: Semaphore::new(MANIFESTS_AT_ONCE),
         }
@@ -101,21 +92,21 @@ impl UsageCounter {
     /// From now on, counts the repositories of this quota. Mirrors have limits of their own.
     #[must_use]
     pub fn for_quota(self, quota: &QuotaSettings, config: &Config) -> Self {
-        let scope = UsageScope {
+        Self {
             prefix: quota.prefix.clone(),
             excluded: mirror_scope(config),
-        };
-        Self { scope, ..self }
+            ..self
+        }
     }
 
     pub async fn count(&self) -> Result<UsageReport, RegistryError> {
-        let mut names = RepositoryNames::new(self.scope.prefix.clone(), "");
-        let mut first = self.scope.prefix.clone().filter(|it| self.scope.has(it));
+        let mut names = RepositoryNames::new(self.prefix.clone(), "");
+        let mut first = self.prefix.clone().filter(|it| self.has(it));
         let (mut report, mut total) = (UsageReport::default(), DistinctSum::default());
         // Names come in byte order, so the repositories of a namespace follow each other.
         let mut open: Vec<(Name, DistinctSum)> = Vec::new();
         while let Some(batch) = match first.take() {
-            None => names.next_batch(&*self.store, &self.scope).await?,
+            None => names.next_batch(&*self.store, self).await?,
             Some(first) => Some(vec![first]),
         } {
             let counts = try_join_all(batch.iter().map(|it| self.count_repository(it))).await?;

@@ -103,8 +103,7 @@ impl Quotas {
     }
 
     fn of(&self, name: &Name) -> Vec<&Quota> {
-        let all = self.0.iter();
-        all.filter(|it| it.counter.scope.has(name)).collect()
+        self.0.iter().filter(|it| it.counter.has(name)).collect()
     }
 
     pub async fn status(&self, wait: Duration) -> Vec<QuotaStatus> {

@@ -55,10 +55,6 @@ impl RepositoryFilter for RetentionPlanner {
     fn has(&self, name: &Name) -> bool {
         self.has_rules_for(name) && (self.is_shown)(name)
     }
-
-    fn may_have(&self, _beginning: &str) -> bool {
-        true
-    }
 }
 
 /// The tags of a repository.

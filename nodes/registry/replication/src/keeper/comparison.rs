@@ -8,8 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use futures::future::try_join_all;
 use futures::{StreamExt as _, stream};
-use roadstead_content::{RegistryError, RepositoryFilter, RepositoryNames, references};
-use roadstead_garbage::MirrorScope;
+use roadstead_content::{RegistryError, RepositoryNames, references};
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Algorithm, Digest, Name};
 use roadstead_repository::{TagEntry, read_revisions, read_tags};
@@ -40,27 +39,13 @@ struct Difference {
 /// A link with its digest and its time.
 type ListedLink = (Key, Option<Digest>, Option<SystemTime>);
 
-struct Unmirrored<'a>(&'a MirrorScope);
-
-impl RepositoryFilter for Unmirrored<'_> {
-    fn has(&self, name: &Name) -> bool {
-        !self.0.contains(name)
-    }
-
-    fn may_have(&self, _beginning: &str) -> bool {
-        true
-    }
-}
-
 impl Keeper {
     /// A repository that fails does not keep the others from being compared.
     pub(crate) async fn compare(&self) -> Result<(), RegistryError> {
         let backend = self.backend();
         let mut names = BTreeSet::from_iter(self.site.records.table().names());
-        let (mut listed, filter) = (
-            RepositoryNames::new(None, ""),
-            Unmirrored(&backend.mirrored),
-        );
+        let mut listed = RepositoryNames::new(None, "");
+        let filter = |name: &Name| !backend.mirrored.contains(name);
         while let Some(name) = listed.next(&*backend.store, &filter).await? {
             names.insert(name);
         }

@@ -149,7 +149,7 @@ impl TagTimes {
     }
 
     /// All tags as they are now, in no order.
-    pub(super) async fn scan(&self, name: &Name) -> Result<Vec<ListedTag>, RegistryError> {
+    async fn scan(&self, name: &Name) -> Result<Vec<ListedTag>, RegistryError> {
         let entries = read_tags(&*self.content.backend.store, name).await?;
         let records = self.records().await;
         let tags = entries.into_iter().filter_map(|entry| {
