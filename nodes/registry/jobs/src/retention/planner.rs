@@ -14,7 +14,7 @@ use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_replication::{OriginalPush, Records};
 use roadstead_repository::{
-    ManifestKey, ManifestUse, MirrorScope, PullTimes, StoreCopy, TagEntry, read_tags, store_time,
+    ManifestKey, ManifestUse, MirrorScope, PullTimes, StoreCopy, read_tags, store_time,
 };
 use roadstead_storage_driver::{Driver, StorePath};
 use roadstead_tag_rules::{
@@ -203,11 +203,6 @@ impl RetentionPlanner {
     }
 }
 
-/// Tags with an invalid name or a torn link are left alone.
-fn tagged_image(tag: TagEntry) -> Option<TaggedImage> {
-    Some(TaggedImage::new(tag.tag()?, tag.target?, tag.modified))
-}
-
 /// Gives replicated tags the times of their first pushes. A signature keeps that of its file: its image may be on its way.
 fn date_replicated(records: &Records, name: &Name, images: &mut [TaggedImage]) {
     for image in images {
@@ -246,7 +241,9 @@ impl RepositoryWalk {
     pub(super) async fn decide(&self, name: Name) -> Result<RepositoryDecisions, RegistryError> {
         let RetentionPlanner { store, scope, .. } = &self.planner;
         let tags = read_tags(&**store, &name).await?.into_iter();
-        let mut images: Vec<TaggedImage> = tags.filter_map(tagged_image).collect();
+        // Tags with an invalid name or a torn link are left alone.
+        let tags = tags.filter_map(|it| Some(TaggedImage::new(it.tag()?, it.target?, it.modified)));
+        let mut images: Vec<TaggedImage> = tags.collect();
         images.sort_unstable_by(|one, other| one.tag.cmp(&other.tag));
         let now = self.pulls.time.now + self.pulls.read.elapsed();
         let obsolete_records = apply_restorations(&**store, &name, &mut images, now.into()).await?;
