@@ -30,7 +30,7 @@ const ALLOWED: &str = "
     s3: config http-client objects pem storage-driver
     clouds: config http-client objects pem storage-driver
     redirects: config http-client pem storage-driver
-    cache: config oci
+    cache: config oci telemetry
     auth: config http-client oci pem
     events: config http-client oci storage-driver
     repository: machine oci storage-driver

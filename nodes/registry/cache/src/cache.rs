@@ -6,13 +6,13 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use roadstead_oci::{Digest, Name};
+use roadstead_telemetry::metrics::{CacheBackend, CacheEvent, Metrics};
 use tokio::time::Instant;
 
 use crate::change::{Dropped, Listeners};
 use crate::content::{CacheKey, CachedDescriptor, ContentKind, TypedManifest};
 use crate::generation::{GenerationSource, RedisGeneration};
 use crate::memory::{MemoryTier, Stats, Ticket};
-use crate::observer::{CacheObservation, CacheObserver, CacheTier, LookupResult};
 use crate::options::{CacheOptions, TrustedWhile};
 use crate::redis::{RedisEntry, RedisTier};
 use leases::Leases;
@@ -30,18 +30,18 @@ struct CacheTiers {
     /// A further condition, set later.
     trusted_while_also: OnceLock<TrustedWhile>,
     has_descriptors: bool,
-    observer: CacheObserver,
+    metrics: Option<Metrics>,
     leases: Option<Leases>,
     listeners: Listeners,
 }
 
 impl Cache {
     /// Waits a moment for Redis, if it is configured, and goes on without it.
-    pub async fn build(options: CacheOptions, observer: CacheObserver) -> Self {
+    pub async fn build(options: CacheOptions, metrics: Option<Metrics>) -> Self {
         let generation = Arc::new(RedisGeneration::new(options.generation));
         let redis = match options.redis {
             Some(redis) => {
-                let redis = RedisTier::build(redis, Arc::clone(&generation), observer.clone());
+                let redis = RedisTier::build(redis, Arc::clone(&generation), metrics.clone());
                 Some(Arc::new(redis.await))
             }
             None => None,
@@ -54,7 +54,7 @@ impl Cache {
             generation,
             trusted_while: options.trusted_while,
             trusted_while_also: OnceLock::new(),
-            observer,
+            metrics,
             leases: options.leases.map(Leases::new),
             listeners: Listeners::default(),
         }))
@@ -62,7 +62,6 @@ impl Cache {
 
     /// A cache of manifests' bytes alone, with this limit.
     pub fn of_manifests(bytes: usize) -> Self {
-        let observer = CacheObserver::default();
         let generation = RedisGeneration::new(GenerationSource::Random);
         Self(Arc::new(CacheTiers {
             memory: Arc::new(MemoryTier::new(None, bytes)),
@@ -71,7 +70,7 @@ impl Cache {
             trusted_while: TrustedWhile::default(),
             trusted_while_also: OnceLock::new(),
             has_descriptors: false,
-            observer,
+            metrics: None,
             leases: None,
             listeners: Listeners::default(),
         }))
@@ -109,7 +108,7 @@ impl Cache {
         let CacheTiers {
             memory,
             redis,
-            observer,
+            metrics,
             ..
         } = &*self.0;
         if !self.0.has_descriptors || !self.0.is_trusted() {
@@ -117,28 +116,28 @@ impl Cache {
         }
         let began = Instant::now();
         let known = memory.get(key);
-        let operation = CacheObservation::Operation(CacheTier::Memory, "Stat", began.elapsed());
-        observer.notify(operation);
-        if known.is_some() {
-            observer.notify(CacheObservation::Lookup(LookupResult::Hit));
-            return known;
+        if let Some(metrics) = metrics {
+            metrics.observe_cache_operation(CacheBackend::Memory, "Stat", began.elapsed());
         }
         let (found, result) = match redis {
+            _ if known.is_some() => (known, CacheEvent::Hit),
             Some(redis) if key.kind == ContentKind::Blob => match redis.find(key).await {
                 // Unless it was removed since the ticket.
                 RedisEntry::Exists(descriptor)
                     if self.0.is_trusted() && memory.insert(ticket, key, &descriptor) =>
                 {
-                    (Some(descriptor), LookupResult::Hit)
+                    (Some(descriptor), CacheEvent::Hit)
                 }
-                RedisEntry::Failed => (None, LookupResult::Error),
+                RedisEntry::Failed => (None, CacheEvent::Error),
                 RedisEntry::Exists(_) | RedisEntry::Described(_) | RedisEntry::Missing => {
-                    (None, LookupResult::Miss)
+                    (None, CacheEvent::Miss)
                 }
             },
-            _ => (None, LookupResult::Miss),
+            _ => (None, CacheEvent::Miss),
         };
-        observer.notify(CacheObservation::Lookup(result));
+        if let Some(metrics) = metrics {
+            metrics.cache_requested(result);
+        }
         found
     }
 

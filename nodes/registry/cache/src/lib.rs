@@ -9,7 +9,6 @@ mod change;
 mod content;
 mod generation;
 mod memory;
-mod observer;
 mod options;
 mod redis;
 
@@ -19,7 +18,6 @@ pub use change::{Dropped, TagChange};
 pub use content::{CacheKey, CachedDescriptor, ContentKind, TypedManifest};
 pub use generation::GenerationSource;
 pub use memory::{Stats, Ticket};
-pub use observer::{CacheObservation, CacheObserver, CacheTier, LookupResult};
 pub use options::{
     CacheOptions, Descriptors, LeaseOptions, RedisOptions, RedisTimeLimits, TlsPem, TrustedWhile,
 };

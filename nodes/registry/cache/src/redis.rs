@@ -14,6 +14,7 @@ mod trial;
 use std::sync::Arc;
 
 use roadstead_config::RedisServers;
+use roadstead_telemetry::metrics::{CacheBackend, Metrics};
 use tokio::sync::{Mutex, MutexGuard, Semaphore};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
@@ -21,7 +22,6 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::content::{CacheKey, CachedDescriptor};
 use crate::generation::RedisGeneration;
 use crate::memory::{MemoryTier, Ticket, group};
-use crate::observer::{CacheObservation, CacheObserver, CacheTier};
 use crate::options::{RedisOptions, RedisTimeLimits};
 use link::{RedisFault, RedisLink};
 pub use trial::RedisTrial;
@@ -39,7 +39,7 @@ pub(crate) struct RedisTier {
     timeouts: RedisTimeLimits,
     locks: Box<[Mutex<()>]>,
     insertions: Arc<Semaphore>,
-    observer: CacheObserver,
+    metrics: Option<Metrics>,
     _keeper: AbortOnDropHandle<()>,
 }
 
@@ -60,11 +60,11 @@ impl RedisTier {
     pub(crate) async fn build(
         options: RedisOptions,
         generation: Arc<RedisGeneration>,
-        observer: CacheObserver,
+        metrics: Option<Metrics>,
     ) -> Self {
         let timeouts = options.timeouts;
         let is_cluster = matches!(options.settings.servers, RedisServers::Cluster(_));
-        let link = Arc::new(RedisLink::new(timeouts, observer.clone(), is_cluster));
+        let link = Arc::new(RedisLink::new(timeouts, metrics.clone(), is_cluster));
         let keeper = keeper::start(options, Arc::clone(&link), Arc::clone(&generation)).await;
         Self {
             link,
@@ -72,7 +72,7 @@ impl RedisTier {
             timeouts,
             locks: (0..LOCKS).map(|_| Mutex::new(())).collect(),
             insertions: Arc::new(Semaphore::new(INSERTIONS)),
-            observer,
+            metrics,
             _keeper: keeper,
         }
     }
@@ -177,10 +177,8 @@ impl RedisTier {
     }
 
     fn notify_operation(&self, operation: &'static str, began: Instant) {
-        self.observer.notify(CacheObservation::Operation(
-            CacheTier::Redis,
-            operation,
-            began.elapsed(),
-        ));
+        if let Some(metrics) = &self.metrics {
+            metrics.observe_cache_operation(CacheBackend::Redis, operation, began.elapsed());
+        }
     }
 }

@@ -2,13 +2,12 @@
 
 use anyhow::Result;
 use roadstead_cache::{
-    Cache, CacheObservation, CacheObserver, CacheOptions, CacheTier, Descriptors, GenerationSource,
-    LeaseOptions, LookupResult, TrustedWhile,
+    Cache, CacheOptions, Descriptors, GenerationSource, LeaseOptions, TrustedWhile,
 };
 use roadstead_config::{CacheKind, Config, DriverKind};
 use roadstead_metadata_client::{TAG_LEASE, boot_clock};
 use roadstead_storage_driver::claim::ClaimLease;
-use roadstead_telemetry::metrics::{CacheBackend, CacheEvent, Metrics};
+use roadstead_telemetry::metrics::Metrics;
 use roadstead_telemetry::startup;
 
 use crate::serve::ServerRole;
@@ -46,7 +45,7 @@ pub(crate) async fn build(
         Some(CacheKind::Redis) => startup::descriptor_cache("redis"),
         None => {}
     }
-    Ok(Cache::build(options, observer(metrics)).await)
+    Ok(Cache::build(options, Some(metrics)).await)
 }
 
 fn options(config: &Config) -> Result<CacheOptions> {
@@ -68,23 +67,5 @@ fn options(config: &Config) -> Result<CacheOptions> {
                 .transpose()?,
             ..default
         },
-    })
-}
-
-fn observer(metrics: Metrics) -> CacheObserver {
-    CacheObserver::new(move |observation| match observation {
-        CacheObservation::Lookup(answer) => metrics.cache_requested(match answer {
-            LookupResult::Hit => CacheEvent::Hit,
-            LookupResult::Miss => CacheEvent::Miss,
-            LookupResult::Error => CacheEvent::Error,
-        }),
-        CacheObservation::Operation(tier, operation, took) => {
-            let cache = match tier {
-                CacheTier::Memory => CacheBackend::Memory,
-                CacheTier::Redis => CacheBackend::Redis,
-            };
-            metrics.observe_cache_operation(cache, operation, took);
-        }
-        CacheObservation::Redis { up } => metrics.cache_redis_up(up),
     })
 }

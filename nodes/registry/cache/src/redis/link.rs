@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use redis::{Cmd, ErrorKind, RedisError, RedisResult, ServerErrorKind, Value};
+use roadstead_telemetry::metrics::Metrics;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use super::connect::RedisConnection;
-use crate::observer::{CacheObservation, CacheObserver};
 use crate::options::RedisTimeLimits;
 
 /// Time-outs in a row that open the circuit breaker.
@@ -42,7 +42,7 @@ pub(crate) struct RedisLink {
     proves_existence: AtomicBool,
     pub(super) lost: Notify,
     timeouts: RedisTimeLimits,
-    observer: CacheObserver,
+    metrics: Option<Metrics>,
 }
 
 #[derive(Clone)]
@@ -57,7 +57,7 @@ struct LiveConnection {
 impl RedisLink {
     pub(crate) fn new(
         timeouts: RedisTimeLimits,
-        observer: CacheObserver,
+        metrics: Option<Metrics>,
         is_cluster: bool,
     ) -> Self {
         Self {
@@ -66,7 +66,7 @@ impl RedisLink {
             proves_existence: AtomicBool::new(!is_cluster),
             lost: Notify::new(),
             timeouts,
-            observer,
+            metrics,
         }
     }
 
@@ -91,7 +91,9 @@ impl RedisLink {
             number,
             has_logged_refusal: false,
         });
-        self.observer.notify(CacheObservation::Redis { up: true });
+        if let Some(metrics) = &self.metrics {
+            metrics.cache_redis_up(true);
+        }
     }
 
     /// Runs commands in order on one connection.
@@ -150,7 +152,9 @@ impl RedisLink {
         *live = None;
         drop(live);
         tracing::warn!(%reason, "redis failed: continuing without it");
-        self.observer.notify(CacheObservation::Redis { up: false });
+        if let Some(metrics) = &self.metrics {
+            metrics.cache_redis_up(false);
+        }
         self.lost.notify_one();
     }
 

@@ -6,7 +6,6 @@ use roadstead_config::RedisServers;
 use super::connect::{self, RedisConnection};
 use super::keeper;
 use super::link::RedisLink;
-use crate::observer::CacheObserver;
 use crate::options::RedisOptions;
 
 /// Each command of [`keys`](super::keys), with the arguments after its key. The first shows that the key can be removed.
@@ -39,11 +38,7 @@ impl RedisTrial {
 
     /// Connects, logs in, and checks the kind of the server.
     pub async fn connect(mut options: RedisOptions) -> Result<Self, String> {
-        let link = RedisLink::new(
-            options.timeouts,
-            CacheObserver::new(|_unobserved| {}),
-            false,
-        );
+        let link = RedisLink::new(options.timeouts, None, false);
         let connected = Box::pin(keeper::connect_checked(&mut options, &link)).await;
         connected.map(Self).map_err(|error| error.to_string())
     }

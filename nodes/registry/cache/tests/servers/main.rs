@@ -11,8 +11,8 @@ mod server;
 use std::time::Duration;
 
 use roadstead_cache::{
-    Cache, CacheKey, CacheObserver, CacheOptions, CachedDescriptor, Descriptors, GenerationSource,
-    RedisOptions, RedisTimeLimits,
+    Cache, CacheKey, CacheOptions, CachedDescriptor, Descriptors, GenerationSource, RedisOptions,
+    RedisTimeLimits,
 };
 use roadstead_config::{HostPort, RedisServers, RedisSettings};
 use roadstead_oci::{Algorithm, Digest};
@@ -64,7 +64,7 @@ async fn cache(redis: RedisOptions, generation: GenerationSource) -> Cache {
         generation,
         ..CacheOptions::default()
     };
-    Cache::build(options, CacheObserver::default()).await
+    Cache::build(options, None).await
 }
 
 /// One of several processes that share a generation.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use roadstead_cache::{Cache, CacheObserver, CacheOptions, Descriptors};
+use roadstead_cache::{Cache, CacheOptions, Descriptors};
 use roadstead_config::Config;
 use roadstead_metadata_client::{LocalMetadata, LogLocation};
 use roadstead_oci::{Algorithm, Digest, Name, Reference};
@@ -37,7 +37,7 @@ impl Fixture {
         let metadata = Arc::new(LocalMetadata::open(LogLocation::Memory, system_clock()).unwrap());
         let mut config = Config::default();
         config.storage.delete_enabled = true;
-        let cache = Cache::build(options, CacheObserver::default()).await;
+        let cache = Cache::build(options, None).await;
         Self {
             registry: Content::new(
                 Backend::open(driver, metadata, config, cache)

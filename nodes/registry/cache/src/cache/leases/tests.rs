@@ -6,7 +6,7 @@ use roadstead_oci::Algorithm;
 use tokio::time::{Instant, sleep};
 
 use super::*;
-use crate::{CacheObserver, CacheOptions, TrustedWhile};
+use crate::{CacheOptions, TrustedWhile};
 
 const LEASE: Duration = Duration::from_millis(900);
 
@@ -33,7 +33,7 @@ impl Fixture {
         });
         let options = CacheOptions { leases, ..options };
         Self {
-            cache: Cache::build(options, CacheObserver::default()).await,
+            cache: Cache::build(options, None).await,
             name: "app".parse().unwrap(),
             tag: "v1".parse().unwrap(),
             stored: Mutex::new(Some(digest("old"))),

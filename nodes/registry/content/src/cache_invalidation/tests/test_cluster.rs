@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use roadstead_cache::{Cache, CacheObserver, CacheOptions, Descriptors};
+use roadstead_cache::{Cache, CacheOptions, Descriptors};
 use roadstead_config::Config;
 use roadstead_http_server::body::Body;
 use roadstead_metadata_client::{
@@ -73,7 +73,7 @@ impl TestCluster {
             descriptors: Some(Descriptors::default()),
             ..CacheOptions::default()
         };
-        let cache = Cache::build(cache, CacheObserver::default()).await;
+        let cache = Cache::build(cache, None).await;
         let backend = Backend::open(Arc::clone(&self.store), metadata(), config, cache);
         let backend = backend.await.unwrap();
         let clock = Arc::new(AtomicU64::new(100));

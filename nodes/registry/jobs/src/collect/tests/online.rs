@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use roadstead_cache::{Cache, CacheObserver, CacheOptions, Descriptors};
+use roadstead_cache::{Cache, CacheOptions, Descriptors};
 use roadstead_config::{Config, GcSettings};
 use roadstead_content::{
     Backend, Cause, Content, ManifestPush, Origin, RegistryError, blob_objects,
@@ -48,7 +48,7 @@ impl TestRegistry {
             descriptors: Some(Descriptors::default()),
             ..CacheOptions::default()
         };
-        let cache = Cache::build(options, CacheObserver::default()).await;
+        let cache = Cache::build(options, None).await;
         let backend = Backend::open(Arc::new(MemoryDriver::new()), service, config, cache);
         let registry = Content::new(backend.await.unwrap());
         registry.backend.collection.begin_alone().await.unwrap();
