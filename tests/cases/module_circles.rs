@@ -1,4 +1,4 @@
-//! The top-level modules of each of the registry's crates form no circles. A module's children count as that module.
+//! The top-level modules of `config` and of the registry's crates form no circles. A module's children count as that module.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -123,10 +123,11 @@ fn circles(mut uses: Uses) -> Uses {
 }
 
 #[test]
-fn the_modules_of_the_registry_form_no_circles() {
+fn the_modules_of_the_registry_and_the_configuration_form_no_circles() {
     let registry = Path::new(env!("CARGO_MANIFEST_DIR")).join("../nodes/registry");
     let mut found = Vec::new();
-    for folder in entries(&registry).iter().filter(|it| it.is_dir()) {
+    let folders = [entries(&registry), vec![registry.join("../config")]].concat();
+    for folder in folders.iter().filter(|it| it.is_dir()) {
         let circles = circles(uses(&folder.join("src")));
         if !circles.is_empty() {
             found.push(format!(

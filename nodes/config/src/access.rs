@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use crate::auth::{self, AuthSettings, Jwks};
-use crate::node::ConfigNode;
 use crate::oidc::{IssuerConnection, OIDC_PREFIX};
 use crate::patterns;
 use crate::reader::SettingReader;
+use crate::reader::texts;
 use crate::scalar::{self, InvalidValue};
 use crate::suggest;
 use crate::url;
@@ -332,18 +332,6 @@ fn group(text: &str, known: &BTreeMap<String, Vec<String>>) -> Result<String, In
     }
     let meant = suggest::nearest(text, known.keys().map(String::as_str)).map(str::to_owned);
     Err(InvalidValue::new("is not a group in access.groups").suggest(meant))
-}
-
-/// The texts of a list. An empty text is a mistake: without it the rule would mean something else.
-pub(crate) fn texts<T>(
-    reader: &mut SettingReader<'_>,
-    key: &str,
-    parse: impl Fn(&str) -> Result<T, InvalidValue>,
-) -> Vec<T> {
-    if reader.items(key).iter().any(ConfigNode::is_blank) {
-        reader.mistake(key, "has an empty item");
-    }
-    reader.list(key, parse)
 }
 
 #[cfg(test)]

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use crate::reader::SettingReader;
+use crate::reader::root_prefix;
 use crate::scalar::{self, InvalidValue};
 use crate::secret::Secret;
-use crate::storage;
 
 /// As in the CNCF registry.
 const REALM: &str = "core.windows.net";
@@ -84,7 +84,7 @@ impl AzureSettings {
         let container = azure.required("container", CONTAINER, scalar::text);
         let realm = azure.text("realm");
         let url = azure.read("serviceurl", given_url);
-        let root = storage::root_prefix(azure);
+        let root = root_prefix(azure);
         let skip_verify = azure.read("skipverify", scalar::driver_boolean);
         let retries = azure.read("max_retries", |text| match scalar::integer(text)? {
             0 => Ok(RETRIES),

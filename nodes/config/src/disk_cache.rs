@@ -6,7 +6,6 @@ use std::time::Duration;
 use crate::patterns;
 use crate::reader::SettingReader;
 use crate::scalar::{self, InvalidValue};
-use crate::storage::DriverKind;
 
 /// A smaller cache has no room beside its own records, and its size probably lacks a unit.
 const SMALLEST: u64 = 1_000_000;
@@ -27,7 +26,7 @@ pub struct DiskCacheSettings {
 }
 
 impl DiskCacheSettings {
-    pub(crate) fn read(reader: &mut SettingReader<'_>, driver: &DriverKind) -> Option<Self> {
+    pub(crate) fn read(reader: &mut SettingReader<'_>, is_local: bool) -> Option<Self> {
         let disk = &mut reader.below("storage.cache.disk");
         let stale = disk.period_or("stale", STALE);
         let pinned = disk.list("pinned", scalar::text);
@@ -37,7 +36,7 @@ impl DiskCacheSettings {
         }
         let dir = disk.required_path("dir", "write a directory, as in /var/cache/roadstead");
         let max_size = disk.required("maxsize", "write the cache's size, as in 50GB", max_size);
-        if matches!(driver, DriverKind::Filesystem { .. } | DriverKind::InMemory) {
+        if is_local {
             let text = "has no effect: the disk cache is for the drivers s3, azure and gcs";
             disk.warning("", text);
             return None;

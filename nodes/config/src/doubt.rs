@@ -1,24 +1,14 @@
 //! Doubtful settings of the sections that remove content, or protect it from removal.
 //!
 //! Ignoring such a setting could remove more than the operator meant, and refusing it would keep a registry from
-//! starting after an upgrade. So the configuration is usable, and the section removes nothing. `guards` finds those of `access`,
-//! and `protections` a login or TLS that is not in force.
-
-mod guards;
-mod keys;
-pub(crate) mod protections;
+//! starting after an upgrade. So the configuration is usable, and the section removes nothing. The module `checks` finds them.
 
 use std::collections::HashSet;
 use std::fmt;
 
 use roadstead_oci::Name;
 
-use crate::Config;
 use crate::mistake::Mistake;
-use crate::retention::RetentionSettings;
-
-pub(crate) use guards::settle_guards;
-pub(crate) use keys::{empty_keys, ignored_sections, repeated_key, unknown_key, unknown_variable};
 
 /// Settings in one refusal. `roadstead check` lists all.
 const NAMED: usize = 10;
@@ -39,7 +29,7 @@ pub(crate) enum StrictSection {
 }
 
 impl StrictSection {
-    const DELETING: [Self; 6] = [
+    pub(crate) const DELETING: [Self; 6] = [
         Self::Retention,
         Self::Immutable,
         Self::Gc,
@@ -48,7 +38,7 @@ impl StrictSection {
         Self::Mirrors,
     ];
 
-    fn key(self) -> &'static str {
+    pub(crate) fn key(self) -> &'static str {
         match self {
             Self::Retention => "retention",
             Self::Immutable => "immutable",
@@ -71,7 +61,7 @@ impl StrictSection {
 }
 
 /// Whether a key is this one, or below it.
-fn is_within(key: &str, outer: &str) -> bool {
+pub(crate) fn is_within(key: &str, outer: &str) -> bool {
     let rest = key.strip_prefix(outer);
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
 }
@@ -137,6 +127,21 @@ impl fmt::Display for Doubt {
 pub struct Doubts(Vec<Doubt>);
 
 impl Doubts {
+    /// Keeps each setting once, with the mirror that it concerns.
+    pub(crate) fn new(mut doubts: Vec<Doubt>, has_proxy: bool, mirrors: &[Name]) -> Self {
+        let mut seen = HashSet::new();
+        doubts.retain(|it| seen.insert((it.section, it.mistake.key.clone())));
+        // Templates write `proxy` with empty values where no cache is wanted.
+        doubts.retain(|it| has_proxy || !is_within(&it.mistake.key, "proxy"));
+        for doubt in &mut doubts {
+            let names = mirrors.iter();
+            let names =
+                names.filter(|name| is_within(&doubt.mistake.key, &format!("mirrors.{name}")));
+            doubt.mirror = names.max_by_key(|name| name.as_str().len()).cloned();
+        }
+        Self(doubts)
+    }
+
     /// In the order in which they were found.
     pub fn all(&self) -> &[Doubt] {
         &self.0
@@ -220,44 +225,9 @@ impl Doubts {
         })
     }
 
-    fn has(&self, section: StrictSection) -> bool {
+    pub(crate) fn has(&self, section: StrictSection) -> bool {
         self.0.iter().any(|it| it.section == section)
     }
-}
-
-/// Records the doubts, and changes their sections so that they remove nothing.
-pub(crate) fn switch_off(config: &mut Config, mut doubts: Vec<Doubt>) {
-    let mut seen = HashSet::new();
-    doubts.retain(|it| seen.insert((it.section, it.mistake.key.clone())));
-    // Templates write `proxy` with empty values where no cache is wanted.
-    doubts.retain(|it| config.proxy.is_some() || !is_within(&it.mistake.key, "proxy"));
-    for doubt in &mut doubts {
-        let names = config.mirrors.iter().filter_map(|it| it.prefix.as_ref());
-        let names = names.filter(|name| is_within(&doubt.mistake.key, &format!("mirrors.{name}")));
-        doubt.mirror = names.max_by_key(|name| name.as_str().len()).cloned();
-    }
-    let doubts = Doubts(doubts);
-    if doubts.has(StrictSection::Retention)
-        || doubts.has(StrictSection::Immutable) && config.retention.is_some()
-    {
-        config.retention = Some(RetentionSettings::keeping_all(config.retention.take()));
-    }
-    if doubts.has(StrictSection::Gc) {
-        config.gc.interval = None;
-    }
-    if doubts.has(StrictSection::UploadPurging) {
-        config.storage.upload_purging.enabled = false;
-    }
-    for mirror in config.proxy.iter_mut().chain(&mut config.mirrors) {
-        let is_doubtful = match &mirror.prefix {
-            Some(prefix) => doubts.eviction(prefix).is_some(),
-            None => doubts.has(StrictSection::Proxy),
-        };
-        if is_doubtful {
-            (mirror.ttl, mirror.max_size) = (None, None);
-        }
-    }
-    config.doubts = doubts;
 }
 
 #[cfg(test)]

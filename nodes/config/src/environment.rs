@@ -12,8 +12,9 @@ mod value;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use crate::doubt::{self, protections};
-use crate::mistake::{Findings, Mistake, Mistakes, ValueOrigin, Warning};
+use crate::checks::{self, protections};
+use crate::findings::Findings;
+use crate::mistake::{Mistake, Mistakes, ValueOrigin, Warning};
 use crate::node::{ConfigNode, MAX_DEPTH, NodeValue};
 use crate::schema::{self, PathStep, UnknownPath, UnknownPathReason};
 use crate::secret::Secret;
@@ -269,7 +270,7 @@ fn overlay(
     set(root, &target.steps, value, &origin)
         .map_err(|reason| Mistake::of_variable(variable, reason))?;
     if target.steps.len() == 1 {
-        schema::expand_single_words(root);
+        checks::expand_single_words(root);
     }
     Ok(())
 }
@@ -294,7 +295,7 @@ fn report_unknown(
         }
         UnknownPathReason::Unknown(_) | UnknownPathReason::UnknownKind(..) => {
             let guesses = (nearest(&unknown.reason), meant.as_deref());
-            doubt::unknown_variable(variable, (key, unknown.at), guesses, findings);
+            checks::unknown_variable(variable, (key, unknown.at), guesses, findings);
             findings.warnings.push(Warning::UnknownVariable {
                 variable: variable.to_owned(),
                 suggestion: meant,

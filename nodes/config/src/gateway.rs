@@ -1,11 +1,11 @@
 //! `gateway`: the proxy in front of the nodes. Roadstead's own.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::address::HostPort;
 use crate::reader::SettingReader;
 use crate::scalar;
+use crate::tls::CertificateFiles;
 use crate::tls::TlsSettings;
 
 mod upstream;
@@ -51,15 +51,6 @@ pub struct GatewaySettings {
     /// `refuseancient`: refuse Docker before 1.6 and bare Go programs, as many nginx configurations do. Default:
     /// false.
     pub refuse_ancient: bool,
-}
-
-/// The files of a certificate and its key.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CertificateFiles {
-    /// `certificate`: the chain in PEM, leaf first.
-    pub certificate: PathBuf,
-    /// `key`: the private key in PEM.
-    pub key: PathBuf,
 }
 
 /// Settings under `gateway.proxyprotocol`.

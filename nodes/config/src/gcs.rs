@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use crate::reader::SettingReader;
+use crate::reader::root_prefix;
 use crate::scalar::{self, InvalidValue};
 use crate::secret::Secret;
-use crate::storage;
 
 /// Google accepts uploads in multiples of this size.
 const PIECE: u64 = 256 << 10;
@@ -66,7 +66,7 @@ impl GcsSettings {
     fn read_for(bucket: String, gcs: &mut SettingReader<'_>) -> Self {
         Self {
             bucket,
-            root: storage::root_prefix(gcs),
+            root: root_prefix(gcs),
             chunk: gcs.read_or("chunksize", chunk, CHUNK),
             at_once: LEAST_AT_ONCE.max(gcs.read_or("maxconcurrency", scalar::count, AT_ONCE)),
             user_agent: gcs.read("useragent", crate::headers::header_value),

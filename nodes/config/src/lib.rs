@@ -10,11 +10,13 @@
 mod access;
 mod auth;
 mod azure;
+mod checks;
 mod cluster;
 mod config_path;
 mod disk_cache;
 mod doubt;
 mod environment;
+mod findings;
 mod gateway;
 mod gc;
 mod gcs;
@@ -66,9 +68,8 @@ pub use environment::{
     systemd_variables, trace_collector,
 };
 pub use gateway::{
-    CertificateFiles, ExpectedStatus, GatewayHealth, GatewayLimits, GatewayRetries,
-    GatewaySettings, GatewayTimeouts, GatewayUpstream, ProxyProtocol, ProxyProtocolVersion,
-    UpstreamTls,
+    ExpectedStatus, GatewayHealth, GatewayLimits, GatewayRetries, GatewaySettings, GatewayTimeouts,
+    GatewayUpstream, ProxyProtocol, ProxyProtocolVersion, UpstreamTls,
 };
 pub use gc::GcSettings;
 pub use gcs::{GcsCredentials, GcsSettings};
@@ -99,7 +100,8 @@ pub use schema::{Sensitivity, Setting, is_file_content, settings};
 pub use secret::Secret;
 pub use storage::{CacheKind, DriverKind, StorageSettings, UploadPurging};
 pub use tls::{
-    CertificateSource, CipherSuite, ClientAuth, ClientCertificates, TlsSettings, TlsVersion,
+    CertificateFiles, CertificateSource, CipherSuite, ClientAuth, ClientCertificates, TlsSettings,
+    TlsVersion,
 };
 pub use trusted_proxies::{ProbeMode, ProbeSettings, TrustedProxies};
 pub use ui::UiSettings;
@@ -109,7 +111,8 @@ pub use validation::{
 };
 pub use verify::VerifySettings;
 
-use mistake::Findings;
+use doubt::StrictSection;
+use findings::Findings;
 use node::{ConfigNode, NodeValue};
 use reader::SettingReader;
 
@@ -263,10 +266,10 @@ impl Config {
         if let Some(line) = document.ignored_from {
             let warning = "a second document starts here; only the first is read";
             findings.warning("configuration", &ValueOrigin::Line(line), warning);
-            doubt::ignored_sections(text, line, &mut findings);
+            checks::ignored_sections(text, line, &mut findings);
         }
         for repeated in &document.repeated {
-            doubt::repeated_key(
+            checks::repeated_key(
                 repeated.key.trim_start_matches('.'),
                 repeated,
                 &mut findings,
@@ -318,19 +321,24 @@ impl Config {
         root: Option<PathBuf>,
         mut findings: Findings,
     ) -> (Self, Findings) {
-        schema::expand_single_words(&mut tree);
+        checks::expand_single_words(&mut tree);
         schema::complete_lists(&mut tree);
-        doubt::protections::written("", &tree, &mut findings);
+        checks::protections::written("", &tree, &mut findings);
         environment::apply(&mut tree, env, &mut findings);
         schema::complete_lists(&mut tree);
-        schema::check(&tree, &mut findings);
-        doubt::empty_keys(&tree, &mut findings);
+        checks::check(&tree, &mut findings);
+        checks::empty_keys(&tree, &mut findings);
         let reader = &mut SettingReader::new(&tree, &mut findings);
         let mut config = Self::read(reader, root);
-        config.replication = ReplicationSettings::read(reader, &config);
+        let others = replication::OtherSections {
+            is_proxy: config.proxy.is_some(),
+            host: config.http.host.as_deref(),
+            mirrors: &config.mirrors,
+        };
+        config.replication = ReplicationSettings::read(reader, &others);
         replication::refuse_unknown_keys(&mut findings);
-        doubt::settle_guards(&tree, &config, &mut findings);
-        doubt::switch_off(&mut config, std::mem::take(&mut findings.doubts));
+        checks::settle_guards(&tree, &config.auth, config.access.is_some(), &mut findings);
+        switch_off(&mut config, std::mem::take(&mut findings.doubts));
         findings.mistakes.extend(config.doubts.of_mirror_access());
         (config, findings)
     }
@@ -417,6 +425,37 @@ fn check_version(root: &ConfigNode) -> Result<(), Mistake> {
 fn built_in(yaml: &'static str) -> ConfigNode {
     let document = node::parse(yaml, &|_line| ValueOrigin::BuiltIn);
     document.expect("a built-in configuration is YAML").root
+}
+
+/// Records the doubts, and changes their sections so that they remove nothing.
+fn switch_off(config: &mut Config, doubts: Vec<Doubt>) {
+    let mirrors: Vec<_> = config
+        .mirrors
+        .iter()
+        .filter_map(|it| it.prefix.clone())
+        .collect();
+    let doubts = Doubts::new(doubts, config.proxy.is_some(), &mirrors);
+    if doubts.has(StrictSection::Retention)
+        || doubts.has(StrictSection::Immutable) && config.retention.is_some()
+    {
+        config.retention = Some(RetentionSettings::keeping_all(config.retention.take()));
+    }
+    if doubts.has(StrictSection::Gc) {
+        config.gc.interval = None;
+    }
+    if doubts.has(StrictSection::UploadPurging) {
+        config.storage.upload_purging.enabled = false;
+    }
+    for mirror in config.proxy.iter_mut().chain(&mut config.mirrors) {
+        let is_doubtful = match &mirror.prefix {
+            Some(prefix) => doubts.eviction(prefix).is_some(),
+            None => doubts.has(StrictSection::Proxy),
+        };
+        if is_doubtful {
+            (mirror.ttl, mirror.max_size) = (None, None);
+        }
+    }
+    config.doubts = doubts;
 }
 
 #[cfg(test)]

@@ -3,12 +3,9 @@
 //! A configuration is read to its end, so that all findings are reported at once.
 
 use std::borrow::Cow;
-use std::collections::HashSet;
 use std::fmt::{self, Write as _};
 
 pub use roadstead_yaml::ValueOrigin;
-
-use crate::doubt::Doubt;
 
 /// Longer values are shortened in messages: the beginning is enough to find them.
 const SHOWN_VALUE_CHARS: usize = 80;
@@ -222,32 +219,6 @@ impl fmt::Display for Warning {
     }
 }
 
-/// The mistakes and warnings so far.
-#[derive(Debug, Default)]
-pub(crate) struct Findings {
-    pub(crate) mistakes: Vec<Mistake>,
-    pub(crate) warnings: Vec<Warning>,
-    pub(crate) doubts: Vec<Doubt>,
-    /// Access rules outside `access`: mistakes, if the configuration has no others.
-    pub(crate) lost_access: Vec<Mistake>,
-    /// Settings that were meant as a protection, with its key. The reason is empty if they stand at that key.
-    pub(crate) protections: Vec<(String, Mistake)>,
-    /// Keys that name a file, with their values.
-    pub(crate) files: Vec<(String, String)>,
-    /// Keys that are no settings, and not meant as such: they define anchors.
-    pub(crate) anchor_holders: HashSet<String>,
-}
-
-impl Findings {
-    pub(crate) fn warning(&mut self, key: &str, origin: &ValueOrigin, text: impl Into<String>) {
-        self.warnings.push(Warning::Adjusted {
-            key: key.to_owned(),
-            origin: origin.clone(),
-            text: text.into(),
-        });
-    }
-}
-
 fn write_key_and_origin(f: &mut Printable<'_, '_>, key: &str, origin: &ValueOrigin) -> fmt::Result {
     write_name(f, key)?;
     match origin {
@@ -318,6 +289,7 @@ fn write_suggestion(f: &mut Printable<'_, '_>, suggestion: Option<&str>) -> fmt:
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::findings::Findings;
 
     #[test]
     fn passwords_in_addresses_are_not_shown() {

@@ -2,7 +2,7 @@
 
 use roadstead_oci::{Name, Tag, is_name_pattern};
 
-use crate::access::texts;
+use crate::reader::texts;
 
 use crate::reader::SettingReader;
 use crate::scalar::InvalidValue;

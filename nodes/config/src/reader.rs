@@ -7,7 +7,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::doubt::{Doubt, StrictSection};
-use crate::mistake::{Findings, Mistake, ValueOrigin, Warning};
+use crate::findings::Findings;
+use crate::mistake::{Mistake, ValueOrigin, Warning};
 use crate::node::ConfigNode;
 use crate::scalar::{self, InvalidValue};
 use crate::schema;
@@ -430,4 +431,22 @@ fn long_period(text: &str) -> Result<Duration, InvalidValue> {
         Some(remedy) => InvalidValue::new(remedy).tolerated("the default is used"),
         None => invalid,
     })
+}
+
+/// The texts of a list. An empty text is a mistake: without it the rule would mean something else.
+pub(crate) fn texts<T>(
+    reader: &mut SettingReader<'_>,
+    key: &str,
+    parse: impl Fn(&str) -> Result<T, InvalidValue>,
+) -> Vec<T> {
+    if reader.items(key).iter().any(ConfigNode::is_blank) {
+        reader.mistake(key, "has an empty item");
+    }
+    reader.list(key, parse)
+}
+
+/// `rootdirectory` of a bucket, without slashes at its ends.
+pub(crate) fn root_prefix(bucket: &mut SettingReader<'_>) -> String {
+    let root = bucket.text("rootdirectory").unwrap_or_default();
+    root.trim_matches('/').to_owned()
 }

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::address::HostPort;
+use crate::scalar::timeout;
 
 use crate::reader::SettingReader;
 use crate::scalar::{self, InvalidValue};
@@ -229,7 +230,9 @@ impl RedisTimeouts {
             dial,
             read,
             write: write.unwrap_or(read),
-            redirects: redis.read("maxredirects", attempts).unwrap_or(ATTEMPTS),
+            redirects: redis
+                .read("maxredirects", |text| scalar::attempts(text, ATTEMPTS))
+                .unwrap_or(ATTEMPTS),
         }
     }
 }
@@ -241,27 +244,6 @@ fn identity(redis: &mut SettingReader<'_>) -> RedisIdentity {
         _ if hidden => RedisIdentity::Hidden,
         Some(suffix) => RedisIdentity::Suffix(suffix),
         None => RedisIdentity::Plain,
-    }
-}
-
-/// -1 and -2 mean no limit.
-pub(crate) fn timeout(
-    text: &str,
-    default: Option<Duration>,
-) -> Result<Option<Duration>, InvalidValue> {
-    match scalar::nanoseconds(text)? {
-        -2 | -1 => Ok(None),
-        0 => Ok(default),
-        _ => scalar::duration(text).map(Some),
-    }
-}
-
-/// -1 means no attempts.
-pub(crate) fn attempts(text: &str) -> Result<u32, InvalidValue> {
-    match scalar::integer(text)? {
-        -1 => Ok(0),
-        0 => Ok(ATTEMPTS),
-        _ => scalar::count(text),
     }
 }
 

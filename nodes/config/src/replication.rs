@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use roadstead_oci::Name;
 
-use crate::Config;
+use crate::findings::Findings;
 use crate::mirror::{MirrorCredentials, MirrorSettings};
-use crate::mistake::{Findings, Mistake, Warning};
+use crate::mistake::{Mistake, Warning};
 use crate::patterns;
 use crate::reader::SettingReader;
 use crate::scalar::{self, InvalidValue};
@@ -80,6 +80,13 @@ pub enum Deletions {
 const DELETIONS: &[(&str, Deletions)] =
     &[("ignore", Deletions::Ignore), ("follow", Deletions::Follow)];
 
+/// The settings of other sections that replication must not conflict with.
+pub(crate) struct OtherSections<'a> {
+    pub(crate) is_proxy: bool,
+    pub(crate) host: Option<&'a str>,
+    pub(crate) mirrors: &'a [MirrorSettings],
+}
+
 impl ReplicationSettings {
     /// The peer of this name.
     pub fn peer(&self, name: &str) -> Option<&PeerSettings> {
@@ -91,13 +98,13 @@ impl ReplicationSettings {
         self.peers.iter().any(|it| it.tokens && it.account == user)
     }
 
-    /// `None` without the key. `others` has the other sections.
-    pub(crate) fn read(reader: &mut SettingReader<'_>, others: &Config) -> Option<Self> {
+    /// `None` without the key.
+    pub(crate) fn read(reader: &mut SettingReader<'_>, others: &OtherSections<'_>) -> Option<Self> {
         if reader.is_blank("replication") {
             return None;
         }
         let section = &mut reader.below("replication");
-        if others.proxy.is_some() {
+        if others.is_proxy {
             let reason = "cannot be used together with proxy, which makes the whole registry a mirror; move proxy \
                           under mirrors";
             section.mistake("", reason);
@@ -133,7 +140,7 @@ impl PeerSettings {
         self.interval.unwrap_or(LISTING_INTERVAL)
     }
 
-    fn read(name: &str, peer: &mut SettingReader<'_>, others: &Config) -> Option<Self> {
+    fn read(name: &str, peer: &mut SettingReader<'_>, others: &OtherSections<'_>) -> Option<Self> {
         if let Err(invalid) = site_name(name) {
             peer.mistake("", invalid.reason);
             return None;
@@ -174,8 +181,8 @@ impl PeerSettings {
         Some(settings)
     }
 
-    fn warn(&self, peer: &mut SettingReader<'_>, others: &Config) {
-        let own = others.http.host.as_deref();
+    fn warn(&self, peer: &mut SettingReader<'_>, others: &OtherSections<'_>) {
+        let own = others.host;
         let address = self.remote.remote_url.as_str().trim_end_matches('/');
         if own.is_some_and(|own| own.trim_end_matches('/').eq_ignore_ascii_case(address)) {
             let text = "is this site's http.host, so this site may ask itself; write a name that leads only to the peer";
@@ -190,7 +197,7 @@ impl PeerSettings {
 }
 
 impl PullRule {
-    fn read(rule: &mut SettingReader<'_>, others: &Config) -> Self {
+    fn read(rule: &mut SettingReader<'_>, others: &OtherSections<'_>) -> Self {
         for key in ["tags", "prefix"] {
             if rule.node(key).is_some() && !rule.is_set(key) {
                 rule.mistake(key, "is empty; write a value, or remove it");

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::access::texts;
+use crate::reader::texts;
 
 use crate::patterns;
 use crate::reader::SettingReader;

@@ -1,6 +1,7 @@
 //! `storage.s3`: a bucket.
 
 use crate::reader::SettingReader;
+use crate::reader::root_prefix;
 use crate::scalar::{self, InvalidValue};
 use crate::secret::Secret;
 
@@ -157,7 +158,7 @@ impl S3Settings {
         let path_style = endpoint.as_deref().is_some_and(wants_path_style);
         Self {
             force_path_style: flag(s3, "forcepathstyle", path_style),
-            root: crate::storage::root_prefix(s3),
+            root: root_prefix(s3),
             credentials: credentials(s3),
             skip_verify: flag(s3, "skipverify", false),
             encryption: encryption(s3),

@@ -2,9 +2,8 @@
 //!
 //! `keys.rs` has the table; this module makes it a tree.
 
-mod check;
 mod comments;
-mod content;
+pub(crate) mod content;
 mod ignored;
 mod keys;
 mod lists;
@@ -12,7 +11,6 @@ mod lists;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-pub(crate) use check::{check, expand_single_words};
 pub(crate) use comments::warn_of_comments;
 pub use content::is_file_content;
 pub(crate) use keys::{environment_name, key_of_variable};
@@ -21,7 +19,7 @@ pub(crate) use lists::complete_lists;
 use crate::scalar::InvalidValue;
 use crate::suggest;
 
-static ROOT: LazyLock<KeyLevel> = LazyLock::new(|| KeyLevel::of(keys::KEYS));
+pub(crate) static ROOT: LazyLock<KeyLevel> = LazyLock::new(|| KeyLevel::of(keys::KEYS));
 
 /// The support of a key in this version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,10 +42,10 @@ pub(crate) enum Status {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct KeyRow {
     pattern: &'static str,
-    status: Status,
+    pub(crate) status: Status,
     sensitivity: Sensitivity,
     syntax: ValueSyntax,
-    check: Option<ValueCheck>,
+    pub(crate) check: Option<ValueCheck>,
 }
 
 /// Checks the value of a setting that no section reads.
@@ -134,16 +132,16 @@ pub(crate) struct VariableTarget {
 /// A node of the format: a map with known or any names, a list, anything, or a single value.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct KeyLevel {
-    names: BTreeMap<&'static str, Self>,
+    pub(crate) names: BTreeMap<&'static str, Self>,
     any: Option<Box<Self>>,
-    item: Option<Box<Self>>,
-    free: bool,
-    status: Option<Status>,
+    pub(crate) item: Option<Box<Self>>,
+    pub(crate) free: bool,
+    pub(crate) status: Option<Status>,
     syntax: ValueSyntax,
     secret: bool,
     /// The value is the path of a file that is read.
-    file: bool,
-    check: Option<ValueCheck>,
+    pub(crate) file: bool,
+    pub(crate) check: Option<ValueCheck>,
 }
 
 /// A step from the root to a value.
@@ -317,7 +315,7 @@ impl KeyLevel {
         })
     }
 
-    fn child(&self, name: &str) -> Option<&Self> {
+    pub(crate) fn child(&self, name: &str) -> Option<&Self> {
         self.names.get(name).or(self.any.as_deref())
     }
 
@@ -363,7 +361,7 @@ impl KeyLevel {
         self.secret || self.children().any(Self::has_secrets)
     }
 
-    fn nearest(&self, name: &str) -> Option<&'static str> {
+    pub(crate) fn nearest(&self, name: &str) -> Option<&'static str> {
         suggest::nearest(name, self.names.keys().copied())
     }
 
@@ -380,18 +378,18 @@ impl KeyLevel {
     }
 
     /// Whether this version reads the value, or one below it.
-    fn is_used(&self) -> bool {
+    pub(crate) fn is_used(&self) -> bool {
         matches!(self.status, Some(Status::Used | Status::Kinds(_)))
             || self.children().any(Self::is_used)
     }
 
     /// Whether the value, or one below it, is an error.
-    fn refuses(&self) -> bool {
+    pub(crate) fn refuses(&self) -> bool {
         matches!(self.status, Some(Status::Refused(_))) || self.children().any(Self::refuses)
     }
 
     /// The expected kind of value, for messages; `None` if any may be there.
-    fn kind_name(&self) -> Option<&'static str> {
+    pub(crate) fn kind_name(&self) -> Option<&'static str> {
         if self.free {
             None
         } else if self.item.is_some() {

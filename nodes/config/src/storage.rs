@@ -102,7 +102,10 @@ impl StorageSettings {
         let root = root.unwrap_or_else(|| PathBuf::from(DEFAULT_ROOT));
         let driver = driver(reader, root);
         Self {
-            disk_cache: DiskCacheSettings::read(reader, &driver),
+            disk_cache: DiskCacheSettings::read(
+                reader,
+                matches!(driver, DriverKind::Filesystem { .. } | DriverKind::InMemory),
+            ),
             driver,
             delete_enabled: reader.flag("storage.delete.enabled"),
             read_only: reader.flag("storage.maintenance.readonly.enabled"),
@@ -115,12 +118,6 @@ impl StorageSettings {
             cache: CacheKind::read(reader),
         }
     }
-}
-
-/// `rootdirectory` of a bucket, without slashes at its ends.
-pub(crate) fn root_prefix(bucket: &mut SettingReader<'_>) -> String {
-    let root = bucket.text("rootdirectory").unwrap_or_default();
-    root.trim_matches('/').to_owned()
 }
 
 /// The one driver. If there is a mistake about it, the result is not used.

@@ -2,11 +2,19 @@
 
 use std::path::PathBuf;
 
-use crate::gateway::CertificateFiles;
 use crate::letsencrypt::LetsEncryptSettings;
 use crate::reader::SettingReader;
 use crate::scalar::{self, InvalidValue};
 use crate::suggest;
+
+/// The files of a certificate and its key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CertificateFiles {
+    /// `certificate`: the chain in PEM, leaf first.
+    pub certificate: PathBuf,
+    /// `key`: the private key in PEM.
+    pub key: PathBuf,
+}
 
 /// Settings under `http.tls` or `gateway.tls`. The files are read by `roadstead-listen`.
 #[derive(Clone, Debug, PartialEq, Eq)]

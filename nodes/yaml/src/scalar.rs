@@ -386,5 +386,23 @@ pub fn not_one_of(text: &str, words: &[&str]) -> InvalidValue {
     InvalidValue::new(format!("is not one of {}", words.join(", "))).suggest(meant)
 }
 
+/// A timeout of Redis: -1 and -2 mean no limit.
+pub fn timeout(text: &str, default: Option<Duration>) -> Result<Option<Duration>, InvalidValue> {
+    match nanoseconds(text)? {
+        -2 | -1 => Ok(None),
+        0 => Ok(default),
+        _ => duration(text).map(Some),
+    }
+}
+
+/// A number of attempts of Redis: -1 means none, and 0 the default.
+pub fn attempts(text: &str, default: u32) -> Result<u32, InvalidValue> {
+    match integer(text)? {
+        -1 => Ok(0),
+        0 => Ok(default),
+        _ => count(text),
+    }
+}
+
 #[cfg(test)]
 mod tests;

@@ -48,6 +48,15 @@ fn distance(left: &[char], right: &[char]) -> usize {
     row[right.len()]
 }
 
+pub fn resembles(name: &str, section: &str) -> bool {
+    nearest(name, [section]).is_some()
+}
+
+/// Unlike [`resembles`], not for longer words such as `authors`.
+pub fn is_mistyped(name: &str, section: &str) -> bool {
+    resembles(name, section) && name.len() <= section.len() + 1
+}
+
 #[cfg(test)]
 mod tests {
     use super::nearest;

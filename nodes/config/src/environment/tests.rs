@@ -1,7 +1,8 @@
 //! Variables set keys.
 
 use super::apply;
-use crate::mistake::{Findings, ValueOrigin};
+use crate::findings::Findings;
+use crate::mistake::ValueOrigin;
 use crate::node::{ConfigNode, parse};
 
 /// The tree after the variables are applied, and the findings.

@@ -5,8 +5,9 @@
 //! variables from files of `docker run --env-file` and from Kubernetes: a value that is quoted as a whole loses its
 //! quotes, and a line break at the end is dropped.
 
-use crate::doubt;
-use crate::mistake::{Findings, ValueOrigin};
+use crate::checks;
+use crate::findings::Findings;
+use crate::mistake::ValueOrigin;
 use crate::node::{self, ConfigNode, NodeValue, YamlError};
 use crate::schema::{ValueShape, ValueSyntax};
 
@@ -41,7 +42,7 @@ impl ValueReader<'_> {
     fn structure(&self, value: &str, findings: &mut Findings) -> Result<ConfigNode, YamlError> {
         let document = node::parse(value, &|_line| self.origin.clone())?;
         for repeated in &document.repeated {
-            doubt::repeated_key(&format!("{}{}", self.key, repeated.key), repeated, findings);
+            checks::repeated_key(&format!("{}{}", self.key, repeated.key), repeated, findings);
         }
         Ok(document.root)
     }

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use super::{AnonymousPulls, MirrorCredentials, MirrorSettings};
-use crate::mistake::{Findings, ValueOrigin};
+use crate::findings::Findings;
+use crate::mistake::ValueOrigin;
 use crate::{Config, Secret, SettingReader, node};
 
 /// The mistakes of a configuration with this map, or else its warnings.

@@ -1,4 +1,5 @@
 use super::*;
+use crate::Config;
 use crate::LoadedConfig;
 
 fn load_with(yaml: &str, variables: &[(&str, &str)]) -> Result<LoadedConfig, String> {

@@ -1,7 +1,8 @@
 //! `storage.s3`, key by key.
 
 use super::{S3Encryption, S3Parts, S3Settings, S3Variants};
-use crate::mistake::{Findings, ValueOrigin};
+use crate::findings::Findings;
+use crate::mistake::ValueOrigin;
 use crate::{Config, SettingReader, node};
 
 /// The settings, and the mistakes.

@@ -1,7 +1,8 @@
 //! Warns of text that YAML cuts at a `#`: `secret: #S3cret` is empty, and `realm: Team #1` ends after the first word.
 
 use super::{KeyLevel, ROOT, ValueShape, ValueSyntax};
-use crate::mistake::{Findings, ValueOrigin};
+use crate::findings::Findings;
+use crate::mistake::ValueOrigin;
 use crate::node::ConfigNode;
 
 /// Warns of text settings that end at a `#` followed by a word, which is seldom meant as a comment.

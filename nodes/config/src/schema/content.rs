@@ -34,7 +34,7 @@ pub fn is_file_content(text: &str) -> bool {
         || marks.iter().any(|mark| text.contains(mark))
 }
 
-pub(super) fn mistake(key: &str, origin: ValueOrigin) -> Mistake {
+pub(crate) fn mistake(key: &str, origin: ValueOrigin) -> Mistake {
     let other = match key {
         "storage.gcs.keyfile" => ", or write the key's JSON in storage.gcs.credentials",
         _ => "",

@@ -1,6 +1,5 @@
 //! The types of settings without effect. The table of keys names them, and no section has a field for them.
 
-use crate::redis;
 use crate::scalar::{self, InvalidValue};
 
 const S3_LOG_LEVELS: [&str; 7] = [
@@ -36,5 +35,5 @@ pub(super) fn redis_backoff(text: &str) -> Result<(), InvalidValue> {
 }
 
 pub(super) fn redis_idle_time(text: &str) -> Result<(), InvalidValue> {
-    redis::timeout(text, None).map(drop)
+    scalar::timeout(text, None).map(drop)
 }

@@ -6,7 +6,7 @@
 
 use super::ignored::{boolean, redis_backoff, redis_idle_time, repository_class, s3_log_level};
 use super::{KeyRow, Sensitivity, Status, ValueCheck, ValueSyntax};
-use crate::{redis, scalar};
+use crate::scalar;
 
 const OBJECTS: &str = "this storage driver is not supported by this version yet; write filesystem, s3, azure or gcs, and \
      copy what lies under docker/registry/v2 there";
@@ -118,7 +118,9 @@ pub(super) const KEYS: &[KeyRow] = &[
         "redis.{contexttimeoutenabled,poolfifo,unstableresp3}",
         boolean,
     ),
-    ignored("redis.maxretries", |text| redis::attempts(text).map(drop)),
+    ignored("redis.maxretries", |text| {
+        scalar::attempts(text, 0).map(drop)
+    }),
     ignored("redis.{minretrybackoff,maxretrybackoff}", redis_backoff),
     ignored("redis.pooltimeout", |text| scalar::duration(text).map(drop)),
     ignored(

@@ -7,7 +7,7 @@ mod others;
 mod stores;
 
 use super::samples::plain;
-use crate::mistake::Findings;
+use crate::findings::Findings;
 use crate::mistake::ValueOrigin;
 use crate::{Config, node};
 

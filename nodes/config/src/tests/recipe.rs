@@ -3,7 +3,8 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
-use crate::mistake::{Findings, ValueOrigin};
+use crate::findings::Findings;
+use crate::mistake::ValueOrigin;
 use crate::schema::{Setting, settings};
 use crate::{Config, node};
 

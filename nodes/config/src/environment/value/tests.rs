@@ -1,6 +1,7 @@
 //! Values of variables, for each kind of setting.
 
-use crate::mistake::{Findings, ValueOrigin};
+use crate::findings::Findings;
+use crate::mistake::ValueOrigin;
 use crate::node::{ConfigNode, NodeValue, parse};
 use crate::schema;
 

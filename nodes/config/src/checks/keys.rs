@@ -1,8 +1,10 @@
 //! Finds the unknown, repeated and empty keys that concern a section which removes content: in the section, and where a
 //! wrong indentation or spelling has put them.
 
-use super::{Doubt, StrictSection, guards, is_within, protections};
-use crate::mistake::{Findings, Mistake, ValueOrigin};
+use super::{access, protections};
+use crate::doubt::{Doubt, StrictSection, is_within};
+use crate::findings::Findings;
+use crate::mistake::{Mistake, ValueOrigin};
 use crate::node::{ConfigNode, NodeValue, RepeatedKey};
 use crate::schema;
 
@@ -73,7 +75,7 @@ pub(crate) fn unknown_key(
     if findings.anchor_holders.contains(key) {
         return;
     }
-    guards::unknown_key((key, name, value), findings);
+    access::unknown_key((key, name, value), findings);
     let parent = key.strip_suffix(name).unwrap_or_default();
     let parent = parent.trim_end_matches('.');
     let is_section = matches!(value.kind, NodeValue::Map(_) | NodeValue::Seq(_));
@@ -132,7 +134,7 @@ pub(crate) fn unknown_variable(
     if has("port") || has("service") {
         return;
     }
-    guards::unknown_variable(variable, parts, findings);
+    access::unknown_variable(variable, parts, findings);
     let (key, parent) = (parts.join("."), known.join("."));
     for section in StrictSection::DELETING {
         // Other programs have variables such as `REGISTRY_MIRROR_USERNAME`.
@@ -166,7 +168,7 @@ pub(crate) fn repeated_key(key: &str, repeated: &RepeatedKey, findings: &mut Fin
             "is repeated",
             "write it once, or begin the next item of the list with a dash",
         );
-        guards::in_access(key, repeated.origin.clone(), texts, findings);
+        access::in_access(key, repeated.origin.clone(), texts, findings);
     }
     for section in StrictSection::DELETING {
         // A second `storage` replaces all that the first one had.
@@ -194,7 +196,7 @@ pub(crate) fn repeated_key(key: &str, repeated: &RepeatedKey, findings: &mut Fin
 /// Looks at the lines from a second document on, which are not read.
 pub(crate) fn ignored_sections(text: &str, from: usize, findings: &mut Findings) {
     for (number, line) in (1..).zip(text.lines()).skip(from.saturating_sub(1)) {
-        guards::ignored_line(line, number, findings);
+        access::ignored_line(line, number, findings);
         let name = line.split_once(':').map(|(name, _)| name.trim());
         let mut sections = StrictSection::DELETING.into_iter();
         if let Some(section) = sections.find(|it| Some(it.parent_and_name().1) == name) {

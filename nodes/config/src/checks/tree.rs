@@ -1,10 +1,11 @@
 //! Checks a tree against the table: unknown keys, wrong shapes, and settings without effect.
 
-use super::{KeyLevel, ROOT, Status, content};
-use crate::doubt;
-use crate::mistake::{Findings, Mistake, Warning};
+use super::keys;
+use crate::findings::Findings;
+use crate::mistake::{Mistake, Warning};
 use crate::node::{ConfigNode, NodeValue};
 use crate::reader::LocatedText;
+use crate::schema::{self, KeyLevel, ROOT, Status, content};
 
 /// Expands a single word to the alternative of that name: `storage: inmemory`.
 pub(crate) fn expand_single_words(root: &mut ConfigNode) {
@@ -113,7 +114,7 @@ impl SchemaCheck<'_> {
     }
 
     fn entry(&mut self, name: &str, value: &ConfigNode, level: &KeyLevel, position: &KeyPosition) {
-        let key = super::join(&position.key, name);
+        let key = schema::join(&position.key, name);
         let Some(child) = level.child(name) else {
             self.report_unknown_key(key, name, value, level);
             return;
@@ -143,7 +144,7 @@ impl SchemaCheck<'_> {
             );
             self.findings.mistakes.push(mistake.suggest(suggestion));
         } else {
-            doubt::unknown_key(self.root, (&key, name, value), nearest, self.findings);
+            keys::unknown_key(self.root, (&key, name, value), nearest, self.findings);
             self.findings.warnings.push(Warning::UnknownKey {
                 key,
                 origin,

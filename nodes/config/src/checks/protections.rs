@@ -3,11 +3,12 @@
 //! Keys and variables that the format does not have are known by their words, so that spaces, quotes, capitals and the
 //! indentation do not matter. Each names the key that it means, and is doubtful if that key has no value in the end.
 
-use super::guards::{is_mistyped, resembles};
-use super::{Doubt, StrictSection};
-use crate::mistake::{Findings, Mistake, ValueOrigin};
+use crate::doubt::{Doubt, StrictSection, is_within};
+use crate::findings::Findings;
+use crate::mistake::{Mistake, ValueOrigin};
 use crate::node::ConfigNode;
 use crate::schema;
+use crate::suggest::{is_mistyped, resembles};
 
 const CONTROLLERS: [&str; 3] = ["htpasswd", "token", "silly"];
 const READ_ONLY: &str = "storage.maintenance.readonly.enabled";
@@ -129,7 +130,7 @@ pub(crate) fn ignored(
 pub(crate) fn written(path: &str, node: &ConfigNode, findings: &mut Findings) {
     search(path, node, &mut |key, path, value| {
         let is_file = schema::is_file(path) || path.ends_with("clientcas");
-        if super::is_within(path, &key) && key != READ_ONLY && (value.is_set() || is_file) {
+        if is_within(path, &key) && key != READ_ONLY && (value.is_set() || is_file) {
             let mistake = Mistake::new(path, value.origin.clone(), "");
             findings.protections.push((key, mistake));
         }

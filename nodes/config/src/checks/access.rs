@@ -2,24 +2,18 @@
 //!
 //! They are known by their content: files of the CNCF registry have similar names, such as `accesslog`.
 
-use super::{Doubt, StrictSection, is_within, protections};
-use crate::mistake::{Findings, Mistake, ValueOrigin};
+use super::protections;
+use crate::auth::AuthSettings;
+use crate::doubt::{Doubt, StrictSection, is_within};
+use crate::findings::Findings;
+use crate::mistake::{Mistake, ValueOrigin};
 use crate::node::ConfigNode;
-use crate::{AuthSettings, Config, suggest};
+use crate::suggest::{is_mistyped, resembles};
 
 const LISTS: [&str; 2] = ["rules", "identities"];
 
 const FAULT: &str = "is not a setting";
 const NO_RULES: &str = "every user could do everything";
-
-pub(super) fn resembles(name: &str, section: &str) -> bool {
-    suggest::nearest(name, [section]).is_some()
-}
-
-/// Unlike [`resembles`], not for longer words such as `authors`.
-pub(super) fn is_mistyped(name: &str, section: &str) -> bool {
-    resembles(name, section) && name.len() <= section.len() + 1
-}
 
 fn has_any(node: &ConfigNode, names: &[&str]) -> bool {
     let mut entries = node.entries().iter();
@@ -127,8 +121,13 @@ pub(super) fn ignored_line(line: &str, number: usize, findings: &mut Findings) {
 
 /// Keeps the findings about sections that the configuration lacks in the end. Lost rules are a mistake. Other lost
 /// protections are only doubtful, since the CNCF registry starts with such a file.
-pub(crate) fn settle_guards(root: &ConfigNode, config: &Config, findings: &mut Findings) {
-    if config.access.is_none() {
+pub(crate) fn settle_guards(
+    root: &ConfigNode,
+    auth: &AuthSettings,
+    has_access: bool,
+    findings: &mut Findings,
+) {
+    if !has_access {
         findings.mistakes.append(&mut findings.lost_access);
     }
     // An incomplete section is a mistake already.
@@ -137,7 +136,7 @@ pub(crate) fn settle_guards(root: &ConfigNode, config: &Config, findings: &mut F
     }
     protections::settle(root, findings);
     if let Some(empty) = root.get("access").filter(|it| it.is_blank())
-        && matches!(config.auth, AuthSettings::Htpasswd { .. })
+        && matches!(auth, AuthSettings::Htpasswd { .. })
     {
         let reason = "is empty, so every user may do everything; write rules, or remove it";
         let mistake = Mistake::new("access", empty.origin.clone(), reason);
