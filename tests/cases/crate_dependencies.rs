@@ -10,8 +10,7 @@ use serde_json::Value;
 const ALLOWED: &str = "
     util:
     oci:
-    yaml:
-    config: oci yaml
+    config: oci
     pem:
     http-client: pem
     listen: config pem
@@ -96,14 +95,14 @@ const ONLY_IN: &str = "
     opentelemetry: telemetry
     opentelemetry_sdk: telemetry
     tracing-subscriber: telemetry
-    saphyr-parser: yaml
+    saphyr-parser: config
     stateright: models
     clap: roadstead
     anyhow: check roadstead startup wiring
 ";
 
 /// Pure crates: no runtime, no clock, no network.
-const PURE: &[&str] = &["oci", "machine", "config", "yaml"];
+const PURE: &[&str] = &["oci", "machine", "config"];
 const IMPURE: &[&str] = &[
     "roadstead-util",
     "tokio",

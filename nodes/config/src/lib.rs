@@ -47,10 +47,11 @@ mod trusted_proxies;
 mod ui;
 mod validation;
 mod verify;
+mod yaml;
 
 use std::path::PathBuf;
 
-use roadstead_yaml::{address, node, pasted, scalar, suggest, url};
+use yaml::{address, node, pasted, scalar, suggest, url};
 
 pub use access::{AccessAction, AccessRule, AccessSettings, IdentityRule};
 pub use address::{HostPort, HostPortError, ListenAddr};

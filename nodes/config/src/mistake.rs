@@ -5,7 +5,7 @@
 use std::borrow::Cow;
 use std::fmt::{self, Write as _};
 
-pub use roadstead_yaml::ValueOrigin;
+pub use crate::yaml::ValueOrigin;
 
 /// Longer values are shortened in messages: the beginning is enough to find them.
 const SHOWN_VALUE_CHARS: usize = 80;

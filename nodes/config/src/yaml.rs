@@ -1,12 +1,11 @@
-//! Reads YAML as a tree of texts, and parses single values. It knows no setting: `roadstead-config` has those, and its
-//! `DESIGN.md` has the reasons for both crates.
+//! Reads YAML as a tree of texts, and parses single values. It knows no setting.
 
-pub mod address;
-pub mod node;
-pub mod pasted;
-pub mod scalar;
-pub mod suggest;
-pub mod url;
+pub(crate) mod address;
+pub(crate) mod node;
+pub(crate) mod pasted;
+pub(crate) mod scalar;
+pub(crate) mod suggest;
+pub(crate) mod url;
 
 /// Where a value was set.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, StrInput, Tag};
 
 use super::{ConfigNode, MAX_DEPTH, NodeValue, RepeatedKey, YamlDocument, YamlError};
-use crate::ValueOrigin;
+use crate::yaml::ValueOrigin;
 
 /// Large configurations have some ten thousand bytes.
 pub const MAX_BYTES: usize = 1 << 20;
@@ -21,7 +21,10 @@ const SIGNS: [char; 7] = ['*', '&', '!', '%', '@', '`', '|'];
 const MERGE: &str = "<<";
 
 /// Parses the first document of `text`. `origin` turns a line into the origin for messages.
-pub fn parse(text: &str, origin: &dyn Fn(usize) -> ValueOrigin) -> Result<YamlDocument, YamlError> {
+pub(crate) fn parse(
+    text: &str,
+    origin: &dyn Fn(usize) -> ValueOrigin,
+) -> Result<YamlDocument, YamlError> {
     if text.len() > MAX_BYTES {
         return Err(YamlError::new(
             1,

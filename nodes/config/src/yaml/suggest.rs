@@ -9,7 +9,10 @@ const MIN_PREFIX_CHARS: usize = 3;
 
 /// The candidate nearest to `given`: equal except for case, at most two edits away, or one the beginning of the
 /// other.
-pub fn nearest<'a>(given: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+pub(crate) fn nearest<'a>(
+    given: &str,
+    candidates: impl IntoIterator<Item = &'a str>,
+) -> Option<&'a str> {
     let given: Vec<char> = given.to_lowercase().chars().take(MAX_CHARS + 1).collect();
     if given.len() > MAX_CHARS {
         return None;
@@ -48,12 +51,12 @@ fn distance(left: &[char], right: &[char]) -> usize {
     row[right.len()]
 }
 
-pub fn resembles(name: &str, section: &str) -> bool {
+pub(crate) fn resembles(name: &str, section: &str) -> bool {
     nearest(name, [section]).is_some()
 }
 
 /// Unlike [`resembles`], not for longer words such as `authors`.
-pub fn is_mistyped(name: &str, section: &str) -> bool {
+pub(crate) fn is_mistyped(name: &str, section: &str) -> bool {
     resembles(name, section) && name.len() <= section.len() + 1
 }
 

@@ -2,13 +2,13 @@
 
 use std::borrow::Cow;
 
-use crate::ValueOrigin;
-use crate::node::{self, NodeValue, YamlError};
+use crate::yaml::ValueOrigin;
+use crate::yaml::node::{self, NodeValue, YamlError};
 
 const NO_BREAK: char = '\u{a0}';
 
 /// The text with its line ends, and with ordinary spaces as indentation and around keys. `warn` gets a line and a text.
-pub fn repaired(text: &str, mut warn: impl FnMut(usize, &str)) -> Cow<'_, str> {
+pub(crate) fn repaired(text: &str, mut warn: impl FnMut(usize, &str)) -> Cow<'_, str> {
     let text = match separated(text) {
         Some(separated) => {
             warn(
@@ -34,7 +34,7 @@ pub fn repaired(text: &str, mut warn: impl FnMut(usize, &str)) -> Cow<'_, str> {
 }
 
 /// The remedy for characters that the parser does not take for spaces.
-pub fn hint(text: &str, fault: &YamlError) -> &'static str {
+pub(crate) fn hint(text: &str, fault: &YamlError) -> &'static str {
     let mut lines = text.lines().skip(fault.line.saturating_sub(2)).take(2);
     if lines.any(|line| line.contains(NO_BREAK)) {
         "; there is a no-break space on this line or the one before; replace it with an ordinary one"

@@ -5,12 +5,12 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::address::HostPort;
-use crate::suggest;
+use crate::yaml::address::HostPort;
+use crate::yaml::suggest;
 
 /// The reason why a value is invalid. The value itself is added where it may be shown.
 #[derive(Debug, PartialEq, Eq)]
-pub struct InvalidValue {
+pub(crate) struct InvalidValue {
     pub reason: String,
     pub suggestion: Option<String>,
     /// The value may hold a secret, and is not shown.
@@ -20,7 +20,7 @@ pub struct InvalidValue {
 }
 
 impl InvalidValue {
-    pub fn new(reason: impl Into<String>) -> Self {
+    pub(crate) fn new(reason: impl Into<String>) -> Self {
         Self {
             reason: reason.into(),
             suggestion: None,
@@ -30,21 +30,21 @@ impl InvalidValue {
     }
 
     #[must_use]
-    pub fn suggest(mut self, suggestion: Option<String>) -> Self {
+    pub(crate) fn suggest(mut self, suggestion: Option<String>) -> Self {
         self.suggestion = suggestion;
         self
     }
 
     /// Makes it a warning that names this consequence.
     #[must_use]
-    pub fn tolerated(mut self, instead: &'static str) -> Self {
+    pub(crate) fn tolerated(mut self, instead: &'static str) -> Self {
         self.instead = Some(instead);
         self
     }
 
     /// Hides the value in the message.
     #[must_use]
-    pub fn hide(mut self) -> Self {
+    pub(crate) fn hide(mut self) -> Self {
         self.hidden = true;
         self
     }
@@ -52,18 +52,18 @@ impl InvalidValue {
 
 /// Any text.
 #[expect(clippy::unnecessary_wraps, reason = "the signature of all parsers")]
-pub fn text(text: &str) -> Result<String, InvalidValue> {
+pub(crate) fn text(text: &str) -> Result<String, InvalidValue> {
     Ok(text.to_owned())
 }
 
 /// `host:port`; the host may be empty.
-pub fn address(text: &str) -> Result<HostPort, InvalidValue> {
+pub(crate) fn address(text: &str) -> Result<HostPort, InvalidValue> {
     let parsed = text.parse::<HostPort>();
     parsed.map_err(|error| InvalidValue::new(error.to_string()))
 }
 
 /// A boolean as YAML 1.1 has it: `yes`, `on` and `y` are true, which YAML 1.2 takes for strings.
-pub fn boolean(text: &str) -> Result<bool, InvalidValue> {
+pub(crate) fn boolean(text: &str) -> Result<bool, InvalidValue> {
     match text {
         "y" | "Y" | "yes" | "Yes" | "YES" | "on" | "On" | "ON" | "true" | "True" | "TRUE" => {
             Ok(true)
@@ -76,7 +76,7 @@ pub fn boolean(text: &str) -> Result<bool, InvalidValue> {
 }
 
 /// A boolean in the parameters of a storage driver: as in YAML 1.1, or as in Go's `strconv.ParseBool`.
-pub fn driver_boolean(text: &str) -> Result<bool, InvalidValue> {
+pub(crate) fn driver_boolean(text: &str) -> Result<bool, InvalidValue> {
     match text {
         "1" | "t" | "T" => Ok(true),
         "0" | "f" | "F" => Ok(false),
@@ -85,7 +85,7 @@ pub fn driver_boolean(text: &str) -> Result<bool, InvalidValue> {
 }
 
 /// An integer: decimal, `0x`, `0b`, or octal by `0o` or a leading zero; underscores are ignored.
-pub fn integer(text: &str) -> Result<i64, InvalidValue> {
+pub(crate) fn integer(text: &str) -> Result<i64, InvalidValue> {
     let invalid = || InvalidValue::new("is not a whole number");
     let digits = text.replace('_', "");
     let (negative, digits) = match digits.strip_prefix('-') {
@@ -112,7 +112,7 @@ fn radix(digits: &str) -> (u32, &str) {
 }
 
 /// An integer that is not negative and fits `T`.
-pub fn count<T: TryFrom<i64>>(text: &str) -> Result<T, InvalidValue> {
+pub(crate) fn count<T: TryFrom<i64>>(text: &str) -> Result<T, InvalidValue> {
     let value = integer(text)?;
     if value < 0 {
         return Err(InvalidValue::new("must not be negative"));
@@ -121,7 +121,7 @@ pub fn count<T: TryFrom<i64>>(text: &str) -> Result<T, InvalidValue> {
 }
 
 /// As [`count`]; zero and negative numbers mean the default.
-pub fn count_or<T: TryFrom<i64>>(text: &str, default: T) -> Result<T, InvalidValue> {
+pub(crate) fn count_or<T: TryFrom<i64>>(text: &str, default: T) -> Result<T, InvalidValue> {
     match integer(text)? {
         ..=0 => Ok(default),
         _ => count(text),
@@ -129,7 +129,7 @@ pub fn count_or<T: TryFrom<i64>>(text: &str, default: T) -> Result<T, InvalidVal
 }
 
 /// An integer above zero.
-pub fn positive<T>(text: &str) -> Result<T, InvalidValue>
+pub(crate) fn positive<T>(text: &str) -> Result<T, InvalidValue>
 where
     T: TryFrom<i64> + Default + PartialEq,
 {
@@ -141,7 +141,7 @@ where
 }
 
 /// An integer within the limits, both included.
-pub fn within<T>(text: &str, least: T, most: T) -> Result<T, InvalidValue>
+pub(crate) fn within<T>(text: &str, least: T, most: T) -> Result<T, InvalidValue>
 where
     T: TryFrom<i64> + Copy + PartialOrd + fmt::Display,
 {
@@ -152,7 +152,7 @@ where
 }
 
 /// A number of bytes that is not negative: `50GB`, `1.5 TiB`, or without a unit.
-pub fn size(text: &str) -> Result<u64, InvalidValue> {
+pub(crate) fn size(text: &str) -> Result<u64, InvalidValue> {
     if let Ok(bytes) = integer(text) {
         let bytes = u64::try_from(bytes);
         return bytes.map_err(|_negative| InvalidValue::new("must not be negative"));
@@ -175,7 +175,7 @@ pub fn size(text: &str) -> Result<u64, InvalidValue> {
 }
 
 /// A [`size`] of memory within the limits, both included.
-pub fn size_within(text: &str, least: usize, most: usize) -> Result<usize, InvalidValue> {
+pub(crate) fn size_within(text: &str, least: usize, most: usize) -> Result<usize, InvalidValue> {
     within(&size(text)?.to_string(), least, most)
 }
 
@@ -199,7 +199,7 @@ fn unit_bytes(unit: &str) -> Option<i128> {
 }
 
 /// A duration that is not negative: `1h30m`, `500ms`, `30d`. A number without a unit counts nanoseconds.
-pub fn duration(text: &str) -> Result<Duration, InvalidValue> {
+pub(crate) fn duration(text: &str) -> Result<Duration, InvalidValue> {
     let nanoseconds = nanoseconds(text)?;
     let positive = u64::try_from(nanoseconds);
     let positive = positive.map_err(|_negative| InvalidValue::new("must not be negative"))?;
@@ -207,7 +207,7 @@ pub fn duration(text: &str) -> Result<Duration, InvalidValue> {
 }
 
 /// A duration above zero.
-pub fn positive_duration(text: &str) -> Result<Duration, InvalidValue> {
+pub(crate) fn positive_duration(text: &str) -> Result<Duration, InvalidValue> {
     let duration = duration(text)?;
     if duration.is_zero() {
         return Err(InvalidValue::new("must be longer than zero"));
@@ -228,7 +228,7 @@ fn without_unit(text: &str, number: i64) -> InvalidValue {
 
 /// Whether a number without a unit is a round or a long period in nanoseconds. Hours or days that are written in seconds,
 /// milliseconds or microseconds are neither.
-pub fn means_nanoseconds(text: &str) -> bool {
+pub(crate) fn means_nanoseconds(text: &str) -> bool {
     const SECOND: i64 = 1_000_000_000;
 
     integer(text).is_ok_and(|number| match number / SECOND {
@@ -239,7 +239,7 @@ pub fn means_nanoseconds(text: &str) -> bool {
 }
 
 /// The remedy, if a period that may last for days is a number without a unit.
-pub fn missing_unit(text: &str) -> Option<String> {
+pub(crate) fn missing_unit(text: &str) -> Option<String> {
     let number = integer(text).ok().filter(|number| *number > 0)?;
     let (counted, seconds) = match number {
         ..3600 => {
@@ -271,7 +271,7 @@ pub fn parse_period(text: &str) -> Result<Duration, String> {
 }
 
 /// A duration with units, or an integer, which counts nanoseconds.
-pub fn nanoseconds(text: &str) -> Result<i64, InvalidValue> {
+pub(crate) fn nanoseconds(text: &str) -> Result<i64, InvalidValue> {
     match integer(text) {
         Ok(bare @ 1..SHORTEST_BARE) => Err(without_unit(text, bare)),
         Ok(bare) => Ok(bare),
@@ -364,13 +364,13 @@ fn unit_seconds(unit: &str) -> Option<i128> {
 }
 
 /// A word of this list, in any case.
-pub fn word(text: &str, words: &[&'static str]) -> Result<&'static str, InvalidValue> {
+pub(crate) fn word(text: &str, words: &[&'static str]) -> Result<&'static str, InvalidValue> {
     let words: Vec<_> = words.iter().map(|word| (*word, *word)).collect();
     one_of(text, &words)
 }
 
 /// The meaning of a word of this list, in any case.
-pub fn one_of<T: Copy>(text: &str, words: &[(&'static str, T)]) -> Result<T, InvalidValue> {
+pub(crate) fn one_of<T: Copy>(text: &str, words: &[(&'static str, T)]) -> Result<T, InvalidValue> {
     let found = words
         .iter()
         .find(|(word, _)| word.eq_ignore_ascii_case(text));
@@ -381,13 +381,16 @@ pub fn one_of<T: Copy>(text: &str, words: &[(&'static str, T)]) -> Result<T, Inv
 }
 
 /// Lists the valid words, and suggests the nearest.
-pub fn not_one_of(text: &str, words: &[&str]) -> InvalidValue {
+pub(crate) fn not_one_of(text: &str, words: &[&str]) -> InvalidValue {
     let meant = suggest::nearest(text, words.iter().copied()).map(str::to_owned);
     InvalidValue::new(format!("is not one of {}", words.join(", "))).suggest(meant)
 }
 
 /// A timeout of Redis: -1 and -2 mean no limit.
-pub fn timeout(text: &str, default: Option<Duration>) -> Result<Option<Duration>, InvalidValue> {
+pub(crate) fn timeout(
+    text: &str,
+    default: Option<Duration>,
+) -> Result<Option<Duration>, InvalidValue> {
     match nanoseconds(text)? {
         -2 | -1 => Ok(None),
         0 => Ok(default),
@@ -396,7 +399,7 @@ pub fn timeout(text: &str, default: Option<Duration>) -> Result<Option<Duration>
 }
 
 /// A number of attempts of Redis: -1 means none, and 0 the default.
-pub fn attempts(text: &str, default: u32) -> Result<u32, InvalidValue> {
+pub(crate) fn attempts(text: &str, default: u32) -> Result<u32, InvalidValue> {
     match integer(text)? {
         -1 => Ok(0),
         0 => Ok(default),

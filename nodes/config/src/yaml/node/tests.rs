@@ -1,7 +1,7 @@
 //! Parses YAML into a tree.
 
 use super::{ConfigNode, NodeValue, YamlDocument, YamlError};
-use crate::ValueOrigin;
+use crate::yaml::ValueOrigin;
 
 fn document(text: &str) -> Result<YamlDocument, YamlError> {
     super::parse(text, &ValueOrigin::Line)

@@ -3,8 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::address::HostPort;
-use crate::scalar::InvalidValue;
+use crate::yaml::address::HostPort;
+use crate::yaml::scalar::InvalidValue;
 
 /// An `http` or `https` URL. It may hold a password: the printed form has no user, password or query.
 #[derive(Clone, PartialEq, Eq)]
@@ -52,7 +52,7 @@ const UNENCODED_LOGIN: &str =
     "is not a URL; in a user or password, write / as %2F, ? as %3F and # as %23";
 
 /// Parses the URL of a setting.
-pub fn parse(text: &str) -> Result<HttpUrl, InvalidValue> {
+pub(crate) fn parse(text: &str) -> Result<HttpUrl, InvalidValue> {
     // The text may hold a password, and then is not shown.
     let hide_if_secret = |invalid: InvalidValue| {
         if text.contains(['@', '?']) {
@@ -80,7 +80,7 @@ pub fn parse(text: &str) -> Result<HttpUrl, InvalidValue> {
 }
 
 /// Splits the text after the scheme at the end of user and password.
-pub fn without_user(rest: &str) -> (Option<&str>, &str) {
+pub(crate) fn without_user(rest: &str) -> (Option<&str>, &str) {
     let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
     let authority = rest.get(..end).unwrap_or_default();
     match authority
@@ -93,7 +93,7 @@ pub fn without_user(rest: &str) -> (Option<&str>, &str) {
 }
 
 /// Scheme with authority, and the path without slashes at its ends.
-pub fn split(text: &str) -> Result<(String, String), InvalidValue> {
+pub(crate) fn split(text: &str) -> Result<(String, String), InvalidValue> {
     let (scheme, rest) = text.split_once("://").ok_or_else(not_a_url)?;
     let scheme = scheme.to_ascii_lowercase();
     if !matches!(scheme.as_str(), "http" | "https") {

@@ -6,22 +6,23 @@ mod builder;
 
 use std::collections::HashSet;
 
-pub use builder::{MAX_BYTES, parse};
+pub use builder::MAX_BYTES;
+pub(crate) use builder::parse;
 
-use crate::ValueOrigin;
+use crate::yaml::ValueOrigin;
 
 /// Deeper than any configuration, and small enough for recursion.
-pub const MAX_DEPTH: usize = 64;
+pub(crate) const MAX_DEPTH: usize = 64;
 
 /// A value with its origin: for a value in a map, that of its key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ConfigNode {
+pub(crate) struct ConfigNode {
     pub kind: NodeValue,
     pub origin: ValueOrigin,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum NodeValue {
+pub(crate) enum NodeValue {
     /// In the order of the file; each key once, even if the file repeats it.
     Map(Vec<(String, ConfigNode)>),
     Seq(Vec<ConfigNode>),
@@ -33,7 +34,7 @@ pub enum NodeValue {
 
 /// The content of a configuration file.
 #[derive(Debug)]
-pub struct YamlDocument {
+pub(crate) struct YamlDocument {
     pub root: ConfigNode,
     /// The line of a second document, which is ignored.
     pub ignored_from: Option<usize>,
@@ -46,7 +47,7 @@ pub struct YamlDocument {
 
 /// A key that a map has for the second time.
 #[derive(Debug)]
-pub struct RepeatedKey {
+pub(crate) struct RepeatedKey {
     /// The path from the root, with a dot before each name: `.rules[0].tags`.
     pub key: String,
     pub origin: ValueOrigin,
@@ -56,20 +57,20 @@ pub struct RepeatedKey {
 
 /// The reason why a text is not valid YAML, or exceeds a limit.
 #[derive(Debug)]
-pub struct YamlError {
+pub(crate) struct YamlError {
     pub line: usize,
     pub reason: String,
 }
 
 impl ConfigNode {
-    pub fn scalar(text: impl Into<String>, origin: ValueOrigin) -> Self {
+    pub(crate) fn scalar(text: impl Into<String>, origin: ValueOrigin) -> Self {
         Self {
             kind: NodeValue::Scalar(text.into()),
             origin,
         }
     }
 
-    pub fn null(origin: ValueOrigin) -> Self {
+    pub(crate) fn null(origin: ValueOrigin) -> Self {
         Self {
             kind: NodeValue::Null,
             origin,
@@ -77,7 +78,7 @@ impl ConfigNode {
     }
 
     /// The value of `name` in a map.
-    pub fn get(&self, name: &str) -> Option<&Self> {
+    pub(crate) fn get(&self, name: &str) -> Option<&Self> {
         self.entries()
             .iter()
             .find(|(key, _)| key == name)
@@ -85,7 +86,7 @@ impl ConfigNode {
     }
 
     /// The entries of a map; empty for other values.
-    pub fn entries(&self) -> &[(String, Self)] {
+    pub(crate) fn entries(&self) -> &[(String, Self)] {
         match &self.kind {
             NodeValue::Map(entries) => entries,
             NodeValue::Seq(_) | NodeValue::Scalar(_) | NodeValue::Null => &[],
@@ -93,7 +94,7 @@ impl ConfigNode {
     }
 
     /// The items of a list; empty for other values.
-    pub fn items(&self) -> &[Self] {
+    pub(crate) fn items(&self) -> &[Self] {
         match &self.kind {
             NodeValue::Seq(items) => items,
             NodeValue::Map(_) | NodeValue::Scalar(_) | NodeValue::Null => &[],
@@ -101,7 +102,7 @@ impl ConfigNode {
     }
 
     /// The text of a scalar, if it is not empty.
-    pub fn text(&self) -> Option<&str> {
+    pub(crate) fn text(&self) -> Option<&str> {
         match &self.kind {
             NodeValue::Scalar(text) if !text.is_empty() => Some(text),
             NodeValue::Map(_) | NodeValue::Seq(_) | NodeValue::Scalar(_) | NodeValue::Null => None,
@@ -109,7 +110,7 @@ impl ConfigNode {
     }
 
     /// Whether there is a value: empty strings, nulls, and maps of nothing else do not count.
-    pub fn is_set(&self) -> bool {
+    pub(crate) fn is_set(&self) -> bool {
         match &self.kind {
             NodeValue::Map(entries) => entries.iter().any(|(_, value)| value.is_set()),
             NodeValue::Seq(items) => !items.is_empty(),
@@ -119,7 +120,7 @@ impl ConfigNode {
     }
 
     /// Whether a map or a list may replace the value.
-    pub fn is_blank(&self) -> bool {
+    pub(crate) fn is_blank(&self) -> bool {
         match &self.kind {
             NodeValue::Scalar(text) => text.is_empty(),
             NodeValue::Null => true,
@@ -128,7 +129,7 @@ impl ConfigNode {
     }
 
     /// The kind of the value, for messages.
-    pub fn kind_name(&self) -> &'static str {
+    pub(crate) fn kind_name(&self) -> &'static str {
         match self.kind {
             NodeValue::Map(_) => "a map",
             NodeValue::Seq(_) => "a list",
