@@ -7,42 +7,28 @@ use prometheus_client::registry::Registry;
 
 use super::GaugeGuard;
 use super::labels::{Labels, labels};
-use super::registration::Register as _;
+use super::registration::metric_group;
 
-/// The metrics of overload and of the limits for clients. The default is not exported. Cheap to clone.
-#[derive(Clone, Debug, Default)]
-pub struct AdmissionMetrics {
-    waiting: Gauge,
-    paced: Counter,
-    ended: Counter,
-    over_limit: Family<Labels, Counter>,
-    refused: Family<Labels, Counter>,
+metric_group! {
+    /// The metrics of overload and of the limits for clients. The default is not exported. Cheap to clone.
+    #[derive(Clone, Debug, Default)]
+    pub struct AdmissionMetrics {
+        waiting: Gauge = "roadstead_admission_waiting_requests",
+            "Requests that wait because of overload or a client's limit";
+        paced: Counter = "roadstead_admission_paced_requests",
+            "Requests of request loops that were delayed in favour of other clients";
+        ended: Counter = "roadstead_admission_ended_transfers",
+            "Stalled transfers that were ended to make room";
+        over_limit: Family<Labels, Counter> = "roadstead_admission_over_limit_requests",
+            "Requests above a client's limit, also in a dry run";
+        refused: Family<Labels, Counter> = "roadstead_admission_refused_requests",
+            "Requests that were refused because of overload or a client's limit";
+    }
 }
 
 impl AdmissionMetrics {
     pub(super) fn new(registry: &mut Registry) -> Self {
-        let metrics = Self {
-            waiting: registry.add(
-                "roadstead_admission_waiting_requests",
-                "Requests that wait because of overload or a client's limit",
-            ),
-            paced: registry.add(
-                "roadstead_admission_paced_requests",
-                "Requests of request loops that were delayed in favour of other clients",
-            ),
-            ended: registry.add(
-                "roadstead_admission_ended_transfers",
-                "Stalled transfers that were ended to make room",
-            ),
-            over_limit: registry.add(
-                "roadstead_admission_over_limit_requests",
-                "Requests above a client's limit, also in a dry run",
-            ),
-            refused: registry.add(
-                "roadstead_admission_refused_requests",
-                "Requests that were refused because of overload or a client's limit",
-            ),
-        };
+        let metrics = Self::register(registry);
         // Created at the start, so that a rate begins at zero.
         for limit in ["rate", "transfers"] {
             drop(

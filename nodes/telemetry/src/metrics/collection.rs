@@ -2,9 +2,8 @@
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::Registry;
 
-use super::registration::Register as _;
+use super::registration::metric_group;
 
 /// The phase of this process's collector.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,35 +16,31 @@ pub enum Phase {
     Removing = 3,
 }
 
-/// The metrics of a collector. Cheap to clone.
-#[derive(Clone, Debug, Default)]
-pub struct CollectionMetrics {
-    runs: Counter,
-    failures: Counter,
-    cancelled: Counter,
-    condemned: Counter,
-    spared: Counter,
-    reaped: Counter,
-    bytes: Counter,
-    vetoes: Counter,
-    phase: Gauge,
+metric_group! {
+    /// The metrics of a collector. Cheap to clone.
+    #[derive(Clone, Debug, Default)]
+    pub struct CollectionMetrics {
+        runs: Counter = "roadstead_collection_runs",
+            "Garbage collections that this process finished";
+        failures: Counter = "roadstead_collection_failures",
+            "Failed steps of the garbage collection, which are retried";
+        cancelled: Counter = "roadstead_collection_cancelled", "Cancelled collections";
+        condemned: Counter = "roadstead_collection_condemned",
+            "Links, manifests and blobs that this process condemned";
+        spared: Counter = "roadstead_collection_spared",
+            "Condemned objects that a request or reference saved";
+        reaped: Counter = "roadstead_collection_reaped",
+            "Links, manifests and blobs that this process removed";
+        bytes: Counter = "roadstead_collection_freed_bytes",
+            "Bytes of the blobs and manifests that this process removed";
+        vetoes: Counter = "roadstead_collection_vetoes",
+            "Objects that stay, since a request of this process referred to them when they were condemned";
+        phase: Gauge = "roadstead_collection_phase",
+            "0: no collection in this process; 1: marking; 2: waiting for the push window; 3: removing";
+    }
 }
 
 impl CollectionMetrics {
-    pub(crate) fn new(registry: &mut Registry) -> Self {
-        Self {
-runs: registry.add("roadstead_collection_runs", "Garbage collections that this process finished"),
-failures: registry.add("roadstead_collection_failures", "Failed steps of the garbage collection, which are retried"),
-cancelled: registry.add("roadstead_collection_cancelled", "Cancelled collections"),
-condemned: registry.add("roadstead_collection_condemned", "Links, manifests and blobs that this process condemned"),
-spared: registry.add("roadstead_collection_spared", "Condemned objects that a request or reference saved"),
-reaped: registry.add("roadstead_collection_reaped", "Links, manifests and blobs that this process removed"),
-bytes: registry.add("roadstead_collection_freed_bytes", "Bytes of the blobs and manifests that this process removed"),
-vetoes: registry.add("roadstead_collection_vetoes", "Objects that stay, since a request of this process referred to them when they were condemned"),
-phase: registry.add("roadstead_collection_phase", "0: no collection in this process; 1: marking; 2: waiting for the push window; 3: removing"),
-}
-    }
-
     pub fn set_phase(&self, phase: Phase) {
         self.phase.set(phase as i64);
     }

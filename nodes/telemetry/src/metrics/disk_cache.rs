@@ -2,45 +2,28 @@
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::Registry;
 
-use super::registration::{Register as _, gauge_value};
+use super::registration::{gauge_value, metric_group};
 
-/// Cheap to clone.
-#[derive(Clone, Debug, Default)]
-pub struct DiskCacheMetrics {
-    hits: Counter,
-    misses: Counter,
-    filled: Counter,
-    evictions: Counter,
-    errors: Counter,
-    up: Gauge,
-    used: Gauge,
-    limit: Gauge,
-    pinned: Gauge,
-    pinned_excess: Gauge,
+metric_group! {
+    /// Cheap to clone.
+    #[derive(Clone, Debug, Default)]
+    pub struct DiskCacheMetrics {
+        hits: Counter = "roadstead_disk_cache_hits", "Reads that the disk cache served";
+        misses: Counter = "roadstead_disk_cache_misses", "Pulls of blobs that it did not have";
+        filled: Counter = "roadstead_disk_cache_filled_bytes", "Bytes added to the disk cache";
+        evictions: Counter = "roadstead_disk_cache_evictions", "Blobs removed to make room";
+        errors: Counter = "roadstead_disk_cache_errors", "Failures of the disk, and damaged files";
+        up: Gauge = "roadstead_disk_cache_up", "Whether the cache's disk works";
+        used: Gauge = "roadstead_disk_cache_bytes", "Bytes of cached and unfinished blobs";
+        limit: Gauge = "roadstead_disk_cache_limit_bytes", "storage.cache.disk.maxsize";
+        pinned: Gauge = "roadstead_disk_cache_pinned_bytes", "Bytes that pinned images need";
+        pinned_excess: Gauge = "roadstead_disk_cache_pinned_excess_bytes",
+            "Bytes of pinned images that do not fit";
+    }
 }
 
 impl DiskCacheMetrics {
-    pub(crate) fn new(registry: &mut Registry) -> Self {
-        let name = |name: &str| format!("roadstead_disk_cache_{name}");
-        Self {
-            hits: registry.add(&name("hits"), "Reads that the disk cache served"),
-            misses: registry.add(&name("misses"), "Pulls of blobs that it did not have"),
-            filled: registry.add(&name("filled_bytes"), "Bytes added to the disk cache"),
-            evictions: registry.add(&name("evictions"), "Blobs removed to make room"),
-            errors: registry.add(&name("errors"), "Failures of the disk, and damaged files"),
-            up: registry.add(&name("up"), "Whether the cache's disk works"),
-            used: registry.add(&name("bytes"), "Bytes of cached and unfinished blobs"),
-            limit: registry.add(&name("limit_bytes"), "storage.cache.disk.maxsize"),
-            pinned: registry.add(&name("pinned_bytes"), "Bytes that pinned images need"),
-            pinned_excess: registry.add(
-                &name("pinned_excess_bytes"),
-                "Bytes of pinned images that do not fit",
-            ),
-        }
-    }
-
     pub fn hit(&self) {
         self.hits.inc();
     }

@@ -46,7 +46,7 @@ impl GatewayMetrics {
         registry.register_collector(Box::new(BufferCollector));
         Self(Arc::new(GatewayFamilies {
             admission: AdmissionMetrics::new(&mut registry),
-            certificates: CertificateMetrics::new(&mut registry),
+            certificates: CertificateMetrics::register(&mut registry),
             retries: registry.add("roadstead_gateway_retries", "Retries on another node"),
             shed: registry.add(
                 "roadstead_gateway_shed",

@@ -10,7 +10,7 @@ use prometheus_client::registry::Registry;
 
 use super::Metrics;
 use super::labels::{DurationLabels, Handler, HandlerLabels, Method, RequestLabels};
-use super::registration::{Histograms, Register as _};
+use super::registration::{Histograms, metric_group};
 
 /// Seconds, as in the CNCF registry.
 const DURATIONS: [f64; 13] = [
@@ -56,42 +56,28 @@ impl Drop for GaugeGuard {
     }
 }
 
-#[derive(Debug)]
-pub(crate) struct HttpMetrics {
-    in_flight: Family<HandlerLabels, Gauge>,
-    durations: Histograms<DurationLabels>,
-    received: Histograms<HandlerLabels>,
-    requests: Family<RequestLabels, Counter>,
-    sent: Histograms<HandlerLabels>,
+metric_group! {
+    #[derive(Debug)]
+    pub(crate) struct HttpMetrics {
+        in_flight: Family<HandlerLabels, Gauge> = "registry_http_in_flight_requests",
+            "The in-flight HTTP requests";
+        durations: Histograms<DurationLabels> = "registry_http_request_duration_seconds",
+            "The HTTP request latencies in seconds.",
+            Histograms::new_with_constructor(durations);
+        received: Histograms<HandlerLabels> = "registry_http_request_size_bytes",
+            "The HTTP request sizes in bytes.",
+            Histograms::new_with_constructor(sizes);
+        requests: Family<RequestLabels, Counter> = "registry_http_requests",
+            "Total number of HTTP requests made.";
+        sent: Histograms<HandlerLabels> = "registry_http_response_size_bytes",
+            "The HTTP response sizes in bytes.",
+            Histograms::new_with_constructor(sizes);
+    }
 }
 
 impl HttpMetrics {
     pub(crate) fn new(registry: &mut Registry) -> Self {
-        let http = Self {
-            in_flight: registry.add(
-                "registry_http_in_flight_requests",
-                "The in-flight HTTP requests",
-            ),
-            durations: registry.add_with(
-                "registry_http_request_duration_seconds",
-                "The HTTP request latencies in seconds.",
-                Histograms::new_with_constructor(durations),
-            ),
-            received: registry.add_with(
-                "registry_http_request_size_bytes",
-                "The HTTP request sizes in bytes.",
-                Histograms::new_with_constructor(sizes),
-            ),
-            requests: registry.add(
-                "registry_http_requests",
-                "Total number of HTTP requests made.",
-            ),
-            sent: registry.add_with(
-                "registry_http_response_size_bytes",
-                "The HTTP response sizes in bytes.",
-                Histograms::new_with_constructor(sizes),
-            ),
-        };
+        let http = Self::register(registry);
         // Created at the start, as in the CNCF registry, so that a rate begins at zero.
         for handler in Handler::ALL {
             drop(http.in_flight.get_or_create(&HandlerLabels { handler }));

@@ -2,41 +2,25 @@
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::Registry;
 
-use super::registration::{Register as _, gauge_value};
+use super::registration::{gauge_value, metric_group};
 
-/// Cheap to clone. The default is not exported.
-#[derive(Clone, Debug, Default)]
-pub struct LastKnownMetrics {
-    stale: Counter,
-    notes: Gauge,
-    pinned: Gauge,
-    missing: Gauge,
+metric_group! {
+    /// Cheap to clone. The default is not exported.
+    #[derive(Clone, Debug, Default)]
+    pub struct LastKnownMetrics {
+        stale: Counter = "roadstead_stale_responses",
+            "Pulls that were answered with last-known content, since the storage failed";
+        notes: Gauge = "roadstead_last_known_notes",
+            "Tags, manifests and layers that are noted for an outage of the storage";
+        pinned: Gauge = "roadstead_pinned_blobs",
+            "Manifests and layers of pinned repositories that are on the disk";
+        missing: Gauge = "roadstead_pinned_missing_blobs",
+            "Manifests and layers of pinned repositories that are not on the disk";
+    }
 }
 
 impl LastKnownMetrics {
-    pub(crate) fn new(registry: &mut Registry) -> Self {
-        Self {
-            stale: registry.add(
-                "roadstead_stale_responses",
-                "Pulls that were answered with last-known content, since the storage failed",
-            ),
-            notes: registry.add(
-                "roadstead_last_known_notes",
-                "Tags, manifests and layers that are noted for an outage of the storage",
-            ),
-            pinned: registry.add(
-                "roadstead_pinned_blobs",
-                "Manifests and layers of pinned repositories that are on the disk",
-            ),
-            missing: registry.add(
-                "roadstead_pinned_missing_blobs",
-                "Manifests and layers of pinned repositories that are not on the disk",
-            ),
-        }
-    }
-
     pub fn served_stale(&self) {
         self.stale.inc();
     }

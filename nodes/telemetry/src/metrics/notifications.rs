@@ -4,52 +4,28 @@ use ::http::StatusCode;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::Registry;
 
 use super::Metrics;
 use super::labels::{Labels, labels};
-use super::registration::{Register as _, gauge_value};
+use super::registration::{gauge_value, metric_group};
 
-#[derive(Debug)]
-pub(crate) struct NotificationMetrics {
-    events: Family<Labels, Counter>,
-    pending: Family<Labels, Gauge>,
-    statuses: Family<Labels, Counter>,
-    set_aside: Family<Labels, Gauge>,
-    dropped: Family<Labels, Counter>,
-    unconfirmed: Family<Labels, Counter>,
-    orphaned: Gauge,
-}
-
-impl NotificationMetrics {
-    pub(crate) fn new(registry: &mut Registry) -> Self {
-        Self {
-            events: registry.add(
-                "registry_notifications_events",
-                "The number of total events",
-            ),
-            pending: registry.add(
-                "registry_notifications_pending_total",
-                "The gauge of pending events in queue",
-            ),
-            statuses: registry.add("registry_notifications_status", "The number of status code"),
-            set_aside: registry.add(
-                "roadstead_notifications_set_aside",
-                "Events that the endpoint refuses while it accepts others",
-            ),
-            dropped: registry.add(
-                "roadstead_notifications_dropped",
-                "Events that will never be delivered",
-            ),
-            unconfirmed: registry.add(
-                "roadstead_notifications_unconfirmed",
-                "Events that count as delivered after a redirect that did not carry them",
-            ),
-            orphaned: registry.add(
-                "roadstead_notifications_orphaned",
-                "Events in the storage for endpoints that are not configured",
-            ),
-        }
+metric_group! {
+    #[derive(Debug)]
+    pub(crate) struct NotificationMetrics {
+        events: Family<Labels, Counter> = "registry_notifications_events",
+            "The number of total events";
+        pending: Family<Labels, Gauge> = "registry_notifications_pending_total",
+            "The gauge of pending events in queue";
+        statuses: Family<Labels, Counter> = "registry_notifications_status",
+            "The number of status code";
+        set_aside: Family<Labels, Gauge> = "roadstead_notifications_set_aside",
+            "Events that the endpoint refuses while it accepts others";
+        dropped: Family<Labels, Counter> = "roadstead_notifications_dropped",
+            "Events that will never be delivered";
+        unconfirmed: Family<Labels, Counter> = "roadstead_notifications_unconfirmed",
+            "Events that count as delivered after a redirect that did not carry them";
+        orphaned: Gauge = "roadstead_notifications_orphaned",
+            "Events in the storage for endpoints that are not configured";
     }
 }
 

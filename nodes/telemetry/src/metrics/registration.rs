@@ -27,3 +27,29 @@ impl Register for Registry {
 pub(super) fn gauge_value(count: impl TryInto<i64>) -> i64 {
     count.try_into().unwrap_or(i64::MAX)
 }
+
+/// Declares a struct of metrics with a function `register`. A field is `field: Type = "name", "help";`, and a histogram has
+/// its empty value after the help.
+macro_rules! metric_group {
+    ($(#[$attribute:meta])* $visibility:vis struct $group:ident {
+        $($(#[$comment:meta])* $field:ident: $kind:ty = $name:literal, $help:expr $(, $empty:expr)?;)*
+    }) => {
+        $(#[$attribute])*
+        $visibility struct $group {
+            $($(#[$comment])* $field: $kind,)*
+        }
+
+        impl $group {
+            pub(super) fn register(registry: &mut prometheus_client::registry::Registry) -> Self {
+                use super::registration::Register as _;
+                Self {
+                    $($field: registry.add_with($name, $help, metric_group!(@empty $kind $(, $empty)?)),)*
+                }
+            }
+        }
+    };
+    (@empty $kind:ty) => { <$kind>::default() };
+    (@empty $kind:ty, $empty:expr) => { $empty };
+}
+
+pub(super) use metric_group;

@@ -3,11 +3,10 @@
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::Registry;
 
 use super::Metrics;
 use super::labels::{Labels, labels};
-use super::registration::{Register as _, gauge_value};
+use super::registration::{gauge_value, metric_group};
 
 /// The figures of one peer.
 #[derive(Clone, Copy, Debug, Default)]
@@ -24,58 +23,29 @@ pub struct PeerFigures {
     pub copied_bytes: u64,
 }
 
-#[derive(Debug)]
-pub(super) struct ReplicationMetrics {
-    up: Family<Labels, Gauge>,
-    lag: Family<Labels, Gauge>,
-    expected_lag: Family<Labels, Gauge>,
-    backlog: Family<Labels, Gauge>,
-    failing: Family<Labels, Gauge>,
-    recent_conflicts: Family<Labels, Gauge>,
-    waiting_conflicts: Family<Labels, Gauge>,
-    held_deletions: Family<Labels, Gauge>,
-    copied_images: Family<Labels, Counter>,
-    copied_bytes: Family<Labels, Counter>,
-}
-
-impl ReplicationMetrics {
-    pub(super) fn new(registry: &mut Registry) -> Self {
-        Self {
-            up: registry.add(
-                "roadstead_replication_peer_up",
-                "Whether a node replicates, and the peer responds",
-            ),
-            lag: registry.add(
-                "roadstead_replication_lag_seconds",
-                "Age of the peer's newest state that has arrived completely",
-            ),
-            expected_lag: registry.add(
-                "roadstead_replication_expected_lag_seconds",
-                "Time between two listings of a peer that does not report its changes",
-            ),
-            backlog: registry.add(
-                "roadstead_replication_backlog_images",
-                "Images that are known to be missing",
-            ),
-            failing: registry.add(
-                "roadstead_replication_failing_images",
-                "Images whose last copy failed",
-            ),
-            recent_conflicts: registry.add(
-                "roadstead_replication_recent_conflicts",
-                "Conflicts that were decided in the last 24 hours",
-            ),
-            waiting_conflicts: registry.add(
-                "roadstead_replication_waiting_conflicts",
-                "Immutable tags that differ from the peer's",
-            ),
-            held_deletions: registry.add(
-                "roadstead_replication_held_deletions",
-                "Deletions that wait for a confirmation",
-            ),
-            copied_images: registry.add("roadstead_replication_copied_images", "Copied images"),
-            copied_bytes: registry.add("roadstead_replication_copied_bytes", "Copied bytes"),
-        }
+metric_group! {
+    #[derive(Debug)]
+    pub(super) struct ReplicationMetrics {
+        up: Family<Labels, Gauge> = "roadstead_replication_peer_up",
+            "Whether a node replicates, and the peer responds";
+        lag: Family<Labels, Gauge> = "roadstead_replication_lag_seconds",
+            "Age of the peer's newest state that has arrived completely";
+        expected_lag: Family<Labels, Gauge> = "roadstead_replication_expected_lag_seconds",
+            "Time between two listings of a peer that does not report its changes";
+        backlog: Family<Labels, Gauge> = "roadstead_replication_backlog_images",
+            "Images that are known to be missing";
+        failing: Family<Labels, Gauge> = "roadstead_replication_failing_images",
+            "Images whose last copy failed";
+        recent_conflicts: Family<Labels, Gauge> = "roadstead_replication_recent_conflicts",
+            "Conflicts that were decided in the last 24 hours";
+        waiting_conflicts: Family<Labels, Gauge> = "roadstead_replication_waiting_conflicts",
+            "Immutable tags that differ from the peer's";
+        held_deletions: Family<Labels, Gauge> = "roadstead_replication_held_deletions",
+            "Deletions that wait for a confirmation";
+        copied_images: Family<Labels, Counter> = "roadstead_replication_copied_images",
+            "Copied images";
+        copied_bytes: Family<Labels, Counter> = "roadstead_replication_copied_bytes",
+            "Copied bytes";
     }
 }
 

@@ -3,44 +3,28 @@
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::Registry;
 
 use super::labels::{Labels, labels};
-use super::registration::{Register as _, gauge_value};
+use super::registration::{gauge_value, metric_group};
 
-/// Cheap to clone. The default is not exported.
-#[derive(Clone, Debug, Default)]
-pub struct RetentionMetrics {
-    runs: Counter,
-    failures: Counter,
-    removed: Counter,
-    restored: Counter,
-    waiting: Gauge,
-    used: Family<Labels, Gauge>,
-    limit: Family<Labels, Gauge>,
-    refusals: Family<Labels, Counter>,
+metric_group! {
+    /// Cheap to clone. The default is not exported.
+    #[derive(Clone, Debug, Default)]
+    pub struct RetentionMetrics {
+        runs: Counter = "roadstead_retention_runs", "Finished runs of retention";
+        failures: Counter = "roadstead_retention_failures", "Scheduled runs that failed";
+        removed: Counter = "roadstead_retention_removed_tags", "Tags that no rule kept";
+        restored: Counter = "roadstead_retention_restored_tags", "Restored tags";
+        waiting: Gauge = "roadstead_retention_waiting_tags",
+            "Tags whose removal waits for a confirmation";
+        used: Family<Labels, Gauge> = "roadstead_quota_used_bytes", "Bytes at the last count";
+        limit: Family<Labels, Gauge> = "roadstead_quota_limit_bytes", "Bytes that a quota allows";
+        refusals: Family<Labels, Counter> = "roadstead_quota_refusals",
+            "Manifests and uploads that a quota refused";
+    }
 }
 
 impl RetentionMetrics {
-    pub(crate) fn new(registry: &mut Registry) -> Self {
-        Self {
-            runs: registry.add("roadstead_retention_runs", "Finished runs of retention"),
-            failures: registry.add("roadstead_retention_failures", "Scheduled runs that failed"),
-            removed: registry.add("roadstead_retention_removed_tags", "Tags that no rule kept"),
-            restored: registry.add("roadstead_retention_restored_tags", "Restored tags"),
-            waiting: registry.add(
-                "roadstead_retention_waiting_tags",
-                "Tags whose removal waits for a confirmation",
-            ),
-            used: registry.add("roadstead_quota_used_bytes", "Bytes at the last count"),
-            limit: registry.add("roadstead_quota_limit_bytes", "Bytes that a quota allows"),
-            refusals: registry.add(
-                "roadstead_quota_refusals",
-                "Manifests and uploads that a quota refused",
-            ),
-        }
-    }
-
     pub fn ran(&self) {
         self.runs.inc();
     }

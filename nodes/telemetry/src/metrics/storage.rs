@@ -6,11 +6,10 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
-use prometheus_client::registry::Registry;
 
 use super::Metrics;
 use super::labels::{ActionLabels, CacheBackend, CacheEvent, KindLabels, OperationLabels};
-use super::registration::{Histograms, Register as _, gauge_value};
+use super::registration::{Histograms, gauge_value, metric_group};
 
 /// Seconds; the default buckets of Prometheus' client for Go, which the CNCF registry uses for everything but HTTP.
 const DURATIONS: [f64; 11] = [
@@ -23,88 +22,40 @@ fn durations() -> Histogram {
     Histogram::new(DURATIONS)
 }
 
-#[derive(Debug)]
-pub(crate) struct StorageMetrics {
-    actions: Histograms<ActionLabels>,
-    /// Counted by the CNCF registry up to 2.8.
-    lookups: Family<KindLabels, Counter>,
-    /// Counted by the CNCF registry since 3.0.
-    requests: Counter,
-    hits: Counter,
-    errors: Counter,
-    redis: Histograms<OperationLabels>,
-    memory: Histograms<OperationLabels>,
-    degraded: Gauge,
-    refuses_pushes: Gauge,
-    redis_up: Gauge,
-    cached_bytes: Gauge,
-    evicted: Gauge,
-    shared_reads: Counter,
-    shared_bytes: Counter,
-    shared_memory: Gauge,
-}
-
-impl StorageMetrics {
-    pub(crate) fn new(registry: &mut Registry) -> Self {
-        Self {
-            degraded: registry.add(
-                "roadstead_storage_degraded",
-                "1 while the bucket fails and last-known content is served",
-            ),
-            refuses_pushes: registry.add("roadstead_storage_refuses_pushes", REFUSES_PUSHES),
-            redis_up: registry.add(
-                "roadstead_cache_redis_up",
-                "1 while the cache uses Redis, 0 without Redis or after failures",
-            ),
-            cached_bytes: registry.add("roadstead_cache_bytes", "Bytes of the cache in memory"),
-            evicted: registry.add(
-                "roadstead_cache_evictions",
-                "Evictions from the cache in memory since the start",
-            ),
-            shared_reads: registry.add(
-                "roadstead_shared_reads",
-                "Reads of a bucket that got the answer to an equal read",
-            ),
-            shared_bytes: registry.add(
-                "roadstead_shared_read_bytes",
-                "Bytes of blobs that a download got from another download's request to a bucket",
-            ),
-            shared_memory: registry.add(
-                "roadstead_shared_memory_bytes",
-                "Memory for the blocks of blobs that downloads share",
-            ),
-            actions: registry.add_with(
-                "registry_storage_action_seconds",
-                "The number of seconds that the storage action takes",
-                Histograms::new_with_constructor(durations),
-            ),
-            lookups: registry.add(
-                "registry_storage_cache",
-                "The number of cache request received",
-            ),
-            requests: registry.add(
-                "registry_storage_cache_requests",
-                "The number of cache request received",
-            ),
-            hits: registry.add(
-                "registry_storage_cache_hits",
-                "The number of cache request received",
-            ),
-            errors: registry.add(
-                "registry_storage_cache_errors",
-                "The number of cache request errors",
-            ),
-            redis: registry.add_with(
-                "registry_storage_cache_redis_seconds",
-                "Number of seconds taken by redis",
-                Histograms::new_with_constructor(durations),
-            ),
-            memory: registry.add_with(
-                "registry_storage_cache_memory_seconds",
-                "Number of seconds taken by the cache in memory",
-                Histograms::new_with_constructor(durations),
-            ),
-        }
+metric_group! {
+    #[derive(Debug)]
+    pub(crate) struct StorageMetrics {
+        degraded: Gauge = "roadstead_storage_degraded",
+            "1 while the bucket fails and last-known content is served";
+        refuses_pushes: Gauge = "roadstead_storage_refuses_pushes", REFUSES_PUSHES;
+        redis_up: Gauge = "roadstead_cache_redis_up",
+            "1 while the cache uses Redis, 0 without Redis or after failures";
+        cached_bytes: Gauge = "roadstead_cache_bytes", "Bytes of the cache in memory";
+        evicted: Gauge = "roadstead_cache_evictions",
+            "Evictions from the cache in memory since the start";
+        shared_reads: Counter = "roadstead_shared_reads",
+            "Reads of a bucket that got the answer to an equal read";
+        shared_bytes: Counter = "roadstead_shared_read_bytes",
+            "Bytes of blobs that a download got from another download's request to a bucket";
+        shared_memory: Gauge = "roadstead_shared_memory_bytes",
+            "Memory for the blocks of blobs that downloads share";
+        actions: Histograms<ActionLabels> = "registry_storage_action_seconds",
+            "The number of seconds that the storage action takes",
+            Histograms::new_with_constructor(durations);
+        /// Counted by the CNCF registry up to 2.8.
+        lookups: Family<KindLabels, Counter> = "registry_storage_cache",
+            "The number of cache request received";
+        /// Counted by the CNCF registry since 3.0.
+        requests: Counter = "registry_storage_cache_requests",
+            "The number of cache request received";
+        hits: Counter = "registry_storage_cache_hits", "The number of cache request received";
+        errors: Counter = "registry_storage_cache_errors", "The number of cache request errors";
+        redis: Histograms<OperationLabels> = "registry_storage_cache_redis_seconds",
+            "Number of seconds taken by redis",
+            Histograms::new_with_constructor(durations);
+        memory: Histograms<OperationLabels> = "registry_storage_cache_memory_seconds",
+            "Number of seconds taken by the cache in memory",
+            Histograms::new_with_constructor(durations);
     }
 }
 

@@ -5,26 +5,39 @@ use std::sync::atomic::Ordering;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::Registry;
 
 use super::Metrics;
 use super::labels::{Labels, UpstreamResult, labels};
-use super::registration::{Register as _, gauge_value};
+use super::registration::{gauge_value, metric_group};
 
-#[derive(Debug)]
-pub(super) struct UpstreamFamilies {
-    requests: Family<Labels, Counter>,
-    remaining: Family<Labels, Gauge>,
-    hits: Family<Labels, Counter>,
-    misses: Family<Labels, Counter>,
-    served_bytes: Family<Labels, Counter>,
-    fetched_bytes: Family<Labels, Counter>,
-    images: Family<Labels, Gauge>,
-    bytes: Family<Labels, Gauge>,
-    limit: Family<Labels, Gauge>,
-    unmanaged: Family<Labels, Gauge>,
-    evicted_images: Family<Labels, Counter>,
-    evicted_bytes: Family<Labels, Counter>,
+metric_group! {
+    #[derive(Debug)]
+    pub(super) struct UpstreamFamilies {
+        requests: Family<Labels, Counter> = "roadstead_mirror_requests",
+            "Requests to a mirrored registry";
+        remaining: Family<Labels, Gauge> = "roadstead_mirror_pulls_remaining",
+            "Pulls that a mirrored registry still allows, by its last response";
+        unmanaged: Family<Labels, Gauge> = "roadstead_mirror_unmanaged_images",
+            "Images below a mirror that no mirror is known to have fetched, and that are never evicted";
+        hits: Family<Labels, Counter> = "roadstead_mirror_hits",
+            "Manifests and blobs that clients got from the cache of a mirror";
+        misses: Family<Labels, Counter> = "roadstead_mirror_misses",
+            "Manifests and blobs that were not cached when a client pulled them";
+        served_bytes: Family<Labels, Counter> = "roadstead_mirror_served_bytes",
+            "Bytes of the manifests and blobs that clients pulled from a mirror";
+        fetched_bytes: Family<Labels, Counter> = "roadstead_mirror_fetched_bytes",
+            "Bytes received from a mirrored registry";
+        images: Family<Labels, Gauge> = "roadstead_mirror_cached_images",
+            "Images that a mirror keeps";
+        bytes: Family<Labels, Gauge> = "roadstead_mirror_cached_bytes",
+            "Bytes of the images that a mirror keeps";
+        limit: Family<Labels, Gauge> = "roadstead_mirror_limit_bytes",
+            "Bytes that a mirror may keep";
+        evicted_images: Family<Labels, Counter> = "roadstead_mirror_evicted_images",
+            "Images that were evicted from a mirror";
+        evicted_bytes: Family<Labels, Counter> = "roadstead_mirror_evicted_bytes",
+            "Bytes that were evicted from a mirror";
+    }
 }
 
 /// The space of a mirror.
@@ -37,25 +50,6 @@ pub struct MirrorSpace {
     /// Evicted by this process since its start.
     pub evicted_images: u64,
     pub evicted_bytes: u64,
-}
-
-impl UpstreamFamilies {
-    pub(super) fn new(registry: &mut Registry) -> Self {
-        Self {
-requests: registry.add("roadstead_mirror_requests", "Requests to a mirrored registry"),
-remaining: registry.add("roadstead_mirror_pulls_remaining", "Pulls that a mirrored registry still allows, by its last response"),
-unmanaged: registry.add("roadstead_mirror_unmanaged_images", "Images below a mirror that no mirror is known to have fetched, and that are never evicted"),
-hits: registry.add("roadstead_mirror_hits", "Manifests and blobs that clients got from the cache of a mirror"),
-misses: registry.add("roadstead_mirror_misses", "Manifests and blobs that were not cached when a client pulled them"),
-served_bytes: registry.add("roadstead_mirror_served_bytes", "Bytes of the manifests and blobs that clients pulled from a mirror"),
-fetched_bytes: registry.add("roadstead_mirror_fetched_bytes", "Bytes received from a mirrored registry"),
-images: registry.add("roadstead_mirror_cached_images", "Images that a mirror keeps"),
-bytes: registry.add("roadstead_mirror_cached_bytes", "Bytes of the images that a mirror keeps"),
-limit: registry.add("roadstead_mirror_limit_bytes", "Bytes that a mirror may keep"),
-evicted_images: registry.add("roadstead_mirror_evicted_images", "Images that were evicted from a mirror"),
-evicted_bytes: registry.add("roadstead_mirror_evicted_bytes", "Bytes that were evicted from a mirror"),
-}
-    }
 }
 
 /// The metrics of one mirrored registry. Cheap to clone.

@@ -2,43 +2,26 @@
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::Registry;
 
-use super::registration::{Register as _, gauge_value};
+use super::registration::{gauge_value, metric_group};
 
-/// Cheap to clone.
-#[derive(Clone, Debug, Default)]
-pub struct VerifyMetrics {
-    runs: Counter,
-    failures: Counter,
-    hashed: Counter,
-    damaged: Gauge,
-    broken: Gauge,
+metric_group! {
+    /// Cheap to clone.
+    #[derive(Clone, Debug, Default)]
+    pub struct VerifyMetrics {
+        runs: Counter = "roadstead_verify_runs", "Finished scheduled verifications";
+        failures: Counter = "roadstead_verify_failures",
+            "Scheduled verifications that could not check everything";
+        hashed: Counter = "roadstead_verify_hashed_bytes",
+            "Bytes that scheduled verifications hashed";
+        damaged: Gauge = "roadstead_verify_damaged_blobs",
+            "Blobs and manifests that are known to be damaged";
+        broken: Gauge = "roadstead_verify_broken_references",
+            "Missing content and broken links at the last verification";
+    }
 }
 
 impl VerifyMetrics {
-    pub(crate) fn new(registry: &mut Registry) -> Self {
-        Self {
-            runs: registry.add("roadstead_verify_runs", "Finished scheduled verifications"),
-            failures: registry.add(
-                "roadstead_verify_failures",
-                "Scheduled verifications that could not check everything",
-            ),
-            hashed: registry.add(
-                "roadstead_verify_hashed_bytes",
-                "Bytes that scheduled verifications hashed",
-            ),
-            damaged: registry.add(
-                "roadstead_verify_damaged_blobs",
-                "Blobs and manifests that are known to be damaged",
-            ),
-            broken: registry.add(
-                "roadstead_verify_broken_references",
-                "Missing content and broken links at the last verification",
-            ),
-        }
-    }
-
     pub fn ran(&self) {
         self.runs.inc();
     }
