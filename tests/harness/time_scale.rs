@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::process::Command;
 
-use roadstead_util::SHORT_TIMES_VARIABLE;
+use roadstead_config::SHORT_TIMES_VARIABLE;
 
 thread_local! {
     static IS_SHORT: Cell<bool> = const { Cell::new(false) };

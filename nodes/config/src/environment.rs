@@ -71,6 +71,13 @@ pub fn aws_ca_bundle() -> Option<PathBuf> {
     file.map(PathBuf::from)
 }
 
+/// The variable by which an end-to-end test asks a debug build for shorter protocol times.
+pub const SHORT_TIMES_VARIABLE: &str = "ROADSTEAD_TEST_SHORT_TIMES";
+
+pub fn wants_short_times() -> bool {
+    std::env::var_os(SHORT_TIMES_VARIABLE).is_some()
+}
+
 /// The variables by which Azure gives an identity to a process.
 #[derive(Clone, Debug, Default)]
 pub struct AzureVariables {

@@ -64,9 +64,9 @@ pub use config_path::{
 pub use disk_cache::DiskCacheSettings;
 pub use doubt::{Doubt, Doubts};
 pub use environment::{
-    AzureVariables, GoogleVariables, ProxyVariables, SystemdVariables, TraceCollector,
-    aws_ca_bundle, azure_variables, google_variables, proxy_variables, registry_variables,
-    systemd_variables, trace_collector,
+    AzureVariables, GoogleVariables, ProxyVariables, SHORT_TIMES_VARIABLE, SystemdVariables,
+    TraceCollector, aws_ca_bundle, azure_variables, google_variables, proxy_variables,
+    registry_variables, systemd_variables, trace_collector, wants_short_times,
 };
 pub use gateway::{
     ExpectedStatus, GatewayHealth, GatewayLimits, GatewayRetries, GatewaySettings, GatewayTimeouts,

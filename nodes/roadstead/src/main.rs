@@ -39,6 +39,9 @@ use roadstead_config::ProgramName;
 const VERSION: &str = env!("ROADSTEAD_VERSION");
 
 fn main() -> ExitCode {
+    if roadstead_config::wants_short_times() {
+        roadstead_util::shorten_times();
+    }
     memory::configure_allocator();
     log::use_proxies_of_the_environment();
     let outcome = match configuration::program_name() {

@@ -34,5 +34,5 @@ pub use single_flight::{Flight, SingleFlight};
 pub use size::format_size;
 pub use supervisor::{FailureStreak, Supervisor, spawn_worker};
 pub use time_format::{Age, TimeFormat, format_seconds, parse_time};
-pub use time_scale::{SHORT_TIMES_VARIABLE, scaled};
+pub use time_scale::{scaled, shorten_times};
 pub use walk::walk_children_first;
