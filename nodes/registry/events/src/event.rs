@@ -4,11 +4,12 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use roadstead_oci::{Descriptor, Digest, Name, Platform, Reference, Tag};
-use roadstead_util::{TimeFormat, parse_time};
+use roadstead_util::parse_time;
 use serde::ser::{Error as _, SerializeSeq as _};
 use serde::{Serialize, Serializer};
 use serde_json::ser::PrettyFormatter;
 use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 use uuid::Uuid;
 
 /// The CNCF registry's indentation.
@@ -209,8 +210,7 @@ fn escape(json: &[u8]) -> Vec<u8> {
 }
 
 fn rfc3339<S: Serializer>(time: &OffsetDateTime, serializer: S) -> Result<S::Ok, S::Error> {
-    let text = TimeFormat::Exact.checked((*time).into());
-    serializer.serialize_str(&text.ok_or_else(|| S::Error::custom("the year is out of range"))?)
+    serializer.serialize_str(&time.format(&Rfc3339).map_err(S::Error::custom)?)
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde's signature")]
