@@ -24,7 +24,7 @@ pub enum Flaw {
     /// A writer that cannot reach the leader responds at once.
     GivesUp,
     /// A read that was in flight during a drop is kept.
-    NoTicket,
+    NoReadGeneration,
     /// A tag's lease counts from the end of its read.
     LeaseFromAnswer,
     /// A repeated push that finds its own image tells no node.

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use crate::change::{Dropped, Listeners};
 use crate::content::{CacheKey, CachedDescriptor, ContentKind, TypedManifest};
 use crate::generation::{GenerationSource, RedisGeneration};
-use crate::memory::{MemoryTier, Stats, Ticket};
+use crate::memory::{MemoryTier, ReadGeneration, Stats};
 use crate::options::{CacheOptions, TrustedWhile};
 use crate::redis::{RedisEntry, RedisTier};
 use leases::Leases;
@@ -82,29 +82,38 @@ impl Cache {
         self.0.listeners.add(listener);
     }
 
-    /// Take a ticket before the store is read or written, and before any other condition is checked: `insert` ignores
+    /// Take a read generation before the store is read or written, and before any other condition is checked: `insert` ignores
     /// content that was removed since.
-    pub fn ticket(&self) -> Ticket {
-        let mut ticket = self.0.memory.ticket();
+    pub fn read_generation(&self) -> ReadGeneration {
+        let mut read_generation = self.0.memory.read_generation();
         if let Some(leases) = &self.0.leases {
-            ticket.taken = leases.now();
+            read_generation.taken = leases.now();
         }
-        ticket
+        read_generation
     }
 
-    /// A number that is the same for two requests only if the content was not removed between their tickets. `None` if
+    /// A number that is the same for two requests only if the content was not removed between their read generations. `None` if
     /// this process may have missed a removal, or one is in progress.
-    pub fn ticket_number(&self, ticket: Ticket, key: &CacheKey) -> Option<u64> {
-        (self.0.is_trusted() && self.0.memory.is_current(ticket, key)).then_some(ticket.clock)
+    pub fn read_generation_number(
+        &self,
+        read_generation: ReadGeneration,
+        key: &CacheKey,
+    ) -> Option<u64> {
+        (self.0.is_trusted() && self.0.memory.is_current(read_generation, key))
+            .then_some(read_generation.clock)
     }
 
-    /// Whether no node has removed a manifest of the repository since the ticket. In doubt, `false`.
-    pub fn has_kept_manifests(&self, ticket: Ticket, name: &Name) -> bool {
-        self.0.memory.has_kept_manifests(ticket, name)
+    /// Whether no node has removed a manifest of the repository since the read generation. In doubt, `false`.
+    pub fn has_kept_manifests(&self, read_generation: ReadGeneration, name: &Name) -> bool {
+        self.0.memory.has_kept_manifests(read_generation, name)
     }
 
-    /// Finds content that exists. An entry from Redis is copied to the memory with the ticket.
-    pub async fn find(&self, ticket: Ticket, key: &CacheKey) -> Option<CachedDescriptor> {
+    /// Finds content that exists. An entry from Redis is copied to the memory with the read generation.
+    pub async fn find(
+        &self,
+        read_generation: ReadGeneration,
+        key: &CacheKey,
+    ) -> Option<CachedDescriptor> {
         let CacheTiers {
             memory,
             redis,
@@ -122,9 +131,9 @@ impl Cache {
         let (found, result) = match redis {
             _ if known.is_some() => (known, CacheEvent::Hit),
             Some(redis) if key.kind == ContentKind::Blob => match redis.find(key).await {
-                // Unless it was removed since the ticket.
+                // Unless it was removed since the read generation.
                 RedisEntry::Exists(descriptor)
-                    if self.0.is_trusted() && memory.insert(ticket, key, &descriptor) =>
+                    if self.0.is_trusted() && memory.insert(read_generation, key, &descriptor) =>
                 {
                     (Some(descriptor), CacheEvent::Hit)
                 }
@@ -154,15 +163,21 @@ impl Cache {
     }
 
     /// Adds content that exists in the store. Redis is written in the background.
-    pub fn insert(&self, ticket: Ticket, key: &CacheKey, descriptor: &CachedDescriptor) {
+    pub fn insert(
+        &self,
+        read_generation: ReadGeneration,
+        key: &CacheKey,
+        descriptor: &CachedDescriptor,
+    ) {
         let CacheTiers { memory, redis, .. } = &*self.0;
-        let is_inserted =
-            self.0.has_descriptors && self.0.is_trusted() && memory.insert(ticket, key, descriptor);
+        let is_inserted = self.0.has_descriptors
+            && self.0.is_trusted()
+            && memory.insert(read_generation, key, descriptor);
         if let Some(redis) = redis
             && is_inserted
             && key.kind == ContentKind::Blob
         {
-            redis.insert(memory, ticket, key, descriptor);
+            redis.insert(memory, read_generation, key, descriptor);
         }
     }
 

@@ -17,7 +17,7 @@ pub use cache::{Cache, CacheRemoval};
 pub use change::{Dropped, TagChange};
 pub use content::{CacheKey, CachedDescriptor, ContentKind, TypedManifest};
 pub use generation::GenerationSource;
-pub use memory::{Stats, Ticket};
+pub use memory::{ReadGeneration, Stats};
 pub use options::{
     CacheOptions, Descriptors, LeaseOptions, RedisOptions, RedisTimeLimits, TlsPem, TrustedWhile,
 };

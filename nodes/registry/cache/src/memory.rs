@@ -1,7 +1,7 @@
 //! The tier in the memory of this process.
 //!
 //! Content may be deleted between the response of the store and the insertion into the cache. So a request takes a
-//! [`Ticket`] before it reads the store, and its insertion is ignored if the content may have been removed since.
+//! [`ReadGeneration`] before it reads the store, and its insertion is ignored if the content may have been removed since.
 
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher as _};
@@ -21,7 +21,7 @@ const GROUPS: usize = 1024;
 
 /// The time before a request read the store. The default is void: an insertion with it is ignored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Ticket {
+pub struct ReadGeneration {
     pub(crate) clock: u64,
     /// By the clock of the leases, if the cache has any.
     pub(crate) taken: Duration,
@@ -79,8 +79,8 @@ impl MemoryTier {
         }
     }
 
-    pub(crate) fn ticket(&self) -> Ticket {
-        Ticket {
+    pub(crate) fn read_generation(&self) -> ReadGeneration {
+        ReadGeneration {
             clock: self.descriptors.lock().clock,
             taken: Duration::ZERO,
         }
@@ -90,21 +90,26 @@ impl MemoryTier {
         self.descriptors.lock().entries.as_mut()?.get(key).cloned()
     }
 
-    /// Whether content that the store returned after the ticket still exists.
-    pub(crate) fn is_current(&self, ticket: Ticket, key: &CacheKey) -> bool {
-        self.descriptors.lock().is_current(ticket, key)
+    /// Whether content that the store returned after the read generation still exists.
+    pub(crate) fn is_current(&self, generation: ReadGeneration, key: &CacheKey) -> bool {
+        self.descriptors.lock().is_current(generation, key)
     }
 
-    /// Whether a tag that the store returned after the ticket is unchanged, as far as this process knows.
-    pub(crate) fn is_tag_current(&self, ticket: Ticket, name: &Name, tag: &Tag) -> bool {
+    /// Whether a tag that the store returned after the read generation is unchanged, as far as this process knows.
+    pub(crate) fn is_tag_current(
+        &self,
+        generation: ReadGeneration,
+        name: &Name,
+        tag: &Tag,
+    ) -> bool {
         let tag = group(&(name, tag));
         let descriptors = self.descriptors.lock();
-        ticket.clock > descriptors.tags_dropped.max(descriptors.removed[tag])
-            && descriptors.has_kept_manifests(ticket, name)
+        generation.clock > descriptors.tags_dropped.max(descriptors.removed[tag])
+            && descriptors.has_kept_manifests(generation, name)
     }
 
-    pub(crate) fn has_kept_manifests(&self, ticket: Ticket, name: &Name) -> bool {
-        self.descriptors.lock().has_kept_manifests(ticket, name)
+    pub(crate) fn has_kept_manifests(&self, generation: ReadGeneration, name: &Name) -> bool {
+        self.descriptors.lock().has_kept_manifests(generation, name)
     }
 
     pub(crate) fn drop_tag(&self, name: &Name, tag: &Tag) {
@@ -119,15 +124,15 @@ impl MemoryTier {
         descriptors.clock += 1;
     }
 
-    /// Inserts content. Returns `false`, and ignores it, if it may have been removed since the ticket.
+    /// Inserts content. Returns `false`, and ignores it, if it may have been removed since the generation was taken.
     pub(crate) fn insert(
         &self,
-        ticket: Ticket,
+        generation: ReadGeneration,
         key: &CacheKey,
         descriptor: &CachedDescriptor,
     ) -> bool {
         let descriptors = &mut *self.descriptors.lock();
-        if !descriptors.is_current(ticket, key) {
+        if !descriptors.is_current(generation, key) {
             return false;
         }
         if let Some(entries) = &mut descriptors.entries {
@@ -192,14 +197,14 @@ impl MemoryTier {
 }
 
 impl DescriptorCache {
-    fn has_kept_manifests(&self, ticket: Ticket, name: &Name) -> bool {
-        ticket.clock > self.cleared.max(self.manifest_removed[group(name)])
+    fn has_kept_manifests(&self, generation: ReadGeneration, name: &Name) -> bool {
+        generation.clock > self.cleared.max(self.manifest_removed[group(name)])
             && !self.untagging.contains_key(name)
     }
 
-    fn is_current(&self, ticket: Ticket, key: &CacheKey) -> bool {
-        ticket.clock > self.cleared
-            && ticket.clock > self.removed[group(key)]
+    fn is_current(&self, generation: ReadGeneration, key: &CacheKey) -> bool {
+        generation.clock > self.cleared
+            && generation.clock > self.removed[group(key)]
             && !self.removing.contains_key(key)
     }
 

@@ -21,7 +21,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::content::{CacheKey, CachedDescriptor};
 use crate::generation::RedisGeneration;
-use crate::memory::{MemoryTier, Ticket, group};
+use crate::memory::{MemoryTier, ReadGeneration, group};
 use crate::options::{RedisOptions, RedisTimeLimits};
 use link::{RedisFault, RedisLink};
 pub use trial::RedisTrial;
@@ -107,11 +107,11 @@ impl RedisTier {
     }
 
     /// Inserts content in the background. Skipped while too many insertions are in progress, and if the content may
-    /// have been removed since the ticket.
+    /// have been removed since the read generation.
     pub(crate) fn insert(
         self: &Arc<Self>,
         memory: &Arc<MemoryTier>,
-        ticket: Ticket,
+        read_generation: ReadGeneration,
         key: &CacheKey,
         descriptor: &CachedDescriptor,
     ) {
@@ -125,21 +125,23 @@ impl RedisTier {
         let (key, descriptor) = (key.clone(), descriptor.clone());
         tokio::spawn(async move {
             let _permit = permit;
-            redis.write(&memory, ticket, &key, &descriptor).await;
+            redis
+                .write(&memory, read_generation, &key, &descriptor)
+                .await;
         });
     }
 
     async fn write(
         &self,
         memory: &MemoryTier,
-        ticket: Ticket,
+        read_generation: ReadGeneration,
         key: &CacheKey,
         descriptor: &CachedDescriptor,
     ) {
         let _lock = self.lock(key).await;
         // A later removal waits for the lock: before it clears the entry, this write has been confirmed or the
         // generation voided.
-        if !memory.is_current(ticket, key) {
+        if !memory.is_current(read_generation, key) {
             return;
         }
         let began = Instant::now();

@@ -1,14 +1,14 @@
 //! Shared by the services of the registry.
 
-pub(crate) mod admission;
 mod damage;
+pub(crate) mod gc_guard;
 pub(crate) mod links;
 pub(crate) mod removal;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use roadstead_cache::{Cache, CacheKey, CachedDescriptor, Ticket, TrustedWhile};
+use roadstead_cache::{Cache, CacheKey, CachedDescriptor, ReadGeneration, TrustedWhile};
 use roadstead_config::{Config, DriverKind};
 use roadstead_disk_cache::DiskCache;
 use roadstead_events::Notifier;
@@ -181,11 +181,11 @@ impl Backend {
     /// free: a client that is told of them does not upload them again.
     pub(crate) async fn known_to_exist(
         &self,
-        ticket: Ticket,
+        generation: ReadGeneration,
         key: &CacheKey,
         link: StorePath,
     ) -> Result<Option<CachedDescriptor>, RegistryError> {
-        let Some(known) = self.cache.find(ticket, key).await else {
+        let Some(known) = self.cache.find(generation, key).await else {
             return Ok(None);
         };
         let paths = [link, layout::blob_data(&key.digest)];
@@ -196,10 +196,14 @@ impl Backend {
         Ok(None)
     }
 
-    /// The ticket with which a pull takes what a running read of [`Self::reads`] finds.
-    pub(crate) fn sharing_ticket(&self, ticket: Ticket, key: &CacheKey) -> Option<u64> {
+    /// The read generation with which a pull takes what a running read of [`Self::reads`] finds.
+    pub(crate) fn sharing_generation(
+        &self,
+        generation: ReadGeneration,
+        key: &CacheKey,
+    ) -> Option<u64> {
         let is_needed = self.reads.is_shared();
-        is_needed.then(|| self.cache.ticket_number(ticket, key))?
+        is_needed.then(|| self.cache.read_generation_number(generation, key))?
     }
 
     /// Removes content from the cache that a push refers to and the store lacks, so that the client can push it again.

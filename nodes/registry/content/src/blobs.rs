@@ -6,15 +6,15 @@ mod mount;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use roadstead_cache::{CacheKey, CachedDescriptor, Ticket};
+use roadstead_cache::{CacheKey, CachedDescriptor, ReadGeneration};
 use roadstead_oci::{Digest, Name};
 use roadstead_storage_driver::{
     Driver, FileContent, OpenFile, Optional as _, StoreError, StorePath, UrlMethod, layout,
 };
 
 use crate::backend::Backend;
-use crate::backend::admission::{
-    ADMISSION_ATTEMPTS, Admission, attempts_exhausted, blob_objects, data, layer,
+use crate::backend::gc_guard::{
+    GUARD_ATTEMPTS, GcGuard, attempts_exhausted, blob_objects, data, layer,
 };
 use crate::backend::links::link_digest;
 use crate::backend::removal::end_announced_removal;
@@ -74,36 +74,36 @@ impl Blobs {
 
     /// Finds a blob for a download.
     pub async fn find(&self, name: &Name, digest: &Digest) -> Result<FoundBlob, RegistryError> {
-        let mut admission = self.backend.register_lookup(blob_objects(name, digest));
-        let mut found = self.find_admitted(&mut admission, name, digest).await?;
-        found.in_flight = Some(admission.in_flight());
+        let mut guard = self.backend.register_lookup(blob_objects(name, digest));
+        let mut found = self.find_admitted(&mut guard, name, digest).await?;
+        found.in_flight = Some(guard.in_flight());
         Ok(found)
     }
 
     /// Finds a blob for a client that asks whether it exists. The client relies on the answer and does not upload the
     /// blob: so this needs a lease.
     pub async fn confirm(&self, name: &Name, digest: &Digest) -> Result<FoundBlob, RegistryError> {
-        let mut admission = self.backend.register_write(blob_objects(name, digest));
-        self.find_admitted(&mut admission, name, digest).await
+        let mut guard = self.backend.register_write(blob_objects(name, digest));
+        self.find_admitted(&mut guard, name, digest).await
     }
 
     async fn find_admitted(
         &self,
-        admission: &mut Admission,
+        guard: &mut GcGuard,
         name: &Name,
         digest: &Digest,
     ) -> Result<FoundBlob, RegistryError> {
-        for _ in 0..ADMISSION_ATTEMPTS {
-            if !self.backend.admit(admission).await?.is_empty() {
+        for _ in 0..GUARD_ATTEMPTS {
+            if !self.backend.admit(guard).await?.is_empty() {
                 return Err(RegistryError::blob_unknown(
                     name,
                     digest,
                     Missing::BeingCollected,
                 ));
             }
-            let found = self.look_up(name, digest, admission).await?;
-            let is_wider = found.digest != *digest && admission.add_objects([data(&found.digest)]);
-            if !is_wider && self.backend.is_valid(admission)? {
+            let found = self.look_up(name, digest, guard).await?;
+            let is_wider = found.digest != *digest && guard.add_objects([data(&found.digest)]);
+            if !is_wider && self.backend.is_valid(guard)? {
                 return Ok(found);
             }
         }
@@ -114,19 +114,19 @@ impl Blobs {
         &self,
         name: &Name,
         digest: &Digest,
-        admission: &Admission,
+        guard: &GcGuard,
     ) -> Result<FoundBlob, RegistryError> {
-        let (key, ticket) = (CacheKey::blob(name, digest), admission.ticket());
+        let (key, generation) = (CacheKey::blob(name, digest), guard.read_generation());
         let link = layout::layer_link(name, digest);
         // The cache knows nothing of damage, and may have the size of bytes that have been replaced.
         let damage = &self.backend.damage;
         damage.catch_up().await;
-        let known = self.backend.known_to_exist(ticket, &key, link);
+        let known = self.backend.known_to_exist(generation, &key, link);
         let leased = || {
             self.backend
                 .cache
                 .leased_size(&key)
-                .filter(|_| admission.is_pull())
+                .filter(|_| guard.is_pull())
         };
         if !damage.is_recorded(digest)
             && let Some(size) = known.await?.map(|known| known.size).or_else(leased)
@@ -140,7 +140,7 @@ impl Blobs {
                 in_flight: None,
             });
         }
-        let (digest, opened) = self.stored_blob(&key, ticket, admission.is_pull()).await?;
+        let (digest, opened) = self.stored_blob(&key, generation, guard.is_pull()).await?;
         Ok(FoundBlob {
             digest,
             size: opened.size,
@@ -182,7 +182,9 @@ impl Blobs {
                 let key = CacheKey::blob(name, &found.digest);
                 self.backend.forget(&key).await;
                 // The request is no longer registered as in flight, so it must not add to the cache.
-                let (_, opened) = self.stored_blob(&key, Ticket::default(), true).await?;
+                let (_, opened) = self
+                    .stored_blob(&key, ReadGeneration::default(), true)
+                    .await?;
                 Ok(opened)
             }
             Ok(opened) if opened.size != found.size => {
@@ -205,16 +207,19 @@ impl Blobs {
     async fn stored_blob(
         &self,
         key: &CacheKey,
-        ticket: Ticket,
+        generation: ReadGeneration,
         is_pull: bool,
     ) -> Result<(Digest, OpenFile), RegistryError> {
         let CacheKey { name, digest, .. } = key;
         let unknown = |why| RegistryError::blob_unknown(name, digest, why);
-        // The check of a push takes only answers that the store gives after its admission.
-        let shared = self.backend.sharing_ticket(ticket, key).filter(|_| is_pull);
+        // The check of a push takes only answers that the store gives after the push was admitted.
+        let shared = self
+            .backend
+            .sharing_generation(generation, key)
+            .filter(|_| is_pull);
         let link = layout::layer_link(name, digest);
         let linked = if is_pull {
-            self.backend.pull_link(&link, key, ticket).await?
+            self.backend.pull_link(&link, key, generation).await?
         } else {
             link_digest(&link, self.backend.reads.link(&link, None).await)?
         };
@@ -228,9 +233,9 @@ impl Blobs {
         }
         if linked == *digest {
             let cache = &self.backend.cache;
-            cache.insert(ticket, key, &CachedDescriptor::of_blob(opened.size));
+            cache.insert(generation, key, &CachedDescriptor::of_blob(opened.size));
             if is_pull {
-                cache.lease_link(ticket, key, Some(opened.size));
+                cache.lease_link(generation, key, Some(opened.size));
             }
         }
         Ok((linked, opened))

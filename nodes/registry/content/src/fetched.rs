@@ -6,7 +6,7 @@ use roadstead_oci::{Digest, Name, Tag};
 use roadstead_storage_driver::{Existing, FencedPut, StoreError, layout};
 
 use crate::backend::Backend;
-use crate::backend::admission::Admission;
+use crate::backend::gc_guard::GcGuard;
 use crate::backend::links::{link_to, record_fetched};
 use crate::error::RegistryError;
 
@@ -14,7 +14,7 @@ use crate::error::RegistryError;
 /// as it is, and gets no record: the manifest may have been pushed.
 pub async fn link_manifest(
     backend: &Backend,
-    admission: &Admission,
+    guard: &GcGuard,
     (name, digest, tags): (&Name, &Digest, &[Tag]),
 ) -> Result<(), RegistryError> {
     let tags = tags.iter().cloned();
@@ -34,7 +34,7 @@ pub async fn link_manifest(
         };
         let put = link_to(link, digest);
         backend
-            .write_links(admission, vec![FencedPut { put, existing }])
+            .write_links(guard, vec![FencedPut { put, existing }])
             .await?;
     }
     let linked = linked_at(backend, name, digest).await?;

@@ -12,12 +12,12 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use roadstead_cache::{CacheKey, CachedDescriptor, Ticket};
+use roadstead_cache::{CacheKey, CachedDescriptor, ReadGeneration};
 use roadstead_oci::{Digest, Manifest, Name, Reference};
 use roadstead_storage_driver::{OpenFile, layout};
 
 use crate::backend::Backend;
-use crate::backend::admission::{ADMISSION_ATTEMPTS, attempts_exhausted, data, manifest_objects};
+use crate::backend::gc_guard::{GUARD_ATTEMPTS, attempts_exhausted, data, manifest_objects};
 use crate::error::RegistryError;
 use crate::manifest_reader::{ManifestContent, ManifestReader};
 use crate::memory_budget::SMALL;
@@ -102,23 +102,22 @@ impl Manifests {
             Reference::Digest(digest) => Some(digest.clone()),
         };
         let requested = requested.ok_or_else(|| unknown(Missing::TagUnknown))?;
-        let mut admission = self
+        let mut guard = self
             .backend
             .register_lookup(manifest_objects(name, &requested));
-        for _ in 0..ADMISSION_ATTEMPTS {
-            if !self.backend.admit(&mut admission).await?.is_empty() {
+        for _ in 0..GUARD_ATTEMPTS {
+            if !self.backend.admit(&mut guard).await?.is_empty() {
                 return Err(unknown(Missing::BeingCollected));
             }
-            let stored = self.stored_manifest(name, &requested, admission.ticket());
+            let stored = self.stored_manifest(name, &requested, guard.read_generation());
             let stored = stored.await?.map_err(|why| match (why, reference) {
                 (Missing::NotInRepository, Reference::Tag(_)) => {
                     unknown(Missing::TagWithoutManifest)
                 }
                 (why, _) => unknown(why),
             })?;
-            let is_wider =
-                stored.digest != requested && admission.add_objects([data(&stored.digest)]);
-            if !is_wider && self.backend.is_valid(&admission)? {
+            let is_wider = stored.digest != requested && guard.add_objects([data(&stored.digest)]);
+            if !is_wider && self.backend.is_valid(&guard)? {
                 self.backend.disk.keep(&stored.digest, &stored.content);
                 return Ok(stored);
             }
@@ -130,11 +129,11 @@ impl Manifests {
         &self,
         name: &Name,
         requested: &Digest,
-        ticket: Ticket,
+        generation: ReadGeneration,
     ) -> Result<Result<StoredManifest, Missing>, RegistryError> {
         let key = CacheKey::manifest(name, requested);
         let link = layout::revision_link(name, requested);
-        let known = self.backend.known_to_exist(ticket, &key, link).await?;
+        let known = self.backend.known_to_exist(generation, &key, link).await?;
         if known.is_some() {
             if let Ok(content) = self.sound_content(requested).await? {
                 return Ok(Ok(StoredManifest::of(requested.clone(), content)));
@@ -142,7 +141,7 @@ impl Manifests {
             self.backend.forget(&key).await;
         }
         let link = layout::revision_link(name, requested);
-        let Some(digest) = self.backend.pull_link(&link, &key, ticket).await? else {
+        let Some(digest) = self.backend.pull_link(&link, &key, generation).await? else {
             return Ok(Err(Missing::NotInRepository));
         };
         let content = match self.sound_content(&digest).await? {
@@ -155,7 +154,7 @@ impl Manifests {
                 size: stored.content.len() as u64,
                 media_type: stored.media_type.clone(),
             };
-            self.backend.cache.insert(ticket, &key, &descriptor);
+            self.backend.cache.insert(generation, &key, &descriptor);
         }
         Ok(Ok(stored))
     }

@@ -21,7 +21,7 @@ use roadstead_oci::{Algorithm, ContentRange, Digest, Hasher, Name};
 use roadstead_storage_driver::PublishAttempt;
 
 use crate::backend::Backend;
-use crate::backend::admission::{ADMISSION_ATTEMPTS, attempts_exhausted, blob_objects};
+use crate::backend::gc_guard::{GUARD_ATTEMPTS, attempts_exhausted, blob_objects};
 use crate::error::RegistryError;
 use crate::missing::Missing;
 use crate::receive::{ChunkObserver, ReceivedBody, receive};
@@ -252,16 +252,16 @@ impl Uploads {
         origin: &SessionOrigin,
         digest: &Digest,
     ) -> Result<(), RegistryError> {
-        let mut admission = self
+        let mut guard = self
             .backend
             .register_write(blob_objects(&origin.repository, digest));
-        for _ in 0..ADMISSION_ATTEMPTS {
-            self.backend.admit_upload(&mut admission).await?;
+        for _ in 0..GUARD_ATTEMPTS {
+            self.backend.admit_upload(&mut guard).await?;
             let found = self.backend.settle_blob(&origin.repository, digest);
             if found.await?.is_none() {
                 return Err(RegistryError::UploadUnknown(Missing::UploadFinished));
             }
-            if self.backend.is_valid(&admission)? {
+            if self.backend.is_valid(&guard)? {
                 return Ok(());
             }
         }

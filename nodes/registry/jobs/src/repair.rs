@@ -97,11 +97,11 @@ impl Repairer {
 
     async fn link_manifest(&self, name: &Name, digest: &Digest) -> Result<bool, RegistryError> {
         let backend = &self.content.backend;
-        let mut admission = backend.register_write(manifest_objects(name, digest));
-        if !backend.admit(&mut admission).await?.is_empty() || !self.is_sound(digest).await? {
+        let mut guard = backend.register_write(manifest_objects(name, digest));
+        if !backend.admit(&mut guard).await?.is_empty() || !self.is_sound(digest).await? {
             return Ok(false);
         }
-        backend.link_manifest(name, digest, &admission).await?;
-        backend.is_valid(&admission)
+        backend.link_manifest(name, digest, &guard).await?;
+        backend.is_valid(&guard)
     }
 }

@@ -18,7 +18,7 @@ use crate::observer::{Observer, SharingEvent};
 /// The age of a call from which later callers do not wait for it: one connection that hangs must not stop all readers.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(2);
 
-/// The time for which callers with the same ticket take what a call has found. A lookup reads a link and then a size, and
+/// The time for which callers with the same generation take what a call has found. A lookup reads a link and then a size, and
 /// only then fills the caches: a client that arrives in between must not read both again.
 pub(crate) const FOUND_LASTS: Duration = Duration::from_secs(1);
 
@@ -50,8 +50,8 @@ struct Freshness {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Earlier {
     Refused,
-    /// If that call has the same ticket.
-    WithTicket(u64),
+    /// If that call has the same generation.
+    WithGeneration(u64),
     Accepted,
 }
 
@@ -64,7 +64,7 @@ impl Freshness {
     fn accepts(self, of_call: Earlier) -> bool {
         match self.earlier {
             Earlier::Refused => false,
-            Earlier::WithTicket(_) => self.earlier == of_call,
+            Earlier::WithGeneration(_) => self.earlier == of_call,
             Earlier::Accepted => true,
         }
     }
@@ -207,8 +207,8 @@ where
             };
             let is_found = matches!(answer, Some(Ok(_)));
             let lasting = registration.call.upgrade();
-            let lasting =
-                lasting.filter(|call| is_found && matches!(call.earlier, Earlier::WithTicket(_)));
+            let lasting = lasting
+                .filter(|call| is_found && matches!(call.earlier, Earlier::WithGeneration(_)));
             let registration = lasting.is_some().then_some(registration);
             sender.send_replace(answer);
             if registration.is_some() {
@@ -223,7 +223,7 @@ impl<V: Clone, E: SharedError> Call<V, E> {
     /// For a caller that arrived after the call began.
     fn is_worth_waiting_for(&self, earlier: Earlier) -> bool {
         if self.answer.borrow().is_some() {
-            // Only calls with a ticket are listed after their end.
+            // Only calls with a generation are listed after their end.
             return earlier == self.earlier;
         }
         self.began.elapsed() < PATIENCE

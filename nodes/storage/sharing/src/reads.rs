@@ -16,8 +16,8 @@ use crate::reader::SharedContent;
 
 /// Reads of a store that equal reads at the same time share. Cheap to clone.
 ///
-/// A read gets an answer that the store gave after the read began. A *ticket* widens that: it is a number that changes
-/// whenever the file may have been removed, and with it a read also takes what an earlier read with the same ticket finds.
+/// A read gets an answer that the store gave after the read began. A *generation* widens that: it is a number that changes
+/// whenever the file may have been removed, and with it a read also takes what an earlier read with the same one finds.
 #[derive(Debug, Clone)]
 pub struct SharedReads {
     store: Arc<dyn Driver>,
@@ -69,14 +69,18 @@ impl SharedReads {
         Some(SharedCalls::new(&self.sharing.as_ref()?.memory.observer))
     }
 
-    /// Whether reads are shared. If not, tickets are not needed.
+    /// Whether reads are shared. If not, generations are not needed.
     pub fn is_shared(&self) -> bool {
         self.sharing.is_some()
     }
 
     /// The content of a link.
-    pub async fn link(&self, link: &StorePath, ticket: Option<u64>) -> Result<Bytes, StoreError> {
-        self.get(link, layout::LINK_LIMIT, with_ticket(ticket))
+    pub async fn link(
+        &self,
+        link: &StorePath,
+        generation: Option<u64>,
+    ) -> Result<Bytes, StoreError> {
+        self.get(link, layout::LINK_LIMIT, with_generation(generation))
             .await
     }
 
@@ -101,9 +105,13 @@ impl SharedReads {
     }
 
     /// Asks the store for a blob. Its readers share their bytes.
-    pub async fn open(&self, digest: &Digest, ticket: Option<u64>) -> Result<OpenFile, StoreError> {
+    pub async fn open(
+        &self,
+        digest: &Digest,
+        generation: Option<u64>,
+    ) -> Result<OpenFile, StoreError> {
         match &self.sharing {
-            Some(sharing) => Box::pin(self.ask(sharing, digest, with_ticket(ticket))).await,
+            Some(sharing) => Box::pin(self.ask(sharing, digest, with_generation(generation))).await,
             None => self.store.open(&layout::blob_data(digest)).await,
         }
     }
@@ -152,6 +160,6 @@ impl SharedReads {
     }
 }
 
-fn with_ticket(ticket: Option<u64>) -> Earlier {
-    ticket.map_or(Earlier::Refused, Earlier::WithTicket)
+fn with_generation(generation: Option<u64>) -> Earlier {
+    generation.map_or(Earlier::Refused, Earlier::WithGeneration)
 }

@@ -4,7 +4,7 @@ use super::{Flaw, LEASE, Position, World};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReaderStep {
-    /// Takes a ticket, and the store answers.
+    /// Takes a read generation, and the store answers.
     Read,
     /// That answer reaches the cache.
     Keep,
@@ -90,7 +90,9 @@ impl Reader {
 
     fn drop_tag(&mut self, flaw: Option<Flaw>) {
         self.entry = None;
-        self.reading = self.reading.filter(|_| flaw == Some(Flaw::NoTicket));
+        self.reading = self
+            .reading
+            .filter(|_| flaw == Some(Flaw::NoReadGeneration));
     }
 }
 

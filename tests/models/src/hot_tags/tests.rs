@@ -32,7 +32,7 @@ fn each_flaw_of_hot_tags_is_detected() {
     for (flaw, model) in [
         (Flaw::AwaitsNobody, MOVES),
         (Flaw::GivesUp, MOVES),
-        (Flaw::NoTicket, MOVES),
+        (Flaw::NoReadGeneration, MOVES),
         (Flaw::LeaseFromAnswer, MOVES),
         (Flaw::SkipsUnchanged, MOVES),
         (Flaw::ForgetsPredecessor, MOVES),

@@ -1,6 +1,6 @@
 //! Tags and links that pulls have read from a bucket a moment ago.
 //!
-//! An entry keeps the ticket from before its read. It is valid for a short time from then on, unless its tag or link was
+//! An entry keeps the read generation from before its read. It is valid for a short time from then on, unless its tag or link was
 //! dropped since. All tags of a repository go with any of its manifests: nodes announce one before they remove a tag.
 
 use std::cell::Cell;
@@ -13,7 +13,7 @@ use super::Cache;
 use crate::bounded_lru::BoundedLru;
 use crate::change::{Dropped, TagChange};
 use crate::content::CacheKey;
-use crate::memory::Ticket;
+use crate::memory::ReadGeneration;
 use crate::options::LeaseOptions;
 
 /// Every removal of a link is announced, so this only bounds how long a change by hand goes unnoticed. It covers a
@@ -35,7 +35,7 @@ pub(super) struct Leases {
 
 #[derive(Clone, Copy, Debug)]
 struct LeasedLink {
-    ticket: Ticket,
+    generation: ReadGeneration,
     size: Option<u64>,
 }
 
@@ -49,7 +49,7 @@ struct LeasedTags {
 #[derive(Debug)]
 struct LeasedTag {
     digest: Digest,
-    ticket: Ticket,
+    generation: ReadGeneration,
     is_renewing: Cell<bool>,
 }
 
@@ -102,18 +102,18 @@ impl Cache {
         };
         let key = (name.clone(), tag.clone());
         let Some((digest, is_due)) = self.leased_tag(leases, &key) else {
-            let ticket = self.ticket();
+            let generation = self.read_generation();
             let found = read().await?;
-            self.lease_tag(ticket, key, found.as_ref());
+            self.lease_tag(generation, key, found.as_ref());
             return Ok(found);
         };
         if is_due {
-            let (cache, ticket) = (self.clone(), self.ticket());
+            let (cache, generation) = (self.clone(), self.read_generation());
             let reading = read();
             tokio::spawn(async move {
                 // After a failure the lease ends, and the next pull reports the error.
                 if let Ok(found) = reading.await {
-                    cache.lease_tag(ticket, key, found.as_ref());
+                    cache.lease_tag(generation, key, found.as_ref());
                 }
             });
         }
@@ -128,22 +128,22 @@ impl Cache {
             return None;
         }
         let entry = tags.entries.get(key)?;
-        let end = entry.ticket.taken + leases.options.tag_lease;
+        let end = entry.generation.taken + leases.options.tag_lease;
         let memory = &self.0.memory;
-        if now >= end || !memory.is_tag_current(entry.ticket, &key.0, &key.1) {
+        if now >= end || !memory.is_tag_current(entry.generation, &key.0, &key.1) {
             return None;
         }
         let is_due = now + RENEW_AHEAD >= end && !entry.is_renewing.replace(true);
         Some((entry.digest.clone(), is_due))
     }
 
-    fn lease_tag(&self, ticket: Ticket, key: (Name, Tag), found: Option<&Digest>) {
+    fn lease_tag(&self, generation: ReadGeneration, key: (Name, Tag), found: Option<&Digest>) {
         let Some(leases) = self.trusted_leases() else {
             return;
         };
         let mut tags = leases.tags.lock();
         let known = tags.entries.get(&key);
-        if known.is_some_and(|known| known.ticket.taken > ticket.taken) {
+        if known.is_some_and(|known| known.generation.taken > generation.taken) {
             return;
         }
         let Some(digest) = found else {
@@ -153,7 +153,7 @@ impl Cache {
         let weight = key.0.as_str().len() + key.1.as_str().len() + digest.hex().len();
         let entry = LeasedTag {
             digest: digest.clone(),
-            ticket,
+            generation,
             is_renewing: Cell::new(false),
         };
         tags.entries.insert(key, entry, weight);
@@ -199,19 +199,19 @@ impl Cache {
     fn leased_link(&self, key: &CacheKey) -> Option<LeasedLink> {
         let leases = self.trusted_leases()?;
         let link = *leases.links.lock().get(key)?;
-        let is_recent = leases.now() < link.ticket.taken + LINK_LEASE;
-        (is_recent && self.0.memory.is_current(link.ticket, key)).then_some(link)
+        let is_recent = leases.now() < link.generation.taken + LINK_LEASE;
+        (is_recent && self.0.memory.is_current(link.generation, key)).then_some(link)
     }
 
-    /// Adds a link that the store had after the ticket was taken, or the size of its content. The link comes first, so
+    /// Adds a link that the store had after the generation was taken, or the size of its content. The link comes first, so
     /// that pulls need not read it while another asks for the size. No lease is extended.
-    pub fn lease_link(&self, ticket: Ticket, key: &CacheKey, size: Option<u64>) {
+    pub fn lease_link(&self, generation: ReadGeneration, key: &CacheKey, size: Option<u64>) {
         if let Some(leases) = self.trusted_leases()
-            && self.0.memory.is_current(ticket, key)
+            && self.0.memory.is_current(generation, key)
         {
             let known = self.leased_link(key);
             let link = LeasedLink {
-                ticket: known.map_or(ticket, |known| known.ticket),
+                generation: known.map_or(generation, |known| known.generation),
                 size: size.or_else(|| known?.size),
             };
             leases.links.lock().insert(key.clone(), link, key.weight());

@@ -20,7 +20,7 @@ fn seven() -> CachedDescriptor {
 fn inserted_content_is_found() {
     let (memory, key) = (memory(), key(1));
     assert_eq!(memory.get(&key), None);
-    assert!(memory.insert(memory.ticket(), &key, &seven()));
+    assert!(memory.insert(memory.read_generation(), &key, &seven()));
     assert_eq!(memory.get(&key), Some(seven()));
     assert!(memory.stats().bytes > 0);
 }
@@ -28,7 +28,7 @@ fn inserted_content_is_found() {
 #[test]
 fn a_blob_and_a_manifest_with_the_same_digest_are_separate() {
     let (memory, blob) = (memory(), key(1));
-    assert!(memory.insert(memory.ticket(), &blob, &seven()));
+    assert!(memory.insert(memory.read_generation(), &blob, &seven()));
     assert_eq!(
         memory.get(&CacheKey::manifest(&blob.name, &blob.digest)),
         None
@@ -36,18 +36,18 @@ fn a_blob_and_a_manifest_with_the_same_digest_are_separate() {
 }
 
 #[test]
-fn an_insertion_with_a_ticket_from_before_a_removal_is_ignored() {
+fn an_insertion_with_a_generation_from_before_a_removal_is_ignored() {
     let (memory, key) = (memory(), key(1));
-    let before = memory.ticket();
+    let before = memory.read_generation();
     memory.begin_removal(&key);
-    let during = memory.ticket();
+    let during = memory.read_generation();
     assert!(!memory.insert(during, &key, &seven()), "during the removal");
     memory.end_removal(&key);
     assert!(!memory.insert(before, &key, &seven()));
     assert!(!memory.insert(during, &key, &seven()));
     assert_eq!(memory.get(&key), None);
     assert!(
-        memory.insert(memory.ticket(), &key, &seven()),
+        memory.insert(memory.read_generation(), &key, &seven()),
         "pushed again"
     );
 }
@@ -58,15 +58,15 @@ fn content_stays_out_until_its_last_removal_ends() {
     memory.begin_removal(&key);
     memory.begin_removal(&key);
     memory.end_removal(&key);
-    assert!(!memory.is_current(memory.ticket(), &key));
+    assert!(!memory.is_current(memory.read_generation(), &key));
     memory.end_removal(&key);
-    assert!(memory.is_current(memory.ticket(), &key));
+    assert!(memory.is_current(memory.read_generation(), &key));
 }
 
 #[test]
-fn clearing_voids_all_earlier_tickets() {
+fn clearing_voids_all_earlier_generations() {
     let (memory, key) = (memory(), key(1));
-    let before = memory.ticket();
+    let before = memory.read_generation();
     memory.clear();
     assert!(!memory.insert(before, &key, &seven()));
 }
@@ -92,14 +92,14 @@ fn manifests_are_bounded_in_bytes() {
 #[test]
 fn descriptors_can_be_disabled() {
     let (memory, key) = (MemoryTier::new(None, 0), key(1));
-    assert!(memory.insert(memory.ticket(), &key, &seven()));
+    assert!(memory.insert(memory.read_generation(), &key, &seven()));
     assert_eq!(memory.get(&key), None);
 }
 
 /// A step of one of several concurrent requests.
 #[derive(Clone, Copy, Debug)]
 enum Step {
-    /// A reader takes a ticket and reads the store.
+    /// A reader takes a read generation and reads the store.
     Read {
         reader: usize,
         key: u32,
@@ -145,16 +145,16 @@ proptest! {
         let memory = memory();
         let mut stored = [false; 3];
         let mut removing = [0_u32; 3];
-        let mut asked: [Option<(Ticket, u32, bool)>; 3] = [None; 3];
+        let mut asked: [Option<(ReadGeneration, u32, bool)>; 3] = [None; 3];
         let at = |key: u32| key as usize;
         for step in steps {
             match step {
                 Step::Read { reader, key } => {
-                    asked[reader] = Some((memory.ticket(), key, stored[at(key)]));
+                    asked[reader] = Some((memory.read_generation(), key, stored[at(key)]));
                 }
                 Step::Insert { reader } => {
-                    if let Some((ticket, number, true)) = asked[reader].take() {
-                        memory.insert(ticket, &key(number), &seven());
+                    if let Some((generation, number, true)) = asked[reader].take() {
+                        memory.insert(generation, &key(number), &seven());
                     }
                 }
                 Step::BeginRemoval { key: number } => {

@@ -44,7 +44,7 @@ async fn sentinels_lead_to_the_new_master() {
     )
     .await;
     master.kill();
-    assert_eq!(cache.find(cache.ticket(), &blob).await, None);
+    assert_eq!(cache.find(cache.read_generation(), &blob).await, None);
     down(&cache).await;
     wait_for("the replica is the master", || async {
         replica.says(&["ROLE"]).starts_with("master").then_some(())
@@ -52,7 +52,7 @@ async fn sentinels_lead_to_the_new_master() {
     .await;
     up(&cache).await;
     assert_eq!(
-        cache.find(cache.ticket(), &blob).await,
+        cache.find(cache.read_generation(), &blob).await,
         None,
         "from before the failover"
     );
@@ -111,10 +111,14 @@ async fn check_sizes(nodes: &[Server], servers: RedisServers) {
         .map(|number| key(&format!("blob {number}")))
         .collect();
     for blob in &blobs {
-        cache.insert(cache.ticket(), blob, &seven());
+        cache.insert(cache.read_generation(), blob, &seven());
         let described = wait_for("the size is known", || cache.describe(blob)).await;
         assert_eq!(described, seven());
-        assert_eq!(cache.find(cache.ticket(), blob).await, None, "no proof");
+        assert_eq!(
+            cache.find(cache.read_generation(), blob).await,
+            None,
+            "no proof"
+        );
     }
     let held = nodes.iter().filter(|node| node.says(&["DBSIZE"]) != "0");
     assert!(held.count() > 1, "the keys lie on several nodes");

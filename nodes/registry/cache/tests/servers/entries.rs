@@ -48,12 +48,12 @@ async fn an_entry_proves_existence_only_with_the_current_generation() {
     insert(&one, &key).await;
     let other = node(redis(at(server.port)), 7).await;
     assert_eq!(
-        other.find(other.ticket(), &key).await,
+        other.find(other.read_generation(), &key).await,
         Some(seven()),
         "another node"
     );
     other.replace_generation(8);
-    assert_eq!(other.find(other.ticket(), &key).await, None);
+    assert_eq!(other.find(other.read_generation(), &key).await, None);
     assert_eq!(
         other.describe(&key).await,
         Some(seven()),
@@ -61,17 +61,20 @@ async fn an_entry_proves_existence_only_with_the_current_generation() {
     );
     let restarted = cache(redis(at(server.port)), GenerationSource::Random).await;
     assert_eq!(
-        restarted.find(restarted.ticket(), &key).await,
+        restarted.find(restarted.read_generation(), &key).await,
         None,
         "from an earlier run"
     );
     insert(&restarted, &key).await;
     assert_eq!(
-        restarted.find(restarted.ticket(), &key).await,
+        restarted.find(restarted.read_generation(), &key).await,
         Some(seven())
     );
     restarted.clear();
-    assert_eq!(restarted.find(restarted.ticket(), &key).await, None);
+    assert_eq!(
+        restarted.find(restarted.read_generation(), &key).await,
+        None
+    );
 }
 
 #[tokio::test]
@@ -87,17 +90,17 @@ async fn a_partly_evicted_entry_is_a_miss() {
         insert(&cache, &key).await;
         assert_eq!(server.says(&["DEL", &lost]), "1");
         assert_eq!(
-            cache.find(cache.ticket(), &key).await,
+            cache.find(cache.read_generation(), &key).await,
             None,
             "without {lost}"
         );
     }
     insert(&cache, &key).await;
     assert_eq!(server.says(&["FLUSHALL"]), "OK");
-    assert_eq!(cache.find(cache.ticket(), &key).await, None);
+    assert_eq!(cache.find(cache.read_generation(), &key).await, None);
     // Another type of value under the same key.
     server.says(&["SET", "repository::team/app::blobs", "nonsense"]);
-    assert_eq!(cache.find(cache.ticket(), &key).await, None);
+    assert_eq!(cache.find(cache.read_generation(), &key).await, None);
     assert_eq!(cache.redis_is_up(), Some(true), "a refusal is no failure");
 }
 
@@ -106,9 +109,12 @@ async fn without_trust_redis_proves_nothing() {
     let server = Server::start(&[]).await;
     let (cache, key) = (node(redis(at(server.port)), 7).await, key("a blob"));
     insert(&cache, &key).await;
-    assert_eq!(cache.find(cache.ticket(), &key).await, Some(seven()));
+    assert_eq!(
+        cache.find(cache.read_generation(), &key).await,
+        Some(seven())
+    );
     cache.trust_while(roadstead_cache::TrustedWhile::new(|| false));
-    assert_eq!(cache.find(cache.ticket(), &key).await, None);
+    assert_eq!(cache.find(cache.read_generation(), &key).await, None);
 }
 
 #[tokio::test]
@@ -118,15 +124,18 @@ async fn a_full_redis_is_still_used() {
     insert(&cache, &kept).await;
     assert_eq!(server.says(&["CONFIG", "SET", "maxmemory", "1"]), "OK");
     let refused = key("refused");
-    cache.insert(cache.ticket(), &refused, &seven());
+    cache.insert(cache.read_generation(), &refused, &seven());
     // The removal waits for the insertion.
     assert!(
         cache.begin_removal(&refused).await.end().await,
         "removing is possible"
     );
-    assert_eq!(cache.find(cache.ticket(), &kept).await, Some(seven()));
+    assert_eq!(
+        cache.find(cache.read_generation(), &kept).await,
+        Some(seven())
+    );
     assert!(cache.begin_removal(&kept).await.end().await);
-    assert_eq!(cache.find(cache.ticket(), &kept).await, None);
+    assert_eq!(cache.find(cache.read_generation(), &kept).await, None);
     assert_eq!(cache.redis_is_up(), Some(true));
 }
 
@@ -139,7 +148,7 @@ async fn an_evicted_entry_is_a_miss() {
     for number in 0..8 {
         // Half a mebibyte.
         server.says(&["SETRANGE", &format!("filler-{number}"), "524287", "x"]);
-        let found = cache.find(cache.ticket(), &first).await;
+        let found = cache.find(cache.read_generation(), &first).await;
         assert!(found.is_none_or(|found| found == seven()));
     }
     let last = key("last");

@@ -14,7 +14,11 @@ fn impatient(port: u16) -> RedisOptions {
 }
 
 async fn expect_miss(cache: &Cache, blob: &str) {
-    assert_eq!(cache.find(cache.ticket(), &key(blob)).await, None, "{blob}");
+    assert_eq!(
+        cache.find(cache.read_generation(), &key(blob)).await,
+        None,
+        "{blob}"
+    );
 }
 
 #[tokio::test]
@@ -23,7 +27,7 @@ async fn redis_may_start_after_the_registry() {
     let cache = cache(redis(at(port)), GenerationSource::Random).await;
     assert_eq!(cache.redis_is_up(), Some(false));
     expect_miss(&cache, "a blob").await;
-    cache.insert(cache.ticket(), &key("a blob"), &seven());
+    cache.insert(cache.read_generation(), &key("a blob"), &seven());
     assert!(!cache.begin_removal(&key("a blob")).await.end().await);
     let _server = Server::start_on(port, &[]).await;
     up(&cache).await;
@@ -52,7 +56,7 @@ async fn content_deleted_while_redis_is_down_stays_deleted() {
     expect_miss(&cache, "a blob").await;
     insert(&cache, &blob).await;
     assert_eq!(
-        cache.find(cache.ticket(), &blob).await,
+        cache.find(cache.read_generation(), &blob).await,
         Some(seven()),
         "pushed again"
     );
@@ -88,7 +92,7 @@ async fn a_late_insertion_of_a_paused_redis_proves_nothing() {
     );
     up(&cache).await;
     server.signal(Signal::STOP);
-    cache.insert(cache.ticket(), &blob, &seven());
+    cache.insert(cache.read_generation(), &blob, &seven());
     assert!(!cache.begin_removal(&blob).await.end().await);
     wait_for("redis is dropped", || async {
         expect_miss(&cache, "another").await;
@@ -99,13 +103,13 @@ async fn a_late_insertion_of_a_paused_redis_proves_nothing() {
     up(&cache).await;
     expect_miss(&cache, "a blob").await;
     wait_for("redis is used again", || async {
-        cache.insert(cache.ticket(), &blob, &seven());
-        cache.find(cache.ticket(), &blob).await
+        cache.insert(cache.read_generation(), &blob, &seven());
+        cache.find(cache.read_generation(), &blob).await
     })
     .await;
 }
 
-/// Insertions with tickets from before a removal, during and after it.
+/// Insertions with read generations from before a removal, during and after it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn insertions_from_before_a_removal_are_ignored() {
     let server = Server::start(&[]).await;
@@ -113,13 +117,13 @@ async fn insertions_from_before_a_removal_are_ignored() {
     up(&cache).await;
     let blob = key("a blob");
     for _round in 0..50 {
-        let tickets = [cache.ticket(); 4];
-        let readers = tickets.map(|ticket| {
+        let generations = [cache.read_generation(); 4];
+        let readers = generations.map(|generation| {
             let (cache, blob) = (cache.clone(), blob.clone());
             tokio::spawn(async move {
                 for _again in 0..10 {
-                    cache.insert(ticket, &blob, &seven());
-                    cache.find(cache.ticket(), &blob).await;
+                    cache.insert(generation, &blob, &seven());
+                    cache.find(cache.read_generation(), &blob).await;
                 }
             })
         });

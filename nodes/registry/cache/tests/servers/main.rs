@@ -100,6 +100,9 @@ fn seven() -> CachedDescriptor {
 
 /// Inserts an entry, and waits until Redis has it.
 async fn insert(cache: &Cache, key: &CacheKey) {
-    cache.insert(cache.ticket(), key, &seven());
-    wait_for("redis has the entry", || cache.find(cache.ticket(), key)).await;
+    cache.insert(cache.read_generation(), key, &seven());
+    wait_for("redis has the entry", || {
+        cache.find(cache.read_generation(), key)
+    })
+    .await;
 }

@@ -28,7 +28,10 @@ async fn the_password_is_sent() {
     let server = Server::start(&["--requirepass", "of-the-tests"]).await;
     let wrong = with(&server, credentials(None, "wrong")).await;
     assert_eq!(wrong.redis_is_up(), Some(false));
-    assert_eq!(wrong.find(wrong.ticket(), &key("a blob")).await, None);
+    assert_eq!(
+        wrong.find(wrong.read_generation(), &key("a blob")).await,
+        None
+    );
     assert!(!wrong.begin_removal(&key("a blob")).await.end().await);
     let right = with(&server, credentials(None, "of-the-tests")).await;
     insert(&right, &key("a blob")).await;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use roadstead_cache::{CacheKey, Ticket};
+use roadstead_cache::{CacheKey, ReadGeneration};
 use roadstead_garbage::FetchRecord;
 use roadstead_metadata_client::{Timestamp, Unavailable};
 use roadstead_oci::{Digest, Name, Tag};
@@ -12,7 +12,7 @@ use roadstead_storage_driver::{
 };
 
 use crate::backend::Backend;
-use crate::backend::admission::Admission;
+use crate::backend::gc_guard::GcGuard;
 use crate::changes::ContentChange;
 use crate::error::RegistryError;
 
@@ -34,15 +34,15 @@ impl Backend {
         &self,
         link: &StorePath,
         key: &CacheKey,
-        ticket: Ticket,
+        generation: ReadGeneration,
     ) -> Result<Option<Digest>, RegistryError> {
         if self.cache.is_leased(key) {
             return Ok(Some(key.digest.clone()));
         }
-        let shared = self.sharing_ticket(ticket, key);
+        let shared = self.sharing_generation(generation, key);
         let found = link_digest(link, self.reads.link(link, shared).await)?;
         if found.as_ref() == Some(&key.digest) {
-            self.cache.lease_link(ticket, key, None);
+            self.cache.lease_link(generation, key, None);
         }
         Ok(found)
     }
@@ -87,7 +87,7 @@ impl Backend {
         &self,
         name: &Name,
         digest: &Digest,
-        admission: &Admission,
+        guard: &GcGuard,
     ) -> Result<(), RegistryError> {
         // Clients cannot push to a mirror, so its new layers are fetched.
         if self.mirrored.contains(name) {
@@ -98,7 +98,7 @@ impl Backend {
             put: link_to(layout::layer_link(name, digest), digest),
             existing: Existing::KeepEqual,
         };
-        self.write_links(admission, vec![link]).await?;
+        self.write_links(guard, vec![link]).await?;
         let change = ContentChange::BlobLinked(name, digest);
         self.listeners.notify(change).await;
         Ok(())
@@ -109,28 +109,28 @@ impl Backend {
         &self,
         name: &Name,
         digest: &Digest,
-        admission: &Admission,
+        guard: &GcGuard,
     ) -> Result<(), RegistryError> {
         let link = link_to(layout::revision_link(name, digest), digest);
-        self.write_links(admission, vec![link.into()]).await
+        self.write_links(guard, vec![link.into()]).await
     }
 
     /// Writes one of Roadstead's own files, unless it exists or the lease has ended.
     pub async fn create_record(&self, put: Put) -> Result<(), RegistryError> {
-        let (mut admission, existing) = (self.register_write(Vec::new()), Existing::Keep);
-        self.admit(&mut admission).await?;
+        let (mut guard, existing) = (self.register_write(Vec::new()), Existing::Keep);
+        self.admit(&mut guard).await?;
         let write = FencedPut { put, existing };
-        self.write_links(&admission, vec![write]).await
+        self.write_links(&guard, vec![write]).await
     }
 
     /// Writes links or tags, unless the epoch of the request has ended. The request stays registered as in flight until
     /// the store has answered, even if its client leaves.
     pub(crate) async fn write_links(
         &self,
-        admission: &Admission,
+        guard: &GcGuard,
         writes: Vec<FencedPut>,
     ) -> Result<(), RegistryError> {
-        let (epoch, entered) = (admission.epoch()?, admission.in_flight());
+        let (epoch, entered) = (guard.epoch()?, guard.in_flight());
         let in_store = self.collection.store_epoch(epoch);
         let (store, lease) = (Arc::clone(&self.store), self.lease.clone());
         let writing = tokio::spawn(roadstead_storage_driver::budget::inherit(async move {

@@ -4,7 +4,7 @@ use roadstead_cache::CacheKey;
 use roadstead_oci::{Digest, Name};
 
 use super::Blobs;
-use crate::backend::admission::{ADMISSION_ATTEMPTS, Admission, attempts_exhausted, blob_objects};
+use crate::backend::gc_guard::{GUARD_ATTEMPTS, GcGuard, attempts_exhausted, blob_objects};
 use crate::error::RegistryError;
 
 impl Blobs {
@@ -16,15 +16,15 @@ impl Blobs {
         digest: &Digest,
         from: Option<&Name>,
     ) -> Result<bool, RegistryError> {
-        let mut admission = self.backend.register_write(blob_objects(name, digest));
-        for _ in 0..ADMISSION_ATTEMPTS {
+        let mut guard = self.backend.register_write(blob_objects(name, digest));
+        for _ in 0..GUARD_ATTEMPTS {
             // A blob that the garbage collection is removing counts as missing.
-            if !self.backend.admit(&mut admission).await?.is_empty()
-                || !self.mount_once(name, digest, from, &admission).await?
+            if !self.backend.admit(&mut guard).await?.is_empty()
+                || !self.mount_once(name, digest, from, &guard).await?
             {
                 return Ok(false);
             }
-            if self.backend.is_valid(&admission)? {
+            if self.backend.is_valid(&guard)? {
                 return Ok(true);
             }
         }
@@ -36,13 +36,13 @@ impl Blobs {
         name: &Name,
         digest: &Digest,
         from: Option<&Name>,
-        admission: &Admission,
+        guard: &GcGuard,
     ) -> Result<bool, RegistryError> {
-        let ticket = admission.ticket();
+        let generation = guard.read_generation();
         let known = match from {
             Some(from) => {
                 let key = CacheKey::blob(from, digest);
-                self.backend.cache.find(ticket, &key).await
+                self.backend.cache.find(generation, &key).await
             }
             None => None,
         };
@@ -59,11 +59,11 @@ impl Blobs {
         if self.backend.is_damaged(&found, size, None).await? {
             return Ok(false);
         }
-        self.backend.link_blob(name, &found, admission).await?;
+        self.backend.link_blob(name, &found, guard).await?;
         if let Some(known) = known {
             self.backend
                 .cache
-                .insert(ticket, &CacheKey::blob(name, digest), &known);
+                .insert(generation, &CacheKey::blob(name, digest), &known);
         }
         Ok(true)
     }

@@ -8,7 +8,7 @@ use roadstead_oci::{Reference, Tag};
 use roadstead_storage_driver::{StoreError, layout};
 
 use super::*;
-use crate::backend::admission::{blob_objects, layer, manifest_objects};
+use crate::backend::gc_guard::{blob_objects, layer, manifest_objects};
 use crate::backend::links::link_to;
 use crate::changes::{Cause, Origin};
 use crate::error::RegistryError;
@@ -108,7 +108,7 @@ async fn a_deletion_waits_for_earlier_writes() {
     let cluster = TestCluster::new();
     let (one, other) = (cluster.start(1).await, cluster.join(2).await);
     one.push("blob").await;
-    let admission = other
+    let guard = other
         .register_write(blob_objects(&name(), &digest("blob")))
         .await;
     let _pull = other
@@ -124,7 +124,7 @@ async fn a_deletion_waits_for_earlier_writes() {
     .await;
     let (invalidation, epoch) = (
         other.registry.backend.collection.invalidation(),
-        admission.epoch().unwrap(),
+        guard.epoch().unwrap(),
     );
     let acknowledges = async || {
         invalidation.refresh(Duration::ZERO).await.unwrap();
@@ -136,10 +136,10 @@ async fn a_deletion_waits_for_earlier_writes() {
     let (registry, linked) = (&other.registry, digest("blob"));
     registry
         .backend
-        .link_blob(&name(), &linked, &admission)
+        .link_blob(&name(), &linked, &guard)
         .await
         .unwrap();
-    drop(admission);
+    drop(guard);
     assert!(acknowledges().await);
     removing.await.unwrap().unwrap();
     assert!(!one.has("blob").await && !other.has("blob").await);
@@ -151,16 +151,13 @@ async fn a_late_write_under_an_expired_lease_restores_no_deleted_blob() {
     let cluster = TestCluster::new();
     let (one, paused) = (cluster.start(1).await, cluster.join(2).await);
     one.push("blob").await;
-    let admission = paused
+    let guard = paused
         .register_write(blob_objects(&name(), &digest("blob")))
         .await;
     cluster.expire(&paused).await;
     one.remove("blob").await.unwrap();
     let (registry, linked) = (&paused.registry, digest("blob"));
-    let late = registry
-        .backend
-        .link_blob(&name(), &linked, &admission)
-        .await;
+    let late = registry.backend.link_blob(&name(), &linked, &guard).await;
     assert!(matches!(
         late,
         Err(RegistryError::Store(StoreError::Fenced))
@@ -174,7 +171,7 @@ async fn a_late_write_under_an_expired_lease_restores_no_deleted_tag() {
     let (one, paused) = (cluster.start(1).await, cluster.join(2).await);
     let tag: Tag = "v1".parse().unwrap();
     let manifest = one.tag(&tag).await;
-    let admission = paused
+    let guard = paused
         .register_write(manifest_objects(&name(), &manifest))
         .await;
     cluster.expire(&paused).await;
@@ -187,7 +184,7 @@ async fn a_late_write_under_an_expired_lease_restores_no_deleted_tag() {
     let late = paused
         .registry
         .backend
-        .write_links(&admission, vec![link.into()])
+        .write_links(&guard, vec![link.into()])
         .await;
     assert!(matches!(
         late,
@@ -266,14 +263,14 @@ async fn without_a_lease_a_node_serves_pulls_but_confirms_and_caches_nothing() {
     let (registry, name, digest) = (&other.registry, name(), digest("blob"));
     let asked = registry.blobs.confirm(&name, &digest).await;
     assert!(matches!(asked, Err(RegistryError::Metadata(_))));
-    let mut admission = registry
+    let mut guard = registry
         .backend
         .register_lookup(blob_objects(&name, &digest));
-    assert_eq!(registry.backend.admit(&mut admission).await.unwrap(), []);
+    assert_eq!(registry.backend.admit(&mut guard).await.unwrap(), []);
     // The node regains its lease before the store responds.
     other.clock.fetch_sub(8, Ordering::Relaxed);
-    let read = registry.blobs.look_up(&name, &digest, &admission).await;
-    assert!(read.is_ok() && registry.backend.is_valid(&admission).unwrap());
+    let read = registry.blobs.look_up(&name, &digest, &guard).await;
+    assert!(read.is_ok() && registry.backend.is_valid(&guard).unwrap());
     assert!(
         cluster.count_requests(other.has("blob")).await > 0,
         "not cached"

@@ -6,7 +6,7 @@ use roadstead_oci::{Child, Descriptor, Digest, Manifest, Name};
 use roadstead_verify::KNOWN_WITHIN;
 
 use super::Manifests;
-use crate::backend::admission::data;
+use crate::backend::gc_guard::data;
 use crate::client;
 use crate::error::RegistryError;
 

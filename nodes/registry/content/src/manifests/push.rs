@@ -11,9 +11,8 @@ use roadstead_storage_driver::{Put, layout};
 
 use super::Manifests;
 use super::children::MISSING_REPORTED;
-use crate::backend::admission::{
-    ADMISSION_ATTEMPTS, Admission, attempts_exhausted, manifest_objects, object_digest,
-    push_objects,
+use crate::backend::gc_guard::{
+    GUARD_ATTEMPTS, GcGuard, attempts_exhausted, manifest_objects, object_digest, push_objects,
 };
 use crate::changes::{Cause, LinkChange, Origin, TagUpdate};
 use crate::error::RegistryError;
@@ -172,8 +171,8 @@ impl Manifests {
         mut changes: Vec<LinkChange>,
     ) -> Result<(), RegistryError> {
         let (name, digest, manifest) = (pushed.name, pushed.digest, pushed.manifest);
-        // Before the first admission, so that the ticket covers all attempts.
-        let ticket = self.backend.cache.ticket();
+        // Before the GC guard, so that the read generation covers all attempts.
+        let generation = self.backend.cache.read_generation();
         let stored = Box::pin(self.store_admitted(editor, pushed, &mut moves)).await;
         let mut is_confirmed = stored.is_ok();
         // For replication the link decides: it repeats a push that a client has overtaken, and no other.
@@ -204,7 +203,7 @@ impl Manifests {
             media_type: Cow::Owned(manifest.media_type.as_str().to_owned()),
         };
         let key = CacheKey::manifest(name, digest);
-        self.backend.cache.insert(ticket, &key, &known);
+        self.backend.cache.insert(generation, &key, &known);
         Ok(())
     }
 
@@ -219,16 +218,16 @@ impl Manifests {
         let (name, digest, manifest) = (pushed.name, pushed.digest, pushed.manifest);
         // A mirror fetches the references later, and a stored manifest has kept them.
         let needs_references = pushed.origin.cause != Cause::Mirror && !moves.is_retagging;
-        let mut admission = self.backend.register_write(if needs_references {
+        let mut guard = self.backend.register_write(if needs_references {
             push_objects(name, digest, manifest)
         } else {
             manifest_objects(name, digest)
         });
-        for attempt in 0..ADMISSION_ATTEMPTS {
-            let gone = self.backend.admit(&mut admission).await?;
+        for attempt in 0..GUARD_ATTEMPTS {
+            let gone = self.backend.admit(&mut guard).await?;
             Self::refuse_missing(manifest, &gone)?;
             if !gone.is_empty() {
-                self.backend.admit_upload(&mut admission).await?;
+                self.backend.admit_upload(&mut guard).await?;
                 continue;
             }
             let is_written = attempt > 0;
@@ -237,7 +236,7 @@ impl Manifests {
             } else {
                 Vec::new()
             };
-            if admission.add_objects(more) {
+            if guard.add_objects(more) {
                 continue;
             }
             if moves.is_retagging && self.backend.linked_manifest(name, digest).await?.is_none() {
@@ -255,7 +254,7 @@ impl Manifests {
             } else {
                 None
             };
-            if self.store_tagged(editor, pushed, moves, &admission).await? {
+            if self.store_tagged(editor, pushed, moves, &guard).await? {
                 return Ok(());
             }
         }
@@ -283,39 +282,33 @@ impl Manifests {
     }
 
     /// Stores the manifest and then its tags, with no deletion between the two. Returns whether all of it is valid. A
-    /// node that was paused too long since the admission writes no tag: its client may have tagged something newer at
+    /// node that was paused too long since the push was admitted writes no tag: its client may have tagged something newer at
     /// another node.
     async fn store_tagged(
         &self,
         editor: &mut TagEditor<'_>,
         pushed: ParsedPush<'_>,
         moves: &mut TagMoves,
-        admission: &Admission,
+        guard: &GcGuard,
     ) -> Result<bool, RegistryError> {
         let ParsedPush {
             name, digest, tags, ..
         } = pushed;
         let _no_deletion = self.deletions.locks.of(name).read().await;
-        let storing = self.store_manifest(pushed, admission);
+        let storing = self.store_manifest(pushed, guard);
         let (stored, ()) = tokio::join!(storing, self.tags.read_old(moves, name, tags));
         stored?;
-        if !self.backend.is_valid(admission)? {
+        if !self.backend.is_valid(guard)? {
             return Ok(false);
         }
         let put = self
             .tags
-            .move_to(
-                editor,
-                admission,
-                pushed.origin,
-                moves,
-                (name, digest, tags),
-            )
+            .move_to(editor, guard, pushed.origin, moves, (name, digest, tags))
             .await;
         // Also after a failure: any of the tags may point to the manifest.
         self.deletions.report_tags(name, digest, tags);
         put?;
-        if !self.backend.is_valid(admission)? {
+        if !self.backend.is_valid(guard)? {
             return Ok(false);
         }
         // Another node may have deleted the manifest, and looked for its tags before they were written.
@@ -326,7 +319,7 @@ impl Manifests {
     async fn store_manifest(
         &self,
         pushed: ParsedPush<'_>,
-        admission: &Admission,
+        guard: &GcGuard,
     ) -> Result<(), RegistryError> {
         let ParsedPush {
             name,
@@ -342,11 +335,11 @@ impl Manifests {
         let data = async { Ok::<_, RegistryError>(data.await?) };
         let link = async {
             if pushed.origin.cause != Cause::Mirror {
-                return self.backend.link_manifest(name, digest, admission).await;
+                return self.backend.link_manifest(name, digest, guard).await;
             }
             Box::pin(fetched::link_manifest(
                 &self.backend,
-                admission,
+                guard,
                 (name, digest, pushed.tags),
             ))
             .await

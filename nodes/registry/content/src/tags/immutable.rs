@@ -13,7 +13,7 @@ use tokio::sync::OnceCell;
 use super::Tags;
 use super::creation_lock::CreationLock;
 use super::writer::TagEditor;
-use crate::backend::admission::Admission;
+use crate::backend::gc_guard::GcGuard;
 use crate::error::RegistryError;
 use crate::stripes::StripedLocks;
 
@@ -50,7 +50,7 @@ impl Tags {
     pub(super) async fn create(
         &self,
         editor: &mut TagEditor<'_>,
-        admission: &Admission,
+        guard: &GcGuard,
         (name, digest, tags): (&Name, &Digest, &[Tag]),
     ) -> Result<(), RegistryError> {
         if tags.is_empty() {
@@ -61,13 +61,13 @@ impl Tags {
         let lock = if self.backend.lease.is_unlimited() || self.creates_once().await? {
             None
         } else {
-            let epoch = admission.epoch()?;
+            let epoch = guard.epoch()?;
             Some(Box::pin(CreationLock::acquire(&self.backend, name, epoch)).await?)
         };
         let free = self.check_free(editor, name, digest, tags).await;
         if free.is_ok() {
             let links = tags.iter().map(|it| (it.clone(), Existing::Keep)).collect();
-            editor.write(admission, digest, links, &[]).await?;
+            editor.write(guard, digest, links, &[]).await?;
         }
         if let Some(lock) = lock {
             lock.release().await;

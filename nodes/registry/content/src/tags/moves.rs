@@ -15,7 +15,7 @@ use tokio::task::JoinHandle;
 use super::Tags;
 use super::writer::TagEditor;
 use crate::abandoned_requests::refuse_abandoned;
-use crate::backend::admission::Admission;
+use crate::backend::gc_guard::GcGuard;
 use crate::changes::{Cause, Origin};
 use crate::error::RegistryError;
 
@@ -88,7 +88,7 @@ impl Tags {
     pub(crate) async fn move_to(
         &self,
         editor: &mut TagEditor<'_>,
-        admission: &Admission,
+        guard: &GcGuard,
         origin: &Origin,
         moves: &mut TagMoves,
         (name, digest, tags): (&Name, &Digest, &[Tag]),
@@ -110,13 +110,13 @@ impl Tags {
             }
         }
         // First: if another image has one of them, no tag moves.
-        let creation = self.create(editor, admission, (name, digest, &created));
+        let creation = self.create(editor, guard, (name, digest, &created));
         let creation = creation.await;
         if let Err(RegistryError::TagImmutable { tag, .. }) = &creation {
             editor.changes.retain(|it| it.tag().as_ref() != Some(tag));
         }
         creation?;
-        editor.write(admission, digest, replaced, tags).await
+        editor.write(guard, digest, replaced, tags).await
     }
 }
 

@@ -6,7 +6,7 @@ use roadstead_verify::intended_target;
 
 use super::Tags;
 use super::writer::TagEdit;
-use crate::backend::admission::manifest_objects;
+use crate::backend::gc_guard::manifest_objects;
 use crate::changes::{Cause, LinkChange, Origin, TagUpdate};
 use crate::error::RegistryError;
 
@@ -28,14 +28,14 @@ impl Tags {
         let Some(intended) = intended.filter(|it| pushed.is_none_or(|pushed| pushed == it)) else {
             return Ok(false);
         };
-        let mut admission = backend.register_write(manifest_objects(name, &intended));
-        backend.admit_upload(&mut admission).await?;
+        let mut guard = backend.register_write(manifest_objects(name, &intended));
+        backend.admit_upload(&mut guard).await?;
         let (digest, origin) = (&intended, Origin::of(Cause::Repair));
         let change = LinkChange::new(Reference::Tag(tag.clone()), current, Some(digest.clone()));
         let edit = TagEdit::new(move |editor| {
             Box::pin(async move {
                 let links = vec![(tag.clone(), Existing::KeepNewer(seen))];
-                editor.write(&admission, digest, links, &[]).await?;
+                editor.write(&guard, digest, links, &[]).await?;
                 editor.changes = vec![change];
                 Ok(())
             })

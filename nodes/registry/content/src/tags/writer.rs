@@ -12,7 +12,7 @@ use roadstead_storage_driver::{Existing, Expected, FencedPut, FileVersion, Store
 
 use super::Tags;
 use crate::backend::Backend;
-use crate::backend::admission::{Admission, revision};
+use crate::backend::gc_guard::{GcGuard, revision};
 use crate::backend::links::link_to;
 use crate::backend::removal::end_announced_removal;
 use crate::cache_invalidation::AnnouncedRemoval;
@@ -141,7 +141,7 @@ impl TagEditor<'_> {
     /// a push may have to be repeated.
     pub(super) async fn write(
         &mut self,
-        admission: &Admission,
+        guard: &GcGuard,
         digest: &Digest,
         tags: Vec<(Tag, Existing)>,
         indexed: &[Tag],
@@ -160,7 +160,7 @@ impl TagEditor<'_> {
                 ..LinkChange::new(Reference::Tag(tag), None, Some(digest.clone()))
             });
         }
-        self.backend.write_links(admission, writes).await
+        self.backend.write_links(guard, writes).await
     }
 
     /// Removes the tags that still have these versions, side by side. A tag that moved since it was read was pushed

@@ -10,7 +10,7 @@ use roadstead_storage_driver::{PublishAttempt, StagedUpload, StoreError};
 use super::session::{UploadPhase, discard};
 use super::small::is_unstaged;
 use super::{Chunk, Uploads, refusal};
-use crate::backend::admission::{ADMISSION_ATTEMPTS, Admission, attempts_exhausted, blob_objects};
+use crate::backend::gc_guard::{GUARD_ATTEMPTS, GcGuard, attempts_exhausted, blob_objects};
 use crate::error::RegistryError;
 use crate::missing::Missing;
 use crate::receive::hash;
@@ -204,11 +204,11 @@ impl Uploads {
         sealed: &SealedUpload,
     ) -> Result<(), RegistryError> {
         let (name, session) = (&origin.repository, origin.session.to_string());
-        let mut admission = self.backend.register_write(blob_objects(name, digest));
-        for _ in 0..ADMISSION_ATTEMPTS {
-            self.backend.admit_upload(&mut admission).await?;
-            self.publish_once(name, digest, sealed, &admission).await?;
-            if self.backend.is_valid(&admission)? {
+        let mut guard = self.backend.register_write(blob_objects(name, digest));
+        for _ in 0..GUARD_ATTEMPTS {
+            self.backend.admit_upload(&mut guard).await?;
+            self.publish_once(name, digest, sealed, &guard).await?;
+            if self.backend.is_valid(&guard)? {
                 let size = sealed.segments.iter().map(|segment| segment.length).sum();
                 self.backend.disk.uploaded(&session, digest, size);
                 return Ok(());
@@ -222,7 +222,7 @@ impl Uploads {
         name: &Name,
         digest: &Digest,
         sealed: &SealedUpload,
-        admission: &Admission,
+        guard: &GcGuard,
     ) -> Result<(), RegistryError> {
         let SealedUpload { segments, attempt } = sealed;
         let staged: Vec<StagedUpload> = segments
@@ -241,7 +241,7 @@ impl Uploads {
             .publish_verified(digest, &staged, *attempt)
             .await?;
         let size = segments.iter().map(|segment| segment.length).sum();
-        self.link(name, digest, size, admission).await
+        self.link(name, digest, size, guard).await
     }
 
     /// Adds a stored, durable blob to the repository.
@@ -250,16 +250,18 @@ impl Uploads {
         name: &Name,
         digest: &Digest,
         size: u64,
-        admission: &Admission,
+        guard: &GcGuard,
     ) -> Result<(), RegistryError> {
-        self.backend.link_blob(name, digest, admission).await?;
+        self.backend.link_blob(name, digest, guard).await?;
         if let Some(observer) = self.on_stored.get() {
             observer.stored(name, size);
         }
         let key = CacheKey::blob(name, digest);
-        self.backend
-            .cache
-            .insert(admission.ticket(), &key, &CachedDescriptor::of_blob(size));
+        self.backend.cache.insert(
+            guard.read_generation(),
+            &key,
+            &CachedDescriptor::of_blob(size),
+        );
         Ok(())
     }
 

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::session::UploadSession;
 use super::{Chunk, Uploads, refusal};
-use crate::backend::admission::{ADMISSION_ATTEMPTS, attempts_exhausted, blob_objects};
+use crate::backend::gc_guard::{GUARD_ATTEMPTS, attempts_exhausted, blob_objects};
 use crate::error::RegistryError;
 use crate::receive::hash;
 
@@ -119,9 +119,9 @@ impl Uploads {
         mut seal: Option<Command>,
     ) -> Result<(), RegistryError> {
         let (name, digest) = (&blob.origin.repository, blob.digest);
-        let mut admission = self.backend.register_write(blob_objects(name, digest));
-        for _ in 0..ADMISSION_ATTEMPTS {
-            self.backend.admit_upload(&mut admission).await?;
+        let mut guard = self.backend.register_write(blob_objects(name, digest));
+        for _ in 0..GUARD_ATTEMPTS {
+            self.backend.admit_upload(&mut guard).await?;
             match seal.take() {
                 None => self.store_small(blob).await?,
                 Some(seal) => match self.store_and_seal(blob, seal).await? {
@@ -132,9 +132,9 @@ impl Uploads {
                     outcome => return Err(refusal(outcome)),
                 },
             }
-            self.link(name, digest, blob.bytes.len() as u64, &admission)
+            self.link(name, digest, blob.bytes.len() as u64, &guard)
                 .await?;
-            if self.backend.is_valid(&admission)? {
+            if self.backend.is_valid(&guard)? {
                 self.backend.disk.keep(digest, &blob.bytes);
                 return Ok(());
             }

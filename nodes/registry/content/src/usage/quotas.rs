@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use parking_lot::Mutex;
-use roadstead_cache::{Cache, Ticket};
+use roadstead_cache::{Cache, ReadGeneration};
 use roadstead_config::QuotaSettings;
 use roadstead_oci::{Digest, Manifest, Name};
 use roadstead_storage_driver::Driver;
@@ -60,7 +60,7 @@ struct Quota {
 struct Count {
     report: Arc<UsageReport>,
     /// From before the count.
-    ticket: Ticket,
+    generation: ReadGeneration,
 }
 
 #[derive(Debug)]
@@ -199,9 +199,9 @@ impl Quota {
     ) -> bool {
         let (counter, cache) = (Arc::clone(&self.counter), self.cache.clone());
         let count = Box::pin(async move {
-            let ticket = cache.ticket();
+            let generation = cache.read_generation();
             let report = counter.count().await.map(Arc::new);
-            report.map(|report| Count { report, ticket })
+            report.map(|report| Count { report, generation })
         });
         let counted = self.counts.read_unless(&(), suffices, wait, count).await;
         matches!(counted, Ok(Some(_)))
@@ -251,7 +251,7 @@ impl Quota {
 
     /// Whether a count from before a request may include manifests of this repository that were deleted since.
     fn is_outdated(&self, count: &Reading<Count>, asked: Option<Instant>, name: &Name) -> bool {
-        Some(count.began) < asked && !self.cache.has_kept_manifests(count.value.ticket, name)
+        Some(count.began) < asked && !self.cache.has_kept_manifests(count.value.generation, name)
     }
 
     /// The counted bytes, without the repositories for which the count is outdated.

@@ -41,7 +41,11 @@ async fn readers_that_arrive_during_a_read_share_the_next() {
     let missed = join_all((0..200).map(|_| site.reads.link(&link, Some(1)))).await;
     let is_miss = |answer| matches!(answer, Err(StoreError::NotFound(_)));
     assert!(missed.into_iter().all(is_miss));
-    assert_eq!(site.calls(), 2, "no ticket lets a reader take an old miss");
+    assert_eq!(
+        site.calls(),
+        2,
+        "no generation lets a reader take an old miss"
+    );
 
     site.put(&link, b"old").await;
     let later = async {
@@ -56,7 +60,7 @@ async fn readers_that_arrive_during_a_read_share_the_next() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_an_equal_ticket_takes_what_a_running_read_finds() {
+async fn only_an_equal_generation_takes_what_a_running_read_finds() {
     let (site, link) = (Site::new(), link());
     site.put(&link, b"found").await;
     for (first, second, calls) in [
@@ -65,20 +69,25 @@ async fn only_an_equal_ticket_takes_what_a_running_read_finds() {
         (None, Some(1), 2),
         (Some(1), None, 2),
     ] {
-        let found = join_all([first, second].map(|ticket| site.reads.link(&link, ticket))).await;
+        let found =
+            join_all([first, second].map(|generation| site.reads.link(&link, generation))).await;
         assert!(found.iter().all(Result::is_ok));
         assert_eq!(site.calls(), calls, "{first:?} and {second:?}");
         sleep(FOUND_LASTS + LATENCY).await;
     }
-    for (ticket, calls) in [
+    for (generation, calls) in [
         (Some(1), 1),
         (Some(1), 0),
         (Some(2), 1),
         (None, 1),
         (None, 1),
     ] {
-        site.reads.link(&link, ticket).await.unwrap();
-        assert_eq!(site.calls(), calls, "{ticket:?} after the end of a read");
+        site.reads.link(&link, generation).await.unwrap();
+        assert_eq!(
+            site.calls(),
+            calls,
+            "{generation:?} after the end of a read"
+        );
     }
     let digest = site.put_blob(b"manifest", b"manifest").await;
     join_all((0..200).map(|_| site.reads.content(&digest, 100))).await;

@@ -163,7 +163,8 @@ async fn nothing_is_trusted_without_the_claim_or_in_a_read_only_registry() {
         let test = Fixture::new(true, options).await;
         let key = CacheKey::blob(&test.name, &digest("layer"));
         test.pull().await;
-        test.cache.lease_link(test.cache.ticket(), &key, Some(5));
+        test.cache
+            .lease_link(test.cache.read_generation(), &key, Some(5));
         is_held.store(false, Ordering::SeqCst);
         test.store(None);
         assert_eq!(test.pull().await, None);
@@ -175,16 +176,16 @@ async fn nothing_is_trusted_without_the_claim_or_in_a_read_only_registry() {
 async fn a_leased_link_ends_with_its_time_or_a_removal_and_proves_nothing() {
     let Fixture { cache, name, .. } = Fixture::alone().await;
     let key = CacheKey::blob(&name, &digest("layer"));
-    cache.lease_link(cache.ticket(), &key, None);
+    cache.lease_link(cache.read_generation(), &key, None);
     assert!(cache.is_leased(&key));
     sleep(LINK_LEASE / 2).await;
-    cache.lease_link(cache.ticket(), &key, Some(5));
-    cache.lease_link(cache.ticket(), &key, None);
+    cache.lease_link(cache.read_generation(), &key, Some(5));
+    cache.lease_link(cache.read_generation(), &key, None);
     assert_eq!(cache.leased_size(&key), Some(5));
-    assert_eq!(cache.find(cache.ticket(), &key).await, None);
+    assert_eq!(cache.find(cache.read_generation(), &key).await, None);
     sleep(LINK_LEASE / 2).await;
     assert_eq!(cache.leased_size(&key), None);
-    let before = cache.ticket();
+    let before = cache.read_generation();
     cache.lease_link(before, &key, Some(5));
     cache.begin_removal(&key).await.end().await;
     assert_eq!(cache.leased_size(&key), None);

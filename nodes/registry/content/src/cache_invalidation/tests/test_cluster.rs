@@ -20,7 +20,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::backend::Backend;
-use crate::backend::admission::Admission;
+use crate::backend::gc_guard::GcGuard;
 use crate::content::Content;
 use crate::error::RegistryError;
 use crate::manifests::push::ManifestPush;
@@ -176,13 +176,10 @@ impl Node {
     }
 
     /// An admitted request that has not written yet.
-    pub(crate) async fn register_write(&self, objects: Vec<GcObject>) -> Admission {
-        let mut admission = self.registry.backend.register_write(objects);
-        assert_eq!(
-            self.registry.backend.admit(&mut admission).await.unwrap(),
-            []
-        );
-        admission
+    pub(crate) async fn register_write(&self, objects: Vec<GcObject>) -> GcGuard {
+        let mut guard = self.registry.backend.register_write(objects);
+        assert_eq!(self.registry.backend.admit(&mut guard).await.unwrap(), []);
+        guard
     }
 
     pub(crate) async fn has(&self, content: &str) -> bool {

@@ -199,7 +199,7 @@ async fn objects_of_requests_in_flight_are_vetoed() {
     let test = TestRegistry::new().await;
     test.push("blob").await.unwrap();
     test.push("other").await.unwrap();
-    let admission = test
+    let guard = test
         .registry
         .backend
         .register_lookup(blob_objects(&name(), &digest("blob")));
@@ -221,7 +221,7 @@ async fn objects_of_requests_in_flight_are_vetoed() {
         other.sort_unstable();
         other
     });
-    drop(admission);
+    drop(guard);
     test.finish(version).await;
 }
 
@@ -230,25 +230,22 @@ async fn an_object_condemned_during_a_request_is_noticed_before_the_response() {
     let test = TestRegistry::new().await;
     let registry = &test.registry;
     test.push("blob").await.unwrap();
-    let mut admission = registry
+    let mut guard = registry
         .backend
         .register_write(blob_objects(&name(), &digest("blob")));
-    assert_eq!(registry.backend.admit(&mut admission).await.unwrap(), []);
+    assert_eq!(registry.backend.admit(&mut guard).await.unwrap(), []);
     test.condemn("other").await;
     registry.backend.collection.refresh().await.unwrap();
-    assert!(
-        registry.backend.is_valid(&admission).unwrap(),
-        "another object"
-    );
+    assert!(registry.backend.is_valid(&guard).unwrap(), "another object");
     test.condemn("blob").await;
     assert!(
-        registry.backend.is_valid(&admission).unwrap(),
+        registry.backend.is_valid(&guard).unwrap(),
         "not yet known to the node"
     );
     registry.backend.collection.refresh().await.unwrap();
-    assert!(!registry.backend.is_valid(&admission).unwrap());
-    assert_eq!(registry.backend.admit(&mut admission).await.unwrap(), []);
-    assert!(registry.backend.is_valid(&admission).unwrap(), "rescued");
+    assert!(!registry.backend.is_valid(&guard).unwrap());
+    assert_eq!(registry.backend.admit(&mut guard).await.unwrap(), []);
+    assert!(registry.backend.is_valid(&guard).unwrap(), "rescued");
 }
 
 #[tokio::test]
@@ -306,15 +303,15 @@ async fn a_dropped_request_leaves_no_removed_blob_in_the_cache() {
     let test = TestRegistry::new().await;
     test.push("blob").await.unwrap();
     let (registry, name, digest) = (&test.registry, name(), digest("blob"));
-    let mut admission = registry
+    let mut guard = registry
         .backend
         .register_lookup(blob_objects(&name, &digest));
-    assert_eq!(registry.backend.admit(&mut admission).await.unwrap(), []);
+    assert_eq!(registry.backend.admit(&mut guard).await.unwrap(), []);
     let version = test.condemn("blob").await;
     registry.backend.collection.refresh().await.unwrap();
-    let found = registry.blobs.look_up(&name, &digest, &admission).await;
+    let found = registry.blobs.look_up(&name, &digest, &guard).await;
     assert!(found.is_ok(), "not removed yet");
-    drop((found, admission));
+    drop((found, guard));
     test.follow();
     test.reap("blob", version).await;
     for gone in [

@@ -7,13 +7,13 @@
 //! ```
 //! While nothing is condemned, this costs an entry in a table and two loads. (4) does not read the store again: an
 //! object that existed in (3) is removed only after this node has acknowledged that it is condemned, or has lost its
-//! lease, and (4) sees both. The cache is filled with a ticket from before (2): a request that ends without a response
+//! lease, and (4) sees both. The cache is filled with a read generation from before (2): a request that ends without a response
 //! no longer protects its objects, and must not leave them in the cache.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_cache::Ticket;
+use roadstead_cache::ReadGeneration;
 use roadstead_metadata_client::{CollectOutcome, GcObject, Unavailable};
 use roadstead_oci::{Child, Digest, Manifest, Name};
 use tokio::time::Instant;
@@ -23,7 +23,7 @@ use crate::error::RegistryError;
 use crate::in_flight::InFlightGuard;
 
 /// Attempts of a request whose objects are condemned in between. A run condemns an object once.
-pub(crate) const ADMISSION_ATTEMPTS: usize = 8;
+pub(crate) const GUARD_ATTEMPTS: usize = 8;
 
 /// How long a push waits for the removal of content that it uploads. Proxies wait for a minute.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(25);
@@ -32,28 +32,28 @@ const REMOVAL_TIMEOUT: Duration = Duration::from_secs(25);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum AdmissionKind {
+enum RequestKind {
     /// Sends existing content. It goes on without a lease, so that pulls outlive the metadata service.
     Lookup,
     /// Writes, or confirms that content exists to a client that does not upload it then.
     Write,
 }
 
-/// A request in flight, with its objects.
+/// Keeps the garbage collection from removing the objects of a request in flight.
 #[derive(Debug)]
-pub struct Admission {
-    kind: AdmissionKind,
+pub struct GcGuard {
+    kind: RequestKind,
     objects: Arc<[GcObject]>,
     in_flight: Arc<InFlightGuard>,
     /// The epoch of the lease in (2).
     epoch: Option<u64>,
     /// The version of the collection in (2).
     version: u64,
-    /// From before (2). Without a lease it is void, since no admission followed.
-    ticket: Ticket,
+    /// From before (2). Without a lease it is void, since the request was not admitted.
+    generation: ReadGeneration,
 }
 
-impl Admission {
+impl GcGuard {
     /// Adds objects that the request references. Returns whether any is new: then the request has to be admitted again.
     pub(crate) fn add_objects(&mut self, more: impl IntoIterator<Item = GcObject>) -> bool {
         let mut objects = self.objects.to_vec();
@@ -68,14 +68,14 @@ impl Admission {
         true
     }
 
-    /// The ticket to fill the cache with.
-    pub fn ticket(&self) -> Ticket {
-        self.ticket
+    /// The read generation to fill the cache with.
+    pub fn read_generation(&self) -> ReadGeneration {
+        self.generation
     }
 
     /// Whether the client only reads: it does not rely on the answer for a push.
     pub(crate) fn is_pull(&self) -> bool {
-        self.kind == AdmissionKind::Lookup
+        self.kind == RequestKind::Lookup
     }
 
     /// The request counts as in flight while a clone of this guard exists.
@@ -91,42 +91,42 @@ impl Admission {
 
 impl Backend {
     /// Step 1 for a request that sends existing content: registers it as in flight.
-    pub fn register_lookup(&self, objects: Vec<GcObject>) -> Admission {
-        self.register(AdmissionKind::Lookup, objects)
+    pub fn register_lookup(&self, objects: Vec<GcObject>) -> GcGuard {
+        self.register(RequestKind::Lookup, objects)
     }
 
     /// Step 1 for a request that writes, or whose client relies on the response: registers it as in flight.
-    pub fn register_write(&self, objects: Vec<GcObject>) -> Admission {
-        self.register(AdmissionKind::Write, objects)
+    pub fn register_write(&self, objects: Vec<GcObject>) -> GcGuard {
+        self.register(RequestKind::Write, objects)
     }
 
-    fn register(&self, kind: AdmissionKind, mut objects: Vec<GcObject>) -> Admission {
+    fn register(&self, kind: RequestKind, mut objects: Vec<GcObject>) -> GcGuard {
         objects.sort_unstable();
         objects.dedup();
         let objects: Arc<[GcObject]> = objects.into();
         let in_flight = self.collection.in_flight();
-        let in_flight = in_flight.register(Arc::clone(&objects), kind == AdmissionKind::Write);
-        Admission {
+        let in_flight = in_flight.register(Arc::clone(&objects), kind == RequestKind::Write);
+        GcGuard {
             kind,
             objects,
             in_flight: Arc::new(in_flight),
             epoch: None,
             version: 0,
-            ticket: Ticket::default(),
+            generation: ReadGeneration::default(),
         }
     }
 
     /// Step 2: rescues condemned objects. Returns the request's objects that are being removed and count as missing: a lookup does not find them, and
     /// a write has to wait.
-    pub async fn admit(&self, request: &mut Admission) -> Result<Vec<GcObject>, RegistryError> {
-        for _ in 0..ADMISSION_ATTEMPTS {
-            request.ticket = self.cache.ticket();
+    pub async fn admit(&self, request: &mut GcGuard) -> Result<Vec<GcObject>, RegistryError> {
+        for _ in 0..GUARD_ATTEMPTS {
+            request.generation = self.cache.read_generation();
             request.epoch = self.lease.epoch();
             if request.epoch.is_none() {
-                request.ticket = Ticket::default();
+                request.generation = ReadGeneration::default();
                 return match request.kind {
-                    AdmissionKind::Lookup => Ok(Vec::new()),
-                    AdmissionKind::Write => Err(no_lease()),
+                    RequestKind::Lookup => Ok(Vec::new()),
+                    RequestKind::Write => Err(no_lease()),
                 };
             }
             let (version, has_condemned) = self.collection.version();
@@ -150,7 +150,7 @@ impl Backend {
     }
 
     /// Step 2 for an upload. Waits until content that is being removed is gone, and can be stored again.
-    pub(crate) async fn admit_upload(&self, request: &mut Admission) -> Result<(), RegistryError> {
+    pub(crate) async fn admit_upload(&self, request: &mut GcGuard) -> Result<(), RegistryError> {
         let deadline = Instant::now() + REMOVAL_TIMEOUT;
         while !self.admit(request).await?.is_empty() {
             let left = deadline.saturating_duration_since(Instant::now());
@@ -167,24 +167,24 @@ impl Backend {
     }
 
     /// Step 4: whether the request may be answered. If not, it has to be admitted again.
-    pub fn is_valid(&self, request: &Admission) -> Result<bool, RegistryError> {
+    pub fn is_valid(&self, request: &GcGuard) -> Result<bool, RegistryError> {
         let epoch = self.lease.epoch();
         match request.kind {
             // The response comes from the store, and the client does not rely on it.
-            AdmissionKind::Lookup if request.epoch.is_none() || epoch.is_none() => return Ok(true),
-            AdmissionKind::Lookup if request.epoch != epoch => return Ok(false),
+            RequestKind::Lookup if request.epoch.is_none() || epoch.is_none() => return Ok(true),
+            RequestKind::Lookup if request.epoch != epoch => return Ok(false),
             // Another node may have acknowledged a newer push in between.
-            AdmissionKind::Write if epoch.is_none() || request.epoch != epoch => {
+            RequestKind::Write if epoch.is_none() || request.epoch != epoch => {
                 let lost = Unavailable::because("this node lost its lease during the request");
                 return Err(lost.into());
             }
-            AdmissionKind::Lookup | AdmissionKind::Write => {}
+            RequestKind::Lookup | RequestKind::Write => {}
         }
         let (version, has_condemned) = self.collection.version();
         Ok(version == request.version || !has_condemned || !self.has_condemned(request))
     }
 
-    fn has_condemned(&self, request: &Admission) -> bool {
+    fn has_condemned(&self, request: &GcGuard) -> bool {
         let view = self.collection.view();
         request
             .objects
