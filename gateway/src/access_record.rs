@@ -7,7 +7,7 @@ use std::time::Duration;
 use axum::body::Body;
 use http::{HeaderName, HeaderValue, Response, header};
 use http_body::Body as _;
-use roadstead_admission::Ticket;
+use roadstead_admission::Permit;
 use roadstead_http_server::body::count_bytes;
 use roadstead_telemetry::access::{AccessEntry, AccessLog};
 use roadstead_telemetry::metrics::GatewayMetrics;
@@ -32,7 +32,7 @@ pub(crate) struct AccessRecord {
     call: Arc<GatewayCall>,
     status: Option<u16>,
     written: u64,
-    ticket: Option<Ticket>,
+    permit: Option<Permit>,
 }
 
 impl AccessRecord {
@@ -42,13 +42,13 @@ impl AccessRecord {
             call: Arc::clone(call),
             status: None,
             written: 0,
-            ticket: None,
+            permit: None,
         }
     }
 
-    /// Holds the place until the request ends.
-    pub(crate) fn hold(&mut self, ticket: Ticket) {
-        self.ticket = Some(ticket);
+    /// Holds the slot until the request ends.
+    pub(crate) fn hold(&mut self, permit: Permit) {
+        self.permit = Some(permit);
     }
 
     /// Tracks the response to its end.

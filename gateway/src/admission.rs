@@ -6,7 +6,7 @@
 use axum::body::Body;
 use http::{HeaderValue, Method, Response, StatusCode, header};
 use roadstead_admission::{
-    Arrival, CLIENT, Client, Credential, IDENTIFY, REFUSED, Refusal, RequestKind, Ticket,
+    Arrival, CLIENT, Client, Credential, IDENTIFY, Permit, REFUSED, Refusal, RequestKind,
 };
 
 use crate::Gateway;
@@ -77,7 +77,7 @@ pub(crate) async fn enter(
     gateway: &Gateway,
     call: &GatewayCall,
     client: &Client,
-) -> Result<Ticket, Response<Body>> {
+) -> Result<Permit, Response<Body>> {
     let admitted = gateway
         .admission
         .admit(&arrival(gateway, call, client))

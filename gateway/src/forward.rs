@@ -50,8 +50,8 @@ async fn respond(
     body: Option<Incoming>,
     access_record: &mut AccessRecord,
 ) -> Response<Body> {
-    let ticket = match admission::enter(gateway, call, &call.client).await {
-        Ok(ticket) => ticket,
+    let permit = match admission::enter(gateway, call, &call.client).await {
+        Ok(permit) => permit,
         Err(refused) => return refused,
     };
     match call.route.kind {
@@ -84,13 +84,13 @@ async fn respond(
     let mut response = forward(gateway, call, body).await;
     if let Some(client) = identity.verified_by(gateway, call, &mut response) {
         let arrival = admission::arrival(gateway, call, &client);
-        if let Some(ticket) = gateway.admission.reassign(ticket, &arrival) {
-            access_record.hold(ticket);
+        if let Some(permit) = gateway.admission.reassign(permit, &arrival) {
+            access_record.hold(permit);
         } else {
             response = Box::pin(in_turn(gateway, call, &client, response, access_record)).await;
         }
     } else {
-        access_record.hold(ticket);
+        access_record.hold(permit);
     }
     let has_unknown_length = http_body::Body::size_hint(response.body())
         .exact()
@@ -115,7 +115,7 @@ async fn in_turn(
     let is_final = call.writes() || call.has_body() || response.status().is_server_error();
     let written = is_final.then_some(response);
     match admission::enter(gateway, call, client).await {
-        Ok(ticket) => access_record.hold(ticket),
+        Ok(permit) => access_record.hold(permit),
         Err(refused) => return written.unwrap_or(refused),
     }
     if let Some(response) = written {

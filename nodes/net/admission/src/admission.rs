@@ -1,4 +1,4 @@
-//! The steps of a request to its place: the pace of its client, the optional rate limit, the queue.
+//! The steps of a request to its slot: the pace of its client, the optional rate limit, the queue.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::num::NonZeroUsize;
@@ -16,10 +16,10 @@ use tokio::time::{Instant, sleep, sleep_until};
 use crate::arrival::{Arrival, RequestKind};
 use crate::client::Client;
 use crate::pace::{Demand, Meter, OVERTAKEN_BY, Pace, Pacer, SAMPLE_EVERY};
-use crate::places::{Claim, Class, Obstacle, Places, SEARCH_EVERY};
 use crate::rate::Rate;
 use crate::refusal::Refusal;
 use crate::report::Reporter;
+use crate::slots::{Class, Obstacle, SEARCH_EVERY, SlotId, Slots};
 
 /// The longest wait of a request: docker waits 15 s for `/v2/`, containerd 30 s for any head.
 const WAIT: Duration = Duration::from_secs(10);
@@ -37,7 +37,7 @@ const PAUSED: usize = 8192;
 /// Clients whose recent requests are remembered. A forgotten one gains a burst.
 const REMEMBERED: NonZeroUsize = NonZeroUsize::new(16_384).expect("above zero");
 
-/// Small requests that may run outside of any share, while the process has [`SPARE_FROM`] free places.
+/// Small requests that may run outside of any share, while the process has [`SPARE_FROM`] free slots.
 const SPARE: usize = 64;
 const SPARE_FROM: usize = 16 * SPARE;
 
@@ -60,7 +60,7 @@ struct Shared {
 
 #[derive(Debug)]
 struct State {
-    places: Places,
+    slots: Slots,
     pacer: Pacer,
     histories: LruCache<u64, History>,
     /// Whether a task looks for stalled transfers.
@@ -83,10 +83,10 @@ impl History {
     }
 }
 
-/// The place of a request, until it is dropped.
+/// The slot of a request, until it is dropped.
 #[derive(Debug, Default)]
-pub struct Ticket {
-    claim: Option<(Arc<Shared>, Claim)>,
+pub struct Permit {
+    slot: Option<(Arc<Shared>, SlotId)>,
     _spare: Option<Arc<()>>,
 }
 
@@ -95,7 +95,7 @@ pub struct Ticket {
 struct Entry<'a> {
     arrival: &'a Arrival<'a>,
     id: u64,
-    /// `None` if it needs no place.
+    /// `None` if it needs no slot.
     class: Option<Class>,
     /// Whether `limits.clients` applies.
     is_limited: bool,
@@ -108,7 +108,7 @@ impl Admission {
             rate: Rate::of(limits),
             ids: RandomState::new(),
             state: Mutex::new(State {
-                places: Places::new(limits.transfers),
+                slots: Slots::new(limits.transfers),
                 pacer: Pacer::default(),
                 histories: LruCache::sparse(REMEMBERED),
                 is_making_room: false,
@@ -121,7 +121,7 @@ impl Admission {
     }
 
     /// Admits a request, at once unless the process is overloaded or the client exceeds a limit.
-    pub async fn admit(&self, arrival: &Arrival<'_>) -> Result<Ticket, Refusal> {
+    pub async fn admit(&self, arrival: &Arrival<'_>) -> Result<Permit, Refusal> {
         let entry = self.0.entry(arrival);
         let demand = self.0.demand(&entry);
         let (pace, rate) = {
@@ -131,9 +131,9 @@ impl Admission {
             let pace = state.pacer.arrive(demand, &mut history.meter, entry.at);
             let rate = self.0.reserve_rate(&entry, history, WAIT);
             if (pace, rate) == (Pace::Go, Ok(Duration::ZERO))
-                && let Some(ticket) = self.0.take_place(&mut state.places, &entry)
+                && let Some(permit) = self.0.take_slot(&mut state.slots, &entry)
             {
-                return Ok(ticket);
+                return Ok(permit);
             }
             (pace, rate)
         };
@@ -143,21 +143,21 @@ impl Admission {
     }
 
     /// Moves a request to the share of its verified client. `None` if it would have had to wait as that client's.
-    pub fn reassign(&self, mut ticket: Ticket, arrival: &Arrival<'_>) -> Option<Ticket> {
+    pub fn reassign(&self, mut permit: Permit, arrival: &Arrival<'_>) -> Option<Permit> {
         let entry = self.0.entry(arrival);
         let state = &mut *self.0.state.lock();
-        if let Some((_, claim)) = ticket.claim.take() {
-            state.places.remove(claim);
+        if let Some((_, slot)) = permit.slot.take() {
+            state.slots.remove(slot);
         }
-        let has_obstacle = |class| state.places.obstacle(entry.id, class).is_some();
+        let has_obstacle = |class| state.slots.obstacle(entry.id, class).is_some();
         let new = || History::new(entry.at);
         let may_pass = !entry.class.is_some_and(has_obstacle) && {
             let history = state.histories.get_or_insert_mut(entry.id, new);
             self.0.reserve_rate(&entry, history, Duration::ZERO).is_ok()
         };
-        let ticket = may_pass.then(|| self.0.take_place(&mut state.places, &entry));
-        state.places.admit_waiting();
-        ticket.flatten()
+        let permit = may_pass.then(|| self.0.take_slot(&mut state.slots, &entry));
+        state.slots.admit_waiting();
+        permit.flatten()
     }
 }
 
@@ -242,35 +242,35 @@ impl Shared {
         Ok(Duration::ZERO)
     }
 
-    /// A place, if the request can have one now.
-    fn take_place(self: &Arc<Self>, places: &mut Places, entry: &Entry<'_>) -> Option<Ticket> {
+    /// A slot, if the request can have one now.
+    fn take_slot(self: &Arc<Self>, slots: &mut Slots, entry: &Entry<'_>) -> Option<Permit> {
         let (Some(class), arrival) = (entry.class, entry.arrival) else {
-            return Some(Ticket::default());
+            return Some(Permit::default());
         };
-        places.set_capacity(arrival.places());
+        slots.set_capacity(arrival.slots());
         if class == Class::Other
-            && places.free() >= SPARE_FROM
+            && slots.free() >= SPARE_FROM
             && Arc::strong_count(&self.spare) <= SPARE
         {
-            return Some(Ticket {
-                claim: None,
+            return Some(Permit {
+                slot: None,
                 _spare: Some(Arc::clone(&self.spare)),
             });
         }
-        if places.obstacle(entry.id, class).is_some() {
+        if slots.obstacle(entry.id, class).is_some() {
             return None;
         }
-        if class == Class::Transfer && entry.is_limited && places.is_at_transfer_limit(entry.id) {
+        if class == Class::Transfer && entry.is_limited && slots.is_at_transfer_limit(entry.id) {
             self.reporter.above_transfers(arrival.client, true);
         }
-        let claim = places.claim(entry.id, class);
-        places.take(claim, arrival.client, arrival.handle.clone());
-        Some(self.ticket(claim))
+        let slot = slots.next_id(entry.id, class);
+        slots.take(slot, arrival.client, arrival.handle.clone());
+        Some(self.permit(slot))
     }
 
-    fn ticket(self: &Arc<Self>, claim: Claim) -> Ticket {
-        Ticket {
-            claim: Some((Arc::clone(self), claim)),
+    fn permit(self: &Arc<Self>, slot: SlotId) -> Permit {
+        Permit {
+            slot: Some((Arc::clone(self), slot)),
             _spare: None,
         }
     }
@@ -280,7 +280,7 @@ impl Shared {
         entry: &Entry<'_>,
         pace: Pace,
         rate: Result<Duration, Duration>,
-    ) -> Result<Ticket, Refusal> {
+    ) -> Result<Permit, Refusal> {
         if let Pace::Sample(requests) = pace {
             self.sample(entry, requests).await;
         }
@@ -303,7 +303,7 @@ impl Shared {
         self.queue(entry, &waiting).await
     }
 
-    /// Finds out whether the client's requests queue up for the processors, or for the places of lists.
+    /// Finds out whether the client's requests queue up for the processors, or for the slots of lists.
     async fn sample(&self, entry: &Entry<'_>, requests: u64) {
         // In a task of its own, since a connection may poll its request again without returning to the runtime.
         let _ended_or_not = tokio::spawn(tokio::task::yield_now()).await;
@@ -312,7 +312,7 @@ impl Shared {
             return;
         };
         let is_queued =
-            meter.requests >= requests + OVERTAKEN_BY || state.places.has_waiting_lists(entry.id);
+            meter.requests >= requests + OVERTAKEN_BY || state.slots.has_waiting_lists(entry.id);
         if state
             .pacer
             .sampled(entry.id, meter, is_queued, entry.at.elapsed())
@@ -332,50 +332,50 @@ impl Shared {
         }
     }
 
-    /// Waits for a place.
+    /// Waits for a slot.
     async fn queue(
         self: &Arc<Self>,
         entry: &Entry<'_>,
         waiting: &WaitingRequest<'_>,
-    ) -> Result<Ticket, Refusal> {
+    ) -> Result<Permit, Refusal> {
         let arrival = entry.arrival;
-        let refusal = |places: &Places, class| match places.obstacle(entry.id, class) {
+        let refusal = |slots: &Slots, class| match slots.obstacle(entry.id, class) {
             Some(Obstacle::TransferLimit) => Refusal::Transfers,
             _ => Refusal::Overload,
         };
         let Some(class) = entry.class else {
-            return Ok(Ticket::default());
+            return Ok(Permit::default());
         };
-        let (claim, admitted, why) = {
-            let places = &mut self.state.lock().places;
-            if let Some(ticket) = self.take_place(places, entry) {
-                return Ok(ticket);
+        let (slot, admitted, why) = {
+            let slots = &mut self.state.lock().slots;
+            if let Some(permit) = self.take_slot(slots, entry) {
+                return Ok(permit);
             }
-            let (claim, why) = (places.claim(entry.id, class), refusal(places, class));
-            let admitted = places.enqueue(claim, arrival.client, arrival.handle.clone());
-            (claim, admitted.ok_or(why)?, why)
+            let (slot, why) = (slots.next_id(entry.id, class), refusal(slots, class));
+            let admitted = slots.enqueue(slot, arrival.client, arrival.handle.clone());
+            (slot, admitted.ok_or(why)?, why)
         };
-        let ticket = self.ticket(claim);
+        let permit = self.permit(slot);
         if why == Refusal::Transfers {
             self.reporter.above_transfers(arrival.client, false);
         }
         self.make_room();
         tokio::select! {
             biased;
-            Ok(()) = admitted => return Ok(ticket),
+            Ok(()) = admitted => return Ok(permit),
             () = sleep_until(entry.at + WAIT), if class != Class::BegunUpload => {}
             () = waiting.evicted() => {}
         }
-        let why = refusal(&self.state.lock().places, class);
+        let why = refusal(&self.state.lock().slots, class);
         Err(why)
     }
 
     /// Ends stalled transfers now, and from time to time while requests wait.
     fn make_room(self: &Arc<Self>) {
         let mut state = self.state.lock();
-        let ended = state.places.make_room(Instant::now());
+        let ended = state.slots.make_room(Instant::now());
         let is_first =
-            state.places.has_waiting() && !std::mem::replace(&mut state.is_making_room, true);
+            state.slots.has_waiting() && !std::mem::replace(&mut state.is_making_room, true);
         drop(state);
         self.reporter.ended(&ended);
         if is_first {
@@ -389,27 +389,27 @@ impl Shared {
     }
 }
 
-impl Ticket {
+impl Permit {
     /// The response is made, and only has to be sent.
     pub fn answered(&self) {
-        if let Some((shared, claim)) = self
-            .claim
+        if let Some((shared, slot)) = self
+            .slot
             .as_ref()
-            .filter(|(_, claim)| claim.class == Class::List)
+            .filter(|(_, slot)| slot.class == Class::List)
         {
-            let places = &mut shared.state.lock().places;
-            places.list_made(*claim);
-            places.admit_waiting();
+            let slots = &mut shared.state.lock().slots;
+            slots.list_made(*slot);
+            slots.admit_waiting();
         }
     }
 }
 
-impl Drop for Ticket {
+impl Drop for Permit {
     fn drop(&mut self) {
-        if let Some((shared, claim)) = &self.claim {
-            let places = &mut shared.state.lock().places;
-            places.remove(*claim);
-            places.admit_waiting();
+        if let Some((shared, slot)) = &self.slot {
+            let slots = &mut shared.state.lock().slots;
+            slots.remove(*slot);
+            slots.admit_waiting();
         }
     }
 }

@@ -9,15 +9,15 @@ use crate::client::Client;
 /// The demand that a request makes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RequestKind {
-    /// Needs no place, and is never refused.
+    /// Needs no slot, and is never refused.
     HealthCheck,
-    /// Has its answer already, such as a challenge for a login. Needs no place, but a loop of them is paced.
+    /// Has its answer already, such as a challenge for a login. Needs no slot, but a loop of them is paced.
     Answered,
     /// Causes many requests to the storage.
     List,
     /// The download of a blob, or the start of an upload.
     Transfer,
-    /// Continues an upload: it waits for its place without a deadline.
+    /// Continues an upload: it waits for its slot without a deadline.
     BegunUpload,
     Other,
 }
@@ -36,7 +36,7 @@ pub struct Arrival<'a> {
 
 impl Arrival<'_> {
     /// A sixth of the connections stays for requests that wait and for new clients.
-    pub(crate) fn places(&self) -> usize {
+    pub(crate) fn slots(&self) -> usize {
         let connections = self.handle.connection_limit().unwrap_or(usize::MAX);
         self.capacity
             .min(connections - connections.div_ceil(6))

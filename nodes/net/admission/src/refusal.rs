@@ -8,7 +8,7 @@ use roadstead_oci::ErrorCode;
 /// Marks a refusal: `overload` or `limit`. A gateway does not retry it, nor count it against the node.
 pub const REFUSED: HeaderName = HeaderName::from_static("roadstead-refused");
 
-/// The pause after which a place may be free.
+/// The pause after which a slot may be free.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
 /// Why a request is not admitted.

@@ -14,7 +14,7 @@ use crate::route::{ApiEndpoint, PathMatch};
 use crate::state::Api;
 
 /// Waits until a request for this endpoint may be handled. Hold the result until the response is made: it is the request
-/// whose place for a list this one uses.
+/// whose slot for a list this one uses.
 pub(crate) async fn enter_endpoint(
     api: &Api,
     request: &ApiRequest,
@@ -38,7 +38,7 @@ pub(crate) async fn enter_endpoint(
     enter(api, request, kind, is_blob).await.map(|()| None)
 }
 
-/// Equal requests share one list, and so one place for lists. Otherwise a fleet with one login could share only the few
+/// Equal requests share one list, and so one slot for lists. Otherwise a fleet with one login could share only the few
 /// requests that a client may run at a time.
 async fn enter_list(
     api: &Api,
@@ -55,7 +55,7 @@ async fn enter_list(
     Ok(equal)
 }
 
-/// Waits until the request may be handled. It keeps its place until its response is sent.
+/// Waits until the request may be handled. It keeps its slot until its response is sent.
 pub(crate) async fn enter(
     api: &Api,
     request: &ApiRequest,
@@ -68,13 +68,13 @@ pub(crate) async fn enter(
         None => Client::unverified(address),
     });
     let arrival = arrival(api, facts, client, address, kind);
-    let ticket = api.admission.admit(&arrival).await.map_err(|refusal| {
+    let permit = api.admission.admit(&arrival).await.map_err(|refusal| {
         let error = ErrorResponse::new(Refusal::code(is_blob), refusal.message());
         let headers = refusal.headers().into_iter();
         let error = headers.fold(error, |error, (name, value)| error.with_header(name, value));
         error.with_message(refusal.message())
     })?;
-    let _once = facts.ticket.set(ticket);
+    let _once = facts.permit.set(permit);
     Ok(())
 }
 
@@ -132,8 +132,8 @@ impl Exit {
             let _never_refused = api.admission.admit(&arrival).await;
             return;
         };
-        if let Some(ticket) = self.facts.ticket.get() {
-            ticket.answered();
+        if let Some(permit) = self.facts.permit.get() {
+            permit.answered();
         }
         if self.names_client
             && let Some(name) = client.to_header()

@@ -110,7 +110,7 @@ async fn respond(
         PathMatch::UnknownNamespace(namespace) => return mirror::unknown_namespace(&namespace),
         PathMatch::NotFound => return responses::page_not_found(),
     };
-    let shared_place = match admission::enter_endpoint(api, &request, &endpoint).await {
+    let shared_slot = match admission::enter_endpoint(api, &request, &endpoint).await {
         Ok(shared) => shared,
         Err(refused) => return refused.into_response(),
     };
@@ -122,7 +122,7 @@ async fn respond(
     }
     if endpoint.is_list() && request.is_read() {
         // The check reads the table of all sockets: too much for each of the many requests that share a list.
-        let client = request.other_end.address.filter(|_| shared_place.is_none());
+        let client = request.other_end.address.filter(|_| shared_slot.is_none());
         let listing = Box::pin(handle(api, request, endpoint, body));
         let listed = client::while_connected(client, listing).await;
         return listed.unwrap_or_else(responses::client_closed);

@@ -12,7 +12,7 @@ use futures::TryStreamExt as _;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, Method, Uri, Version, header};
 use percent_encoding::percent_decode_str;
-use roadstead_admission::{Client, Ticket};
+use roadstead_admission::{Client, Permit};
 use roadstead_auth::Granted;
 use roadstead_config::Config;
 use roadstead_http_server::body::{Body as Incoming, BodyError};
@@ -67,9 +67,9 @@ pub(crate) struct RequestFacts {
     /// Received bytes of the body.
     pub(crate) received: AtomicU64,
     pub(crate) handle: RequestHandle,
-    /// The client in whose share the request counts, and its place there.
+    /// The client in whose share the request counts, and its slot there.
     pub(crate) client: OnceLock<Client>,
-    pub(crate) ticket: OnceLock<Ticket>,
+    pub(crate) permit: OnceLock<Permit>,
 }
 
 /// A request for another registry's repository.
@@ -119,7 +119,7 @@ impl ApiRequest {
             received: AtomicU64::new(0),
             handle: parts.extensions.remove().unwrap_or_default(),
             client: OnceLock::new(),
-            ticket: OnceLock::new(),
+            permit: OnceLock::new(),
         });
         let request = Self {
             method: parts.method,
@@ -245,7 +245,7 @@ fn incoming(request: &ApiRequest, body: Body, idle: Duration) -> Incoming {
         return Incoming::new(futures::stream::empty(), idle, false);
     }
     let is_sending = request.header(header::EXPECT).is_none();
-    // The rest of an unwanted body is read after the response, and must not keep the request's place.
+    // The rest of an unwanted body is read after the response, and must not keep the request's slot.
     let facts = Arc::downgrade(&request.facts);
     let pieces = body
         .into_data_stream()

@@ -5,7 +5,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use roadstead_http_server::RequestHandle;
 
 use super::*;
-use crate::places::STALLED_AFTER;
+use crate::slots::STALLED_AFTER;
 use RequestKind::{BegunUpload, HealthCheck, List, Other, Transfer};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -42,7 +42,7 @@ impl Process {
         }
     }
 
-    fn ask(&self, client: &Client, kind: RequestKind) -> BoxFuture<'_, Result<Ticket, Refusal>> {
+    fn ask(&self, client: &Client, kind: RequestKind) -> BoxFuture<'_, Result<Permit, Refusal>> {
         let (client, handle) = (client.clone(), RequestHandle::default());
         async move {
             self.admission
@@ -52,34 +52,34 @@ impl Process {
         .boxed()
     }
 
-    /// The places that a client gets at once, up to a hundred.
-    async fn fill(&self, client: &Client, kind: RequestKind) -> Vec<(Ticket, RequestHandle)> {
+    /// The slots that a client gets at once, up to a hundred.
+    async fn fill(&self, client: &Client, kind: RequestKind) -> Vec<(Permit, RequestHandle)> {
         let mut all = Vec::new();
         while all.len() < 100 {
             let handle = RequestHandle::default();
             let arrival = self.arrival(client, kind, &handle);
             let at_once =
                 tokio::time::timeout(Duration::from_micros(1), self.admission.admit(&arrival));
-            let Ok(Ok(ticket)) = at_once.await else { break };
-            all.push((ticket, handle));
+            let Ok(Ok(permit)) = at_once.await else { break };
+            all.push((permit, handle));
         }
         all
     }
 }
 
-fn stall(all: &[(Ticket, RequestHandle)]) {
+fn stall(all: &[(Permit, RequestHandle)]) {
     for (_, handle) in all {
         let mut body = handle.watch(futures::stream::pending());
         assert!(body.next().now_or_never().is_none());
     }
 }
 
-fn ended(all: &[(Ticket, RequestHandle)]) -> usize {
+fn ended(all: &[(Permit, RequestHandle)]) -> usize {
     all.iter().filter(|(_, handle)| handle.is_ended()).count()
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_client_takes_all_places_and_a_request_waits_before_it_is_refused() {
+async fn no_client_takes_all_slots_and_a_request_waits_before_it_is_refused() {
     let (process, greedy) = (process(40, &ClientLimits::default()), user("greedy"));
     let transfers = process.fill(&greedy, Transfer).await;
     let others = process.fill(&greedy, Other).await;
@@ -100,7 +100,7 @@ async fn no_client_takes_all_places_and_a_request_waits_before_it_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_free_place_goes_to_the_client_with_the_fewest() {
+async fn a_free_slot_goes_to_the_client_with_the_fewest() {
     let process = process(4, &ClientLimits::default());
     let mut greedy = process.fill(&user("greedy"), Transfer).await;
     let _last = process.ask(&user("bob"), Other).await.unwrap();
@@ -210,13 +210,13 @@ async fn transfers_above_the_limit_are_refused_unless_they_are_exempt() {
 async fn fresh_credentials_gain_no_share() {
     let (process, handle) = (process(1000, &limits()), RequestHandle::default());
     let (unverified, anonymous) = (Client::unverified(None), Client::anonymous(None));
-    let tickets = process.fill(&unverified, Transfer).await;
-    assert_eq!(tickets.len(), 100);
+    let permits = process.fill(&unverified, Transfer).await;
+    assert_eq!(permits.len(), 100);
     let arrival = process.arrival(&anonymous, Transfer, &handle);
-    let moved = tickets
+    let moved = permits
         .into_iter()
-        .filter_map(|(ticket, _)| process.admission.reassign(ticket, &arrival));
-    let moved: Vec<Ticket> = moved.collect();
+        .filter_map(|(permit, _)| process.admission.reassign(permit, &arrival));
+    let moved: Vec<Permit> = moved.collect();
     assert_eq!(moved.len(), 2);
     drop(moved);
 }
@@ -254,7 +254,7 @@ async fn few_small_requests_run_outside_of_the_shares() {
     let process = process(2 * SPARE_FROM, &ClientLimits::default());
     for _ in 0..2 {
         let held = process.fill(&user("ann"), Other).await;
-        let free = process.admission.0.state.lock().places.free();
+        let free = process.admission.0.state.lock().slots.free();
         assert_eq!(2 * SPARE_FROM - free, held.len() - SPARE);
     }
 }

@@ -1,4 +1,4 @@
-//! The places for concurrent requests: their holders, the requests that wait, and the stalled transfers that make room.
+//! The slots for concurrent requests: their holders, the requests that wait, and the stalled transfers that make room.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::client::Client;
 
-/// A client may hold this many times the free places: alone, three quarters of all for transfers.
+/// A client may hold this many times the free slots: alone, three quarters of all for transfers.
 const TRANSFERS_PER_FREE: usize = 3;
 
 /// The same for other requests, seven eighths: a client with many downloads can still fetch a manifest or end a push.
@@ -19,7 +19,7 @@ const OTHERS_PER_FREE: usize = 7;
 const LISTS: usize = 64;
 const LISTS_OF_CLIENT: usize = 6;
 
-/// Requests that may wait for a place. HTTP/2 has a hundred for each connection, so connections do not bound them.
+/// Requests that may wait for a slot. HTTP/2 has a hundred for each connection, so connections do not bound them.
 const WAITING: usize = 8192;
 
 /// Longer than the pauses of a working transfer, and well below the time for which a request waits.
@@ -28,7 +28,7 @@ pub(crate) const STALLED_AFTER: Duration = Duration::from_secs(4);
 /// The interval of searches for stalled transfers while requests wait.
 pub(crate) const SEARCH_EVERY: Duration = Duration::from_millis(250);
 
-/// Requests with the same conditions for a place.
+/// Requests with the same conditions for a slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Class {
     Other,
@@ -53,21 +53,21 @@ impl Class {
     }
 }
 
-/// Names a request that waits or holds a place.
+/// Names a request that waits or holds a slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Claim {
+pub(crate) struct SlotId {
     /// In the order of arrival.
     pub(crate) serial: u64,
     pub(crate) client: u64,
     pub(crate) class: Class,
 }
 
-/// Why a request gets no place now.
+/// Why a request gets no slot now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Obstacle {
     TransferLimit,
     Lists,
-    Places,
+    Slots,
 }
 
 /// The requests of a client. It exists only while there are any.
@@ -88,7 +88,7 @@ impl Share {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Places {
+pub(crate) struct Slots {
     capacity: usize,
     transfer_limit: Option<usize>,
     shares: BTreeMap<u64, Share>,
@@ -108,7 +108,7 @@ fn has_room(own: usize, free: usize, per_free: usize) -> bool {
     free > 0 && (own == 0 || own < (free - 1).saturating_mul(per_free))
 }
 
-impl Places {
+impl Slots {
     pub(crate) fn new(transfer_limit: Option<usize>) -> Self {
         Self {
             transfer_limit,
@@ -140,9 +140,9 @@ impl Places {
         both.is_some_and(|(limit, share)| share.transfers >= limit)
     }
 
-    pub(crate) fn claim(&mut self, client: u64, class: Class) -> Claim {
+    pub(crate) fn next_id(&mut self, client: u64, class: Class) -> SlotId {
         self.serial += 1;
-        Claim {
+        SlotId {
             serial: self.serial,
             client,
             class,
@@ -164,7 +164,7 @@ impl Places {
         } else if has_room(held, self.free(), per_free) {
             None
         } else {
-            Some(Obstacle::Places)
+            Some(Obstacle::Slots)
         }
     }
 
@@ -178,40 +178,40 @@ impl Places {
         })
     }
 
-    pub(crate) fn take(&mut self, claim: Claim, client: &Client, handle: RequestHandle) {
-        let is_list = usize::from(claim.class == Class::List);
+    pub(crate) fn take(&mut self, slot: SlotId, client: &Client, handle: RequestHandle) {
+        let is_list = usize::from(slot.class == Class::List);
         self.held += 1;
         self.lists += is_list;
-        let share = self.share(claim.client, client);
-        share.held.insert(claim.serial, (claim.class, handle));
+        let share = self.share(slot.client, client);
+        share.held.insert(slot.serial, (slot.class, handle));
         share.lists += is_list;
-        share.transfers += usize::from(claim.class.is_transfer());
+        share.transfers += usize::from(slot.class.is_transfer());
     }
 
-    /// Queues a request, unless its client has too many waiting. The receiver tells when it has its place.
+    /// Queues a request, unless its client has too many waiting. The receiver tells when it has its slot.
     pub(crate) fn enqueue(
         &mut self,
-        claim: Claim,
+        slot: SlotId,
         client: &Client,
         handle: RequestHandle,
     ) -> Option<oneshot::Receiver<()>> {
-        let share = self.shares.get(&claim.client);
+        let share = self.shares.get(&slot.client);
         let own = share.map_or(0, |share| share.waiting.len());
         if !has_room(own, WAITING - self.waiting, TRANSFERS_PER_FREE) {
             return None;
         }
         let (sender, receiver) = oneshot::channel();
-        let waiting = &mut self.share(claim.client, client).waiting;
-        waiting.insert((claim.class, claim.serial), (handle, sender));
+        let waiting = &mut self.share(slot.client, client).waiting;
+        waiting.insert((slot.class, slot.serial), (handle, sender));
         self.waiting += 1;
-        self.queued.insert(claim.client);
+        self.queued.insert(slot.client);
         Some(receiver)
     }
 
     /// A list is made: it no longer counts as one while it is sent.
-    pub(crate) fn list_made(&mut self, claim: Claim) {
-        if let Some(share) = self.shares.get_mut(&claim.client)
-            && let Some((class @ Class::List, _)) = share.held.get_mut(&claim.serial)
+    pub(crate) fn list_made(&mut self, slot: SlotId) {
+        if let Some(share) = self.shares.get_mut(&slot.client)
+            && let Some((class @ Class::List, _)) = share.held.get_mut(&slot.serial)
         {
             *class = Class::Other;
             share.lists -= 1;
@@ -219,29 +219,29 @@ impl Places {
         }
     }
 
-    /// Removes a request, whether it waits or holds a place. Returns it if it waited.
-    pub(crate) fn remove(&mut self, claim: Claim) -> Option<(RequestHandle, oneshot::Sender<()>)> {
-        let share = self.shares.get_mut(&claim.client)?;
-        if let Some((class, _)) = share.held.remove(&claim.serial) {
+    /// Removes a request, whether it waits or holds a slot. Returns it if it waited.
+    pub(crate) fn remove(&mut self, slot: SlotId) -> Option<(RequestHandle, oneshot::Sender<()>)> {
+        let share = self.shares.get_mut(&slot.client)?;
+        if let Some((class, _)) = share.held.remove(&slot.serial) {
             let is_list = usize::from(class == Class::List);
             self.held -= 1;
             self.lists -= is_list;
             share.lists -= is_list;
             share.transfers -= usize::from(class.is_transfer());
         }
-        let waited = share.waiting.remove(&(claim.class, claim.serial));
+        let waited = share.waiting.remove(&(slot.class, slot.serial));
         self.waiting -= usize::from(waited.is_some());
         if share.waiting.is_empty() {
-            self.queued.remove(&claim.client);
+            self.queued.remove(&slot.client);
             if share.held.is_empty() {
-                self.shares.remove(&claim.client);
+                self.shares.remove(&slot.client);
             }
         }
         waited
     }
 
     /// The first waiting request of each client and class that has this obstacle, with its client's share.
-    fn first_with(&self, obstacle: Option<Obstacle>) -> impl Iterator<Item = (&Share, Claim)> {
+    fn first_with(&self, obstacle: Option<Obstacle>) -> impl Iterator<Item = (&Share, SlotId)> {
         let shares = self
             .queued
             .iter()
@@ -251,7 +251,7 @@ impl Places {
                 let serial = share.first_waiting(class)?;
                 Some((
                     share,
-                    Claim {
+                    SlotId {
                         serial,
                         client,
                         class,
@@ -259,28 +259,28 @@ impl Places {
                 ))
             })
         });
-        first.filter(move |(_, claim)| self.obstacle(claim.client, claim.class) == obstacle)
+        first.filter(move |(_, slot)| self.obstacle(slot.client, slot.class) == obstacle)
     }
 
-    /// Gives free places to waiting requests, first to the clients that hold the fewest.
+    /// Gives free slots to waiting requests, first to the clients that hold the fewest.
     pub(crate) fn admit_waiting(&mut self) {
         while self.held < self.capacity {
             let next = self
                 .first_with(None)
-                .min_by_key(|(share, claim)| (share.held.len(), *claim));
-            let Some((client, claim)) = next.map(|(share, claim)| (share.client.clone(), claim))
+                .min_by_key(|(share, slot)| (share.held.len(), *slot));
+            let Some((client, slot)) = next.map(|(share, slot)| (share.client.clone(), slot))
             else {
                 return;
             };
-            if let Some((handle, admitted)) = self.remove(claim) {
-                self.take(claim, &client, handle);
-                // A request that has left gives the place back with its ticket.
+            if let Some((handle, admitted)) = self.remove(slot) {
+                self.take(slot, &client, handle);
+                // A request that has left gives the slot back with its permit.
                 let _waiting_or_not = admitted.send(());
             }
         }
     }
 
-    /// Ends stalled transfers for requests that wait for a place. Returns the client of each.
+    /// Ends stalled transfers for requests that wait for a slot. Returns the client of each.
     pub(crate) fn make_room(&mut self, now: Instant) -> Vec<Client> {
         if self.searched.is_none_or(|at| now - at >= SEARCH_EVERY) {
             self.searched = Some(now);
@@ -298,7 +298,7 @@ impl Places {
             {
                 handle.end();
                 ended.push(share.client.clone());
-                self.remove(Claim {
+                self.remove(SlotId {
                     serial,
                     client,
                     class,
@@ -324,15 +324,15 @@ impl Places {
         }
     }
 
-    /// Among the clients with stalled transfers, the one with the most places, if a client with fewer waits. A client
+    /// Among the clients with stalled transfers, the one with the most slots, if a client with fewer waits. A client
     /// also yields to its own begun uploads, and the strangers at an address to the users who log in there.
     fn next_to_yield(&self) -> Option<u64> {
         let (mut fewest, mut to_own) = (None::<usize>, BTreeSet::new());
         if !self.stalled.is_empty() {
-            for (share, claim) in self.first_with(Some(Obstacle::Places)) {
+            for (share, slot) in self.first_with(Some(Obstacle::Slots)) {
                 fewest = Some(fewest.unwrap_or(usize::MAX).min(share.held.len()));
-                if claim.class == Class::BegunUpload || share.client.is_unverified() {
-                    to_own.insert(claim.client);
+                if slot.class == Class::BegunUpload || share.client.is_unverified() {
+                    to_own.insert(slot.client);
                 }
             }
         }
