@@ -16,7 +16,7 @@ use roadstead_metadata_client::LocalMetadata;
 use roadstead_mirror::Upstreams;
 use roadstead_redirects::Redirects;
 use roadstead_replication::Peer;
-use roadstead_storage_driver::claim::Doorbell;
+use roadstead_storage_driver::claim::Wakeup;
 use roadstead_telemetry::log::LogHandle;
 use roadstead_telemetry::metrics::Metrics;
 use roadstead_telemetry::startup;
@@ -222,7 +222,7 @@ async fn open_backend(
     redirects: Redirects,
 ) -> Result<Backend> {
     let lease = store.claim_lease.clone();
-    let doorbell = lease.clone().map(Doorbell::of).unwrap_or_default();
+    let wakeup = lease.clone().map(Wakeup::of).unwrap_or_default();
     let cache = wiring::cache::build(config, telemetry.metrics.clone(), lease, role).await?;
     let driver = telemetry.metered_storage(Arc::clone(&store.driver));
     let metadata = telemetry.metered_metadata(Arc::clone(&store.metadata));
@@ -231,7 +231,7 @@ async fn open_backend(
         ServerRole::Node => Backend::of_node(driver, metadata, config.clone(), cache).await?,
     };
     backend.redirects = redirects;
-    backend.doorbell = doorbell;
+    backend.wakeup = wakeup;
     backend.disk = wiring::disk_cache::start(&backend, &telemetry.metrics).await;
     telemetry.count_shared_reads(&backend.reads);
     Ok(backend)

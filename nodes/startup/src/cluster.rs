@@ -231,10 +231,7 @@ impl JoiningNode {
             (_, self.proof) = Box::pin(claiming.claim(self.cluster, joined_as, claimed)).await?;
         }
         self.proof.after_joining().await?;
-        spawn_worker(
-            "storage proofs",
-            self.proof.answer(backend.doorbell.clone()),
-        );
+        spawn_worker("storage proofs", self.proof.answer(backend.wakeup.clone()));
         backend.lease.confirm();
         if let Some(start) = &self.start {
             start.complete(&self.cluster.to_string(), &self.store);

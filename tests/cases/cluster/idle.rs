@@ -60,8 +60,8 @@ fn takes_commands(config: &Path, proxy: &FaultProxy) {
     run(&["mirror", "status", "--config"]);
     run(&["garbage-collect", "--dry-run"]);
     let seen = proxy.seen();
-    let is_ring = |it: &String| it.starts_with("PUT") && it.contains("/for-the-leader");
-    assert!(seen.iter().any(is_ring), "{seen:?}");
+    let is_wakeup = |it: &String| it.starts_with("PUT") && it.contains("/for-the-leader");
+    assert!(seen.iter().any(is_wakeup), "{seen:?}");
 }
 
 #[test]

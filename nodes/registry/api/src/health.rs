@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::future::{BoxFuture, FutureExt as _};
 use parking_lot::Mutex;
 use roadstead_config::ProbeMode;
-use roadstead_storage_driver::claim::Doorbell;
+use roadstead_storage_driver::claim::Wakeup;
 use roadstead_storage_driver::{Driver, StoreHealth, StorePath};
 use roadstead_util::FailureStreak;
 use tokio::time::{Instant, sleep_until};
@@ -41,7 +41,7 @@ pub struct HealthCheck {
     pub threshold: u32,
     pub probe: HealthProbe,
     /// For the check of a bucket: each listing that succeeds there counts as a probe that passes.
-    pub listings: Option<Doorbell>,
+    pub listings: Option<Wakeup>,
 }
 
 #[derive(Debug)]
@@ -171,11 +171,11 @@ fn check_name(store: &dyn Driver) -> String {
 }
 
 /// Waits until an interval has passed without a listing. Listings that have the same interval may end a little late.
-async fn wait_for_probe(interval: Duration, listings: Option<&Doorbell>) {
+async fn wait_for_probe(interval: Duration, listings: Option<&Wakeup>) {
     let mut due = Instant::now() + interval;
     while due > Instant::now() {
         sleep_until(due).await;
-        if let Some(listed) = listings.and_then(Doorbell::last_listing) {
+        if let Some(listed) = listings.and_then(Wakeup::last_listing) {
             due = due.max(listed + interval + interval / 10);
         }
     }

@@ -17,7 +17,7 @@ use roadstead_metadata_client::{AuthStatus, Lease, Metadata, SINGLE_NODE_EPOCH, 
 use roadstead_oci::{Digest, Name};
 use roadstead_redirects::Redirects;
 use roadstead_sharing::SharedReads;
-use roadstead_storage_driver::claim::Doorbell;
+use roadstead_storage_driver::claim::Wakeup;
 use roadstead_storage_driver::{Driver, StorePath, layout};
 use roadstead_tag_rules::ImmutableTags;
 use roadstead_util::BUFFERS;
@@ -58,7 +58,7 @@ pub struct Backend {
     /// The content that is known to be damaged.
     pub damage: Arc<DamageRecords>,
     /// Reports that another process has left a file for this one in the bucket.
-    pub doorbell: Doorbell,
+    pub wakeup: Wakeup,
     /// Work that continues after its request was answered or its client left.
     pub background: TaskTracker,
     pub immutable: Arc<ImmutableTags>,
@@ -126,7 +126,7 @@ impl Backend {
                 cache.clone(),
             ),
             damage: damage::records(&store, &config, &cache, &reads),
-            doorbell: Doorbell::default(),
+            wakeup: Wakeup::default(),
             immutable: Arc::new(ImmutableTags::new(&config.immutable)),
             mirrored: Arc::new(mirror_scope(&config)),
             keys: keys.with_previous(&config.http),

@@ -32,7 +32,7 @@ use roadstead_config::AccessAction;
 use roadstead_metadata_client::{
     AccessTokenId, AccessTokenRecord, AccessTokens, Metadata, Unavailable,
 };
-use roadstead_storage_driver::claim::Doorbell;
+use roadstead_storage_driver::claim::Wakeup;
 use roadstead_storage_driver::{Driver, StoreError};
 use roadstead_util::{Clock, FailureStreak};
 use tokio::sync::{Mutex, Notify, oneshot};
@@ -80,7 +80,7 @@ struct TokenCacheState {
     /// Locked during a refresh, which all waiting requests share. Contains the beginning and outcome of the last one.
     refreshing: Mutex<Option<(Instant, Result<(), TokensUnavailable>)>>,
     uses: TokenUses,
-    doorbell: std::sync::OnceLock<Doorbell>,
+    wakeup: std::sync::OnceLock<Wakeup>,
     /// Set by [`AccessTokenCache::follow`].
     users: std::sync::OnceLock<AccountSource>,
 }
@@ -117,7 +117,7 @@ impl AccessTokenCache {
             changed: Notify::new(),
             refreshing: Mutex::default(),
             uses: TokenUses::new(clock),
-            doorbell: std::sync::OnceLock::new(),
+            wakeup: std::sync::OnceLock::new(),
             users: std::sync::OnceLock::new(),
         }))
     }

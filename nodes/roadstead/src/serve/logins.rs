@@ -44,7 +44,7 @@ pub(super) async fn start(
     };
     let backend = &registry.content.backend;
     let tokens = &registry.logins.access_tokens;
-    tokens.share_checks(&backend.doorbell);
+    tokens.share_checks(&backend.wakeup);
     if let Some(cold) = cold {
         tokens.refuse(cold.revoked_tokens.iter().copied());
         tokens.begin_without_log(&cold.token_hashes);

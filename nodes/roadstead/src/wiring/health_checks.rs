@@ -33,7 +33,7 @@ pub(crate) fn start(
     if let Some(schedule) = health.storage_driver {
         let (name, probe) = storage(Arc::clone(&backend.store));
         checks.push(HealthCheck {
-            listings: Some(backend.doorbell.clone()),
+            listings: Some(backend.wakeup.clone()),
             ..check(name, schedule, probe)
         });
     }

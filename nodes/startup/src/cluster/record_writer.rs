@@ -96,7 +96,7 @@ impl RecordWriter {
                 .access_tokens(self.tokens_read, POLL_TIMEOUT);
             let read = tokio::select! {
                 () = sleep_until(self.next_check) => {
-                    if !(is_routine && self.backend.doorbell.may_leave_to_leader(checked)) {
+                    if !(is_routine && self.backend.wakeup.may_leave_to_leader(checked)) {
                         return;
                     }
                     self.next_check += CHECK_INTERVAL;

@@ -5,7 +5,7 @@
 //! /roadstead/joins/<node>.asks       written by the joining node
 //! /roadstead/joins/<node>.seen       written by a serving node
 //! /roadstead/joins/<node>.answers    this serving node answers
-//! /roadstead/joins/<node>.listens    the same in a bucket, where it looks only after a ring of the doorbell
+//! /roadstead/joins/<node>.listens    the same in a bucket, where it looks only after a wake-up
 //! ```
 //! The last two are for joining nodes of 1.0.0: without them, they accept a renewal of the claim, which a replica shows, too.
 
@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use roadstead_metadata_client::{Metadata, NodeId, Nodes};
-use roadstead_storage_driver::claim::{Addressee, Doorbell};
+use roadstead_storage_driver::claim::{Addressee, Wakeup};
 use roadstead_storage_driver::layout::own;
 use roadstead_storage_driver::{Driver, Put, StoreError};
 use tokio::time::{Instant, sleep, timeout};
@@ -33,13 +33,13 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 /// Interval at which a joining node looks for the answer, and a serving node in a directory for questions.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// In a bucket, each poll costs money. Nodes mostly start one after the other, so a new one polls, and others wait for a ring.
+/// In a bucket, each poll costs money. Nodes mostly start one after the other, so a new one polls, and others wait for a wake-up.
 const BUCKET_POLL_INTERVAL: Duration = Duration::from_hours(1);
 const NEW_BUCKET_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const NEW_FOR: Duration = Duration::from_secs(30);
 
-/// Interval at which a joining node rings: the node that took the last ring may have failed.
-const RING_INTERVAL: Duration = Duration::from_secs(2);
+/// Interval at which a joining node writes a wake-up file: the node that took the last wake-up may have failed.
+const WAKEUP_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub(super) struct StorageProof {
@@ -83,7 +83,7 @@ impl StorageProof {
     /// Returns the earlier nodes that share the storage.
     async fn prove(&self) -> Result<BTreeSet<NodeId>> {
         let (mut silent, mut since) = (BTreeSet::new(), Instant::now());
-        let mut rung: Option<Instant> = None;
+        let mut woken_at: Option<Instant> = None;
         let proved = loop {
             let Ok(view) = self.metadata.cluster_view().await else {
                 // Leases do not expire meanwhile.
@@ -99,9 +99,9 @@ impl StorageProof {
             if is_answered.with_context(|| self.setting.clone())? {
                 break Some(others);
             }
-            if rung.is_none_or(|rung| rung.elapsed() >= RING_INTERVAL) {
-                Doorbell::ring(&*self.store, Addressee::AnyServer).await;
-                rung = Some(Instant::now());
+            if woken_at.is_none_or(|woken_at| woken_at.elapsed() >= WAKEUP_INTERVAL) {
+                Wakeup::wakeup(&*self.store, Addressee::AnyServer).await;
+                woken_at = Some(Instant::now());
             }
             silent.retain(|node| others.contains(node));
             if silent.is_empty() || self.is_outage_of(&silent, &view.nodes).await {
@@ -158,8 +158,8 @@ impl StorageProof {
     }
 
     /// Answers joining nodes until the process ends.
-    pub(super) async fn answer(self, doorbell: Doorbell) {
-        let (began, mut is_clean, mut rings) = (Instant::now(), false, doorbell.rings());
+    pub(super) async fn answer(self, wakeup: Wakeup) {
+        let (began, mut is_clean, mut wakeups) = (Instant::now(), false, wakeup.subscribe());
         let is_directory = self.store.name() == "filesystem";
         let kind = if is_directory { ANSWERS } else { LISTENS };
         loop {
@@ -176,7 +176,7 @@ impl StorageProof {
             } else {
                 BUCKET_POLL_INTERVAL
             };
-            let _rung_or_due = timeout(pause, rings.changed()).await;
+            let _woken_or_due = timeout(pause, wakeups.changed()).await;
         }
     }
 

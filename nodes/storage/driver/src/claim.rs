@@ -3,7 +3,7 @@
 //! A server writes its name to `/roadstead/server`, and checks every [`BEAT`] that it is still there. Other servers
 //! recognize a live owner in one of two ways ([`Liveness`]). In a directory the owner rewrites its name with each beat. A
 //! bucket may keep every version of an object, so there the name stays as it is, and the owner answers
-//! [questions](question).
+//! [liveness probes](liveness_probe).
 //!
 //! A server that finds another's name waits until the owner is certainly gone: no answer and no change for [`DEAD_AFTER`]. A
 //! restarted server recognizes its own name by an id that it keeps in a locked directory: [`Claimant::owner`].
@@ -13,15 +13,15 @@
 //! that began within [`HELD_FOR`] succeeded. So a server that was paused for longer writes nothing before it has checked its
 //! claim; one write that began before may end late.
 //!
-//! An idle server on a bucket leaves the name out of most beats: while it has answered all questions in time, no server that
+//! An idle server on a bucket leaves the name out of most beats: while it has answered all probes in time, no server that
 //! asks can have taken over. For the others, it reads the name when it relies on the claim again: before a write, and with
 //! the next beat after a cache was used.
 
-mod doorbell;
 mod guard;
 mod lease;
-mod question;
+mod liveness_probe;
 mod record;
+mod wakeup;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -30,12 +30,12 @@ use std::time::Duration;
 use roadstead_util::scaled;
 use tokio::time::{Instant, sleep, timeout};
 
-pub use doorbell::{Addressee, Doorbell, IDLE_CHECK_INTERVAL};
 pub use guard::{ClaimGuard, ClaimedDriver};
 pub use lease::ClaimLease;
 use lease::UnreadName;
-use question::LivenessQuestion;
+use liveness_probe::LivenessProbe;
 use record::ClaimRecord;
+pub use wakeup::{Addressee, IDLE_CHECK_INTERVAL, Wakeup};
 
 use crate::layout::own;
 use crate::{Driver, StoreError, StorePath};
@@ -59,7 +59,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Between writing a claim and reading it again.
 const SETTLE: Duration = Duration::from_millis(500);
 
-/// More than a claim or a question needs: a host's name has at most 255 bytes.
+/// More than a claim or a probe needs: a host's name has at most 255 bytes.
 const LIMIT: usize = 4096;
 
 /// How an owner shows that it is alive.
@@ -67,7 +67,7 @@ const LIMIT: usize = 4096;
 pub enum Liveness {
     /// It rewrites its name. Machines that share a directory see a file's new content at once, and new files later.
     Renews,
-    /// It answers questions. A bucket lists new objects at once, and may keep every replaced version.
+    /// It answers liveness probes. A bucket lists new objects at once, and may keep every replaced version.
     Answers,
 }
 
@@ -126,7 +126,7 @@ impl Claim {
         claimant: &Claimant,
     ) -> Result<(), ClaimError> {
         match wait_out(store, claimant).await? {
-            Some((_, Some(question))) => Ok(question.withdraw(store).await?),
+            Some((_, Some(probe))) => Ok(probe.withdraw(store).await?),
             _ => Ok(()),
         }
     }
@@ -157,8 +157,8 @@ impl Claim {
         let begun = Instant::now();
         record::write(&*store, &record).await?;
         sleep(SETTLE).await;
-        if let Some((other, Some(question))) = expired
-            && question.is_answered(&*store).await?
+        if let Some((other, Some(probe))) = expired
+            && probe.is_answered(&*store).await?
         {
             // The owner was only paused, and answered in the last moment.
             record::write(&*store, &other).await?;
@@ -233,8 +233,8 @@ impl Claim {
         // Before the name is read: either the other server finds its answer, or this one finds the other's name.
         if self.record.answers {
             let last = named.take();
-            if question::answer(&*self.store, self.leads()).await? {
-                state.rings.send_replace(());
+            if liveness_probe::answer(&*self.store, self.leads()).await? {
+                state.wakeups.send_replace(());
             } else if let Some(since) = last.filter(|since| self.may_skip_name(*since)) {
                 let instance = self.record.instance.clone();
                 *state.unread_name.lock() = Some(UnreadName { since, instance });
@@ -249,7 +249,7 @@ impl Claim {
         Ok(())
     }
 
-    /// To be asked after a listing without questions: a lease that has lapsed may have missed one.
+    /// To be asked after a listing without probes: a lease that has lapsed may have missed one.
     fn may_skip_name(&self, read: Instant) -> bool {
         let is_used = self.lease.0.is_used.load(Ordering::Relaxed);
         !is_used && self.lease.is_valid() && read.elapsed() < IDLE_CHECK_INTERVAL
@@ -262,7 +262,7 @@ impl Claim {
         };
         match record::read(&*self.store).await? {
             Some(other) if other.instance != record.instance => {
-                // Servers of commit 542cfdd ask no questions: they take a name that is not renewed for a dead server's.
+                // Servers of commit 542cfdd write no probes: they take a name that is not renewed for a dead server's.
                 // They read it with each beat, and end when it has changed.
                 let took_blindly = record.answers && !other.answers && self.lease.is_valid();
                 if !took_blindly {
@@ -299,19 +299,19 @@ fn no_answer() -> ClaimError {
     ClaimError::Store(StoreError::Io { what, source })
 }
 
-/// Waits until another owner is certainly gone, or alive. Returns its claim if that has expired, with the question that it
-/// left unanswered; the next owner of the claim removes the question.
+/// Waits until another owner is certainly gone, or alive. Returns its claim if that has expired, with the probe that it
+/// left unanswered; the next owner of the claim removes the probe.
 async fn wait_out(
     store: &dyn Driver,
     claimant: &Claimant,
-) -> Result<Option<(ClaimRecord, Option<LivenessQuestion>)>, ClaimError> {
+) -> Result<Option<(ClaimRecord, Option<LivenessProbe>)>, ClaimError> {
     let is_own = |found: &ClaimRecord| claimant.owner.as_ref() == Some(&found.owner);
     let Some(other) = record::read(store).await?.filter(|found| !is_own(found)) else {
         return Ok(None);
     };
-    let (question, left) = if other.answers {
-        let question = LivenessQuestion::ask(store, &claimant.host).await?;
-        (Some(question), scaled(DEAD_AFTER))
+    let (probe, left) = if other.answers {
+        let probe = LivenessProbe::ask(store, &claimant.host).await?;
+        (Some(probe), scaled(DEAD_AFTER))
     } else {
         (None, scaled(DEAD_AFTER).saturating_sub(age(store).await?))
     };
@@ -330,8 +330,8 @@ async fn wait_out(
             );
         }
         sleep(POLL_INTERVAL).await;
-        let is_answered = match &question {
-            Some(question) => question.is_answered(store).await?,
+        let is_answered = match &probe {
+            Some(probe) => probe.is_answered(store).await?,
             None => false,
         };
         match record::read(store).await? {
@@ -345,7 +345,7 @@ async fn wait_out(
             Some(_) => {}
         }
     }
-    Ok(Some((other, question)))
+    Ok(Some((other, probe)))
 }
 
 /// The age of the present claim by the store's clock, which the modification time of a new file tells.

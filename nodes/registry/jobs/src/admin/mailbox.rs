@@ -13,7 +13,7 @@ mod schedule;
 use std::time::Duration;
 
 use bytes::Bytes;
-use roadstead_storage_driver::claim::{Addressee, Doorbell};
+use roadstead_storage_driver::claim::{Addressee, Wakeup};
 use roadstead_storage_driver::layout::own::{
     COLLECT, COLLECT_CANCEL, COLLECT_REQUEST, COLLECT_RESPONSES, MIRROR_REPLIES,
 };
@@ -41,8 +41,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_mins(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const LATER_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Interval at which a client without a response rings again: the node that heard it may have stopped.
-const RING_INTERVAL: Duration = Duration::from_secs(2);
+/// Interval at which a client without a response repeats the wake-up: the node that took it may have stopped.
+const WAKEUP_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A leader takes a command within this time. If not, it may know only [`Codec::Legacy`].
 const TAKEN_WITHIN: Duration = Duration::from_secs(6);
@@ -86,7 +86,7 @@ impl CommandFile {
             _ => Codec::Json,
         };
         let file = Self::write(store, codec, Uuid::new_v4(), envelope.clone()).await?;
-        Doorbell::ring(store, Addressee::Leader).await;
+        Wakeup::wakeup(store, Addressee::Leader).await;
         Ok(file)
     }
 
@@ -180,7 +180,7 @@ impl CommandFile {
         store: &dyn Driver,
         on_reply: OnReply<'_>,
     ) -> Result<(), AdminError> {
-        let (mut number, mut last_page, mut rung) = (0, Instant::now(), Instant::now());
+        let (mut number, mut last_page, mut woken_at) = (0, Instant::now(), Instant::now());
         let mut obstacle = None;
         'pages: loop {
             for &codec in self.codecs() {
@@ -215,12 +215,12 @@ impl CommandFile {
                     0 => silence > TAKEN_WITHIN,
                     _ => silence > 2 * HEARTBEAT && self.command().is_resumed(),
                 };
-            if (number == 0 || is_overdue) && rung.elapsed() >= RING_INTERVAL {
+            if (number == 0 || is_overdue) && woken_at.elapsed() >= WAKEUP_INTERVAL {
                 if is_overdue {
                     obstacle = self.fall_back(store, number).await.err();
                 }
-                Doorbell::ring(store, Addressee::Leader).await;
-                rung = Instant::now();
+                Wakeup::wakeup(store, Addressee::Leader).await;
+                woken_at = Instant::now();
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -241,7 +241,7 @@ pub(crate) async fn exchange(
     let deadline = Instant::now() + RESPONSE_TIMEOUT;
     let mut file = loop {
         match CommandFile::post(store, envelope).await {
-            Err(AdminError::Occupied) if Instant::now() < deadline => sleep(RING_INTERVAL).await,
+            Err(AdminError::Occupied) if Instant::now() < deadline => sleep(WAKEUP_INTERVAL).await,
             posted => break posted?,
         }
     };

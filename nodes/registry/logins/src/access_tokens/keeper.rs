@@ -9,7 +9,7 @@ use roadstead_metadata_client::{
     AccessTokenCommand, AccessTokenId, AccessTokens, Revocation, Timestamp, Unavailable,
 };
 use roadstead_storage_driver::StoreError;
-use roadstead_storage_driver::claim::Doorbell;
+use roadstead_storage_driver::claim::Wakeup;
 use roadstead_util::FailureStreak;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
@@ -53,17 +53,17 @@ impl AccessTokenCache {
                 tracing::warn!(%error, "could not bring the access tokens of the storage and the metadata service in step; trying again");
             }
             let checked = Instant::now();
-            let is_left = |doorbell: &Doorbell| doorbell.may_leave_to_leader(checked);
+            let is_left = |wakeup: &Wakeup| wakeup.may_leave_to_leader(checked);
             while timeout(pause, self.0.changed.notified()).await.is_err()
                 && pause == CHECK_INTERVAL
-                && self.0.doorbell.get().is_some_and(is_left)
+                && self.0.wakeup.get().is_some_and(is_left)
             {}
         }
     }
 
     /// Leaves most checks of a bucket to the leading node, which passes its findings on through the log.
-    pub fn share_checks(&self, doorbell: &Doorbell) {
-        self.0.doorbell.get_or_init(|| doorbell.clone());
+    pub fn share_checks(&self, wakeup: &Wakeup) {
+        self.0.wakeup.get_or_init(|| wakeup.clone());
     }
 
     /// Notices removed users also while no client uses their tokens, and while the storage does not answer.

@@ -72,7 +72,7 @@ impl Evictor {
                 continue;
             }
             // A node that stores nothing needs no sizes, unless it evicts.
-            if backend.doorbell.may_leave_to_leader(exchanged)
+            if backend.wakeup.may_leave_to_leader(exchanged)
                 && !self.caches.has_new_traffic(&own.reports)
             {
                 continue;

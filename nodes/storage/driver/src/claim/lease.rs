@@ -25,12 +25,12 @@ pub(super) struct LeaseState {
     pub(super) is_used: AtomicBool,
     /// Notified when a write is refused.
     wanted: Notify,
-    /// Whether beats list the questions.
+    /// Whether beats list the liveness probes.
     pub(super) answers: AtomicBool,
     /// Whether this process takes the commands of operators. `None` if that is not known.
     pub(super) leads: Mutex<Option<bool>>,
-    /// Changes after a beat has removed questions.
-    pub(super) rings: watch::Sender<()>,
+    /// Changes after a beat has removed probes.
+    pub(super) wakeups: watch::Sender<()>,
 }
 
 #[derive(Debug)]

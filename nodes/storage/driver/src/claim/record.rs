@@ -15,7 +15,7 @@ pub(super) struct ClaimRecord {
     pub(super) instance: String,
     pub(super) host: String,
     pub(super) beat: u64,
-    /// The owner answers questions instead of renewing the file.
+    /// The owner answers liveness probes instead of renewing the file.
     pub(super) answers: bool,
 }
 

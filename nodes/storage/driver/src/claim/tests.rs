@@ -184,7 +184,7 @@ async fn a_deleted_claim_is_written_again() {
     assert!(record::read(&*store).await.unwrap().is_some());
 }
 
-/// Without questions, the claim is never rewritten.
+/// Without probes, the claim is never rewritten.
 #[tokio::test(start_paused = true)]
 async fn a_claim_in_a_bucket_is_not_rewritten_and_keeps_others_out() {
     let store = store();
@@ -236,7 +236,7 @@ async fn an_answer_in_the_last_moment_keeps_the_claim() {
         while record::read(&*store).await.unwrap().unwrap().instance == "1" {
             sleep(SETTLE / 10).await;
         }
-        question::answer(&*store, false).await.unwrap();
+        liveness_probe::answer(&*store, false).await.unwrap();
     };
     let (refused, ()) = tokio::join!(next, wakes_up);
     assert!(matches!(refused, Err(ClaimError::InUse { host }) if host == "host-of-1"));

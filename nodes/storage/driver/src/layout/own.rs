@@ -10,8 +10,8 @@ use crate::StorePath;
 pub const NODE_REPORTS: StorePath = StorePath::literal("/roadstead/status");
 /// The claim of the single server.
 pub const SERVER: StorePath = StorePath::literal("/roadstead/server");
-/// Liveness questions to the owner of the claim, and rings of its doorbell.
-pub const QUESTIONS: StorePath = StorePath::literal("/roadstead/questions");
+/// Liveness probes to the owner of the claim, and wake-up files.
+pub const LIVENESS_PROBES: StorePath = StorePath::literal("/roadstead/questions");
 /// Written to read the store's clock.
 pub const CLOCK: StorePath = StorePath::literal("/roadstead/clock");
 /// The id of the storage.

@@ -12,15 +12,15 @@ use super::PREFIX;
 /// Commands for mirrors are frequent and short, so nodes with mirrors list a directory this often.
 const LIST_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A ring may be lost, and clients give up after a minute.
-const UNRUNG_INTERVAL: Duration = Duration::from_secs(45);
+/// A wake-up may be lost, and clients give up after a minute.
+const FALLBACK_POLL_INTERVAL: Duration = Duration::from_secs(45);
 
-/// At each interval. In a bucket only at the leader, and once the directory is empty, only after a ring or rarely.
+/// At each interval. In a bucket only at the leader, and once the directory is empty, only after a wake-up or rarely.
 pub(super) struct CheckSchedule {
     backend: Backend,
     interval: Duration,
     lists: bool,
-    rings: watch::Receiver<()>,
+    wakeups: watch::Receiver<()>,
     /// When this node found no command, if it has led since then.
     empty_at: Option<Instant>,
 }
@@ -29,7 +29,7 @@ impl CheckSchedule {
     pub(super) fn new(backend: &Backend, interval: Duration, mirrors: bool) -> Self {
         Self {
             lists: mirrors && !backend.is_on_bucket(),
-            rings: backend.doorbell.rings(),
+            wakeups: backend.wakeup.subscribe(),
             backend: backend.clone(),
             interval,
             empty_at: None,
@@ -39,16 +39,16 @@ impl CheckSchedule {
     /// Waits until a check is due.
     pub(super) async fn due(&mut self) {
         loop {
-            let is_rung = timeout(self.interval, self.woken()).await.is_ok();
-            if !self.backend.doorbell.is_connected() {
+            let is_woken = timeout(self.interval, self.woken()).await.is_ok();
+            if !self.backend.wakeup.is_connected() {
                 return;
             }
             let leads = match self.backend.lease.epoch() {
                 Some(epoch) => self.backend.collection.may_lead(epoch).await.ok(),
                 None => None,
             };
-            self.backend.doorbell.set_leading(leads);
-            let is_quiet = |at: &Instant| !is_rung && at.elapsed() < UNRUNG_INTERVAL;
+            self.backend.wakeup.set_leading(leads);
+            let is_quiet = |at: &Instant| !is_woken && at.elapsed() < FALLBACK_POLL_INTERVAL;
             let empty_at = self.empty_at.take();
             if leads == Some(true) {
                 self.empty_at = empty_at.filter(is_quiet);
@@ -61,7 +61,7 @@ impl CheckSchedule {
 
     async fn woken(&mut self) {
         if !self.lists {
-            return self.rings.changed().await.unwrap_or_default();
+            return self.wakeups.changed().await.unwrap_or_default();
         }
         loop {
             sleep(LIST_INTERVAL).await;

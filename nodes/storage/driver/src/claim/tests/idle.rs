@@ -1,4 +1,4 @@
-//! The claim of an idle server on a bucket, and its doorbell.
+//! The claim of an idle server on a bucket, and its wake-up files.
 
 use std::sync::atomic::AtomicUsize;
 
@@ -6,7 +6,7 @@ use super::*;
 use crate::{DriverMeter, MeteredDriver};
 
 /// A kept claim with its guarded driver, and the number of its requests.
-async fn kept(store: &Arc<dyn Driver>, owner: &str) -> (Doorbell, ClaimedDriver, Arc<AtomicUsize>) {
+async fn kept(store: &Arc<dyn Driver>, owner: &str) -> (Wakeup, ClaimedDriver, Arc<AtomicUsize>) {
     let requests = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&requests);
     let count: DriverMeter = Arc::new(move |_, _, _| {
@@ -18,12 +18,12 @@ async fn kept(store: &Arc<dyn Driver>, owner: &str) -> (Doorbell, ClaimedDriver,
     let lease = claim.lease();
     tokio::spawn(async move { claim.keep().await });
     let guarded = ClaimedDriver::new(store, lease.clone());
-    (Doorbell::of(lease), guarded, requests)
+    (Wakeup::of(lease), guarded, requests)
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_idle_claim_costs_one_request_for_each_beat() {
-    let (_doorbell, guarded, requests) = kept(&store(), "a").await;
+    let (_wakeup, guarded, requests) = kept(&store(), "a").await;
     sleep(Duration::from_hours(1)).await;
     let hourly = requests.load(Ordering::Relaxed);
     assert!((360..380).contains(&hourly), "{hourly}");
@@ -31,11 +31,11 @@ async fn an_idle_claim_costs_one_request_for_each_beat() {
     guarded.put(put("by a job")).await.unwrap();
 }
 
-/// A server takes over without a question if it has the same owner, or if an operator has removed the name.
+/// A server takes over without a probe if it has the same owner, or if an operator has removed the name.
 #[tokio::test(start_paused = true)]
 async fn an_idle_server_reads_the_name_before_it_writes() {
     let store = store();
-    let (_doorbell, guarded, _) = kept(&store, "a").await;
+    let (_wakeup, guarded, _) = kept(&store, "a").await;
     sleep(BEAT * 2).await;
     store.remove(&own::SERVER).await.unwrap();
     let _other = kept(&store, "b").await;
@@ -47,26 +47,26 @@ async fn an_idle_server_reads_the_name_before_it_writes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_the_leader_takes_a_ring_for_the_leader() {
+async fn only_the_leader_takes_a_wakeup_for_the_leader() {
     let store = store();
     let (follower, ..) = kept(&store, "cluster").await;
     let (leader, ..) = kept(&store, "cluster").await;
     follower.set_leading(Some(false));
-    let (at_follower, mut at_leader) = (follower.rings(), leader.rings());
-    Doorbell::ring(&*store, Addressee::Leader).await;
+    let (at_follower, mut at_leader) = (follower.subscribe(), leader.subscribe());
+    Wakeup::wakeup(&*store, Addressee::Leader).await;
     sleep(BEAT * 3).await;
     leader.set_leading(Some(true));
     timeout(SOON * 2, at_leader.changed())
         .await
         .unwrap()
         .unwrap();
-    Doorbell::ring(&*store, Addressee::Leader).await;
-    let rung = timeout(LEADER_BEAT + SOON, at_leader.changed()).await;
-    rung.unwrap().unwrap();
+    Wakeup::wakeup(&*store, Addressee::Leader).await;
+    let woken = timeout(LEADER_BEAT + SOON, at_leader.changed()).await;
+    woken.unwrap().unwrap();
     assert!(!at_follower.has_changed().unwrap());
 
     leader.set_leading(None);
-    Doorbell::ring(&*store, Addressee::AnyServer).await;
+    Wakeup::wakeup(&*store, Addressee::AnyServer).await;
     sleep(BEAT + SOON).await;
     assert!(at_follower.has_changed().unwrap() || at_leader.has_changed().unwrap());
 }

@@ -1,7 +1,7 @@
 //! Wakes the servers of a bucket, so that they need not poll it for rare files.
 //!
-//! Each beat of a claim lists the [questions](super::question) anyway. A process that has left a file for the servers adds
-//! one, and the server that removes it then looks for such files.
+//! Each beat of a claim lists the [liveness probes](super::liveness_probe) anyway. A process that has left a file for the servers adds
+//! a wake-up file among them, and the server that removes it then looks for such files.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -19,13 +19,13 @@ pub const IDLE_CHECK_INTERVAL: Duration = Duration::from_mins(5);
 /// The server that has to look.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Addressee {
-    /// The server that takes commands. It may fail after it has removed the question: ring again while waiting.
+    /// The server that takes commands. It may fail after it has removed the file: write it again while waiting.
     Leader,
     AnyServer,
 }
 
 impl Addressee {
-    /// The name of the question.
+    /// The name of the wake-up file.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Leader => "for-the-leader",
@@ -34,40 +34,44 @@ impl Addressee {
     }
 }
 
-/// The rings that the beats of a claim find. Cheap to clone. The default is never connected.
+/// The wake-up files that the beats of a claim find. Cheap to clone. The default is never connected.
 #[derive(Debug, Clone)]
-pub struct Doorbell(ClaimLease);
+pub struct Wakeup(ClaimLease);
 
-impl Default for Doorbell {
+impl Default for Wakeup {
     fn default() -> Self {
         Self::of(ClaimLease::pending())
     }
 }
 
-impl Doorbell {
+impl Wakeup {
     pub fn of(lease: ClaimLease) -> Self {
         Self(lease)
     }
 
     /// Call it after the file is written. A failure only delays the server. Servers of a directory poll it.
-    pub async fn ring(store: &dyn Driver, addressee: Addressee) {
+    pub async fn send(store: &dyn Driver, addressee: Addressee) {
         if store.name() == "filesystem" {
             return;
         }
-        let path = StorePath::of(format_args!("{}/{}", own::QUESTIONS, addressee.name()));
+        let path = StorePath::of(format_args!(
+            "{}/{}",
+            own::LIVENESS_PROBES,
+            addressee.name()
+        ));
         if let Err(error) = store.put(vec![Put::flag(path)]).await {
             tracing::debug!(%error, "could not wake the registry through the storage");
         }
     }
 
-    /// Whether rings arrive: this process keeps a claim on a bucket.
+    /// Whether wake-ups arrive: this process keeps a claim on a bucket.
     pub fn is_connected(&self) -> bool {
         self.0.0.answers.load(Ordering::Relaxed)
     }
 
-    /// Changes with each later ring.
-    pub fn rings(&self) -> watch::Receiver<()> {
-        self.0.0.rings.subscribe()
+    /// Changes with each later wake-up.
+    pub fn subscribe(&self) -> watch::Receiver<()> {
+        self.0.0.wakeups.subscribe()
     }
 
     /// Records whether this process takes commands; `None` if that is not known. The leader beats twice as often.

@@ -1,7 +1,7 @@
-//! Questions to the owner of a claim: another server writes one, and a live owner removes it.
+//! Liveness probes to the owner of a claim: another server writes one, and a live owner removes it.
 //!
-//! Each question has a key of its own, and nothing is written without one: a bucket that keeps versions keeps two per
-//! question.
+//! Each probe has a key of its own, and nothing is written without one: a bucket that keeps versions keeps two per
+//! probe.
 
 use uuid::Uuid;
 
@@ -10,14 +10,14 @@ use crate::driver::ScanContent;
 use crate::layout::own;
 use crate::{Driver, StoreError, StorePath};
 
-/// A question that was written.
+/// A probe that was written.
 #[derive(Debug)]
-pub(super) struct LivenessQuestion(StorePath);
+pub(super) struct LivenessProbe(StorePath);
 
-impl LivenessQuestion {
-    /// Writes a question that names this host.
+impl LivenessProbe {
+    /// Writes a probe that names this host.
     pub(super) async fn ask(store: &dyn Driver, host: &str) -> Result<Self, ClaimError> {
-        let path = StorePath::of(format_args!("{}/{}", own::QUESTIONS, Uuid::new_v4()));
+        let path = StorePath::of(format_args!("{}/{}", own::LIVENESS_PROBES, Uuid::new_v4()));
         let content = format!("asked by {host}\n").into();
         store.put_one(&path, content).await?;
         Ok(Self(path))
@@ -32,13 +32,13 @@ impl LivenessQuestion {
     }
 }
 
-/// Answers all open questions, except for that to the leader if this process is not it. Returns whether there were any.
+/// Answers all open probes, except for that to the leader if this process is not it. Returns whether there were any.
 pub(super) async fn answer(store: &dyn Driver, leads: bool) -> Result<bool, ClaimError> {
-    let directory = own::QUESTIONS;
+    let directory = own::LIVENESS_PROBES;
     let mut entries = store.scan(&directory, "none", ScanContent::Nothing).await?;
     entries.retain(|entry| leads || entry.name != Addressee::Leader.name());
     for entry in &entries {
-        // Questions are named by UUIDs, which any path can hold.
+        // Probes are named by UUIDs, which any path can hold.
         if let Ok(path) = directory.join(&entry.name) {
             store.remove_if_exists(&path).await?;
         }
