@@ -272,14 +272,14 @@ impl<'c> Attempts<'c> {
         if is_refusal(response) {
             return;
         }
-        let is_news = node.standing.is_ready() && response.headers().contains_key(DEGRADED);
+        let is_news = node.penalties.is_ready() && response.headers().contains_key(DEGRADED);
         if is_news {
             // The storage probably fails for the others, too.
             for node in self.gateway.pool.all().iter() {
                 node.check_soon();
             }
         }
-        let is_degraded = is_news || node.standing.is_degraded();
+        let is_degraded = is_news || node.penalties.is_degraded();
         record.has_missed |= !self.criteria.writes && (is_degraded || failure.is_some());
         if is_degraded {
             if record.has_missed && !self.gateway.pool.has_ready(&self.tried) {
@@ -317,7 +317,7 @@ fn pause_after(failed: u32) -> Duration {
 }
 
 fn avoid(node: &UpstreamNode) {
-    if let Some(time) = node.standing.avoid() {
+    if let Some(time) = node.penalties.avoid() {
         tracing::warn!(
             node = node.name(),
             seconds = time.as_secs(),

@@ -178,7 +178,7 @@ impl ProxiedBody {
             let silent = now - silence.node_since;
             let has_failed = body.node().is_some_and(|node| {
                 node.state() == NodeState::Down
-                    || (node.standing.is_degraded() && silent >= FAILING_IDLE)
+                    || (node.penalties.is_degraded() && silent >= FAILING_IDLE)
             });
             if silent >= self.idle || (has_failed && self.plan.is_some()) {
                 return Poll::Ready(self.resume());

@@ -105,8 +105,8 @@ impl NodePool {
     pub(crate) fn is_degraded(&self) -> bool {
         let all = self.nodes.read();
         let mut nodes = healthy(&all, false);
-        nodes.clone().any(|node| node.standing.is_degraded())
-            && !nodes.any(|node| node.standing.is_ready())
+        nodes.clone().any(|node| node.penalties.is_degraded())
+            && !nodes.any(|node| node.penalties.is_ready())
     }
 
     /// Without this, only requests would show that a node was healthy recently, and the first one after a pause would
@@ -123,7 +123,7 @@ impl NodePool {
     /// The concurrent requests that the nodes take together. Without a healthy node, those that may wait for one.
     pub(crate) fn capacity(&self) -> usize {
         let nodes = self.nodes.read();
-        let readiness = healthy(&nodes, false).map(|node| node.standing.readiness());
+        let readiness = healthy(&nodes, false).map(|node| node.penalties.readiness());
         let best = readiness.clone().min();
         let used = readiness.filter(|it| Some(*it) == best).count();
         used.max(1)
@@ -198,7 +198,7 @@ impl NodePool {
         let (all, per_node) = (self.nodes.read(), self.options.settings.limits.per_node);
         // Ready nodes, of those the ones with room, then untried ones, then those without a recent failure.
         let mut choice = best(healthy(&all, criteria.writes), |node| {
-            let (readiness, is_avoided) = node.standing.rank();
+            let (readiness, is_avoided) = node.penalties.rank();
             let is_full = node.in_flight() >= per_node;
             (readiness, is_full, !is_untried(node, tried), is_avoided)
         });
@@ -220,7 +220,7 @@ impl NodePool {
     pub(crate) fn pick_degraded(&self, tried: &[Arc<UpstreamNode>]) -> Option<SelectedNode> {
         let (all, per_node) = (self.nodes.read(), self.options.settings.limits.per_node);
         let choice: Vec<_> = healthy(&all, false)
-            .filter(|node| node.standing.is_degraded() && is_untried(node, tried))
+            .filter(|node| node.penalties.is_degraded() && is_untried(node, tried))
             .filter(|node| node.in_flight() < per_node)
             .collect();
         self.less_loaded(&choice).map(UpstreamNode::select)
@@ -229,7 +229,7 @@ impl NodePool {
     /// Whether an untried node has a working storage.
     pub(crate) fn has_ready(&self, tried: &[Arc<UpstreamNode>]) -> bool {
         let all = self.nodes.read();
-        healthy(&all, false).any(|node| node.standing.is_ready() && is_untried(node, tried))
+        healthy(&all, false).any(|node| node.penalties.is_ready() && is_untried(node, tried))
     }
 
     /// Whether an untried node is as good as the last tried one.
@@ -238,11 +238,11 @@ impl NodePool {
         criteria: &NodeCriteria,
         tried: &[Arc<UpstreamNode>],
     ) -> bool {
-        let last = tried.last().map(|node| node.standing.rank());
+        let last = tried.last().map(|node| node.penalties.rank());
         self.nodes.read().iter().any(|node| {
             node.is_available(criteria.writes)
                 && is_untried(node, tried)
-                && Some(node.standing.rank()) <= last
+                && Some(node.penalties.rank()) <= last
         })
     }
 

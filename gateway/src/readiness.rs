@@ -58,7 +58,7 @@ impl ReadinessCheck {
             ReadyzAnswer::Degraded => NodeReadiness::Degraded,
             ReadyzAnswer::Unready(_) => NodeReadiness::Unready,
         };
-        if !node.standing.set_readiness(readiness) {
+        if !node.penalties.set_readiness(readiness) {
             return;
         }
         match answer {

@@ -164,9 +164,9 @@ fn nodes(gateway: &Gateway) -> serde_json::Value {
     let state = |node: &Arc<UpstreamNode>| {
         let word = match node.state() {
             NodeState::Up if node.is_draining() => "draining",
-            NodeState::Up if node.standing.is_degraded() => "degraded",
-            NodeState::Up if !node.standing.is_ready() => "unready",
-            NodeState::Up if node.standing.is_avoided() => "failing",
+            NodeState::Up if node.penalties.is_degraded() => "degraded",
+            NodeState::Up if !node.penalties.is_ready() => "unready",
+            NodeState::Up if node.penalties.is_avoided() => "failing",
             NodeState::Up => "up",
             NodeState::Suspect => "suspect",
             NodeState::Down if node.is_foreign.load(Ordering::Relaxed) => "foreign",
@@ -189,9 +189,9 @@ impl Gateway {
         for node in self.pool.all().iter() {
             let metrics = &self.telemetry.metrics;
             metrics.set_in_flight(node.name(), node.in_flight());
-            let is_preferred = node.standing.is_ready() && !node.standing.is_avoided();
+            let is_preferred = node.penalties.is_ready() && !node.penalties.is_avoided();
             metrics.node_ready(node.name(), node.is_available(false) && is_preferred);
-            let is_degraded = node.state() == NodeState::Up && node.standing.is_degraded();
+            let is_degraded = node.state() == NodeState::Up && node.penalties.is_degraded();
             metrics.node_degraded(node.name(), is_degraded);
         }
         self.telemetry.metrics.memory(BUFFERS.content());

@@ -12,7 +12,7 @@
 
 mod connect_turns;
 mod idle_connections;
-mod standing;
+mod node_penalties;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
@@ -29,8 +29,8 @@ use crate::connector::UpstreamConnection;
 use crate::discovery::{ExpectedProof, NodeInfo};
 use connect_turns::ConnectTurns;
 use idle_connections::IdleConnections;
-pub(crate) use standing::NodeReadiness;
-use standing::NodeStanding;
+use node_penalties::NodePenalties;
+pub(crate) use node_penalties::NodeReadiness;
 
 /// Consecutive failures, each followed by a successful check, that eject a node, and the shortest and longest ejection.
 const EJECT_AFTER: u32 = 3;
@@ -71,7 +71,7 @@ pub(crate) struct UpstreamNode {
     responses: AtomicU64,
     idle: IdleConnections,
     pub(crate) connects: ConnectTurns,
-    pub(crate) standing: NodeStanding,
+    pub(crate) penalties: NodePenalties,
     /// Requests an immediate health check.
     pub(crate) check_now: Notify,
     /// Cancelled when the node is removed.
@@ -110,7 +110,7 @@ impl UpstreamNode {
             responses: AtomicU64::new(0),
             idle: IdleConnections::default(),
             connects: ConnectTurns::default(),
-            standing: NodeStanding::default(),
+            penalties: NodePenalties::default(),
             check_now: Notify::new(),
             removed: CancellationToken::new(),
         })

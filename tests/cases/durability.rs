@@ -127,8 +127,8 @@ fn is_kept(moment: &StateAfterCut) {
             }
             Acknowledgement::Upload { session, offset } => {
                 let (path, _) = path_of(session).split_once('?').expect("a state");
-                let standing = registry.client().get(path).expect_status(204);
-                let last = standing
+                let progress = registry.client().get(path).expect_status(204);
+                let last = progress
                     .expect_header("range")
                     .trim_start_matches("0-")
                     .parse::<usize>()

@@ -199,9 +199,9 @@ fn a_killed_registry_continues_an_upload_without_reading_it_again() {
     registry.kill();
     registry.restart();
     let repository = registry.repository("restart");
-    let standing = status(&repository, &session).expect_status(204);
+    let progress = status(&repository, &session).expect_status(204);
     assert_eq!(
-        standing.header("range"),
+        progress.header("range"),
         Some(format!("0-{}", CHUNK - 1).as_str())
     );
     // Both the client's state and a new one are valid.

@@ -124,7 +124,7 @@ async fn the_capacity_is_that_of_the_ready_nodes_and_can_be_used() {
     let pool = pool(&["a", "b", "c"]);
     assert_eq!(pool.capacity(), 6);
     let nodes = pool.all();
-    nodes[0].standing.set_readiness(NodeReadiness::Unready);
+    nodes[0].penalties.set_readiness(NodeReadiness::Unready);
     let pick = || pool.try_pick(&NodeCriteria::default(), &nodes[1..2]).ok();
     let selected: Vec<_> = std::iter::from_fn(pick).collect();
     assert_eq!((selected.len(), pool.capacity()), (4, 4));
@@ -142,8 +142,8 @@ async fn unready_and_failing_nodes_are_selected_only_without_a_better_one() {
         }
     };
     assert!(pool.has_alternative(&any, &nodes[2..]));
-    nodes[0].standing.set_readiness(NodeReadiness::Unready);
-    nodes[1].standing.avoid();
+    nodes[0].penalties.set_readiness(NodeReadiness::Unready);
+    nodes[1].penalties.avoid();
     assert!(!pool.has_alternative(&any, &nodes[2..]));
     assert_picks(&[], "c:1");
     assert_picks(&nodes[2..], "b:1");
@@ -157,8 +157,8 @@ async fn unready_and_failing_nodes_are_selected_only_without_a_better_one() {
 async fn a_degraded_node_ranks_between_ready_and_unready_ones() {
     let pool = pool(&["a", "b", "c"]);
     let (nodes, any) = (pool.all(), NodeCriteria::default());
-    nodes[1].standing.set_readiness(NodeReadiness::Degraded);
-    nodes[2].standing.set_readiness(NodeReadiness::Unready);
+    nodes[1].penalties.set_readiness(NodeReadiness::Degraded);
+    nodes[2].penalties.set_readiness(NodeReadiness::Unready);
     assert_eq!(pool.pick_degraded(&[]).unwrap().node().name(), "b:1");
     assert!(pool.pick_degraded(&nodes[1..]).is_none());
     for node in nodes.iter() {

@@ -202,10 +202,10 @@ fn an_interrupted_stream_keeps_the_received_bytes() {
     wait_until("the received bytes are counted", deadline, || {
         registry.client().get(path).header("range") == Some("0-49999")
     });
-    let standing = stands_at(&repository, &session, "0-49999");
+    let progress = stands_at(&repository, &session, "0-49999");
     let whole = [bytes, noise(2, 100)].concat();
     let last = &whole[50_000..];
-    let closed = repository.close_upload(standing.location(), last, &sha256(&whole));
+    let closed = repository.close_upload(progress.location(), last, &sha256(&whole));
     closed.expect_status(201);
 }
 
@@ -238,8 +238,8 @@ fn a_session_continues_after_a_restart() {
     registry.restart();
     let repository = registry.repository("restart");
     let location = first.location().replace(&old, &registry.url());
-    let standing = stands_at(&repository, &location, "0-5");
-    for session in [location.as_str(), standing.location()] {
+    let progress = stands_at(&repository, &location, "0-5");
+    for session in [location.as_str(), progress.location()] {
         let digest = sha256(b"first second");
         let closed = repository.close_upload(session, b"second", &digest);
         closed.expect_status(201);

@@ -31,9 +31,9 @@ async fn a_leader_returns_nothing_stale_after_a_pause() {
         .get_mut(&leader)
         .expect("the leader")
         .signal(Signal::CONT);
-    let standing = asked.await.expect("a task").expect("an answer");
-    let Some(SessionStatus::Receiving { offset, .. }) = standing else {
-        panic!("{standing:?}");
+    let status = asked.await.expect("a task").expect("an answer");
+    let Some(SessionStatus::Receiving { offset, .. }) = status else {
+        panic!("{status:?}");
     };
     assert!(
         offset >= acknowledged,

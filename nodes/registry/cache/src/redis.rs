@@ -5,10 +5,10 @@
 //! an unknown outcome voids the generation.
 
 mod connect;
-mod keeper;
 mod keys;
 mod kind;
 mod link;
+mod reconnect;
 mod trial;
 
 use std::sync::Arc;
@@ -40,7 +40,7 @@ pub(crate) struct RedisTier {
     locks: Box<[Mutex<()>]>,
     insertions: Arc<Semaphore>,
     metrics: Option<Metrics>,
-    _keeper: AbortOnDropHandle<()>,
+    _reconnecting: AbortOnDropHandle<()>,
 }
 
 /// The entry of a blob.
@@ -65,7 +65,8 @@ impl RedisTier {
         let timeouts = options.timeouts;
         let is_cluster = matches!(options.settings.servers, RedisServers::Cluster(_));
         let link = Arc::new(RedisLink::new(timeouts, metrics.clone(), is_cluster));
-        let keeper = keeper::start(options, Arc::clone(&link), Arc::clone(&generation)).await;
+        let reconnecting =
+            reconnect::start(options, Arc::clone(&link), Arc::clone(&generation)).await;
         Self {
             link,
             generation,
@@ -73,7 +74,7 @@ impl RedisTier {
             locks: (0..LOCKS).map(|_| Mutex::new(())).collect(),
             insertions: Arc::new(Semaphore::new(INSERTIONS)),
             metrics,
-            _keeper: keeper,
+            _reconnecting: reconnecting,
         }
     }
 

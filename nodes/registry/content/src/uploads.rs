@@ -229,12 +229,12 @@ impl Uploads {
             }
             UploadPhase::Receiving { offset, hasher } => {
                 check_offset(offset, &state, chunk.range)?;
-                let standing = OpenUpload {
+                let current = OpenUpload {
                     origin: &origin,
                     offset,
                     hasher: *hasher,
                 };
-                self.seal(standing, digest, chunk).await?
+                self.seal(current, digest, chunk).await?
             }
         };
         let Some(sealed) = sealed else {

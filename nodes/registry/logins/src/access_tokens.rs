@@ -8,11 +8,11 @@
 
 mod admin;
 mod files;
-mod keeper;
 mod list;
 mod origin;
 mod owners;
 mod receipt;
+mod reconcile;
 mod record;
 mod renewal;
 mod sites;
@@ -259,10 +259,10 @@ impl AccessTokenCache {
             }
         }
         if known.list.stored.restored.is_none() {
-            keeper::warn_of_copy(&list, self.0.files.now());
+            reconcile::warn_of_copy(&list, self.0.files.now());
         }
         if !known.is_complete && list.stored.tokens.is_empty() {
-            keeper::report_takeover(&list, self.0.files.now());
+            reconcile::report_takeover(&list, self.0.files.now());
         }
         self.owners().follow(&list);
         known.replace(list);

@@ -1,7 +1,7 @@
 //! The authorization of requests: tokens and passwords by server and repository, shared by all requests.
 
+mod login_state;
 mod source;
-mod standing;
 
 use std::num::NonZeroUsize;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ const MAX_GRANTS: NonZeroUsize = NonZeroUsize::new(1024).expect("it is not zero"
 const ROOT_KNOWN_FOR: Duration = Duration::from_mins(1);
 
 /// Authorizations older than this may have expired before their time.
-const DOUBTFUL_AFTER: Duration = Duration::from_mins(1);
+const MAYBE_STALE_AFTER: Duration = Duration::from_mins(1);
 
 /// The requests that one authorization is for.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -56,8 +56,8 @@ impl Access {
     }
 
     /// Whether a refusal may mean that it has expired. Amazon's registries then say 403 or 400, without a challenge.
-    pub(crate) fn is_doubtful(&self) -> bool {
-        self.is_password() || self.received_at.elapsed() >= DOUBTFUL_AFTER
+    pub(crate) fn may_be_stale(&self) -> bool {
+        self.is_password() || self.received_at.elapsed() >= MAYBE_STALE_AFTER
     }
 
     pub(crate) fn is_password(&self) -> bool {
@@ -120,7 +120,7 @@ impl Authorizer {
             return Ok(None);
         }
         // During the pause after a refusal, public images are requested without the password.
-        if grant.challenge == AuthChallenge::Basic && self.source.standing.check().is_err() {
+        if grant.challenge == AuthChallenge::Basic && self.source.login_state.check().is_err() {
             return Ok(None);
         }
         let access = wait(grant.access).await?;
@@ -149,7 +149,7 @@ impl Authorizer {
         }
         let access = wait(self.grant(audience, challenge, refused)).await?;
         if access.is_password() {
-            self.source.standing.check()?;
+            self.source.login_state.check()?;
         }
         let is_new = refused.is_none_or(|refused| refused.header != access.header);
         Ok(Some(access).filter(|_| is_new))

@@ -355,7 +355,7 @@ impl Exchange {
 fn asks_for_access(status: StatusCode, access: Option<&Access>) -> bool {
     match status {
         StatusCode::UNAUTHORIZED => true,
-        StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN => access.is_some_and(Access::is_doubtful),
+        StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN => access.is_some_and(Access::may_be_stale),
         _ => false,
     }
 }

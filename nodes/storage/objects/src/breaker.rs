@@ -1,7 +1,7 @@
 //! The circuit breaker of a store: while the store fails or hangs as a whole, reads fail at once.
 //!
-//! A failed or slow request only raises a doubt, since it may be about one key. Probes of another key decide, and any
-//! answer of the store ends both doubt and outage.
+//! A failed or slow request only makes the store suspect, since it may be about one key. Probes of another key decide, and any
+//! answer of the store ends both suspicion and outage.
 
 use std::io;
 use std::pin::pin;
@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::Failure;
 use crate::retries::is_recent;
 
-/// A read that has waited this long raises a doubt, unless the store has answered another request meanwhile.
+/// A read that has waited this long triggers probes, unless the store has answered another request meanwhile.
 const QUIET: Duration = Duration::from_secs(1);
 /// From one probe to the next; half of it while the first run of refusals is being counted.
 const PROBE_EVERY: Duration = Duration::from_secs(1);
@@ -47,7 +47,7 @@ const TRIALS_SAVED: Duration = Duration::from_secs(2);
 pub(crate) struct CircuitBreaker {
     pub(crate) health: StoreHealth,
     record: Mutex<StoreRecord>,
-    doubt: Notify,
+    probe_wanted: Notify,
 }
 
 /// The recent requests to a store.
@@ -97,7 +97,7 @@ impl StoreRecord {
     }
 }
 
-/// The probes since a doubt was raised.
+/// The probes since the store became suspect.
 #[derive(Debug, Default)]
 struct ProbeFindings {
     failed: u32,
@@ -110,7 +110,7 @@ impl CircuitBreaker {
         Self {
             health: StoreHealth::with_breaker(),
             record: Mutex::default(),
-            doubt: Notify::new(),
+            probe_wanted: Notify::new(),
         }
     }
 
@@ -139,7 +139,7 @@ impl CircuitBreaker {
         record.is_throttled |= matches!(failure.status, Some(429 | 503));
         record.wants_pause = failure.retry_after.is_some();
         record.last_failure = format!("{}: {}", failure.what, failure.details());
-        self.doubt.notify_one();
+        self.probe_wanted.notify_one();
     }
 
     /// Counts the beginning or the end of a large transfer.
@@ -171,16 +171,16 @@ impl CircuitBreaker {
                 biased;
                 done = &mut work => return Ok(done),
                 outage = self.health.until_failing() => return Err(refusal(&outage)),
-                () = sleep(QUIET) => self.doubt.notify_one(),
+                () = sleep(QUIET) => self.probe_wanted.notify_one(),
             }
         }
     }
 
-    /// Probes the store whenever it is in doubt or failing. A probe reports its outcome like any request. Never ends.
+    /// Probes the store whenever it is suspect or failing. A probe reports its outcome like any request. Never ends.
     pub(crate) async fn watch<P: Future<Output = ()>>(&self, probe: impl Fn() -> P) {
         loop {
             tokio::select! {
-                () = self.doubt.notified() => {}
+                () = self.probe_wanted.notified() => {}
                 _outage = self.health.until_failing() => {}
             }
             let (answers, has_failed, is_flaky) = {

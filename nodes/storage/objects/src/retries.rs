@@ -245,12 +245,12 @@ impl<'a> StoreAttempts<'a> {
         let mut ledger = self.connection.ledger.lock();
         let works_in_part =
             is_recent(ledger.recovered_at) || ledger.succeeded_at > self.first_failure;
-        let doubting = self.budget.as_ref();
-        let doubting = doubting.filter(|budget| !works_in_part && !budget.has_succeeded());
-        if self.retries == 0 && doubting.is_none_or(|budget| budget.options().has_retry) {
+        let unproven = self.budget.as_ref();
+        let unproven = unproven.filter(|budget| !works_in_part && !budget.has_succeeded());
+        if self.retries == 0 && unproven.is_none_or(|budget| budget.options().has_retry) {
             return true;
         }
-        if doubting.is_some() || self.connection.breaker.health.is_failing() {
+        if unproven.is_some() || self.connection.breaker.health.is_failing() {
             return false;
         }
         if let Some(saved) = ledger.saved.checked_sub(1) {

@@ -159,9 +159,9 @@ impl Worker {
     async fn go_on_with(&self, origin: SessionOrigin) -> Option<()> {
         let id = origin.session;
         let at_least = truth::look(|truth| truth.record(id));
-        let standing = self.remote.session(id).await.ok()?;
-        check_standing(id, &at_least, standing.as_ref());
-        match standing {
+        let status = self.remote.session(id).await.ok()?;
+        check_status(id, &at_least, status.as_ref());
+        match status {
             None => self.append(origin, 0).await,
             Some(SessionStatus::Receiving { offset, .. }) => match chance::within(0..20) {
                 0 => self.cancel(origin).await,
@@ -265,8 +265,8 @@ pub(super) fn origin(session: SessionId, opened: Timestamp) -> SessionOrigin {
 }
 
 /// A read must include everything that was acknowledged before it began.
-fn check_standing(id: SessionId, at_least: &SessionRecord, standing: Option<&SessionStatus>) {
-    let is_behind = match standing {
+fn check_status(id: SessionId, at_least: &SessionRecord, status: Option<&SessionStatus>) {
+    let is_behind = match status {
         // The end of a session is forgotten after a while. With wrong clocks the log's time can jump by hours, so the
         // session may end and be forgotten during the read.
         None => {
@@ -282,7 +282,7 @@ fn check_standing(id: SessionId, at_least: &SessionRecord, standing: Option<&Ses
     };
     if is_behind {
         truth::violated(format_args!(
-            "{id} is read as {standing:?}; it had {at_least:?}"
+            "{id} is read as {status:?}; it had {at_least:?}"
         ));
     }
 }

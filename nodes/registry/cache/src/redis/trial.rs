@@ -4,8 +4,8 @@ use redis::cmd;
 use roadstead_config::RedisServers;
 
 use super::connect::{self, RedisConnection};
-use super::keeper;
 use super::link::RedisLink;
+use super::reconnect;
 use crate::options::RedisOptions;
 
 /// Each command of [`keys`](super::keys), with the arguments after its key. The first shows that the key can be removed.
@@ -39,7 +39,7 @@ impl RedisTrial {
     /// Connects, logs in, and checks the kind of the server.
     pub async fn connect(mut options: RedisOptions) -> Result<Self, String> {
         let link = RedisLink::new(options.timeouts, None, false);
-        let connected = Box::pin(keeper::connect_checked(&mut options, &link)).await;
+        let connected = Box::pin(reconnect::connect_checked(&mut options, &link)).await;
         connected.map(Self).map_err(|error| error.to_string())
     }
 

@@ -9,7 +9,7 @@ use http_body_util::Empty;
 use roadstead_http_client::{Client, Incoming, drain};
 use tokio::time::Instant;
 
-use super::standing::{LoginStanding, REFUSAL_PAUSE};
+use super::login_state::{LoginState, REFUSAL_PAUSE};
 use super::{Access, Audience};
 use crate::challenge::{AuthChallenge, BearerChallenge};
 use crate::login::{Credentials, Login};
@@ -26,7 +26,7 @@ pub(super) struct AccessSource {
     root: Uri,
     pub(super) login: Login,
     realms: RealmRule,
-    pub(super) standing: LoginStanding,
+    pub(super) login_state: LoginState,
 }
 
 impl AccessSource {
@@ -35,7 +35,7 @@ impl AccessSource {
             client,
             root,
             login,
-            standing: LoginStanding::new(realms.registry().clone()),
+            login_state: LoginState::new(realms.registry().clone()),
             realms,
         }
     }
@@ -76,17 +76,17 @@ impl AccessSource {
         status: StatusCode,
     ) -> Result<(), PullError> {
         let is_missing = status == StatusCode::NOT_FOUND;
-        if is_missing && self.standing.accepted_scope().is_some() {
+        if is_missing && self.login_state.accepted_scope().is_some() {
             return Ok(());
         }
-        self.standing.check()?;
+        self.login_state.check()?;
         let response = self.ping(Some(password)).await?;
         let found = response.status();
         drain(response).await;
         if found == StatusCode::UNAUTHORIZED || found == status && !is_missing {
-            return Err(self.standing.refuse(format!("status {found}")));
+            return Err(self.login_state.refuse(format!("status {found}")));
         }
-        self.standing.accept("");
+        self.login_state.accept("");
         Ok(())
     }
 
@@ -96,7 +96,7 @@ impl AccessSource {
         service: &BearerChallenge,
         scopes: &[&str],
     ) -> Result<(), PullError> {
-        self.standing.check()?;
+        self.login_state.check()?;
         let Some(credentials) = self.credentials_for(service).await? else {
             return Ok(());
         };
@@ -111,20 +111,20 @@ impl AccessSource {
                 Err(error) => return Err(error),
             }
         }
-        refusal.map_or(Ok(()), |reason| Err(self.standing.refuse(reason)))
+        refusal.map_or(Ok(()), |reason| Err(self.login_state.refuse(reason)))
     }
 
     async fn password(&self, audience: &Audience) -> Result<Access, PullError> {
         let credentials = match audience.identity {
             PullIdentity::Anonymous => None,
             PullIdentity::Configured => {
-                self.standing.check()?;
+                self.login_state.check()?;
                 self.credentials(&audience.server.to_string()).await?
             }
         };
         match credentials {
             None => Err(PullError::Denied("it requires a login".to_owned())),
-            Some(Credentials::IdentityToken(_)) => Err(self.standing.refuse(
+            Some(Credentials::IdentityToken(_)) => Err(self.login_state.refuse(
                 "the registry takes a user name and a password, not an identity token".to_owned(),
             )),
             Some(Credentials::Password { username, password }) => Ok(Access {
@@ -166,7 +166,7 @@ impl AccessSource {
         let is_answered = anonymous.as_ref().err().is_none_or(PullError::is_answer);
         if is_answered && matches!(failure, PullError::RateLimited { .. }) {
             let reason = "its token server limits the requests with this login (status 429)";
-            failure = self.standing.refuse(reason.to_owned());
+            failure = self.login_state.refuse(reason.to_owned());
         }
         let pause = if failure.is_answer() || matches!(failure, PullError::LoginRefused(_)) {
             REFUSAL_PAUSE
@@ -184,14 +184,14 @@ impl AccessSource {
     }
 
     async fn log_in(&self, service: &BearerChallenge, scope: &str) -> Result<Access, PullError> {
-        let _trial = self.standing.trial().await;
-        self.standing.check()?;
+        let _trial = self.login_state.trial().await;
+        self.login_state.check()?;
         let access = self.token_of_login(service, scope).await;
         match &access {
-            Ok(_) => self.standing.accept(scope),
+            Ok(_) => self.login_state.accept(scope),
             // Token servers refuse an unknown repository as they refuse a wrong password.
             Err(PullError::Denied(_) | PullError::Refused(_)) => {
-                let accepted = self.standing.accepted_scope();
+                let accepted = self.login_state.accepted_scope();
                 let other = accepted.filter(|other| !other.is_empty() && other != scope);
                 let scopes: Vec<&str> = other.as_deref().into_iter().chain([""]).collect();
                 self.check_login(service, &scopes).await?;
@@ -228,7 +228,7 @@ impl AccessSource {
         let url = service.url()?;
         let server = Origin::of(url.uri()).map_or_else(String::new, |origin| origin.to_string());
         if !self.realms.allows(url.uri()) {
-            return Err(self.standing.refuse(format!(
+            return Err(self.login_state.refuse(format!(
                 "its token server {server} is on another domain; list it under realms if it may get the credentials"
             )));
         }
@@ -237,6 +237,6 @@ impl AccessSource {
 
     async fn credentials(&self, server: &str) -> Result<Option<Credentials>, PullError> {
         let credentials = Box::pin(self.login.credentials(server)).await;
-        credentials.map_err(|reason| self.standing.refuse(reason))
+        credentials.map_err(|reason| self.login_state.refuse(reason))
     }
 }

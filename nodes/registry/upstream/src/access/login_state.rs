@@ -15,7 +15,7 @@ pub(super) const REFUSAL_PAUSE: Duration = Duration::from_mins(1);
 /// The longest wait for the result of another request's login.
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(super) struct LoginStanding {
+pub(super) struct LoginState {
     registry: Origin,
     verdict: Mutex<Verdict>,
     /// Held by the request that sends an unproven login, so that a wrong one fails once for all.
@@ -29,7 +29,7 @@ enum Verdict {
     Refused(Instant, PullError),
 }
 
-impl LoginStanding {
+impl LoginState {
     pub(super) fn new(registry: Origin) -> Self {
         Self {
             registry,

@@ -31,14 +31,16 @@ pub(super) async fn start(
     generation: Arc<RedisGeneration>,
 ) -> AbortOnDropHandle<()> {
     let (done, first_attempt) = oneshot::channel();
-    let keeper = AbortOnDropHandle::new(tokio::spawn(keep(options, link, generation, done)));
+    let reconnecting = AbortOnDropHandle::new(tokio::spawn(stay_connected(
+        options, link, generation, done,
+    )));
     if timeout(START_TIMEOUT, first_attempt).await.is_err() {
         tracing::warn!("redis has not responded yet; starting without it");
     }
-    keeper
+    reconnecting
 }
 
-async fn keep(
+async fn stay_connected(
     mut options: RedisOptions,
     link: Arc<RedisLink>,
     generation: Arc<RedisGeneration>,

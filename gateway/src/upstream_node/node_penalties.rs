@@ -24,13 +24,13 @@ pub(crate) enum NodeReadiness {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct NodeStanding {
+pub(crate) struct NodePenalties {
     readiness: AtomicU8,
     /// The end of the last avoidance, and the number of those before it.
     avoided: Mutex<Option<(Instant, u32)>>,
 }
 
-impl NodeStanding {
+impl NodePenalties {
     pub(crate) fn readiness(&self) -> NodeReadiness {
         match self.readiness.load(Ordering::Relaxed) {
             0 => NodeReadiness::Ready,
@@ -86,18 +86,18 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_failing_node_is_avoided_for_longer_each_time_until_it_becomes_ready() {
-        let standing = NodeStanding::default();
+        let penalties = NodePenalties::default();
         for seconds in [2, 4, 8, 16, 30] {
-            let time = standing.avoid().unwrap();
+            let time = penalties.avoid().unwrap();
             assert_eq!(time.as_secs(), seconds);
-            assert!(standing.is_avoided() && standing.avoid().is_none());
+            assert!(penalties.is_avoided() && penalties.avoid().is_none());
             tokio::time::sleep(time).await;
-            assert!(!standing.is_avoided());
+            assert!(!penalties.is_avoided());
         }
-        standing.avoid();
-        assert!(!standing.set_readiness(NodeReadiness::Ready) && standing.is_avoided());
-        assert!(standing.set_readiness(NodeReadiness::Unready));
-        assert!(standing.set_readiness(NodeReadiness::Ready));
-        assert!(!standing.is_avoided());
+        penalties.avoid();
+        assert!(!penalties.set_readiness(NodeReadiness::Ready) && penalties.is_avoided());
+        assert!(penalties.set_readiness(NodeReadiness::Unready));
+        assert!(penalties.set_readiness(NodeReadiness::Ready));
+        assert!(!penalties.is_avoided());
     }
 }
