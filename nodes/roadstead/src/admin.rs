@@ -25,7 +25,7 @@ pub(crate) async fn executor(config: &Config, instance: &str) -> Result<Executor
     }
     match Box::pin(storage::open(config, instance)).await {
         Ok(opened) => {
-            roadstead_last_known::discard_notes(config);
+            roadstead_last_known::discard_saved_links(config);
             Ok(Executor::ThisProcess(Box::new(opened)))
         }
         Err(refused) => Ok(Executor::Server(mailbox(config).await.ok_or(refused)?)),

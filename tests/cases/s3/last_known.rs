@@ -69,7 +69,7 @@ impl Site {
         wait_for_outage(&self.registry.client(), false);
     }
 
-    fn notes(&self) -> PathBuf {
+    fn links_file(&self) -> PathBuf {
         self.home.path().join("roadstead-cache/notes/last-known")
     }
 
@@ -83,9 +83,9 @@ impl Site {
         });
     }
 
-    /// Kills the registry once its saved notes know of the outage, and starts it again.
+    /// Kills the registry once its saved links know of the outage, and starts it again.
     fn crash_in_outage(&mut self) {
-        wait_until_saved(&self.notes(), "\"was_failing\":true");
+        wait_until_saved(&self.links_file(), "\"was_failing\":true");
         self.registry.kill();
         self.registry.restart();
     }
@@ -103,9 +103,9 @@ fn wait_for_outage(client: &Client, expected: bool) {
     });
 }
 
-fn wait_until_saved(notes: &Path, words: &str) {
+fn wait_until_saved(links_file: &Path, words: &str) {
     wait_until(&format!("the notes contain {words}"), SOON, || {
-        fs::read_to_string(notes).is_ok_and(|text| text.contains(words))
+        fs::read_to_string(links_file).is_ok_and(|text| text.contains(words))
     });
 }
 
@@ -126,13 +126,17 @@ fn assert_unavailable(repository: &Repository, references: &[&str]) {
     }
 }
 
-/// Edits the lines of saved notes, as time would.
-fn rewrite(notes: &Path, edit: impl Fn(&str) -> String) {
-    let text = fs::read_to_string(notes).expect("a file");
+/// Edits the lines of saved links, as time would.
+fn rewrite(links_file: &Path, edit: impl Fn(&str) -> String) {
+    let text = fs::read_to_string(links_file).expect("a file");
     let lines: Vec<String> = text.lines().skip(1).map(edit).collect();
     let rest = lines.join("\n") + "\n";
     let digest = Digest::of(Algorithm::Sha256, rest.as_bytes());
-    fs::write(notes, format!("roadstead-last-known 1 {digest}\n{rest}")).expect("a file");
+    fs::write(
+        links_file,
+        format!("roadstead-last-known 1 {digest}\n{rest}"),
+    )
+    .expect("a file");
 }
 
 /// For each kind of bucket.
@@ -244,7 +248,7 @@ fn the_disk_cache_serves_layers_after_a_crash_but_no_deleted_content_and_no_old_
     site.app().delete_blob(unlinked).expect_status(202);
     site.registry.kill();
     site.proxy.set(ProxyFault::Down);
-    rewrite(&site.notes(), |line| {
+    rewrite(&site.links_file(), |line| {
         earlier(line, if line.ends_with("tag old") { 600 } else { 0 })
     });
     site.registry.restart();
@@ -268,7 +272,7 @@ fn the_disk_cache_serves_layers_after_a_crash_but_no_deleted_content_and_no_old_
         .blob(&layer.digest)
         .expect_status(503);
     an_old_tag_is_confirmed_again_without_a_pull(&site, &image);
-    notes_of_another_time_or_storage_are_not_served(&mut site, &image);
+    links_of_another_time_or_storage_are_not_served(&mut site, &image);
 }
 
 fn an_old_tag_is_confirmed_again_without_a_pull(site: &Site, image: &Content) {
@@ -284,28 +288,28 @@ fn an_old_tag_is_confirmed_again_without_a_pull(site: &Site, image: &Content) {
     site.app().assert_serves("old", image);
 }
 
-fn notes_of_another_time_or_storage_are_not_served(site: &mut Site, image: &Content) {
+fn links_of_another_time_or_storage_are_not_served(site: &mut Site, image: &Content) {
     site.registry.stop();
-    let sound = fs::read(site.notes()).expect("a file");
+    let sound = fs::read(site.links_file()).expect("a file");
     let edits: [&dyn Fn(&Path); 3] = [
-        &|notes| {
-            rewrite(notes, |line| {
+        &|links_file| {
+            rewrite(links_file, |line| {
                 line.replace("\"storage\":\"", "\"storage\":\"other")
             });
         },
-        &|notes| rewrite(notes, |line| an_hour_ago(line, false)),
-        &|notes| fs::write(notes, &sound[..sound.len() / 2]).expect("a file"),
+        &|links_file| rewrite(links_file, |line| an_hour_ago(line, false)),
+        &|links_file| fs::write(links_file, &sound[..sound.len() / 2]).expect("a file"),
     ];
     for edit in edits {
-        fs::write(site.notes(), &sound).expect("a file");
-        edit(&site.notes());
+        fs::write(site.links_file(), &sound).expect("a file");
+        edit(&site.links_file());
         site.registry.restart();
         assert_unavailable(&site.app(), &["v1", &digest_of(image)]);
         site.app().blob(&image.blobs()[1].digest).expect_status(503);
         site.registry.kill();
     }
-    fs::write(site.notes(), &sound).expect("a file");
-    rewrite(&site.notes(), |line| an_hour_ago(line, true));
+    fs::write(site.links_file(), &sound).expect("a file");
+    rewrite(&site.links_file(), |line| an_hour_ago(line, true));
     site.registry.restart();
     let answer = site.app().manifest("v1").expect_status(200);
     assert!(
@@ -316,7 +320,7 @@ fn notes_of_another_time_or_storage_are_not_served(site: &mut Site, image: &Cont
     );
 }
 
-/// A line of notes that were saved an hour ago, during this outage or while the store worked.
+/// A line of known links that were saved an hour ago, during this outage or while the store worked.
 fn an_hour_ago(line: &str, was_failing: bool) -> String {
     if let Ok(mut header) = serde_json::from_str::<serde_json::Value>(line) {
         for time in ["saved", "worked"] {

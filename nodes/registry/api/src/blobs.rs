@@ -66,13 +66,13 @@ async fn get(
         let found = find(api, request, name, digest).await?;
         send(api, request, name, digest, found).await
     });
-    let noted = || async move {
+    let fallback = || async move {
         (!is_promise).then_some(())?;
         let Stale { found, age } = known.blob(name, digest).await?;
         let found = send(api, request, name, digest, found).await;
         Some(Stale { found, age })
     };
-    stale::answer(api, request, false, fresh, noted).await
+    stale::answer(api, request, false, fresh, fallback).await
 }
 
 async fn send(

@@ -88,9 +88,9 @@ async fn get(api: &Api, request: &ApiRequest, name: &Name, requested: &Reference
         let found = resolve(api, request, name, requested).await?;
         send(api, request, name, requested, found).await
     });
-    let noted = || last_known(api, request, name, requested);
+    let fallback = || last_known(api, request, name, requested);
     let is_tag = matches!(requested, Reference::Tag(_));
-    stale::answer(api, request, is_tag, fresh, noted).await
+    stale::answer(api, request, is_tag, fresh, fallback).await
 }
 
 async fn last_known(

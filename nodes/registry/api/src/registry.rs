@@ -67,7 +67,7 @@ impl Registry {
         self
     }
 
-    /// Notes what a bucket confirms, and serves that while the bucket fails. Call [`LastKnown::stop`] at the end.
+    /// Records what a bucket confirms, and serves that while the bucket fails. Call [`LastKnown::stop`] at the end.
     pub async fn with_last_known(self, metrics: LastKnownMetrics) -> Arc<Self> {
         let (tokens, mirrors) = (&self.logins.access_tokens, &self.mirrors);
         let listings = StartListings {
@@ -93,7 +93,7 @@ impl Registry {
     }
 }
 
-/// Lets the notes keep the names that a feature has listed over a restart.
+/// Lets the last-known content keep the names that a feature has listed over a restart.
 fn listing<T: Clone + Send + Sync + 'static>(
     feature: &T,
     names: fn(&T) -> Option<Vec<String>>,

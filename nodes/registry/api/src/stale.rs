@@ -25,14 +25,14 @@ pub(crate) fn has_store_failed(api: &Api) -> bool {
     known.is_enabled() && (known.is_outage() || has_setback())
 }
 
-/// The `fresh` response, or else the last-known one that `noted` makes. In an outage that comes first, except for the tag
+/// The `fresh` response, or else the last-known one that `fallback` makes. In an outage that comes first, except for the tag
 /// of a mirror whose upstream works.
 pub(crate) async fn answer<F: Future<Output = Option<Stale<HandlerResult>>>>(
     api: &Api,
     request: &ApiRequest,
     is_tag: bool,
     mut fresh: Pin<&mut impl Future<Output = HandlerResult>>,
-    noted: impl Fn() -> F,
+    fallback: impl Fn() -> F,
 ) -> HandlerResult {
     let mut is_asked = false;
     let answered = 'answered: {
@@ -44,7 +44,7 @@ pub(crate) async fn answer<F: Future<Output = Option<Stale<HandlerResult>>>>(
                     Err(_elapsed) => mirrored.repository.record_delay(),
                 }
             }
-            if let Some(stale) = Box::pin(noted()).await {
+            if let Some(stale) = Box::pin(fallback()).await {
                 return marked(api, stale);
             }
             is_asked = true;
@@ -59,7 +59,7 @@ pub(crate) async fn answer<F: Future<Output = Option<Stale<HandlerResult>>>>(
     if !(is_caused && has_store_failed(api)) {
         return Err(error);
     }
-    if !is_asked && let Some(stale) = Box::pin(noted()).await {
+    if !is_asked && let Some(stale) = Box::pin(fallback()).await {
         return marked(api, stale);
     }
     Err(never_missing(api, error))

@@ -7,11 +7,11 @@ use roadstead_cache::{ContentKind, Dropped, TagChange};
 use roadstead_content::{ChangeListener, ContentChange, LinkChange};
 use roadstead_oci::{Digest, Name, Tag};
 
-use crate::keeper::Keeper;
 use crate::link::Link;
-use crate::notebook::Finding;
+use crate::state::LastKnownState;
+use crate::table::Finding;
 
-impl ChangeListener for Keeper {
+impl ChangeListener for LastKnownState {
     fn changed(self: Arc<Self>, change: ContentChange<'_>) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             match change {
@@ -29,12 +29,12 @@ impl ChangeListener for Keeper {
     }
 }
 
-impl Keeper {
+impl LastKnownState {
     pub(crate) fn listen(self: &Arc<Self>) {
-        let keeper = Arc::downgrade(self);
+        let state = Arc::downgrade(self);
         self.backend().cache.listen(move |dropped| {
-            if let Some(keeper) = keeper.upgrade() {
-                keeper.apply_change(dropped);
+            if let Some(state) = state.upgrade() {
+                state.apply_change(dropped);
             }
         });
         if self.disk.is_enabled() {
@@ -47,29 +47,31 @@ impl Keeper {
             Dropped::Tag(name, tag, change) => {
                 let link = Link::Tag(tag.clone());
                 match change {
-                    TagChange::Written => self.book.doubt(name, true, |noted, _| *noted == link),
-                    TagChange::Removed => self.book.remove(name, &link),
+                    TagChange::Written => {
+                        self.table.invalidate(name, true, |other, _| *other == link)
+                    }
+                    TagChange::Removed => self.table.remove(name, &link),
                 }
                 self.pinned.survey(name);
             }
             Dropped::Link(key) => match key.kind {
-                ContentKind::Manifest => self.doubt_manifest(&key.name, &key.digest),
-                ContentKind::Blob => self.doubt_blob(&key.name, &key.digest),
+                ContentKind::Manifest => self.invalidate_manifest(&key.name, &key.digest),
+                ContentKind::Blob => self.invalidate_blob(&key.name, &key.digest),
             },
             // Tags that were removed are announced as links, too. Moved ones are read from the metadata service.
             Dropped::AnyTag => self.recheck_all(),
             // Missed deletions are read from the metadata service, but long lists of condemned objects come only here.
-            Dropped::AnyLink => self.doubt_condemned(),
+            Dropped::AnyLink => self.invalidate_condemned(),
         }
     }
 
-    /// Objects stay condemned for a day, and each start and each new lease reports them: all other notes must stay.
-    fn doubt_condemned(&self) {
+    /// Objects stay condemned for a day, and each start and each new lease reports them: all other entries must stay.
+    fn invalidate_condemned(&self) {
         let (_, has_condemned) = self.backend().collection.version();
         if has_condemned {
-            self.book.change_all(|name, link, note| {
+            self.table.change_all(|name, link, entry| {
                 if self.is_condemned(name, link) {
-                    note.doubt();
+                    entry.invalidate();
                 }
             });
             self.recheck.notify_one();
@@ -77,25 +79,27 @@ impl Keeper {
     }
 
     /// The manifest may be gone, or any of its tags.
-    pub(crate) fn doubt_manifest(&self, name: &Name, digest: &Digest) {
-        self.book.doubt(name, false, |link, note| match link {
-            Link::Manifest(noted) => noted == digest,
-            _ => note.target.as_ref() == Some(digest),
-        });
+    pub(crate) fn invalidate_manifest(&self, name: &Name, digest: &Digest) {
+        self.table
+            .invalidate(name, false, |link, entry| match link {
+                Link::Manifest(other) => other == digest,
+                _ => entry.target.as_ref() == Some(digest),
+            });
         self.pinned.survey(name);
     }
 
-    pub(crate) fn doubt_blob(&self, name: &Name, digest: &Digest) {
+    pub(crate) fn invalidate_blob(&self, name: &Name, digest: &Digest) {
         let link = Link::Blob(digest.clone());
-        self.book.doubt(name, false, |noted, _| *noted == link);
+        self.table
+            .invalidate(name, false, |other, _| *other == link);
         self.pinned.survey(name);
     }
 
     /// Nothing is served until the store has confirmed it again. With `needs_lookup`, link by link.
     pub(crate) fn unconfirm_all(&self, needs_lookup: bool) {
-        self.book.change_all(|_, _, note| {
-            note.confirmed = 0;
-            note.needs_lookup |= needs_lookup;
+        self.table.change_all(|_, _, entry| {
+            entry.confirmed = 0;
+            entry.needs_lookup |= needs_lookup;
         });
         self.recheck_all();
     }

@@ -1,6 +1,6 @@
 //! Deletions and collections that a node has missed, since it was down, paused or without a lease.
 //!
-//! The notes carry the versions of the metadata service up to which they are complete. Before each stale answer the node
+//! The entries carry the versions of the metadata service up to which they are complete. Before each stale answer the node
 //! reads what has happened since; without the service it serves none.
 
 use std::time::Duration;
@@ -9,9 +9,9 @@ use roadstead_content::Tags;
 use roadstead_metadata_client::{GcObject, InvalidationUpdate, Unavailable};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::keeper::Keeper;
 use crate::link::Link;
-use crate::notebook::Note;
+use crate::state::LastKnownState;
+use crate::table::KnownLink;
 
 /// How long one request to the metadata service waits for a change.
 pub(crate) const POLL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -22,7 +22,7 @@ pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// A pull waits this long for the metadata service: longer than an election.
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(4);
 
-impl Keeper {
+impl LastKnownState {
     /// Keeps up with the metadata service, which remembers only its latest deletions. Never ends.
     pub(crate) async fn follow_cluster(&self) {
         loop {
@@ -34,7 +34,7 @@ impl Keeper {
         }
     }
 
-    /// Whether the notes reflect each deletion and relayed move that was acknowledged before this call.
+    /// Whether the entries reflect each deletion and relayed move that was acknowledged before this call.
     pub(crate) async fn catch_up(&self) -> bool {
         if !self.is_node() {
             return true;
@@ -67,7 +67,7 @@ impl Keeper {
         outcome
     }
 
-    /// Returns false if notes from further back were restored meanwhile.
+    /// Returns false if entries from further back were restored meanwhile.
     async fn read_deletions(&self, wait: Duration) -> Result<bool, Unavailable> {
         let asked = self.follower.position.lock().deletions;
         let update = self.backend().metadata.invalidations(asked, wait).await?;
@@ -100,13 +100,13 @@ impl Keeper {
         for object in settled {
             match object {
                 GcObject::Revision { repository, digest } if *digest == Tags::any_manifest() => {
-                    let is_tag = |link: &Link, _: &Note| matches!(link, Link::Tag(_));
-                    self.book.doubt(repository, false, is_tag);
+                    let is_tag = |link: &Link, _: &KnownLink| matches!(link, Link::Tag(_));
+                    self.table.invalidate(repository, false, is_tag);
                 }
                 GcObject::Revision { repository, digest } => {
-                    self.doubt_manifest(repository, digest);
+                    self.invalidate_manifest(repository, digest);
                 }
-                GcObject::Layer { repository, digest } => self.doubt_blob(repository, digest),
+                GcObject::Layer { repository, digest } => self.invalidate_blob(repository, digest),
                 GcObject::Data { .. } => {}
             }
         }
@@ -128,7 +128,7 @@ impl Keeper {
                 self.unconfirm_all(false);
             }
             position.collection = version;
-            self.book.revise();
+            self.table.revise();
         }
         position.epoch = epoch;
     }

@@ -1,4 +1,4 @@
-//! The file of notes. A file that is torn, damaged or of another version counts as absent.
+//! The file of known links. A file that is torn, damaged or of another version counts as absent.
 //!
 //! ```text
 //! roadstead-last-known 1 <digest of all further lines>
@@ -8,7 +8,7 @@
 //! moved <name> <tag>
 //! ```
 //!
-//! The lines `moved` are appended later, and the digest leaves them out. Each voids the note of a tag.
+//! The lines `moved` are appended later, and the digest leaves them out. Each invalidates the entry of a tag.
 
 use std::collections::HashMap;
 use std::fmt::Write as _;
@@ -17,17 +17,17 @@ use roadstead_oci::{Algorithm, Digest, Name, Tag};
 use serde::{Deserialize, Serialize};
 
 use crate::link::Link;
-use crate::notebook::{Note, RepositoryNotes};
 use crate::position::ClusterPosition;
+use crate::table::{KnownLink, RepositoryTable};
 
 const FORMAT: &str = "roadstead-last-known 1 ";
 
 /// More than the first line has.
 const FIRST_LINE_BYTES: usize = 128;
 
-/// The state of the process that saved the notes. Times are seconds since 1970.
+/// The state of the process that saved the entries. Times are seconds since 1970.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct NotesHeader {
+pub(crate) struct TableHeader {
     /// A digest of the storage's location, and of the server's role.
     pub(crate) storage: String,
     pub(crate) saved: u64,
@@ -45,16 +45,16 @@ pub(crate) struct NotesHeader {
     pub(crate) mirror_logins: Option<Vec<String>>,
 }
 
-/// Writes a file of limited size. Notes that do not fit are left out, which is safe for any of them.
+/// Writes a file of limited size. Entries that do not fit are left out, which is safe for any of them.
 #[derive(Debug)]
-pub(crate) struct NotesWriter {
+pub(crate) struct TableEncoder {
     text: String,
     limit: usize,
     pub(crate) is_complete: bool,
 }
 
-impl NotesWriter {
-    pub(crate) fn new(mut header: NotesHeader, limit: usize) -> Self {
+impl TableEncoder {
+    pub(crate) fn new(mut header: TableHeader, limit: usize) -> Self {
         let limit = limit.saturating_sub(FIRST_LINE_BYTES);
         let names = header.token_files.iter().chain(&header.short_names);
         let names = names.chain(&header.mirror_logins).flatten();
@@ -73,13 +73,13 @@ impl NotesWriter {
     pub(crate) fn add<'a>(
         &mut self,
         name: &Name,
-        notes: impl Iterator<Item = (&'a Link, &'a Note)>,
+        entries: impl Iterator<Item = (&'a Link, &'a KnownLink)>,
     ) {
         let mut heading = format!("repository {name}\n");
-        for (link, note) in notes {
+        for (link, entry) in entries {
             let before = self.text.len();
-            let target = note.target.as_ref().map_or("-", Digest::as_str);
-            let (confirmed, used) = (note.confirmed, note.used);
+            let target = entry.target.as_ref().map_or("-", Digest::as_str);
+            let (confirmed, used) = (entry.confirmed, entry.used);
             let _never_fails = writeln!(self.text, "{heading}{confirmed} {used} {target} {link}");
             if self.text.len() > self.limit {
                 self.text.truncate(before);
@@ -101,7 +101,7 @@ pub(crate) fn moved_line(name: &Name, tag: &Tag) -> String {
     format!("moved {name} {tag}\n")
 }
 
-pub(crate) fn decode(text: &str) -> Option<(NotesHeader, HashMap<Name, RepositoryNotes>)> {
+pub(crate) fn decode(text: &str) -> Option<(TableHeader, HashMap<Name, RepositoryTable>)> {
     let (digest, rest) = text.strip_prefix(FORMAT)?.split_once('\n')?;
     let end = rest.find("\nmoved ").map_or(rest.len(), |at| at + 1);
     let (rest, moves) = rest.split_at_checked(end)?;
@@ -110,13 +110,13 @@ pub(crate) fn decode(text: &str) -> Option<(NotesHeader, HashMap<Name, Repositor
     }
     let mut lines = rest.lines();
     let header = serde_json::from_str(lines.next()?).ok()?;
-    let mut repositories: Vec<(Name, RepositoryNotes)> = Vec::new();
+    let mut repositories: Vec<(Name, RepositoryTable)> = Vec::new();
     for line in lines {
         if let Some(name) = line.strip_prefix("repository ") {
-            repositories.push((name.parse().ok()?, RepositoryNotes::new()));
+            repositories.push((name.parse().ok()?, RepositoryTable::new()));
         } else {
-            let (link, note) = decode_note(line)?;
-            repositories.last_mut()?.1.insert(link, note);
+            let (link, entry) = decode_entry(line)?;
+            repositories.last_mut()?.1.insert(link, entry);
         }
     }
     let mut repositories: HashMap<_, _> = repositories.into_iter().collect();
@@ -124,28 +124,28 @@ pub(crate) fn decode(text: &str) -> Option<(NotesHeader, HashMap<Name, Repositor
         let moved = line.strip_prefix("moved ")?.strip_suffix('\n')?;
         let (name, tag) = moved.split_once(' ')?;
         let (name, link) = (name.parse::<Name>().ok()?, Link::Tag(tag.parse().ok()?));
-        if let Some(note) = repositories.get_mut(&name).and_then(|it| it.get_mut(&link)) {
-            note.doubt();
+        if let Some(entry) = repositories.get_mut(&name).and_then(|it| it.get_mut(&link)) {
+            entry.invalidate();
         }
     }
     Some((header, repositories))
 }
 
-fn decode_note(line: &str) -> Option<(Link, Note)> {
+fn decode_entry(line: &str) -> Option<(Link, KnownLink)> {
     let mut fields = line.splitn(4, ' ');
     let (confirmed, used) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
     let target = match fields.next()? {
         "-" => None,
         digest => Some(digest.parse().ok()?),
     };
-    let note = Note {
+    let entry = KnownLink {
         target,
         confirmed,
         used,
         needs_lookup: confirmed == 0,
         children: None,
     };
-    Some((Link::parse(fields.next()?)?, note))
+    Some((Link::parse(fields.next()?)?, entry))
 }
 
 #[cfg(test)]

@@ -1,13 +1,14 @@
-//! How the notes of a repository lead to each other: a tag to its manifest, a manifest to its references.
+//! How the entries of a repository lead to each other: a tag to its manifest, a manifest to its references.
 
 use std::collections::HashSet;
 
 use crate::link::Link;
-use crate::notebook::{Note, RepositoryNotes};
+use crate::table::{KnownLink, RepositoryTable};
 
-fn children(note: &Note) -> impl Iterator<Item = Link> + '_ {
-    let listed = note.children.iter().flat_map(|all| all.iter().cloned());
-    note.target
+fn children(entry: &KnownLink) -> impl Iterator<Item = Link> + '_ {
+    let listed = entry.children.iter().flat_map(|all| all.iter().cloned());
+    entry
+        .target
         .clone()
         .map(Link::Manifest)
         .into_iter()
@@ -15,42 +16,42 @@ fn children(note: &Note) -> impl Iterator<Item = Link> + '_ {
 }
 
 /// The links that were used since this time, and that no such link leads to. Each has the time of its last use.
-pub(crate) fn roots(notes: &RepositoryNotes, since: u64) -> Vec<(u64, Link)> {
-    let used = || notes.iter().filter(|(_, note)| note.used >= since);
-    let below: HashSet<Link> = used().flat_map(|(_, note)| children(note)).collect();
+pub(crate) fn roots(entries: &RepositoryTable, since: u64) -> Vec<(u64, Link)> {
+    let used = || entries.iter().filter(|(_, entry)| entry.used >= since);
+    let below: HashSet<Link> = used().flat_map(|(_, entry)| children(entry)).collect();
     let roots = used().filter(|(link, _)| !below.contains(*link));
     roots
-        .map(|(link, note)| (note.used, link.clone()))
+        .map(|(link, entry)| (entry.used, link.clone()))
         .collect()
 }
 
-/// These links, and the noted ones that they lead to.
-pub(crate) fn reachable(notes: &RepositoryNotes, mut next: Vec<Link>) -> HashSet<Link> {
+/// These links, and the known ones that they lead to.
+pub(crate) fn reachable(entries: &RepositoryTable, mut next: Vec<Link>) -> HashSet<Link> {
     let mut reached = HashSet::new();
     while let Some(link) = next.pop() {
-        if let Some(note) = notes.get(&link)
+        if let Some(entry) = entries.get(&link)
             && reached.insert(link)
         {
-            next.extend(children(note));
+            next.extend(children(entry));
         }
     }
     reached
 }
 
-/// Passes each confirmation on to the noted links below it. The garbage collection keeps what a link
+/// Passes each confirmation on to the known links below it. The garbage collection keeps what a link
 /// leads to, and any other removal has left `needs_lookup`.
-pub(crate) fn inherit(notes: &mut RepositoryNotes) {
-    let mut next: Vec<Link> = notes.keys().cloned().collect();
+pub(crate) fn inherit(entries: &mut RepositoryTable) {
+    let mut next: Vec<Link> = entries.keys().cloned().collect();
     while let Some(link) = next.pop() {
-        let Some(parent) = notes.get(&link).cloned() else {
+        let Some(parent) = entries.get(&link).cloned() else {
             continue;
         };
         for child in children(&parent) {
-            if let Some(note) = notes.get_mut(&child)
-                && !note.needs_lookup
-                && note.confirmed < parent.confirmed
+            if let Some(entry) = entries.get_mut(&child)
+                && !entry.needs_lookup
+                && entry.confirmed < parent.confirmed
             {
-                note.confirmed = parent.confirmed;
+                entry.confirmed = parent.confirmed;
                 next.push(child);
             }
         }
@@ -64,36 +65,36 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_tag_confirms_its_image_except_for_links_in_doubt() {
-        let [image, layer, deleted, unnoted, other] =
+    fn a_tag_confirms_its_image_except_for_invalidated_links() {
+        let [image, layer, deleted, unknown, other] =
             [1, 2, 3, 4, 5].map(|n| Digest::of(Algorithm::Sha256, &[n]));
-        let [layer, deleted, unnoted, other] = [layer, deleted, unnoted, other].map(Link::Blob);
-        let note = |confirmed, used| Note {
+        let [layer, deleted, unknown, other] = [layer, deleted, unknown, other].map(Link::Blob);
+        let entry = |confirmed, used| KnownLink {
             confirmed,
             used,
-            ..Note::default()
+            ..KnownLink::default()
         };
         let (tag, manifest) = (
             Link::Tag("v1".parse().unwrap()),
             Link::Manifest(image.clone()),
         );
-        let mut notes = RepositoryNotes::from([
-            (tag.clone(), note(90, 50)),
-            (manifest.clone(), note(10, 50)),
-            (layer.clone(), note(10, 50)),
-            (deleted.clone(), note(10, 50)),
-            (other.clone(), note(10, 5)),
+        let mut entries = RepositoryTable::from([
+            (tag.clone(), entry(90, 50)),
+            (manifest.clone(), entry(10, 50)),
+            (layer.clone(), entry(10, 50)),
+            (deleted.clone(), entry(10, 50)),
+            (other.clone(), entry(10, 5)),
         ]);
-        notes.get_mut(&tag).unwrap().target = Some(image);
-        let references = [layer.clone(), deleted.clone(), unnoted];
-        notes.get_mut(&manifest).unwrap().children = Some(references.into());
-        notes.get_mut(&deleted).unwrap().doubt();
+        entries.get_mut(&tag).unwrap().target = Some(image);
+        let references = [layer.clone(), deleted.clone(), unknown];
+        entries.get_mut(&manifest).unwrap().children = Some(references.into());
+        entries.get_mut(&deleted).unwrap().invalidate();
 
-        inherit(&mut notes);
-        let confirmed = [&manifest, &layer, &deleted, &other].map(|link| notes[link].confirmed);
-        assert_eq!((confirmed, notes.len()), ([90, 90, 0, 10], 5));
-        assert_eq!(roots(&notes, 20), [(50, tag.clone())]);
-        assert_eq!(roots(&notes, 1).len(), 2);
-        assert_eq!(reachable(&notes, vec![tag]).len(), 4);
+        inherit(&mut entries);
+        let confirmed = [&manifest, &layer, &deleted, &other].map(|link| entries[link].confirmed);
+        assert_eq!((confirmed, entries.len()), ([90, 90, 0, 10], 5));
+        assert_eq!(roots(&entries, 20), [(50, tag.clone())]);
+        assert_eq!(roots(&entries, 1).len(), 2);
+        assert_eq!(reachable(&entries, vec![tag]).len(), 4);
     }
 }

@@ -7,24 +7,24 @@ use roadstead_oci::{Digest, Name, Reference, Tag};
 use roadstead_telemetry::metrics::LastKnownMetrics;
 use roadstead_util::Supervisor;
 
-use crate::keeper::Keeper;
 use crate::link::Link;
-use crate::notebook::{Finding, ReadStamp};
 use crate::saver::StartListings;
-use crate::saving::discard_notes;
+use crate::saving::discard_saved_links;
+use crate::state::LastKnownState;
+use crate::table::{Finding, ReadStamp};
 
-/// The last-known content of a server. The default notes nothing and serves nothing, at no cost.
+/// The last-known content of a server. The default records nothing and serves nothing, at no cost.
 #[derive(Debug, Default)]
 pub struct LastKnown {
-    keeper: Option<Arc<Keeper>>,
+    state: Option<Arc<LastKnownState>>,
     workers: Supervisor,
 }
 
 /// The moment before a request reads or writes the store.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct NoteTicket(ReadStamp);
+pub struct LinkTicket(ReadStamp);
 
-/// An answer from the notes.
+/// An answer from the known links.
 #[derive(Debug)]
 pub struct Stale<T> {
     pub found: T,
@@ -33,7 +33,7 @@ pub struct Stale<T> {
 }
 
 impl LastKnown {
-    /// Reads the notes of the previous process, and starts the background tasks. Only a bucket has notes.
+    /// Reads the entries of the previous process, and starts the background tasks. Only a bucket has entries.
     pub async fn start(
         content: &Arc<Content>,
         metrics: LastKnownMetrics,
@@ -45,150 +45,143 @@ impl LastKnown {
         }
         // It learns of no deletion.
         if backend.config.storage.read_only && backend.lease.is_unlimited() {
-            discard_notes(&backend.config);
+            discard_saved_links(&backend.config);
             return Self::default();
         }
-        let keeper = Arc::new(Keeper::new(content, metrics, listings));
-        keeper.listen();
-        keeper.restore().await;
+        let state = Arc::new(LastKnownState::new(content, metrics, listings));
+        state.listen();
+        state.restore().await;
         let workers = Supervisor::default();
-        workers.spawn("last-known content", work(Arc::clone(&keeper)));
-        let keeper = Some(keeper);
-        Self { keeper, workers }
+        workers.spawn("last-known content", work(Arc::clone(&state)));
+        let state = Some(state);
+        Self { state, workers }
     }
 
-    /// Ends the background tasks, and saves the notes. Call it after the last request.
+    /// Ends the background tasks, and saves the entries. Call it after the last request.
     pub async fn stop(&self) {
         self.workers.end().await;
-        if let Some(keeper) = &self.keeper {
-            Box::pin(keeper.ask_store_at_stop()).await;
-            keeper.book.revise();
+        if let Some(state) = &self.state {
+            Box::pin(state.ask_store_at_stop()).await;
+            state.table.revise();
         }
         self.save().await;
     }
 
-    /// Call it before a deletion is acknowledged: afterwards no restart brings its notes back.
+    /// Call it before a deletion is acknowledged: afterwards no restart brings its entries back.
     pub async fn save(&self) {
-        if let Some(keeper) = self.keeper.as_ref().filter(|it| it.disk.is_enabled()) {
-            keeper.save().await;
+        if let Some(state) = self.state.as_ref().filter(|it| it.disk.is_enabled()) {
+            state.save().await;
         }
     }
 
     pub fn is_enabled(&self) -> bool {
-        self.keeper.is_some()
+        self.state.is_some()
     }
 
     /// Whether the store fails as a whole.
     pub fn is_outage(&self) -> bool {
-        self.keeper
-            .as_ref()
-            .is_some_and(|it| it.health.is_failing())
+        self.state.as_ref().is_some_and(|it| it.health.is_failing())
     }
 
-    pub fn ticket(&self) -> NoteTicket {
-        NoteTicket(
-            self.keeper
-                .as_ref()
-                .map(|it| it.stamp())
-                .unwrap_or_default(),
-        )
+    pub fn ticket(&self) -> LinkTicket {
+        LinkTicket(self.state.as_ref().map(|it| it.stamp()).unwrap_or_default())
     }
 
-    /// Notes the answer to a pull.
+    /// Records the answer to a pull.
     pub fn found_manifest(
         &self,
-        ticket: NoteTicket,
+        ticket: LinkTicket,
         name: &Name,
         reference: &Reference,
         found: &StoredManifest,
     ) {
-        let Some(keeper) = &self.keeper else { return };
+        let Some(state) = &self.state else { return };
         let digest = &found.digest;
         let tag = match reference {
             Reference::Tag(tag) => Some(Link::Tag(tag.clone())),
             Reference::Digest(requested) if requested == digest => None,
             Reference::Digest(_alias) => return,
         };
-        if !found.content.is_stored || keeper.health.is_failing() {
+        if !found.content.is_stored || state.health.is_failing() {
             // A mirror has passed the tag on. Its client must not get the former image afterwards.
             let has_moved = |tag: &Link| {
-                keeper
-                    .book
+                state
+                    .table
                     .get(name, tag)
                     .is_some_and(|it| it.target.as_ref() != Some(digest))
             };
             if let Some(tag) = tag.filter(has_moved) {
-                keeper.book.doubt(name, true, |link, _| *link == tag);
+                state.table.invalidate(name, true, |link, _| *link == tag);
             }
             return;
         }
-        note(keeper, ticket, name, &Link::Manifest(digest.clone()), None);
+        remember(state, ticket, name, &Link::Manifest(digest.clone()), None);
         if let Some(tag) = tag {
-            note(keeper, ticket, name, &tag, Some(digest));
+            remember(state, ticket, name, &tag, Some(digest));
         }
     }
 
-    /// Notes a push. Without a disk cache it does not count as a use: builds push more images than are pulled.
-    pub fn pushed_manifest(&self, ticket: NoteTicket, name: &Name, digest: &Digest, tags: &[Tag]) {
-        let Some(keeper) = &self.keeper else { return };
+    /// Records a push. Without a disk cache it does not count as a use: builds push more images than are pulled.
+    pub fn pushed_manifest(&self, ticket: LinkTicket, name: &Name, digest: &Digest, tags: &[Tag]) {
+        let Some(state) = &self.state else { return };
         let manifest = Finding {
             name,
             link: &Link::Manifest(digest.clone()),
             target: None,
-            used: if keeper.disk.is_enabled() {
+            used: if state.disk.is_enabled() {
                 ticket.0.at()
             } else {
                 0
             },
         };
-        keeper.confirm(ticket.0, manifest);
+        state.confirm(ticket.0, manifest);
         for tag in tags {
             let found = Finding {
                 link: &Link::Tag(tag.clone()),
                 target: Some(digest),
                 ..manifest
             };
-            keeper.book.confirm_push(ticket.0, found);
+            state.table.confirm_push(ticket.0, found);
         }
-        keeper.pinned.announce(name);
+        state.pinned.announce(name);
     }
 
-    /// Notes the answer to a request for a blob.
-    pub fn found_blob(&self, ticket: NoteTicket, name: &Name, digest: &Digest, found: &FoundBlob) {
-        if let Some(keeper) = &self.keeper
-            && keeper.disk.is_enabled()
+    /// Records the answer to a request for a blob.
+    pub fn found_blob(&self, ticket: LinkTicket, name: &Name, digest: &Digest, found: &FoundBlob) {
+        if let Some(state) = &self.state
+            && state.disk.is_enabled()
             && found.is_stored()
             && found.digest == *digest
-            && !keeper.health.is_failing()
+            && !state.health.is_failing()
         {
-            note(keeper, ticket, name, &Link::Blob(digest.clone()), None);
+            remember(state, ticket, name, &Link::Blob(digest.clone()), None);
         }
     }
 
-    /// Notes whether the upstream of a mirror serves the repository without a login.
-    pub fn found_public(&self, ticket: NoteTicket, name: &Name, is_public: bool) {
-        let Some(keeper) = &self.keeper else { return };
+    /// Records whether the upstream of a mirror serves the repository without a login.
+    pub fn found_public(&self, ticket: LinkTicket, name: &Name, is_public: bool) {
+        let Some(state) = &self.state else { return };
         if !is_public {
-            if keeper.book.get(name, &Link::Public).is_some() {
-                keeper.book.remove(name, &Link::Public);
+            if state.table.get(name, &Link::Public).is_some() {
+                state.table.remove(name, &Link::Public);
             }
-        } else if !keeper.health.is_failing() {
-            note(keeper, ticket, name, &Link::Public, None);
+        } else if !state.health.is_failing() {
+            remember(state, ticket, name, &Link::Public, None);
         }
     }
 
     /// Call it when the store lacks a manifest.
-    pub fn missed_manifest(&self, ticket: NoteTicket, name: &Name, reference: &Reference) {
-        if let Some(keeper) = &self.keeper {
-            keeper.book.deny(ticket.0, name, &link_of(reference));
+    pub fn missed_manifest(&self, ticket: LinkTicket, name: &Name, reference: &Reference) {
+        if let Some(state) = &self.state {
+            state.table.deny(ticket.0, name, &link_of(reference));
         }
     }
 
     /// Call it when the store lacks a blob.
-    pub fn missed_blob(&self, ticket: NoteTicket, name: &Name, digest: &Digest) {
-        if let Some(keeper) = &self.keeper {
-            keeper
-                .book
+    pub fn missed_blob(&self, ticket: LinkTicket, name: &Name, digest: &Digest) {
+        if let Some(state) = &self.state {
+            state
+                .table
                 .deny(ticket.0, name, &Link::Blob(digest.clone()));
         }
     }
@@ -199,24 +192,24 @@ impl LastKnown {
         name: &Name,
         reference: &Reference,
     ) -> Option<Stale<StoredManifest>> {
-        let (keeper, link) = (self.keeper.as_ref()?, link_of(reference));
+        let (state, link) = (self.state.as_ref()?, link_of(reference));
         let target = || {
-            let note = keeper.servable(name, &link)?;
-            let digest = note.target.or_else(|| link.digest().cloned())?;
-            keeper.servable(name, &Link::Manifest(digest.clone()))?;
-            Some((digest, note.confirmed))
+            let entry = state.servable(name, &link)?;
+            let digest = entry.target.or_else(|| link.digest().cloned())?;
+            state.servable(name, &Link::Manifest(digest.clone()))?;
+            Some((digest, entry.confirmed))
         };
         let (digest, _) = target()?;
-        let cache = &keeper.backend().cache;
+        let cache = &state.backend().cache;
         if cache.manifest(&digest).is_none() {
             // All clients share the cache's copy.
-            cache.insert_manifest(&digest, &keeper.cached_manifest(&digest).await?);
+            cache.insert_manifest(&digest, &state.cached_manifest(&digest).await?);
         }
         let bytes = cache.manifest(&digest)?.bytes;
-        keeper.catch_up().await.then_some(())?;
+        state.catch_up().await.then_some(())?;
         let (_, confirmed) = target().filter(|(now, _)| *now == digest)?;
         Some(stale(
-            keeper,
+            state,
             StoredManifest::fetched(digest, bytes, false),
             confirmed,
         ))
@@ -224,60 +217,66 @@ impl LastKnown {
 
     /// The last-known blob, if the disk cache has it. Call it only when the store has failed.
     pub async fn blob(&self, name: &Name, digest: &Digest) -> Option<Stale<FoundBlob>> {
-        let (keeper, link) = (self.keeper.as_ref()?, Link::Blob(digest.clone()));
-        keeper.servable(name, &link)?;
-        let opened = keeper.disk.open(digest).await?;
-        keeper.catch_up().await.then_some(())?;
-        let confirmed = keeper.servable(name, &link)?.confirmed;
+        let (state, link) = (self.state.as_ref()?, Link::Blob(digest.clone()));
+        state.servable(name, &link)?;
+        let opened = state.disk.open(digest).await?;
+        state.catch_up().await.then_some(())?;
+        let confirmed = state.servable(name, &link)?.confirmed;
         let found = FoundBlob::not_stored(digest, opened.size, Some(opened.object));
-        Some(stale(keeper, found, confirmed))
+        Some(stale(state, found, confirmed))
     }
 
     /// Whether a repository of a mirror was last known to be public.
     pub fn was_public(&self, name: &Name) -> bool {
-        let keeper = self.keeper.as_ref();
-        keeper.is_some_and(|keeper| keeper.servable(name, &Link::Public).is_some())
+        let state = self.state.as_ref();
+        state.is_some_and(|state| state.servable(name, &Link::Public).is_some())
     }
 
     /// Counts a response with last-known content.
     pub fn count_stale(&self) {
-        if let Some(keeper) = &self.keeper {
-            keeper.metrics.served_stale();
+        if let Some(state) = &self.state {
+            state.metrics.served_stale();
         }
     }
 }
 
-async fn work(keeper: Arc<Keeper>) {
+async fn work(state: Arc<LastKnownState>) {
     let following = async {
-        if keeper.is_node() {
-            tokio::join!(keeper.follow_cluster(), keeper.follow_moves());
+        if state.is_node() {
+            tokio::join!(state.follow_cluster(), state.follow_moves());
         }
     };
     let saving = async {
-        if keeper.disk.is_enabled() {
-            keeper.keep_saved().await;
+        if state.disk.is_enabled() {
+            state.keep_saved().await;
         }
     };
     tokio::join!(
-        keeper.follow_outages(),
+        state.follow_outages(),
         Box::pin(following),
         Box::pin(saving),
-        Box::pin(keeper.keep_confirmed()),
-        Box::pin(keeper.keep_pinned()),
-        Box::pin(keeper.announce_pushes()),
+        Box::pin(state.keep_confirmed()),
+        Box::pin(state.keep_pinned()),
+        Box::pin(state.announce_pushes()),
     );
 }
 
-/// Notes a link that a client has used.
-fn note(keeper: &Keeper, ticket: NoteTicket, name: &Name, link: &Link, target: Option<&Digest>) {
+/// Records a link that a client has used.
+fn remember(
+    state: &LastKnownState,
+    ticket: LinkTicket,
+    name: &Name,
+    link: &Link,
+    target: Option<&Digest>,
+) {
     let found = Finding {
         name,
         link,
         target,
         used: ticket.0.at(),
     };
-    if keeper.confirm(ticket.0, found) {
-        keeper.metrics.set_notes(keeper.book.count());
+    if state.confirm(ticket.0, found) {
+        state.metrics.set_notes(state.table.count());
     }
 }
 
@@ -288,7 +287,7 @@ fn link_of(reference: &Reference) -> Link {
     }
 }
 
-fn stale<T>(keeper: &Keeper, found: T, confirmed: u64) -> Stale<T> {
-    let age = keeper.now().saturating_sub(confirmed);
+fn stale<T>(state: &LastKnownState, found: T, confirmed: u64) -> Stale<T> {
+    let age = state.now().saturating_sub(confirmed);
     Stale { found, age }
 }

@@ -5,7 +5,7 @@ use std::fmt;
 use roadstead_oci::{Child, Digest, Manifest, Name, Tag};
 use roadstead_storage_driver::{PathError, StorePath, layout};
 
-/// The subject of a note, within a repository.
+/// The subject of an entry, within a repository.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) enum Link {
     Tag(Tag),
@@ -61,7 +61,7 @@ impl Link {
     }
 }
 
-/// The spelling in the file of notes.
+/// The spelling in the file of known links.
 impl fmt::Display for Link {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

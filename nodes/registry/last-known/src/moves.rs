@@ -1,4 +1,4 @@
-//! Moves of tags that a node has missed. The notes carry a position in the leader's relay, also on the disk.
+//! Moves of tags that a node has missed. The entries carry a position in the leader's relay, also on the disk.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -8,13 +8,13 @@ use roadstead_oci::Name;
 use tokio::time::sleep;
 
 use crate::cluster::{POLL_TIMEOUT, RETRY_PAUSE};
-use crate::keeper::Keeper;
 use crate::link::Link;
+use crate::state::LastKnownState;
 
 /// The epoch of no node: such a poll needs no lease, acknowledges nothing, and no push waits for it.
 const ONLOOKER: u64 = u64::MAX;
 
-impl Keeper {
+impl LastKnownState {
     /// Keeps up with the relay, which remembers only its latest tags. Never ends.
     pub(crate) async fn follow_moves(&self) {
         loop {
@@ -25,7 +25,7 @@ impl Keeper {
         }
     }
 
-    /// Doubts the tags that were relayed before this call.
+    /// Invalidates the tags that were relayed before this call.
     pub(crate) async fn read_moves(&self, mut wait: Duration) -> Result<(), Unavailable> {
         loop {
             let asked = self.follower.position.lock().tags;
@@ -49,7 +49,7 @@ impl Keeper {
         }
     }
 
-    /// Returns whether the notes reflect all up to `reached`.
+    /// Returns whether the entries reflect all up to `reached`.
     fn apply_moves(
         &self,
         asked: Option<(u64, u64, u64)>,
@@ -63,26 +63,26 @@ impl Keeper {
         } = reached;
         let mut position = self.follower.position.lock();
         let same_leader = position.tags.filter(|it| (it.0, it.1) == (term, leader));
-        // Another read has ended meanwhile, or notes were restored.
+        // Another read has ended meanwhile, or entries were restored.
         if position.tags != asked {
             return !position.was_down && same_leader.is_some_and(|it| it.2 >= number);
         }
         let was_down = std::mem::take(&mut position.was_down);
         if was_down {
-            self.book.revise();
+            self.table.revise();
         }
         // A service that has lost its state counts from the beginning again.
         if same_leader.is_none_or(|it| it.2 > number) {
             // What the former leader relayed last is lost. This one is asked for all that it has.
             if was_down {
-                self.doubt_all_tags();
+                self.invalidate_all_tags();
             }
             position.tags = Some((term, leader, 0));
-            self.book.revise();
+            self.table.revise();
             return false;
         }
         if answer.missed {
-            self.doubt_all_tags();
+            self.invalidate_all_tags();
         }
         let mut moved = HashMap::<Name, HashSet<&str>>::new();
         for it in &answer.changed {
@@ -91,7 +91,7 @@ impl Keeper {
             }
         }
         for (name, tags) in &moved {
-            self.book.doubt(
+            self.table.invalidate(
                 name,
                 true,
                 |link, _| matches!(link, Link::Tag(tag) if tags.contains(tag.as_str())),
@@ -101,10 +101,10 @@ impl Keeper {
         true
     }
 
-    fn doubt_all_tags(&self) {
-        for name in self.book.names() {
-            self.book
-                .doubt(&name, true, |link, _| matches!(link, Link::Tag(_)));
+    fn invalidate_all_tags(&self) {
+        for name in self.table.names() {
+            self.table
+                .invalidate(&name, true, |link, _| matches!(link, Link::Tag(_)));
         }
     }
 }

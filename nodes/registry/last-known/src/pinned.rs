@@ -1,4 +1,4 @@
-//! Pinned repositories: all their links are noted, and all their manifests and layers are on the disk.
+//! Pinned repositories: all their links are recorded, and all their manifests and layers are on the disk.
 
 mod survey;
 
@@ -15,7 +15,7 @@ use roadstead_storage_driver::StoreError;
 use roadstead_util::FailureStreak;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::keeper::Keeper;
+use crate::state::LastKnownState;
 use survey::Survey;
 
 /// The interval of surveys of all pinned repositories: before their links are due one by one.
@@ -36,7 +36,7 @@ const PUSH_SIGNAL: &str = "_roadstead-pinned";
 
 type Surveys = HashMap<Name, Survey>;
 
-impl Keeper {
+impl LastKnownState {
     /// Tells the other nodes of pushes to pinned repositories. Never ends.
     pub(crate) async fn announce_pushes(&self) {
         loop {
@@ -109,7 +109,7 @@ impl Keeper {
             }
             surveyed = surveyed.and(result);
         }
-        self.metrics.set_notes(self.book.count());
+        self.metrics.set_notes(self.table.count());
         let mut wanted = HashMap::<Digest, u64>::new();
         for survey in surveys.values() {
             wanted.extend(survey.blobs.clone());
@@ -133,7 +133,7 @@ impl Keeper {
         let mut names = self.pinned.changed.take();
         names.extend(surveys.keys().cloned());
         names.extend(
-            self.book
+            self.table
                 .names()
                 .into_iter()
                 .filter(|it| self.pinned.contains(it)),

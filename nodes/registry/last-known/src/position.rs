@@ -1,10 +1,10 @@
-//! How far the notes of a node reflect the deletions, collections and moved tags of its cluster.
+//! How far the entries of a node reflect the deletions, collections and moved tags of its cluster.
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-/// The state of the metadata service that the notes reflect.
+/// The state of the metadata service that the entries reflect.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ClusterPosition {
     /// The version of the announced deletions.
@@ -26,7 +26,7 @@ pub(crate) struct ClusterPosition {
 
 #[derive(Debug, Default)]
 pub(crate) struct ClusterFollower {
-    /// Locked before the notes.
+    /// Locked before the entries.
     pub(crate) position: Mutex<ClusterPosition>,
     /// Locked during a catch-up, which all waiting pulls share. Contains the beginning and outcome of the last one.
     pub(crate) caught_up: tokio::sync::Mutex<Option<(Instant, bool)>>,

@@ -1,4 +1,4 @@
-//! Keeps the notes of recently used images confirmed while the store works, and removes the others.
+//! Keeps the entries of recently used images confirmed while the store works, and removes the others.
 
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
@@ -13,9 +13,9 @@ use roadstead_storage_driver::StoreError;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::graph;
-use crate::keeper::{Keeper, WINDOW};
 use crate::link::Link;
-use crate::notebook::{Finding, Note};
+use crate::state::{LastKnownState, WINDOW};
+use crate::table::{Finding, KnownLink};
 
 const PASS_INTERVAL: Duration = Duration::from_mins(1);
 
@@ -29,7 +29,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// Requests to the store at a time.
 const AT_ONCE: usize = 16;
 
-impl Keeper {
+impl LastKnownState {
     /// Never ends.
     pub(crate) async fn keep_confirmed(&self) {
         let mut next_pass = Instant::now();
@@ -45,28 +45,31 @@ impl Keeper {
                     next_pass = Instant::now() + PASS_INTERVAL;
                     self.pass().await;
                 }
-                names = self.book.unsure.next() => {
+                names = self.table.unsure.next() => {
                     let names: Vec<Name> = names.into_iter().collect();
-                    let unsure = self.select(&names, |_, note| note.needs_lookup && note.confirmed == 0);
+                    let unsure = self.select(&names, |_, entry| entry.needs_lookup && entry.confirmed == 0);
                     self.look_up_all(unsure).await;
                     sleep(PAUSE).await;
                 }
             }
-            self.metrics.set_notes(self.book.count());
+            self.metrics.set_notes(self.table.count());
         }
     }
 
     async fn pass(&self) {
         let is_all_due = self.is_all_due.swap(false, Ordering::SeqCst);
-        let (names, now) = (self.book.names(), self.now());
+        let (names, now) = (self.table.names(), self.now());
         self.read_references(&names).await;
         let kept = self.kept_images(&names, now);
-        let due = self.select(&names, |_, note| note.needs_lookup);
+        let due = self.select(&names, |_, entry| entry.needs_lookup);
         let is_due = |name: &Name, link: &Link| {
-            let note = self.book.get(name, link).filter(|note| !note.needs_lookup);
+            let entry = self
+                .table
+                .get(name, link)
+                .filter(|entry| !entry.needs_lookup);
             // A survey of its repository costs less.
             let is_hurried = is_all_due && !self.pinned.contains(name);
-            note.is_some_and(|note| is_hurried || now.saturating_sub(note.confirmed) >= DUE)
+            entry.is_some_and(|entry| is_hurried || now.saturating_sub(entry.confirmed) >= DUE)
         };
         let images = kept.iter().flat_map(|(name, links)| {
             let due = links.iter().filter(|link| is_due(name, link));
@@ -79,11 +82,17 @@ impl Keeper {
         }
     }
 
-    fn select(&self, names: &[Name], is_meant: impl Fn(&Link, &Note) -> bool) -> Vec<(Name, Link)> {
+    fn select(
+        &self,
+        names: &[Name],
+        is_selected: impl Fn(&Link, &KnownLink) -> bool,
+    ) -> Vec<(Name, Link)> {
         let of_repository = |name: &Name| -> Vec<(Name, Link)> {
-            self.book.read(name, |notes| {
-                let meant = notes.iter().filter(|(link, note)| is_meant(link, note));
-                meant
+            self.table.read(name, |entries| {
+                let selected = entries
+                    .iter()
+                    .filter(|(link, entry)| is_selected(link, entry));
+                selected
                     .map(|(link, _)| (name.clone(), link.clone()))
                     .collect()
             })
@@ -93,8 +102,9 @@ impl Keeper {
 
     /// Reads the references of new manifests, where that needs no request.
     async fn read_references(&self, names: &[Name]) {
-        let is_unread =
-            |link: &Link, note: &Note| matches!(link, Link::Manifest(_)) && note.children.is_none();
+        let is_unread = |link: &Link, entry: &KnownLink| {
+            matches!(link, Link::Manifest(_)) && entry.children.is_none()
+        };
         for (name, link) in self.select(names, is_unread) {
             let Some(digest) = link.digest() else {
                 continue;
@@ -104,28 +114,30 @@ impl Keeper {
             };
             let children = Link::children_of(&bytes).into_iter();
             let children: Arc<[Link]> = children.map(|(child, _)| child).collect();
-            self.book.edit(&name, |notes| {
-                if let Some(note) = notes.get_mut(&link) {
-                    note.children = Some(children);
+            self.table.edit(&name, |entries| {
+                if let Some(entry) = entries.get_mut(&link) {
+                    entry.children = Some(children);
                 }
             });
             tokio::task::coop::consume_budget().await;
         }
     }
 
-    /// The links from which all notes are reached that stay confirmed.
+    /// The links from which all entries are reached that stay confirmed.
     fn kept_images(&self, names: &[Name], now: u64) -> HashMap<Name, Vec<Link>> {
         let since = now.saturating_sub(self.limits.unused).max(1);
         let (mut kept, mut used) = (HashMap::<Name, Vec<Link>>::new(), Vec::new());
         for name in names {
             if self.pinned.contains(name) {
-                let roots = self.book.read(name, |notes| graph::roots(notes, 0));
+                let roots = self.table.read(name, |entries| graph::roots(entries, 0));
                 kept.insert(
                     name.clone(),
                     roots.into_iter().map(|(_, link)| link).collect(),
                 );
             } else {
-                let roots = self.book.read(name, |notes| graph::roots(notes, since));
+                let roots = self
+                    .table
+                    .read(name, |entries| graph::roots(entries, since));
                 used.extend(roots.into_iter().map(|(at, link)| (at, name, link)));
             }
         }
@@ -133,12 +145,14 @@ impl Keeper {
             |(_, _, link)| !matches!(link, Link::Blob(digest) if !self.disk.contains(digest)),
         );
         used.sort_unstable_by_key(|(at, _, _)| Reverse(*at));
-        // A fifth stays free: an image that cannot be noted could never displace an older one.
-        let mut room = self.limits.notes / 5 * 4;
+        // A fifth stays free: an image that cannot be recorded could never displace an older one.
+        let mut room = self.limits.entries / 5 * 4;
         let mut counted = HashMap::<&Name, HashSet<Link>>::new();
         for (_, name, link) in used.into_iter().take(self.limits.images) {
             let top = vec![link.clone()];
-            let image = self.book.read(name, |notes| graph::reachable(notes, top));
+            let image = self
+                .table
+                .read(name, |entries| graph::reachable(entries, top));
             let counted = counted.entry(name).or_default();
             let Some(left) = room.checked_sub(image.difference(counted).count()) else {
                 continue;
@@ -150,17 +164,17 @@ impl Keeper {
         kept
     }
 
-    /// Passes the confirmations on, and removes the notes that will never be served.
+    /// Passes the confirmations on, and removes the entries that will never be served.
     fn tidy(&self, name: &Name, kept: Vec<Link>, now: u64) {
         // They are served for as long as the outage lasts.
         let is_failing = self.health.is_failing();
-        self.book.edit(name, |notes| {
-            graph::inherit(notes);
-            let reached = graph::reachable(notes, kept);
-            notes.retain(|link, note| {
+        self.table.edit(name, |entries| {
+            graph::inherit(entries);
+            let reached = graph::reachable(entries, kept);
+            entries.retain(|link, entry| {
                 is_failing
-                    || note.needs_lookup
-                    || now.saturating_sub(note.confirmed) <= WINDOW
+                    || entry.needs_lookup
+                    || now.saturating_sub(entry.confirmed) <= WINDOW
                     || reached.contains(link)
             });
         });
@@ -180,7 +194,7 @@ impl Keeper {
     async fn look_up(&self, name: &Name, link: &Link) -> Result<(), RegistryError> {
         let (stamp, backend) = (self.stamp(), self.backend());
         if self.is_condemned(name, link) {
-            self.book.deny(stamp, name, link);
+            self.table.deny(stamp, name, link);
             return Ok(());
         }
         let path = link.path(name).map_err(StoreError::from)?;
@@ -196,7 +210,7 @@ impl Keeper {
             ),
         };
         if !exists {
-            self.book.deny(stamp, name, link);
+            self.table.deny(stamp, name, link);
             return Ok(());
         }
         let found = Finding {

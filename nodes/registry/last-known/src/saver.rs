@@ -1,4 +1,4 @@
-//! The state of the saved notes.
+//! The state of the saved links.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -18,7 +18,7 @@ pub struct StartListing {
 
 type Restore = dyn Fn(&[String]) + Send + Sync;
 
-/// The listings that are saved with the notes.
+/// The listings that are saved with the entries.
 #[derive(Debug)]
 pub struct StartListings {
     /// The files of access tokens.
@@ -30,7 +30,7 @@ pub struct StartListings {
 }
 
 #[derive(Debug)]
-pub(crate) struct NotesSaver {
+pub(crate) struct TableSaver {
     pub(crate) listings: StartListings,
     /// Locked during a save. Contains the revision of the file; `None` until the earlier file was considered.
     pub(crate) saved: Arc<Mutex<Option<u64>>>,
@@ -41,7 +41,7 @@ pub(crate) struct NotesSaver {
     pub(crate) stops_in_outage: AtomicBool,
 }
 
-impl NotesSaver {
+impl TableSaver {
     pub(crate) fn new(listings: StartListings) -> Self {
         Self {
             listings,

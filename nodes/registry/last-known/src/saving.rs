@@ -1,4 +1,4 @@
-//! Keeps the notes beside the disk cache, for a start during an outage.
+//! Keeps the known links beside the disk cache, for a start during an outage.
 
 use std::cmp::Reverse;
 use std::fs::{self, File};
@@ -14,9 +14,9 @@ use roadstead_oci::{Algorithm, Digest, Name, Tag};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::file::{self, NotesHeader, NotesWriter};
-use crate::keeper::{Keeper, WINDOW};
+use crate::file::{self, TableEncoder, TableHeader};
 use crate::link::Link;
+use crate::state::{LastKnownState, WINDOW};
 
 const FILE: &str = "last-known";
 const UNFINISHED: &str = "last-known.part";
@@ -41,11 +41,11 @@ const OPEN_INTERVAL: Duration = Duration::from_millis(200);
 /// may have worked in between, and other nodes may have moved tags.
 const SAME_OUTAGE: u64 = 30 * 60;
 
-impl Keeper {
-    /// Reads the notes of the previous process, once the disk cache has its directory. Returns whether it has.
+impl LastKnownState {
+    /// Reads the entries of the previous process, once the disk cache has its directory. Returns whether it has.
     pub(crate) async fn restore(&self) -> bool {
         let mut saved = self.saver.saved.lock().await;
-        let Some(directory) = self.disk.notes_directory().filter(|_| saved.is_none()) else {
+        let Some(directory) = self.disk.last_known_directory().filter(|_| saved.is_none()) else {
             return saved.is_some();
         };
         let reading =
@@ -54,7 +54,7 @@ impl Keeper {
             return false;
         };
         *saved = Some(0);
-        self.book.revise();
+        self.table.revise();
         // This process may have deleted since its start.
         let is_late = self.saver.is_serving.load(Ordering::SeqCst)
             && self.health.since_last_success().is_some();
@@ -70,14 +70,14 @@ impl Keeper {
         let mut position = self.follower.position.lock();
         *position = header.position;
         position.was_down |= self.is_node() && !header.was_failing;
-        for (name, mut notes) in repositories {
+        for (name, mut entries) in repositories {
             // Another registry may have served the storage in between.
             if !self.is_node() && !self.pinned.contains(&name) {
-                for note in notes.values_mut() {
-                    note.needs_lookup = true;
+                for entry in entries.values_mut() {
+                    entry.needs_lookup = true;
                 }
             }
-            self.book.restore(name, notes);
+            self.table.restore(name, entries);
         }
         drop(position);
         self.recheck_all();
@@ -87,9 +87,9 @@ impl Keeper {
         true
     }
 
-    /// Whether the store can have worked for only a short time since the notes were saved, as far as it matters: a single
+    /// Whether the store can have worked for only a short time since the entries were saved, as far as it matters: a single
     /// registry is the only server that changes its storage.
-    fn continues(&self, header: &NotesHeader) -> bool {
+    fn continues(&self, header: &TableHeader) -> bool {
         let longest = match (header.was_failing, self.is_node()) {
             (false, _) => WINDOW,
             (true, true) => SAME_OUTAGE,
@@ -98,7 +98,7 @@ impl Keeper {
         self.now().saturating_sub(header.saved) <= longest
     }
 
-    fn report_start(&self, header: &NotesHeader, is_continued: bool) {
+    fn report_start(&self, header: &TableHeader, is_continued: bool) {
         if !is_continued || self.now().saturating_sub(header.worked) >= self.stale {
             tracing::warn!(
                 "the last-known content in the disk cache is too old to be served during this storage outage: pulls get 503"
@@ -115,7 +115,7 @@ impl Keeper {
             (self.saver.listings.mirror_logins.restore)(names);
         }
         tracing::info!(
-            notes = self.book.count(),
+            notes = self.table.count(),
             "serving the last-known content of the disk cache until the storage answers"
         );
     }
@@ -126,7 +126,7 @@ impl Keeper {
         while !self.restore().await {
             sleep(OPEN_INTERVAL).await;
         }
-        let (mut revisions, started) = (self.book.revision.subscribe(), Instant::now());
+        let (mut revisions, started) = (self.table.revision.subscribe(), Instant::now());
         loop {
             let (began, was_failing) = (Instant::now(), self.health.is_failing());
             // The first save may precede the listing of the tokens. A registry without users never lists them.
@@ -141,7 +141,7 @@ impl Keeper {
                 () = self.until_token_names(), if lacks_tokens => {}
                 () = sleep(SAVE_INTERVAL) => {}
             }
-            self.book.revise();
+            self.table.revise();
         }
     }
 
@@ -155,19 +155,19 @@ impl Keeper {
         }
     }
 
-    /// Afterwards the disk has all changes from before the call, or no notes, unless it fails.
+    /// Afterwards the disk has all changes from before the call, or no entries, unless it fails.
     pub(crate) async fn save(&self) {
-        let wanted = *self.book.revision.borrow();
+        let wanted = *self.table.revision.borrow();
         let saving = async {
             let mut saved = Arc::clone(&self.saver.saved).lock_owned().await;
             let is_due = saved.is_some_and(|saved| saved < wanted);
-            let Some(directory) = self.disk.notes_directory().filter(|_| is_due) else {
+            let Some(directory) = self.disk.last_known_directory().filter(|_| is_due) else {
                 return Ok(());
             };
-            let revision = *self.book.revision.borrow();
-            let notes = self.encode();
+            let revision = *self.table.revision.borrow();
+            let encoded = self.encode();
             let writing = spawn_blocking(move || {
-                let written = write(&directory, notes.finish().as_bytes());
+                let written = write(&directory, encoded.finish().as_bytes());
                 if written.is_ok() || remove(&directory).is_ok() {
                     *saved = Some(revision);
                 }
@@ -185,7 +185,7 @@ impl Keeper {
     /// An idle node may not have noticed an outage, and its next start needs to know whether it stopped in one.
     pub(crate) async fn ask_store_at_stop(&self) {
         let is_open = self.is_node() && self.disk.is_enabled() && !self.health.is_failing();
-        if let Some(name) = self.book.names().pop().filter(|_| is_open)
+        if let Some(name) = self.table.names().pop().filter(|_| is_open)
             && let Ok(path) = Link::Public.path(&name)
         {
             let answer = timeout(LAST_ANSWER_WITHIN, self.backend().exists(&path)).await;
@@ -196,19 +196,19 @@ impl Keeper {
         }
     }
 
-    /// Like [`Self::save`] for tags that have been written, but it only appends a line for each that has a note.
+    /// Like [`Self::save`] for tags that have been written, but it only appends a line for each that has an entry.
     pub(crate) async fn save_moves(&self, name: &Name, tags: &[Tag]) {
-        let is_noted = |tag: &&Tag| self.book.get(name, &Link::Tag((*tag).clone())).is_some();
-        let noted = tags.iter().filter(is_noted);
-        let lines: String = noted.map(|tag| file::moved_line(name, tag)).collect();
+        let is_known = |tag: &&Tag| self.table.get(name, &Link::Tag((*tag).clone())).is_some();
+        let known = tags.iter().filter(is_known);
+        let lines: String = known.map(|tag| file::moved_line(name, tag)).collect();
         if lines.is_empty() {
             return;
         }
-        let (wanted, limit) = (*self.book.revision.borrow(), self.file_limit());
+        let (wanted, limit) = (*self.table.revision.borrow(), self.file_limit());
         let appending = async {
             let saved = Arc::clone(&self.saver.saved).lock_owned().await;
             let is_due = saved.is_some_and(|saved| saved < wanted);
-            let Some(directory) = self.disk.notes_directory().filter(|_| is_due) else {
+            let Some(directory) = self.disk.last_known_directory().filter(|_| is_due) else {
                 return Ok(());
             };
             let writing = spawn_blocking(move || -> io::Result<()> {
@@ -230,13 +230,13 @@ impl Keeper {
 
     /// The old file stays until the new one is complete.
     fn file_limit(&self) -> u64 {
-        self.disk.notes_limit() / 2
+        self.disk.last_known_limit() / 2
     }
 
-    fn encode(&self) -> NotesWriter {
-        // Before the notes, which then reflect at least this.
+    fn encode(&self) -> TableEncoder {
+        // Before the entries, which then reflect at least this.
         let position = *self.follower.position.lock();
-        let header = NotesHeader {
+        let header = TableHeader {
             storage: self.storage_id(),
             saved: self.now(),
             worked: self.last_worked(),
@@ -248,15 +248,16 @@ impl Keeper {
             mirror_logins: (self.saver.listings.mirror_logins.names)(),
         };
         let limit = usize::try_from(self.file_limit()).unwrap_or(usize::MAX);
-        let (mut writer, mut names) = (NotesWriter::new(header, limit), self.book.names());
+        let (mut writer, mut names) = (TableEncoder::new(header, limit), self.table.names());
         names.sort_by_cached_key(|name| {
             let used = self
-                .book
-                .read(name, |notes| notes.values().map(|it| it.used).max());
+                .table
+                .read(name, |entries| entries.values().map(|it| it.used).max());
             Reverse((self.pinned.contains(name), used))
         });
         for name in &names {
-            self.book.read(name, |notes| writer.add(name, notes.iter()));
+            self.table
+                .read(name, |entries| writer.add(name, entries.iter()));
         }
         if !writer.is_complete && !self.saver.is_cut.swap(true, Ordering::Relaxed) {
             tracing::warn!(
@@ -309,10 +310,10 @@ fn remove(directory: &Path) -> io::Result<()> {
     File::open(directory)?.sync_all()
 }
 
-/// Removes the saved notes. For a process that deletes, or lets others delete, without keeping them. Blocks.
-pub fn discard_notes(config: &Config) {
+/// Removes the saved links. For a process that deletes, or lets others delete, without keeping them. Blocks.
+pub fn discard_saved_links(config: &Config) {
     if let Some(settings) = &config.storage.disk_cache
-        && let Err(error) = remove(&roadstead_disk_cache::notes_directory(settings))
+        && let Err(error) = remove(&roadstead_disk_cache::last_known_directory(settings))
         && error.kind() != io::ErrorKind::NotFound
     {
         tracing::warn!(%error, "could not remove the last-known content in storage.cache.disk.dir: a start during a storage outage may serve content that is deleted now");

@@ -118,9 +118,9 @@ impl fmt::Debug for SharedCache {
     }
 }
 
-/// The path of [`DiskCache::notes_directory`], for a process without the cache.
-pub fn notes_directory(settings: &DiskCacheSettings) -> PathBuf {
-    Directory::below(&settings.dir).notes()
+/// The path of [`DiskCache::last_known_directory`], for a process without the cache.
+pub fn last_known_directory(settings: &DiskCacheSettings) -> PathBuf {
+    Directory::below(&settings.dir).last_known()
 }
 
 impl DiskCache {
@@ -318,13 +318,16 @@ impl DiskCache {
 
     /// A private directory for other files of this process, while it has the cache's lock and the disk answers. Ask before
     /// each use: the directory may come late, and may be emptied.
-    pub fn notes_directory(&self) -> Option<PathBuf> {
+    pub fn last_known_directory(&self) -> Option<PathBuf> {
         let cache = self.0.as_ref()?;
-        (cache.volume.is_open() && !cache.disk.is_hanging()).then(|| cache.volume.directory.notes())
+        (cache.volume.is_open() && !cache.disk.is_hanging())
+            .then(|| cache.volume.directory.last_known())
     }
 
     /// The share of `maxsize` for all files in that directory: a fiftieth, from 64 KiB to 128 MiB.
-    pub fn notes_limit(&self) -> u64 {
-        self.0.as_ref().map_or(0, |cache| cache.volume.limits.notes)
+    pub fn last_known_limit(&self) -> u64 {
+        self.0
+            .as_ref()
+            .map_or(0, |cache| cache.volume.limits.last_known)
     }
 }

@@ -25,7 +25,7 @@ const ROOT: &str = "roadstead-cache";
 const TAG: &str = "CACHEDIR.TAG";
 const BLOBS: &str = "blobs";
 const PINNED: &str = "pinned";
-const NOTES: &str = "notes";
+const LAST_KNOWN: &str = "notes";
 const PART: &str = ".part";
 
 /// The first line tells backup programs to skip the directory.
@@ -80,8 +80,8 @@ impl Directory {
         &self.0
     }
 
-    pub(crate) fn notes(&self) -> PathBuf {
-        self.0.join(NOTES)
+    pub(crate) fn last_known(&self) -> PathBuf {
+        self.0.join(LAST_KNOWN)
     }
 
     pub(crate) fn blob(&self, digest: &Digest) -> PathBuf {
@@ -107,7 +107,7 @@ impl Directory {
             fs::set_permissions(&self.0, Permissions::from_mode(0o700))?;
         }
         create_private(&self.0.join(BLOBS))?;
-        create_private(&self.notes())?;
+        create_private(&self.last_known())?;
         Ok(DirectoryLock(tag))
     }
 
@@ -117,7 +117,10 @@ impl Directory {
         }
         for entry in fs::read_dir(&self.0)? {
             let name = entry?.file_name();
-            if ![TAG, BLOBS, PINNED, NOTES].iter().any(|own| name == *own) {
+            if ![TAG, BLOBS, PINNED, LAST_KNOWN]
+                .iter()
+                .any(|own| name == *own)
+            {
                 return Err(io::Error::other(format!(
                     "the directory is no cache: it contains {}; set another storage.cache.disk.dir",
                     name.display()
@@ -135,7 +138,7 @@ impl Directory {
             |name| examine(&self.0.join(name)).map(|it| it.is_some_and(|it| it.is_dir()));
         if examine(&self.0.join(TAG))?.is_some_and(is_locked)
             && is_directory(BLOBS)?
-            && is_directory(NOTES)?
+            && is_directory(LAST_KNOWN)?
         {
             return Ok(());
         }

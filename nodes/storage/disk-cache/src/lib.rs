@@ -16,7 +16,7 @@ mod upkeep;
 mod upload;
 mod volume;
 
-pub use cache::{DiskCache, Origin, notes_directory};
+pub use cache::{DiskCache, Origin, last_known_directory};
 pub use fill::FillError;
 pub use upload::UploadCopy;
 

@@ -27,8 +27,8 @@ pub(crate) struct Limits {
     /// For finished and unfinished blobs.
     pub(crate) bytes: u64,
     pub(crate) files: u64,
-    /// For the directory of notes.
-    pub(crate) notes: u64,
+    /// For the directory of last-known links.
+    pub(crate) last_known: u64,
     /// A larger blob would displace too many others.
     pub(crate) largest: u64,
 }
@@ -36,11 +36,11 @@ pub(crate) struct Limits {
 impl Limits {
     pub(crate) fn of(max_size: u64) -> Self {
         let files = (max_size / BYTES_FOR_A_FILE).min(MOST_FILES);
-        let notes = (max_size / 50).clamp(64 << 10, 128 << 20);
+        let last_known = (max_size / 50).clamp(64 << 10, 128 << 20);
         Self {
-            bytes: max_size.saturating_sub(FIXED + files * NAME + notes),
+            bytes: max_size.saturating_sub(FIXED + files * NAME + last_known),
             files,
-            notes,
+            last_known,
             largest: max_size / 10,
         }
     }

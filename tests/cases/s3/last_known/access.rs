@@ -95,8 +95,8 @@ fn tokens_hold_in_an_outage_that_follows_a_crash_right_after_the_start() {
     let login = login_by_token(&site.registry.config(), "kept");
     // Sooner than the periodic save.
     wait_until("the notes name the tokens", SOON * 2 / 3, || {
-        let notes = std::fs::read_to_string(site.notes());
-        notes.is_ok_and(|notes| notes.contains("\"token_files\":["))
+        let links_file = std::fs::read_to_string(site.links_file());
+        links_file.is_ok_and(|links_file| links_file.contains("\"token_files\":["))
     });
     site.registry.kill();
     site.proxy.set(ProxyFault::Down);
@@ -129,16 +129,16 @@ mirrors: {{hub: {{remoteurl: '{}', username: mirror, password: upstream-secret, 
     );
     site.wait_until_cached(&open);
     for blob in open.blobs() {
-        wait_until_saved(&site.notes(), &format!("blob {}", blob.digest));
+        wait_until_saved(&site.links_file(), &format!("blob {}", blob.digest));
     }
-    wait_until_saved(&site.notes(), &private.root().digest.to_string());
+    wait_until_saved(&site.links_file(), &private.root().digest.to_string());
     wait_until("all notes are confirmed", SOON, || {
-        !std::fs::read_to_string(site.notes())
+        !std::fs::read_to_string(site.links_file())
             .expect("a file")
             .contains("\n0 ")
     });
 
-    // The upstream is newer than the notes.
+    // The upstream is newer than the known links.
     site.fail(ProxyFault::Down);
     hub.push("team/open", "moved", &newer);
     let answer = mirrored(&site).manifest("moved").expect_status(200);

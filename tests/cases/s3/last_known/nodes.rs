@@ -62,7 +62,7 @@ impl TwoNodes {
         self.cluster.node(node).repository(name)
     }
 
-    fn notes(&self) -> PathBuf {
+    fn links_file(&self) -> PathBuf {
         self.home.path().join("roadstead-cache/notes/last-known")
     }
 
@@ -98,7 +98,7 @@ fn skopeo_pulls_a_pinned_image_from_a_node_that_restarted_during_an_outage() {
     site.wait_until_pinned(blobs);
 
     site.fail(ProxyFault::Hanging);
-    wait_until_saved(&site.notes(), "\"was_failing\":true");
+    wait_until_saved(&site.links_file(), "\"was_failing\":true");
     site.cluster.stop(1);
     site.cluster.restart_with(1, &site.keys);
     let (pulled, to) = (site.at(1, "prod/app"), scratch());
@@ -243,8 +243,8 @@ fn a_node_that_was_down_serves_no_tag_that_has_moved() {
         wait_until("the tags are noted and confirmed", SOON, || {
             site.at(1, "app").manifest("kept");
             site.at(1, "app").manifest(tag);
-            let notes = std::fs::read_to_string(site.notes()).unwrap_or_default();
-            notes.contains(&format!("tag {tag}")) && !notes.contains("\n0 ")
+            let links_file = std::fs::read_to_string(site.links_file()).unwrap_or_default();
+            links_file.contains(&format!("tag {tag}")) && !links_file.contains("\n0 ")
         });
         site.cluster.stop(1);
         other.push_manifest(tag, new.root()).expect_status(201);

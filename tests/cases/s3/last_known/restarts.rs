@@ -15,10 +15,10 @@ retention: {rules: [{repositories: [app], tags: [kept], keep: {always: true}}]}"
         site.app().push(tag, content);
     }
     site.wait_until_cached(&kept);
-    wait_until_saved(&site.notes(), "tag expired");
+    wait_until_saved(&site.links_file(), "tag expired");
     let retention = registry::command().args(["retention", "run", "--config"]);
     retention.arg(site.registry.config()).ok();
-    let saved = std::fs::read_to_string(site.notes()).expect("a file");
+    let saved = std::fs::read_to_string(site.links_file()).expect("a file");
     assert!(!saved.contains("tag expired"));
     wait_until("an image is condemned", SOON, || {
         site.debug.post("/debug/collect/start?untagged=true");
@@ -44,15 +44,15 @@ fn official_images_keep_their_short_names_over_a_restart() {
     short(&site).assert_serves("v1", &image);
     site.wait_until_cached(&image);
     for blob in image.blobs() {
-        wait_until_saved(&site.notes(), &format!("blob {}", blob.digest));
+        wait_until_saved(&site.links_file(), &format!("blob {}", blob.digest));
     }
     wait_until(
         "the tag is noted, and all notes are confirmed",
         SOON,
         || {
             short(&site).manifest("v1");
-            let notes = std::fs::read_to_string(site.notes()).expect("a file");
-            notes.contains("tag v1") && !notes.contains("\n0 ")
+            let links_file = std::fs::read_to_string(site.links_file()).expect("a file");
+            links_file.contains("tag v1") && !links_file.contains("\n0 ")
         },
     );
     site.fail(ProxyFault::Down);
@@ -90,7 +90,7 @@ fn a_restart_does_not_begin_the_stale_time_again() {
         Ok(time) if time > 1 << 30 => word.replace(&time.to_string(), &(time - 110).to_string()),
         _ => word.to_owned(),
     };
-    rewrite(&site.notes(), |line| {
+    rewrite(&site.links_file(), |line| {
         line.split_inclusive([' ', ':', ',']).map(earlier).collect()
     });
     for _ in 0..2 {
@@ -112,16 +112,16 @@ fn a_crash_right_after_a_move_does_not_bring_the_former_image_back() {
     }
     site.wait_until_cached(&new);
     site.wait_until_cached(&old);
-    wait_until_saved(&site.notes(), "tag f");
+    wait_until_saved(&site.links_file(), "tag f");
     // The disk as a crash would leave it after each answer.
     let files = tags.map(|tag| {
         app.push_manifest(tag, new.root()).expect_status(201);
-        std::fs::read(site.notes()).expect("a file")
+        std::fs::read(site.links_file()).expect("a file")
     });
     site.proxy.set(ProxyFault::Down);
     for (tag, file) in tags.into_iter().zip(files).skip(3) {
         site.registry.kill();
-        std::fs::write(site.notes(), file).expect("a file");
+        std::fs::write(site.links_file(), file).expect("a file");
         site.registry.restart();
         site.app().manifest("kept").expect_status(200);
         let answer = site.app().manifest(tag);
@@ -131,22 +131,22 @@ fn a_crash_right_after_a_move_does_not_bring_the_former_image_back() {
 }
 
 #[test]
-fn an_evicted_image_leaves_the_notes_before_the_command_ends() {
+fn an_evicted_image_leaves_the_saved_links_before_the_command_ends() {
     let (seaweed, hub) = (Seaweed::start(), MockUpstream::start());
     hub.push("team/app", "withdrawn", &Image::new(1).layers(1).build());
     let yaml = format!("mirrors: {{hub: {{remoteurl: '{}'}}}}", hub.url());
     let site = Site::start(&seaweed, Some(""), &yaml);
-    let is_noted = || {
-        let notes = std::fs::read_to_string(site.notes());
-        notes.is_ok_and(|notes| notes.contains("tag withdrawn"))
+    let is_known = || {
+        let links_file = std::fs::read_to_string(site.links_file());
+        links_file.is_ok_and(|links_file| links_file.contains("tag withdrawn"))
     };
     wait_until("the tag is noted", SOON, || {
         site.registry
             .repository("hub/team/app")
             .manifest("withdrawn");
-        is_noted()
+        is_known()
     });
     let evict = registry::command().args(["mirror", "evict", "hub/team/app:withdrawn", "--config"]);
     evict.arg(site.registry.config()).ok();
-    assert!(!is_noted());
+    assert!(!is_known());
 }

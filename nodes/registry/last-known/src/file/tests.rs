@@ -2,8 +2,8 @@ use super::*;
 
 const GOLDEN: &str = include_str!("../../tests/golden/last-known-1.txt");
 
-fn sample() -> (NotesHeader, Name, Vec<(Link, Note)>) {
-    let header = NotesHeader {
+fn sample() -> (TableHeader, Name, Vec<(Link, KnownLink)>) {
+    let header = TableHeader {
         storage: "sha256:5".to_owned(),
         saved: 1_800_000_100,
         worked: 1_800_000_090,
@@ -18,35 +18,35 @@ fn sample() -> (NotesHeader, Name, Vec<(Link, Note)>) {
         mirror_logins: None,
     };
     let [image, layer] = [b"image", b"layer"].map(|it| Digest::of(Algorithm::Sha256, it));
-    let note = |target| Note {
+    let entry = |target| KnownLink {
         target,
         confirmed: 1_800_000_080,
         used: 1_800_000_000,
-        ..Note::default()
+        ..KnownLink::default()
     };
-    let mut doubted = note(None);
-    doubted.doubt();
-    let notes = vec![
-        (Link::Tag("v1".parse().unwrap()), note(Some(image.clone()))),
-        (Link::Manifest(image), note(None)),
-        (Link::Blob(layer), doubted),
-        (Link::Public, note(None)),
+    let mut invalidated = entry(None);
+    invalidated.invalidate();
+    let entries = vec![
+        (Link::Tag("v1".parse().unwrap()), entry(Some(image.clone()))),
+        (Link::Manifest(image), entry(None)),
+        (Link::Blob(layer), invalidated),
+        (Link::Public, entry(None)),
     ];
-    (header, "prod/app".parse().unwrap(), notes)
+    (header, "prod/app".parse().unwrap(), entries)
 }
 
 fn encode(limit: usize) -> (bool, String) {
-    let (header, name, notes) = sample();
-    let mut writer = NotesWriter::new(header, limit);
-    writer.add(&name, notes.iter().map(|(link, note)| (link, note)));
+    let (header, name, entries) = sample();
+    let mut writer = TableEncoder::new(header, limit);
+    writer.add(&name, entries.iter().map(|(link, entry)| (link, entry)));
     (writer.is_complete, writer.finish())
 }
 
 #[test]
 fn the_file_has_its_frozen_bytes() {
     assert_eq!(encode(usize::MAX), (true, GOLDEN.to_owned()));
-    let (header, name, notes) = sample();
-    let repositories = HashMap::from([(name, notes.into_iter().collect())]);
+    let (header, name, entries) = sample();
+    let repositories = HashMap::from([(name, entries.into_iter().collect())]);
     assert_eq!(decode(GOLDEN), Some((header, repositories)));
 }
 
@@ -55,7 +55,7 @@ fn the_short_names_have_their_frozen_bytes() {
     let frozen = include_str!("../../tests/golden/last-known-1-short-names.txt");
     let (header, _) = decode(frozen).unwrap();
     assert_eq!(header.short_names, Some(vec!["hub/own".to_owned()]));
-    assert_eq!(NotesWriter::new(header, usize::MAX).finish(), frozen);
+    assert_eq!(TableEncoder::new(header, usize::MAX).finish(), frozen);
 }
 
 #[test]
@@ -66,7 +66,7 @@ fn the_logins_of_mirrors_have_their_frozen_bytes() {
         header.mirror_logins.as_deref().unwrap(),
         ["/", "hub/", "former/private"]
     );
-    assert_eq!(NotesWriter::new(header, usize::MAX).finish(), frozen);
+    assert_eq!(TableEncoder::new(header, usize::MAX).finish(), frozen);
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn a_torn_or_changed_file_counts_as_absent() {
 }
 
 #[test]
-fn notes_beyond_the_limit_are_left_out() {
+fn entries_beyond_the_limit_are_left_out() {
     let limit = GOLDEN.len() - 100;
     let (is_complete, text) = encode(limit);
     assert!(!is_complete && text.len() <= limit);
@@ -91,10 +91,10 @@ fn moves_have_their_frozen_bytes() {
     let frozen = include_str!("../../tests/golden/last-known-1-moves.txt");
     let (name, tag): (Name, Tag) = ("prod/app".parse().unwrap(), "v1".parse().unwrap());
     let before = frozen.strip_suffix(&moved_line(&name, &tag)).unwrap();
-    let (header, notes) = decode(before).unwrap();
+    let (header, entries) = decode(before).unwrap();
     assert_eq!(header.position.tags, Some((2, 1, 40)));
-    let mut writer = NotesWriter::new(header, usize::MAX);
-    writer.add(&name, notes[&name].iter());
+    let mut writer = TableEncoder::new(header, usize::MAX);
+    writer.add(&name, entries[&name].iter());
     assert_eq!(writer.finish(), before);
     assert_eq!(
         decode(frozen).unwrap().1[&name][&Link::Tag(tag)].confirmed,

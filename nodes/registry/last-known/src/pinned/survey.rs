@@ -9,9 +9,9 @@ use roadstead_oci::{Algorithm, Digest, Name};
 use roadstead_repository::{TagEntry, read_revisions, read_tags};
 use roadstead_storage_driver::{ScanContent, StoreError, layout};
 
-use crate::keeper::Keeper;
 use crate::link::Link;
-use crate::notebook::{Finding, ReadStamp};
+use crate::state::LastKnownState;
+use crate::table::{Finding, ReadStamp};
 
 /// Manifests that are read at a time.
 const AT_ONCE: usize = 8;
@@ -26,8 +26,8 @@ pub(super) struct Survey {
     pub(super) links: usize,
 }
 
-impl Keeper {
-    /// Lists the links of a repository, and notes them. `others` counts those of the other pinned repositories.
+impl LastKnownState {
+    /// Lists the links of a repository, and records them. `others` counts those of the other pinned repositories.
     pub(super) async fn survey(
         &self,
         name: &Name,
@@ -62,13 +62,13 @@ impl Keeper {
         links.extend(manifests.into_iter().map(|it| (Link::Manifest(it), None)));
         links.extend(survey.blobs.keys().map(|it| (Link::Blob(it.clone()), None)));
         survey.links = links.len();
-        self.book
-            .set_limit(self.limits.notes + others + survey.links);
-        self.note_listed(stamp, name, &links, survey);
+        self.table
+            .set_limit(self.limits.entries + others + survey.links);
+        self.record_listed(stamp, name, &links, survey);
         Ok(())
     }
 
-    fn note_listed(
+    fn record_listed(
         &self,
         stamp: ReadStamp,
         name: &Name,
@@ -84,25 +84,25 @@ impl Keeper {
             };
             self.confirm(stamp, found);
         }
-        // Other programs delete without a word. A link that came during the survey has a later note.
+        // Other programs delete without a word. A link that came during the survey has a later entry.
         let references = survey.manifests.values().flat_map(|(_, children)| children);
         let referenced: HashSet<&Link> = references.map(|(link, _)| link).collect();
         let is_surveyed = |link: &Link| {
             matches!(link, Link::Tag(_) | Link::Manifest(_)) || referenced.contains(link)
         };
-        let unlisted: Vec<Link> = self.book.read(name, |notes| {
-            let unlisted = notes
+        let unlisted: Vec<Link> = self.table.read(name, |entries| {
+            let unlisted = entries
                 .keys()
                 .filter(|it| is_surveyed(it) && !links.contains_key(*it));
             unlisted.cloned().collect()
         });
         for link in unlisted {
             if self
-                .book
+                .table
                 .get(name, &link)
-                .is_some_and(|note| note.confirmed < stamp.at())
+                .is_some_and(|entry| entry.confirmed < stamp.at())
             {
-                self.book.deny(stamp, name, &link);
+                self.table.deny(stamp, name, &link);
             }
         }
     }

@@ -39,7 +39,7 @@ impl MirroredRepository {
             former = Some(found);
         }
         let stored = self.cached_manifest(&Reference::Digest(former??)).await?;
-        // The stored tag does not lead to it, so it must not be noted as the tag's last-known image.
+        // The stored tag does not lead to it, so it must not be recorded as the tag's last-known image.
         let passed_on = PulledManifest {
             is_stored: false,
             ..PulledManifest::cached(&stored)

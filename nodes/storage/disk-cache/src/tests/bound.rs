@@ -71,7 +71,7 @@ async fn run(sizes: Vec<u64>, steps: Vec<Step>) {
                 site.restart(size).await;
             }
         }
-        let taken = taken(&site, &held) + site.cache.notes_limit();
+        let taken = taken(&site, &held) + site.cache.last_known_limit();
         assert!(
             taken <= max_size,
             "{taken} of {max_size} after step {number}"

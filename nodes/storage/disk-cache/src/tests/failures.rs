@@ -68,7 +68,10 @@ async fn a_directory_with_other_content_is_not_used() {
     let site = Site::start_in(dir).await;
     site.pull(&site.blob(1, 1000)).await;
     assert_eq!(fs::read_dir(site.root()).unwrap().count(), 1);
-    assert_eq!((site.metric("up"), site.cache.notes_directory()), (0, None));
+    assert_eq!(
+        (site.metric("up"), site.cache.last_known_directory()),
+        (0, None)
+    );
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
-//! The notes in memory: which links the store has confirmed, and when. Times are seconds since 1970.
+//! The table in memory: which links the store has confirmed, and when. Times are seconds since 1970.
 //!
-//! A link may change between the answer of the store and its note. So a request takes a [`ReadStamp`] before it reads,
+//! A link may change between the answer of the store and its entry. So a request takes a [`ReadStamp`] before it reads,
 //! and its finding proves nothing if the repository has changed since: the link is looked up again.
 
 use std::collections::HashMap;
@@ -18,11 +18,11 @@ use crate::work_set::WorkSet;
 /// Groups of repositories that share a lock, and the count of their changes.
 const SHARDS: usize = 256;
 
-/// The notes of one repository.
-pub(crate) type RepositoryNotes = HashMap<Link, Note>;
+/// The entries of one repository.
+pub(crate) type RepositoryTable = HashMap<Link, KnownLink>;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Note {
+pub(crate) struct KnownLink {
     /// The manifest of a tag.
     pub(crate) target: Option<Digest>,
     /// When the store last had the link. 0 if it may have changed since.
@@ -54,19 +54,19 @@ pub(crate) struct Finding<'a> {
 
 #[derive(Debug, Default)]
 struct Shard {
-    repositories: HashMap<Name, RepositoryNotes>,
+    repositories: HashMap<Name, RepositoryTable>,
     /// The counts of the last change of a tag, and of any other link.
     tag_changed: u64,
     link_changed: u64,
 }
 
 #[derive(Debug)]
-pub(crate) struct Notebook {
+pub(crate) struct LinkTable {
     shards: Box<[RwLock<Shard>]>,
     hasher: RandomState,
     changes: AtomicU64,
     count: AtomicUsize,
-    /// Further links are not noted.
+    /// Further links are not recorded.
     limit: AtomicUsize,
     /// Counts all changes but those of times.
     pub(crate) revision: watch::Sender<u64>,
@@ -87,18 +87,18 @@ impl Shard {
             && (link.digest().is_some() || stamp.changes > self.tag_changed)
     }
 
-    fn note(&self, name: &Name, link: &Link) -> Option<&Note> {
+    fn get(&self, name: &Name, link: &Link) -> Option<&KnownLink> {
         self.repositories.get(name)?.get(link)
     }
 }
 
-impl Note {
-    pub(crate) fn doubt(&mut self) {
+impl KnownLink {
+    pub(crate) fn invalidate(&mut self) {
         (self.confirmed, self.needs_lookup) = (0, true);
     }
 }
 
-impl Notebook {
+impl LinkTable {
     pub(crate) fn new(limit: usize) -> Self {
         Self {
             shards: (0..SHARDS).map(|_| RwLock::default()).collect(),
@@ -131,24 +131,24 @@ impl Notebook {
         }
     }
 
-    pub(crate) fn get(&self, name: &Name, link: &Link) -> Option<Note> {
-        self.shard(name).read().note(name, link).cloned()
+    pub(crate) fn get(&self, name: &Name, link: &Link) -> Option<KnownLink> {
+        self.shard(name).read().get(name, link).cloned()
     }
 
-    /// Notes a link that was read. Returns whether it is new, or has another target.
+    /// Records a link that was read. Returns whether it is new, or has another target.
     pub(crate) fn confirm(&self, stamp: ReadStamp, found: Finding<'_>) -> bool {
         let shard = self.shard(found.name);
-        let is_noted = |note: &Note| {
-            note.confirmed >= stamp.at.max(1)
-                && note.used >= found.used
-                && !note.needs_lookup
-                && note.target.as_ref() == found.target
+        let is_known = |entry: &KnownLink| {
+            entry.confirmed >= stamp.at.max(1)
+                && entry.used >= found.used
+                && !entry.needs_lookup
+                && entry.target.as_ref() == found.target
         };
-        let is_noted = shard
+        let is_known = shard
             .read()
-            .note(found.name, found.link)
-            .is_some_and(is_noted);
-        if is_noted {
+            .get(found.name, found.link)
+            .is_some_and(is_known);
+        if is_known {
             return false;
         }
         let mut shard = shard.write();
@@ -156,81 +156,83 @@ impl Notebook {
         self.enter(&mut shard, is_proof.then_some(stamp.at), found)
     }
 
-    /// Notes a tag that a push has written, which was itself a change. A concurrent push may have won: a later lookup
+    /// Records a tag that a push has written, which was itself a change. A concurrent push may have won: a later lookup
     /// tells.
     pub(crate) fn confirm_push(&self, stamp: ReadStamp, found: Finding<'_>) {
         let mut shard = self.shard(found.name).write();
         let is_proof = stamp.changes > shard.link_changed;
-        let is_move = shard.note(found.name, found.link).is_some();
+        let is_move = shard.get(found.name, found.link).is_some();
         self.enter(&mut shard, is_proof.then_some(stamp.at), found);
         shard.tag_changed = self.next_change();
-        let notes = shard.repositories.get_mut(found.name);
-        if let Some(note) = notes.and_then(|notes| notes.get_mut(found.link)) {
-            note.needs_lookup |= is_move;
+        let entries = shard.repositories.get_mut(found.name);
+        if let Some(entry) = entries.and_then(|entries| entries.get_mut(found.link)) {
+            entry.needs_lookup |= is_move;
         }
     }
 
     fn enter(&self, shard: &mut Shard, proven: Option<u64>, found: Finding<'_>) -> bool {
-        let is_new = shard.note(found.name, found.link).is_none();
+        let is_new = shard.get(found.name, found.link).is_none();
         if is_new {
             if self.count() >= self.limit.load(Ordering::Relaxed) {
                 return false;
             }
             self.count.fetch_add(1, Ordering::Relaxed);
         }
-        let notes = shard.repositories.entry(found.name.clone()).or_default();
-        let note = notes.entry(found.link.clone()).or_default();
-        let (was_confirmed, differs) = (note.confirmed > 0, note.target.as_ref() != found.target);
-        note.used = note.used.max(found.used);
+        let entries = shard.repositories.entry(found.name.clone()).or_default();
+        let entry = entries.entry(found.link.clone()).or_default();
+        let (was_confirmed, differs) = (entry.confirmed > 0, entry.target.as_ref() != found.target);
+        entry.used = entry.used.max(found.used);
         if differs {
-            note.target = found.target.cloned();
+            entry.target = found.target.cloned();
         }
         // Of two reads of a tag that disagree, the later one may end first.
-        if let Some(at) = proven.filter(|at| !differs || *at >= note.confirmed) {
-            (note.confirmed, note.needs_lookup) = (note.confirmed.max(at), false);
+        if let Some(at) = proven.filter(|at| !differs || *at >= entry.confirmed) {
+            (entry.confirmed, entry.needs_lookup) = (entry.confirmed.max(at), false);
         } else if differs || !was_confirmed {
-            note.doubt();
+            entry.invalidate();
             self.unsure.add(found.name.clone());
         }
-        if differs || was_confirmed != (note.confirmed > 0) {
+        if differs || was_confirmed != (entry.confirmed > 0) {
             self.revise();
         }
         is_new || differs
     }
 
-    /// Removes the note of a link that has been removed.
+    /// Removes the entry of a link that has been removed.
     pub(crate) fn remove(&self, name: &Name, link: &Link) {
-        self.change(name, false, |notes| notes.remove(link).is_some());
+        self.change(name, false, |entries| entries.remove(link).is_some());
     }
 
-    /// Removes the note of a link that a read has not found. If the link may be newer than the read, it is in doubt.
+    /// Removes the entry of a link that a read has not found. If the link may be newer than the read, the entry is invalidated.
     pub(crate) fn deny(&self, stamp: ReadStamp, name: &Name, link: &Link) {
-        if self.shard(name).read().note(name, link).is_none() {
+        if self.shard(name).read().get(name, link).is_none() {
             return;
         }
         let mut shard = self.shard(name).write();
         let is_unchanged = shard.is_unchanged(stamp, link);
-        self.edit_in(&mut shard, name, |notes| {
+        self.edit_in(&mut shard, name, |entries| {
             if is_unchanged {
-                notes.remove(link);
-            } else if let Some(note) = notes.get_mut(link) {
-                note.doubt();
+                entries.remove(link);
+            } else if let Some(entry) = entries.get_mut(link) {
+                entry.invalidate();
                 self.unsure.add(name.clone());
             }
         });
         self.revise();
     }
 
-    /// Doubts the notes that may have changed, which `is_meant` selects. `only_tags`: no other link has changed.
-    pub(crate) fn doubt(
+    /// Invalidates the entries that may have changed, which `is_selected` selects. `only_tags`: no other link has changed.
+    pub(crate) fn invalidate(
         &self,
         name: &Name,
         only_tags: bool,
-        is_meant: impl Fn(&Link, &Note) -> bool,
+        is_selected: impl Fn(&Link, &KnownLink) -> bool,
     ) {
-        self.change(name, only_tags, |notes| {
-            let meant = notes.iter_mut().filter(|(link, note)| is_meant(link, note));
-            let is_any = meant.map(|(_, note)| note.doubt()).count() > 0;
+        self.change(name, only_tags, |entries| {
+            let selected = entries
+                .iter_mut()
+                .filter(|(link, entry)| is_selected(link, entry));
+            let is_any = selected.map(|(_, entry)| entry.invalidate()).count() > 0;
             if is_any {
                 self.unsure.add(name.clone());
             }
@@ -238,12 +240,12 @@ impl Notebook {
         });
     }
 
-    /// `edit` returns whether it has changed a note.
+    /// `edit` returns whether it has changed an entry.
     fn change(
         &self,
         name: &Name,
         only_tags: bool,
-        edit: impl FnOnce(&mut RepositoryNotes) -> bool,
+        edit: impl FnOnce(&mut RepositoryTable) -> bool,
     ) {
         let mut shard = self.shard(name).write();
         if only_tags {
@@ -256,25 +258,25 @@ impl Notebook {
         }
     }
 
-    /// Any link may have changed: `edit` gets each note.
-    pub(crate) fn change_all(&self, edit: impl Fn(&Name, &Link, &mut Note)) {
+    /// Any link may have changed: `edit` gets each entry.
+    pub(crate) fn change_all(&self, edit: impl Fn(&Name, &Link, &mut KnownLink)) {
         for shard in &self.shards {
             let mut shard = shard.write();
             shard.link_changed = self.next_change();
-            for (name, notes) in &mut shard.repositories {
-                for (link, note) in notes {
-                    edit(name, link, note);
+            for (name, entries) in &mut shard.repositories {
+                for (link, entry) in entries {
+                    edit(name, link, entry);
                 }
             }
         }
         self.revise();
     }
 
-    /// Works on the notes of a repository, if it has any. `edit` must not add notes.
+    /// Works on the entries of a repository, if it has any. `edit` must not add entries.
     pub(crate) fn edit<T>(
         &self,
         name: &Name,
-        edit: impl FnOnce(&mut RepositoryNotes) -> T,
+        edit: impl FnOnce(&mut RepositoryTable) -> T,
     ) -> Option<T> {
         self.edit_in(&mut self.shard(name).write(), name, edit)
     }
@@ -283,24 +285,24 @@ impl Notebook {
         &self,
         shard: &mut Shard,
         name: &Name,
-        edit: impl FnOnce(&mut RepositoryNotes) -> T,
+        edit: impl FnOnce(&mut RepositoryTable) -> T,
     ) -> Option<T> {
-        let notes = shard.repositories.get_mut(name)?;
-        let before = notes.len();
-        let result = edit(notes);
-        let removed = before.saturating_sub(notes.len());
+        let entries = shard.repositories.get_mut(name)?;
+        let before = entries.len();
+        let result = edit(entries);
+        let removed = before.saturating_sub(entries.len());
         self.count.fetch_sub(removed, Ordering::Relaxed);
-        if notes.is_empty() {
+        if entries.is_empty() {
             shard.repositories.remove(name);
         }
         Some(result)
     }
 
-    /// The result of `read` for the notes of a repository; the default if it has none.
+    /// The result of `read` for the entries of a repository; the default if it has none.
     pub(crate) fn read<T: Default>(
         &self,
         name: &Name,
-        read: impl FnOnce(&RepositoryNotes) -> T,
+        read: impl FnOnce(&RepositoryTable) -> T,
     ) -> T {
         let shard = self.shard(name).read();
         shard.repositories.get(name).map(read).unwrap_or_default()
@@ -314,11 +316,11 @@ impl Notebook {
         names
     }
 
-    /// Adds the notes of an earlier process, in place of those of the repository.
-    pub(crate) fn restore(&self, name: Name, notes: RepositoryNotes) {
-        self.count.fetch_add(notes.len(), Ordering::Relaxed);
+    /// Adds the entries of an earlier process, in place of those of the repository.
+    pub(crate) fn restore(&self, name: Name, entries: RepositoryTable) {
+        self.count.fetch_add(entries.len(), Ordering::Relaxed);
         let mut shard = self.shard(&name).write();
-        let replaced = shard.repositories.insert(name, notes).unwrap_or_default();
+        let replaced = shard.repositories.insert(name, entries).unwrap_or_default();
         self.count.fetch_sub(replaced.len(), Ordering::Relaxed);
     }
 

@@ -1,6 +1,6 @@
 //! A store that answers for a moment and fails again is still in the same outage. Times are seconds since 1970.
 //!
-//! Otherwise one answer in a long outage would make all notes too old, before any is confirmed again.
+//! Otherwise one answer in a long outage would make all entries too old, before any is confirmed again.
 
 use parking_lot::Mutex;
 
@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 const RECOVERY: u64 = 60;
 
 #[derive(Debug, Default)]
-pub(crate) struct Relapses(Mutex<Option<Outage>>);
+pub(crate) struct Flapping(Mutex<Option<Outage>>);
 
 #[derive(Debug, Clone, Copy)]
 struct Outage {
@@ -20,7 +20,7 @@ struct Outage {
     returned: Option<u64>,
 }
 
-impl Relapses {
+impl Flapping {
     /// The outage that is not over, or else one that begins with the answer at this time.
     fn outage(&self, answered: u64) -> Outage {
         let last = self.0.lock().map(|it| {
@@ -66,16 +66,16 @@ mod tests {
 
     #[test]
     fn an_outage_lasts_until_the_store_has_worked_for_a_minute_in_all() {
-        let relapses = Relapses::default();
-        assert_eq!(relapses.worked_until(1000), 1000);
-        relapses.failed(1000);
-        relapses.returned(2000);
-        relapses.failed(2040);
-        assert_eq!(relapses.worked_until(2040), 1000);
-        relapses.returned(3000);
-        assert_eq!(relapses.worked_until(3020), 1000);
-        assert_eq!(relapses.worked_until(3021), 3021);
-        relapses.failed(3030);
-        assert_eq!(relapses.worked_until(3030), 3030);
+        let flapping = Flapping::default();
+        assert_eq!(flapping.worked_until(1000), 1000);
+        flapping.failed(1000);
+        flapping.returned(2000);
+        flapping.failed(2040);
+        assert_eq!(flapping.worked_until(2040), 1000);
+        flapping.returned(3000);
+        assert_eq!(flapping.worked_until(3020), 1000);
+        assert_eq!(flapping.worked_until(3021), 3021);
+        flapping.failed(3030);
+        assert_eq!(flapping.worked_until(3030), 3030);
     }
 }

@@ -1,4 +1,4 @@
-//! The state that requests and background tasks share, and the rule for serving a note.
+//! The state that requests and background tasks share, and the rule for serving an entry.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -14,14 +14,14 @@ use roadstead_telemetry::metrics::LastKnownMetrics;
 use roadstead_util::{Clock, system_clock, unix_seconds};
 use tokio::sync::Notify;
 
+use crate::flapping::Flapping;
 use crate::link::Link;
-use crate::notebook::{Finding, Note, Notebook, ReadStamp};
 use crate::pins::PinnedRepositories;
 use crate::position::ClusterFollower;
-use crate::relapses::Relapses;
-use crate::saver::{NotesSaver, StartListings};
+use crate::saver::{StartListings, TableSaver};
+use crate::table::{Finding, KnownLink, LinkTable, ReadStamp};
 
-/// A note is served only if the store confirmed it this shortly before its last answer, in seconds: an older tag could
+/// An entry is served only if the store confirmed it this shortly before its last answer, in seconds: an older tag could
 /// roll a deployment back.
 pub(crate) const WINDOW: u64 = 5 * 60;
 
@@ -33,54 +33,54 @@ const MANIFEST_BYTES: usize = 4 << 20;
 
 /// Bounds of memory and of requests to the store.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct NoteLimits {
-    /// Notes, apart from those of pinned repositories. One takes about 300 bytes.
-    pub(crate) notes: usize,
+pub(crate) struct TableLimits {
+    /// Entries, apart from those of pinned repositories. One takes about 300 bytes.
+    pub(crate) entries: usize,
     /// The most recently used images that are rechecked. One costs 15 requests an hour.
     pub(crate) images: usize,
     /// Seconds after its last use for which an image is rechecked.
     pub(crate) unused: u64,
 }
 
-impl NoteLimits {
-    /// Without any setting, an idle server sends no requests for its notes.
+impl TableLimits {
+    /// Without any setting, an idle server sends no requests for its entries.
     const IN_MEMORY: Self = Self {
-        notes: 20_000,
+        entries: 20_000,
         images: 100,
         unused: 3600,
     };
 
     const ON_DISK: Self = Self {
-        notes: 100_000,
+        entries: 100_000,
         images: 3000,
         unused: 30 * 24 * 3600,
     };
 }
 
 #[derive(Debug)]
-pub(crate) struct Keeper {
+pub(crate) struct LastKnownState {
     pub(crate) content: Arc<Content>,
     pub(crate) disk: DiskCache,
     pub(crate) health: StoreHealth,
     pub(crate) metrics: LastKnownMetrics,
-    pub(crate) limits: NoteLimits,
+    pub(crate) limits: TableLimits,
     /// In seconds.
     pub(crate) stale: u64,
-    pub(crate) book: Notebook,
+    pub(crate) table: LinkTable,
     pub(crate) pinned: PinnedRepositories,
     pub(crate) follower: ClusterFollower,
-    pub(crate) saver: NotesSaver,
+    pub(crate) saver: TableSaver,
     /// The store's last answer before this process, or else its start.
     worked_before: AtomicU64,
     /// Begins a pass of rechecks.
     pub(crate) recheck: Notify,
     /// The next pass rechecks images of any age.
     pub(crate) is_all_due: AtomicBool,
-    relapses: Relapses,
+    flapping: Flapping,
     clock: Clock,
 }
 
-impl Keeper {
+impl LastKnownState {
     pub(crate) fn new(
         content: &Arc<Content>,
         metrics: LastKnownMetrics,
@@ -88,7 +88,7 @@ impl Keeper {
     ) -> Self {
         let (backend, clock) = (&content.backend, system_clock());
         let settings = backend.config.storage.disk_cache.as_ref();
-        let limits = settings.map_or(NoteLimits::IN_MEMORY, |_| NoteLimits::ON_DISK);
+        let limits = settings.map_or(TableLimits::IN_MEMORY, |_| TableLimits::ON_DISK);
         let patterns = settings.map(|it| it.pinned.as_slice()).unwrap_or_default();
         Self {
             content: Arc::clone(content),
@@ -97,14 +97,14 @@ impl Keeper {
             metrics,
             limits,
             stale: settings.map_or(STALE, |it| it.stale).as_secs(),
-            book: Notebook::new(limits.notes),
+            table: LinkTable::new(limits.entries),
             pinned: PinnedRepositories::new(patterns),
             follower: ClusterFollower::default(),
-            saver: NotesSaver::new(listings),
+            saver: TableSaver::new(listings),
             worked_before: AtomicU64::new(unix_seconds(clock())),
             recheck: Notify::new(),
             is_all_due: AtomicBool::new(false),
-            relapses: Relapses::default(),
+            flapping: Flapping::default(),
             clock,
         }
     }
@@ -123,21 +123,21 @@ impl Keeper {
 
     /// Take it before the store is read.
     pub(crate) fn stamp(&self) -> ReadStamp {
-        self.book.stamp(self.now())
+        self.table.stamp(self.now())
     }
 
     /// The time with which an outage begins.
     pub(crate) fn last_worked(&self) -> u64 {
-        self.relapses.worked_until(self.last_answer())
+        self.flapping.worked_until(self.last_answer())
     }
 
     /// Never ends.
     pub(crate) async fn follow_outages(&self) {
         loop {
             self.health.until_failing().await;
-            self.relapses.failed(self.last_answer());
+            self.flapping.failed(self.last_answer());
             self.health.until_working().await;
-            self.relapses.returned(self.now());
+            self.flapping.returned(self.now());
         }
     }
 
@@ -151,18 +151,18 @@ impl Keeper {
     /// Continues the outage of an earlier process, whose store has last answered at this time.
     pub(crate) fn continue_from(&self, worked: u64) {
         self.worked_before.store(worked, Ordering::SeqCst);
-        self.relapses.backdate(worked);
+        self.flapping.backdate(worked);
     }
 
-    /// The note of a link, if it may be served.
-    pub(crate) fn servable(&self, name: &Name, link: &Link) -> Option<Note> {
-        let note = self.book.get(name, link)?;
-        is_servable(note.confirmed, self.last_worked(), self.now(), self.stale).then_some(note)
+    /// The entry of a link, if it may be served.
+    pub(crate) fn servable(&self, name: &Name, link: &Link) -> Option<KnownLink> {
+        let entry = self.table.get(name, link)?;
+        is_servable(entry.confirmed, self.last_worked(), self.now(), self.stale).then_some(entry)
     }
 
-    /// Notes a link that was read, unless the garbage collection may remove it. Returns whether it is news.
+    /// Records a link that was read, unless the garbage collection may remove it. Returns whether it is news.
     pub(crate) fn confirm(&self, stamp: ReadStamp, found: Finding<'_>) -> bool {
-        !self.is_condemned(found.name, found.link) && self.book.confirm(stamp, found)
+        !self.is_condemned(found.name, found.link) && self.table.confirm(stamp, found)
     }
 
     pub(crate) fn is_condemned(&self, name: &Name, link: &Link) -> bool {
@@ -196,7 +196,7 @@ impl Keeper {
     }
 }
 
-/// `worked` is the beginning of the outage. The store may have confirmed the note in a later moment of work.
+/// `worked` is the beginning of the outage. The store may have confirmed the entry in a later moment of work.
 fn is_servable(confirmed: u64, worked: u64, now: u64, stale: u64) -> bool {
     confirmed > 0
         && worked.saturating_sub(confirmed) <= WINDOW
@@ -208,11 +208,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_note_from_shortly_before_an_outage_is_served_for_the_stale_time() {
+    fn an_entry_from_shortly_before_an_outage_is_served_for_the_stale_time() {
         assert!(is_servable(700, 1000, 1059, 60));
         assert!(!is_servable(699, 1000, 1001, 60), "long before the outage");
         assert!(!is_servable(1000, 1000, 1060, 60), "the outage is too long");
         assert!(!is_servable(1000, 1000, 1000, 0), "switched off");
-        assert!(!is_servable(0, 10, 10, 60), "in doubt");
+        assert!(!is_servable(0, 10, 10, 60), "invalidated");
     }
 }
