@@ -1,4 +1,4 @@
-//! Replication deletes only what a client deleted, where a rule says so, and with undo and a brake.
+//! Replication deletes only what a client deleted, where a rule says so, and with undo and a limit.
 
 use roadstead_tests::site::{EVERYTHING, FOLLOWING};
 use roadstead_tests::{Options, Site, scratch};

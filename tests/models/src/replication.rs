@@ -1,8 +1,8 @@
 //! One tag at sites that pull from each other, with the production versions and decisions.
 //!
 //! Clients push and delete at any site and at any time, and the first site's clock is far ahead. The leaders take the steps of
-//! `nodes/registry/replication/src/keeper/`, one request to the store at a time, with states of peers that may be outdated.
-//! A client's link and its note are one step: a push that a crash separates from its note is not acknowledged.
+//! `nodes/registry/replication/src/writer/`, one request to the store at a time, with states of peers that may be outdated.
+//! A client's link and its pending change are one step: a push that crashes between them is not acknowledged.
 
 mod leader;
 // Included, because a dependency would rebuild all models with each change of the registry.
@@ -29,12 +29,12 @@ pub enum Flaw {
     NoIntention,
     /// Does not keep a push that its own write has overtaken.
     ForgetsOvertaken,
-    /// A link that is gone without a note counts as deleted.
+    /// A link that is gone without a pending change counts as deleted.
     AbsenceIsDeletion,
-    /// Compares a link while the note of its change waits.
-    SkipsNotes,
-    /// A note that is read again is a new change.
-    RepeatsNotes,
+    /// Compares a link while its change is pending.
+    SkipsPending,
+    /// A pending change that is read again counts as new.
+    RepeatsPending,
     /// A new leader keeps the former one's identity.
     SameWriter,
     /// A former leader can save records.
@@ -107,8 +107,8 @@ pub enum Action {
 /// A step of a site's leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
-    RecordNotes,
-    RemoveNotes,
+    RecordPending,
+    RemovePending,
     Compare,
     /// Reads this peer's record.
     Fetch(usize),
@@ -138,12 +138,12 @@ impl Replicating {
     }
 
     fn steps(&self) -> impl Iterator<Item = (usize, Step)> {
-        use Step::{Compare, Decide, Fetch, RecordNotes, RemoveNotes, Write, WriteLate};
+        use Step::{Compare, Decide, Fetch, RecordPending, RemovePending, Write, WriteLate};
         let sites = self.sites;
         (0..sites).flat_map(move |site| {
             let fetches = (0..sites).filter(move |peer| *peer != site);
             let fetches = fetches.flat_map(|peer| [Fetch(peer), Decide, Write, Write]);
-            let own = [WriteLate, RecordNotes, RemoveNotes, Compare];
+            let own = [WriteLate, RecordPending, RemovePending, Compare];
             own.into_iter().chain(fetches).map(move |step| (site, step))
         })
     }
@@ -194,7 +194,7 @@ impl Model for Replicating {
         if !self.is_stepwise {
             let (Action::Change(site, _) | Action::Leader(site, _) | Action::Fail(site)) = action;
             for step in [
-                Step::RecordNotes,
+                Step::RecordPending,
                 Step::Compare,
                 Step::Decide,
                 Step::Write,

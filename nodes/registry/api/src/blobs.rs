@@ -42,8 +42,8 @@ pub(crate) async fn answer(
         Box::pin(api.registry.content.blobs.delete(name, &digest)).await?;
         Box::pin(api.notify_blob_deleted(request, name, &digest)).await;
         if let Some(replication) = &api.registry.replication {
-            let noting = replication.read_through.note_deleted_blob(name, &digest);
-            Box::pin(noting).await.map_err(RegistryError::from)?;
+            let recording = replication.read_through.record_deleted_blob(name, &digest);
+            Box::pin(recording).await.map_err(RegistryError::from)?;
         }
         return Ok(empty(StatusCode::ACCEPTED));
     }

@@ -1,4 +1,4 @@
-//! What was deleted at this site, by the records and by the notes that wait.
+//! What was deleted at this site, by the records and by the pending changes.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use roadstead_content::Backend;
 use roadstead_oci::{Digest, Name, Reference};
 use roadstead_storage_driver::StoreError;
 
-use crate::notes::{Action, Note, NoteFile, Notes, PAGE};
+use crate::pending::{Action, PAGE, PendingChange, PendingChanges, PendingFile};
 use crate::record::Key;
 use crate::records::Records;
 use crate::version::Target;
@@ -16,30 +16,30 @@ use crate::version::Target;
 #[derive(Debug, Clone)]
 pub(crate) struct Deletions {
     pub(crate) records: Records,
-    pub(crate) notes: Arc<Notes>,
+    pub(crate) pending: Arc<PendingChanges>,
 }
 
 impl Deletions {
     pub(crate) fn for_command(backend: &Backend) -> Self {
         Self {
             records: Records::new(Arc::clone(&backend.store)),
-            notes: Notes::new(backend),
+            pending: PendingChanges::new(backend),
         }
     }
 
-    /// One answer for each reference. The notes come first: the leader removes a note after it has recorded it.
+    /// One answer for each reference. Pending changes come first: the leader removes one after it has recorded it.
     pub(crate) async fn are_deleted(
         &self,
         name: &Name,
         references: &[Reference],
     ) -> Result<Vec<bool>, StoreError> {
-        let files = self.notes.waiting().await?;
+        let files = self.pending.waiting().await?;
         self.records.refresh().await?;
         let is_deleted = |reference: &Reference| {
             let key = Key::from(reference.clone());
             let record = self.records.get(name, &key).fulfilled(None);
             files.len() >= PAGE
-                || is_noted(&files, name, &key)
+                || has_deletion(&files, name, &key)
                 || matches!(record.state.target, Target::Deleted | Target::Removed)
         };
         Ok(references.iter().map(is_deleted).collect())
@@ -56,7 +56,7 @@ impl Deletions {
         released.retain(is_deleted);
         if !released.is_empty() {
             // A client may just have pushed one of them again.
-            let files = self.notes.waiting().await?;
+            let files = self.pending.waiting().await?;
             self.records.refresh().await?;
             released
                 .retain(|it| files.len() < PAGE && is_deleted(it) && !is_pushed(&files, name, it));
@@ -82,7 +82,7 @@ pub async fn followed_deletions(
     }
     let deletions = Deletions {
         records: records.clone(),
-        notes: Notes::new(backend),
+        pending: PendingChanges::new(backend),
     };
     let names = deletions.records.table().names();
     for name in names {
@@ -97,21 +97,21 @@ pub async fn followed_deletions(
     Ok(all)
 }
 
-fn notes_in(files: &[NoteFile]) -> impl Iterator<Item = &Note> {
+fn changes_in(files: &[PendingFile]) -> impl Iterator<Item = &PendingChange> {
     let readable = files.iter().flat_map(|file| &file.1);
     readable.flat_map(|it| it.iter())
 }
 
-fn is_pushed(files: &[NoteFile], name: &Name, manifest: &Digest) -> bool {
-    notes_in(files).any(|note| {
-        matches!(note, Note::Change { repository, action: Action::Pushed { digest, .. }, .. }
+fn is_pushed(files: &[PendingFile], name: &Name, manifest: &Digest) -> bool {
+    changes_in(files).any(|change| {
+        matches!(change, PendingChange::Change { repository, action: Action::Pushed { digest, .. }, .. }
             if repository == name && digest == manifest)
     })
 }
 
-fn is_noted(files: &[NoteFile], name: &Name, key: &Key) -> bool {
-    notes_in(files).any(|note| {
-        matches!(note, Note::Change { repository, keys, action: Action::Deleted | Action::Removed, .. }
+fn has_deletion(files: &[PendingFile], name: &Name, key: &Key) -> bool {
+    changes_in(files).any(|change| {
+        matches!(change, PendingChange::Change { repository, keys, action: Action::Deleted | Action::Removed, .. }
             if repository == name && keys.contains(key))
     })
 }

@@ -128,8 +128,8 @@ impl Replication {
             self.records.refresh().await?;
         }
         let waited = millis(began.elapsed());
-        // In this order, each acknowledged push is in a note or in the records.
-        let oldest = self.notes.oldest().await?;
+        // In this order, each acknowledged push is pending or in the records.
+        let oldest = self.pending.oldest().await?;
         self.records.refresh().await?;
         let behind = oldest.map_or(0, |it| now().0.saturating_sub(it.0));
         let table = self.records.table();

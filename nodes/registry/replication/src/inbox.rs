@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
-use crate::brake::fingerprint;
+use crate::deletion_limit::fingerprint;
 use crate::peer::{Peer, PeerRepository};
 use crate::record::{ImageKey, Key, Record, now};
 use crate::rules::TagChoice;
@@ -41,7 +41,7 @@ pub(crate) struct Inbox {
     pub(crate) compare_again: Notify,
     /// No copy begins: the feed fails, or has further pages.
     pub(crate) is_paused: AtomicBool,
-    /// The deletions that waited when an operator released the brake; else 0.
+    /// The deletions that waited when an operator confirmed them; else 0.
     pub(crate) confirmed: AtomicU64,
     /// Why offers of the present comparison were left out.
     pub(crate) refusal: Mutex<Option<String>>,
@@ -73,8 +73,8 @@ impl Inbox {
     /// Whether the peer's earlier deletions were decided under other rules.
     pub(crate) fn has_new_rules(&self) -> bool {
         let table = self.site.records.table();
-        let brake = table.head.brakes.get(&self.peer.name);
-        brake.is_none_or(|it| it.rules != self.rules)
+        let deletion_limit = table.head.brakes.get(&self.peer.name);
+        deletion_limit.is_none_or(|it| it.rules != self.rules)
     }
 
     pub(crate) fn source(&self, work: &Work) -> PeerRepository {

@@ -2,8 +2,8 @@
 //! which images were removed here, so it also finds that they are wrong.
 
 mod arrival;
+mod completeness;
 mod report;
-mod wholeness;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -21,8 +21,8 @@ use crate::records::Records;
 use crate::rules::{Selection, TagChoice};
 use crate::wanted;
 pub use arrival::{Arrival, WantedImage, arrival};
+use completeness::StoredImages;
 pub use report::{Difference, DifferenceKind, Report, RepositoryReport};
-use wholeness::StoredImages;
 
 /// Images that are looked up in the storage at a time.
 const AT_ONCE: usize = 16;

@@ -10,12 +10,12 @@ use roadstead_util::{Backoff, FailureStreak};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use crate::keeper::Keeper;
 use crate::pull::pull;
 use crate::record::now;
 use crate::site::Replication;
+use crate::writer::ReplicationWriter;
 
-/// The leader looks for the notes of other nodes this often. A single registry has only commands to look for.
+/// The leader looks for the pending changes of other nodes this often. A single registry has only commands to look for.
 const CLUSTER_POLL: Duration = Duration::from_millis(400);
 const SINGLE_POLL: Duration = Duration::from_secs(2);
 
@@ -32,19 +32,19 @@ impl Replication {
         let backend = &self.content.backend;
         let _leading = Box::pin(self.records.lead(backend, &self.settings)).await?;
         self.status.resume().await?;
-        let keeper = Arc::new(Keeper::new(self));
+        let writer = Arc::new(ReplicationWriter::new(self));
         // Deletions that the former leader has not recorded must not look like lost links.
-        Box::pin(keeper.record_notes()).await?;
+        Box::pin(writer.record_pending()).await?;
         tracing::info!(site = %self.settings.site, "replication: this node keeps the records and pulls from the peers");
         let mut tasks = JoinSet::new();
-        tasks.spawn(follow_notes(Arc::clone(&keeper)));
-        tasks.spawn(keep_comparing(Arc::clone(&keeper)));
-        tasks.spawn(maintain(Arc::clone(&keeper)));
+        tasks.spawn(follow_pending(Arc::clone(&writer)));
+        tasks.spawn(keep_comparing(Arc::clone(&writer)));
+        tasks.spawn(maintain(Arc::clone(&writer)));
         tasks.spawn(save_status(Arc::clone(self)));
-        for inbox in &keeper.inboxes {
+        for inbox in &writer.inboxes {
             let (site, peer) = (Arc::clone(self), Arc::clone(&inbox.peer));
             if !peer.settings.pull.is_empty() {
-                tasks.spawn(pull(Arc::clone(&keeper), Arc::clone(inbox)));
+                tasks.spawn(pull(Arc::clone(&writer), Arc::clone(inbox)));
             }
             if peer.settings.tokens {
                 tasks.spawn(async move {
@@ -54,8 +54,8 @@ impl Replication {
             }
         }
         let failure = tokio::select! {
-            () = watch_cluster(&keeper, epoch) => None,
-            () = keeper.ended.cancelled() => keeper.failure.get().cloned(),
+            () = watch_cluster(&writer, epoch) => None,
+            () = writer.ended.cancelled() => writer.failure.get().cloned(),
             ended = tasks.join_next() => Some(format!("a task has ended: {ended:?}")),
         };
         tasks.shutdown().await;
@@ -69,40 +69,40 @@ fn log_first(failures: &FailureStreak, work: &str, result: &Result<(), RegistryE
     }
 }
 
-async fn follow_notes(keeper: Arc<Keeper>) {
-    let is_single = keeper.backend().lease.is_unlimited();
+async fn follow_pending(writer: Arc<ReplicationWriter>) {
+    let is_single = writer.backend().lease.is_unlimited();
     let interval = if is_single { SINGLE_POLL } else { CLUSTER_POLL };
-    let (mut saved, failures) = (keeper.site.notes.watch(), FailureStreak::default());
+    let (mut saved, failures) = (writer.site.pending.watch(), FailureStreak::default());
     loop {
-        let result = Box::pin(keeper.record_notes()).await;
+        let result = Box::pin(writer.record_pending()).await;
         log_first(&failures, "record pushes and deletions", &result);
         let _polled = timeout(interval, saved.changed()).await;
     }
 }
 
-async fn keep_comparing(keeper: Arc<Keeper>) {
-    let peers = keeper.site.settings.peers.iter();
+async fn keep_comparing(writer: Arc<ReplicationWriter>) {
+    let peers = writer.site.settings.peers.iter();
     let interval = peers
         .map(roadstead_config::PeerSettings::comparison_interval)
         .min();
     let (mut retries, failures) = (COMPARISON_RETRIES, FailureStreak::default());
     loop {
-        let result = Box::pin(keeper.compare()).await;
+        let result = Box::pin(writer.compare()).await;
         log_first(
             &failures,
             "compare this site's tags with its records",
             &result,
         );
         let pause = retries.after(&result, interval.unwrap_or(COMPARISON_INTERVAL));
-        let _due = timeout(pause, keeper.compare_again.notified()).await;
+        let _due = timeout(pause, writer.compare_again.notified()).await;
     }
 }
 
-async fn maintain(keeper: Arc<Keeper>) {
+async fn maintain(writer: Arc<ReplicationWriter>) {
     let failures = FailureStreak::default();
     loop {
         sleep(LOG_CHECK).await;
-        let result = Box::pin(keeper.maintain()).await;
+        let result = Box::pin(writer.maintain()).await;
         log_first(&failures, "check or shorten its records", &result);
     }
 }
@@ -116,9 +116,9 @@ async fn save_status(site: Arc<Replication>) {
     }
 }
 
-/// Returns when this node no longer leads. A node that loses its lease may have written a tag without a note.
-async fn watch_cluster(keeper: &Keeper, epoch: u64) {
-    let (backend, mut known) = (keeper.backend(), BTreeSet::new());
+/// Returns when this node no longer leads. A node that loses its lease may have written a tag without reporting it.
+async fn watch_cluster(writer: &ReplicationWriter, epoch: u64) {
+    let (backend, mut known) = (writer.backend(), BTreeSet::new());
     if backend.lease.is_unlimited() {
         return std::future::pending().await;
     }
@@ -126,7 +126,7 @@ async fn watch_cluster(keeper: &Keeper, epoch: u64) {
         if let Ok(view) = backend.metadata.cluster_view().await {
             let epochs: BTreeSet<u64> = view.nodes.values().map(|it| it.epoch).collect();
             if !known.is_subset(&epochs) {
-                keeper.compare_again.notify_one();
+                writer.compare_again.notify_one();
             }
             known = epochs;
         }

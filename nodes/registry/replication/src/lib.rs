@@ -1,16 +1,15 @@
 //! Replication: a site pulls images from its peers by rules, and reads through to them what has not arrived.
 
-mod brake;
 mod copy;
 mod deleted;
+mod deletion_limit;
 mod feed;
 mod inbox;
 mod inspect;
-mod keeper;
 mod leader;
 mod listing;
-mod notes;
 mod peer;
+mod pending;
 mod pull;
 mod read_through;
 mod record;
@@ -22,6 +21,7 @@ mod status;
 mod tokens;
 pub mod version;
 mod wanted;
+mod writer;
 
 pub use copy::{CopiedImage, Copier, CopyError, PeerRepairs, offer_repairs};
 pub use deleted::followed_deletions;
@@ -31,8 +31,8 @@ pub use inspect::{
     verify,
 };
 pub use listing::PRODUCT;
-pub use notes::{Request, RequestError, request};
 pub use peer::{InvalidPeer, Peer, PeerRepository, is_peer_agent};
+pub use pending::{Request, RequestError, request};
 pub use read_through::ReadThrough;
 pub use records::{OriginalPush, Records};
 pub use report::{PeerReport, PeerState, SiteReport};

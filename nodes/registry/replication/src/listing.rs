@@ -1,7 +1,7 @@
 //! Finds a peer's images by the distribution API alone: the catalog, lists of tags, `HEAD`, and referrers.
 
+mod evidence;
 pub(crate) mod offers;
-mod traces;
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -137,7 +137,7 @@ impl Peer {
             sleep_until(end).await;
         }
         let answer = request.await;
-        self.note(&self.background_pause, answer.as_ref().err());
+        self.record_outcome(&self.background_pause, answer.as_ref().err());
         answer
     }
 
@@ -190,7 +190,7 @@ impl Peer {
         let peer = Arc::clone(self);
         let asking = async move {
             let answer = within(LATEST_ANSWER, request).await;
-            peer.note(&peer.client_pause, answer.as_ref().err());
+            peer.record_outcome(&peer.client_pause, answer.as_ref().err());
             drop(trial);
             answer
         };
@@ -203,7 +203,7 @@ impl Peer {
         answer
     }
 
-    fn note(&self, pause: &RatePause, error: Option<&PullError>) {
+    fn record_outcome(&self, pause: &RatePause, error: Option<&PullError>) {
         let is_silent = matches!(error, Some(PullError::Unavailable(_)));
         self.is_silent.store(is_silent, Ordering::Relaxed);
         if let Some(PullError::RateLimited { retry_after }) = error {
@@ -211,7 +211,7 @@ impl Peer {
         }
     }
 
-    pub(crate) fn note_delivered(&self, digest: &Digest) {
+    pub(crate) fn record_delivered(&self, digest: &Digest) {
         self.delivered.lock().put(digest.clone(), ());
     }
 

@@ -1,7 +1,7 @@
 //! The leader's work for one peer:
 //!
 //! ```text
-//! feed or listing ──▶ inbox ──▶ copies, side by side ──▶ the keeper writes the tags
+//! feed or listing ──▶ inbox ──▶ copies, side by side ──▶ the writer writes the tags
 //! ```
 
 mod by_digest;
@@ -22,9 +22,9 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::copy::CopyError;
 use crate::feed::{CHANGES, FeedChange, FeedPage, PAGE_LIMIT, PATH};
 use crate::inbox::{Inbox, Offer, Offered, Stage, Work};
-use crate::keeper::{Keeper, Prepared};
 use crate::record::{Key, Record, now};
 use crate::status::SourceKind;
+use crate::writer::{Prepared, ReplicationWriter};
 
 /// Between two listings, a peer is asked this often whether it has a feed by now: a Roadstead, and any other registry.
 const ROADSTEAD_PROBE: Duration = Duration::from_secs(5);
@@ -55,20 +55,20 @@ const BATCH: usize = 32;
 const TICK: Duration = Duration::from_millis(500);
 
 /// Never returns.
-pub(crate) async fn pull(keeper: Arc<Keeper>, inbox: Arc<Inbox>) {
+pub(crate) async fn pull(writer: Arc<ReplicationWriter>, inbox: Arc<Inbox>) {
     let (sender, mut receiver) = mpsc::channel(BATCH);
     let applying = async {
         let mut batch = Vec::new();
         while receiver.recv_many(&mut batch, BATCH).await > 0 {
-            keeper.apply(&inbox, std::mem::take(&mut batch)).await;
+            writer.apply(&inbox, std::mem::take(&mut batch)).await;
         }
     };
     tokio::join!(
         Box::pin(compare(&inbox)),
         Box::pin(copy(&inbox, sender)),
-        Box::pin(by_digest::follow(&keeper, &inbox)),
+        Box::pin(by_digest::follow(&writer, &inbox)),
         Box::pin(applying),
-        Box::pin(tend(&keeper, &inbox))
+        Box::pin(tend(&writer, &inbox))
     );
 }
 
@@ -288,7 +288,7 @@ impl FeedPosition {
     }
 }
 
-/// Starts copies while there are places for them.
+/// Starts copies while there are slots for them.
 async fn copy(inbox: &Arc<Inbox>, sender: mpsc::Sender<Prepared>) {
     let (backend, mut running) = (&inbox.site.content.backend, JoinSet::new());
     loop {
@@ -347,8 +347,8 @@ async fn prepare(inbox: &Inbox, work: &Work) -> Result<Result<Prepared, Option<S
 }
 
 /// Retries failed copies, follows deletions, and keeps the status current.
-async fn tend(keeper: &Keeper, inbox: &Inbox) {
-    // The number of deletions that the brake holds; unknown at first.
+async fn tend(writer: &ReplicationWriter, inbox: &Inbox) {
+    // The number of deletions that the deletion limit holds; unknown at first.
     let mut held = None;
     loop {
         sleep(TICK).await;
@@ -365,7 +365,7 @@ async fn tend(keeper: &Keeper, inbox: &Inbox) {
                 status.failures.clear();
             }
         });
-        // The brake counts all deletions that have come together.
+        // The deletion limit counts all deletions that have come together.
         let is_settled = !counts.has_undecided && !inbox.is_paused.load(Ordering::Relaxed);
         let is_due = match held {
             None => counts.deleting > 0 || counts.complete.is_some(),
@@ -374,8 +374,8 @@ async fn tend(keeper: &Keeper, inbox: &Inbox) {
         };
         if is_settled
             && is_due
-            && !keeper.backend().is_read_only()
-            && let Ok(count) = Box::pin(keeper.follow_deletions(inbox)).await
+            && !writer.backend().is_read_only()
+            && let Ok(count) = Box::pin(writer.follow_deletions(inbox)).await
         {
             held = Some(count as u64);
             inbox.report(|status| status.held_deletions = count as u64);

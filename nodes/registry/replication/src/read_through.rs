@@ -294,8 +294,12 @@ impl ReadThrough {
         Ok(false)
     }
 
-    /// Notes that a client has deleted a blob, so that it is not read through again.
-    pub async fn note_deleted_blob(&self, name: &Name, digest: &Digest) -> Result<(), StoreError> {
+    /// Records that a client has deleted a blob, so that it is not read through again.
+    pub async fn record_deleted_blob(
+        &self,
+        name: &Name,
+        digest: &Digest,
+    ) -> Result<(), StoreError> {
         if self.sources(name, None).is_empty() {
             return Ok(());
         }
@@ -320,8 +324,8 @@ impl ReadThrough {
     async fn is_any_deleted(&self, name: &Name, digests: &[Digest]) -> bool {
         let store = &self.copier.content.backend.store;
         for digest in digests {
-            let note = async { store.stat_optional(&deleted_blob(name, digest)?).await };
-            if !matches!(note.await, Ok(None)) {
+            let marker = async { store.stat_optional(&deleted_blob(name, digest)?).await };
+            if !matches!(marker.await, Ok(None)) {
                 return true;
             }
         }
@@ -372,7 +376,7 @@ async fn has_child(from: &PeerRepository, child: Option<Child<'_>>) -> bool {
 mod tests {
     use super::*;
 
-    /// Later releases must find the notes of this one.
+    /// Later releases must find the markers of this one.
     #[test]
     fn the_path_of_a_deleted_blob_is_frozen() {
         let digest = Digest::of(Algorithm::Sha256, b"");

@@ -202,8 +202,8 @@ impl Record {
         }
     }
 
-    /// The record that agrees with a link of which no note tells. `time` is that of the link.
-    pub(crate) fn agreeing(
+    /// Updates the record after its link changed without a recorded push or deletion. `time` is that of the link.
+    pub(crate) fn reconcile(
         self,
         key: &Key,
         link: Option<&Digest>,

@@ -17,7 +17,7 @@ use roadstead_storage_driver::{Driver, Optional as _, Put, StoreError, StorePath
 use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 
-use crate::brake::fingerprint;
+use crate::deletion_limit::fingerprint;
 use crate::record::{Key, Record, WRITE_TIME};
 use crate::version::Target;
 pub(crate) use table::{Head, Line, LogFile, Table};
@@ -272,10 +272,10 @@ impl Records {
             (head.site, head.id) = (settings.site.clone(), random());
         }
         // Rules that return later are new, too: deletions have passed them by.
-        for (name, brake) in &mut head.brakes {
+        for (name, deletion_limit) in &mut head.brakes {
             let mut peers = settings.peers.iter();
-            if !peers.any(|it| it.name == *name && fingerprint(it) == brake.rules) {
-                brake.rules.clear();
+            if !peers.any(|it| it.name == *name && fingerprint(it) == deletion_limit.rules) {
+                deletion_limit.rules.clear();
             }
         }
         // Without records, no earlier deletion can remove anything.

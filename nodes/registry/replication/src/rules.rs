@@ -60,7 +60,7 @@ impl PullRules {
     pub fn of_remote(&self, remote: &Name) -> Option<Selection<'_>> {
         let renamed = self.rename(remote)?;
         if let Some(prefix) = renamed.repeated_prefix() {
-            self.note_circle(remote, prefix);
+            self.report_circle(remote, prefix);
             return None;
         }
         let selection = self.of_local(&renamed.local)?;
@@ -85,7 +85,7 @@ impl PullRules {
         })
     }
 
-    fn note_circle(&self, remote: &Name, prefix: &Name) {
+    fn report_circle(&self, remote: &Name, prefix: &Name) {
         self.circle.get_or_init(|| {
             let advice = format!(
                 "the peer's {remote} is not copied, since its name has the prefix {prefix} twice: the sites seem to copy \
@@ -174,8 +174,8 @@ impl Selection<'_> {
     fn repeated_prefix(&self) -> Option<&Name> {
         let prefix = self.rules.first()?.settings.prefix.as_ref()?;
         let (name, part) = (format!("/{}", self.remote), format!("/{prefix}/"));
-        let places = name.as_bytes().windows(part.len());
-        (places.filter(|it| *it == part.as_bytes()).count() > 1).then_some(prefix)
+        let windows = name.as_bytes().windows(part.len());
+        (windows.filter(|it| *it == part.as_bytes()).count() > 1).then_some(prefix)
     }
 
     pub fn tag(&self, tag: &Tag) -> TagChoice {

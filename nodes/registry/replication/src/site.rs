@@ -8,8 +8,8 @@ use roadstead_logins::AccessTokenCache;
 
 use crate::copy::Copier;
 use crate::deleted::Deletions;
-use crate::notes::Notes;
 use crate::peer::Peer;
+use crate::pending::PendingChanges;
 use crate::read_through::ReadThrough;
 use crate::records::Records;
 use crate::status::StatusBoard;
@@ -23,12 +23,12 @@ pub struct Replication {
     pub tokens: AccessTokenCache,
     pub(crate) content: Arc<Content>,
     pub(crate) peers: Vec<Arc<Peer>>,
-    pub(crate) notes: Arc<Notes>,
+    pub(crate) pending: Arc<PendingChanges>,
     pub(crate) status: Arc<StatusBoard>,
 }
 
 impl Replication {
-    /// `None` without the section `replication`. Call it before serving: pushes and deletions are noted from here on.
+    /// `None` without the section `replication`. Call it before serving: pushes and deletions are reported from here on.
     pub fn new(
         content: &Arc<Content>,
         records: Records,
@@ -42,11 +42,11 @@ impl Replication {
                 tracing::warn!(peer = %peer.name, "replication: {warning}");
             }
         }
-        let (notes, copier) = (Notes::new(backend), Copier::new(content));
-        backend.listeners.add(&notes);
+        let (pending, copier) = (PendingChanges::new(backend), Copier::new(content));
+        backend.listeners.add(&pending);
         let deletions = Deletions {
             records: records.clone(),
-            notes: Arc::clone(&notes),
+            pending: Arc::clone(&pending),
         };
         Some(Arc::new(Self {
             read_through: ReadThrough::new(peers.clone(), copier.clone(), deletions),
@@ -57,7 +57,7 @@ impl Replication {
             copier,
             records,
             peers,
-            notes,
+            pending,
         }))
     }
 }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 /// looks concurrent: it is kept as the loser of a conflict, and no deletion removes it.
 const MOST_WRITERS: usize = 16;
 
-/// Images of a tag that [`State::seeded`] counts. With more, its counter would reach those of doubtful tags.
+/// Images of a tag that [`State::seeded`] counts. With more, its counter would reach those of suspect tags.
 pub const LONGEST_HISTORY: usize = 3000;
 
 /// The changes that a state has seen: the highest counter of each writer. A writer is one identity of a site.
@@ -45,7 +45,7 @@ impl Version {
 pub struct Change {
     /// The identity of the site at which a client made it.
     pub site: String,
-    /// Its time (but see [`State::doubtful`] and [`State::seeded`]), or more: it exceeds every counter that the site had seen, whatever the clocks say.
+    /// Its time (but see [`State::suspect`] and [`State::seeded`]), or more: it exceeds every counter that the site had seen, whatever the clocks say.
     pub counter: u64,
     /// A comparison found the link; no push is known. It may be a copy of a peer's.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -120,7 +120,7 @@ impl<D> State<D> {
 
     /// A listed tag, whose time is that of its copy. Half the time is its counter: so it loses a conflict against each
     /// recorded push, and tags of this kind keep their order.
-    pub fn doubtful(digest: D, site: &str, time: u64, record: Option<&Self>) -> Self {
+    pub fn suspect(digest: D, site: &str, time: u64, record: Option<&Self>) -> Self {
         Self {
             time,
             ..Self::found(digest, site, time / 2, record)
@@ -128,7 +128,7 @@ impl<D> State<D> {
     }
 
     /// A tag without a record, in a storage that may have begun as a copy of a peer's. It has had so many images, and an
-    /// earlier copy of it has had fewer: that number decides a conflict, and only then the time. Like a doubtful tag, it
+    /// earlier copy of it has had fewer: that number decides a conflict, and only then the time. Like a suspect tag, it
     /// loses against each recorded push.
     pub fn seeded(digest: D, site: &str, time: u64, history: usize) -> Self {
         let coarse = (time >> 14).min((1 << 28) - 1);

@@ -177,7 +177,7 @@ fn recorded_pushes_beat_listed_tags_and_those_beat_seeded_and_restored_ones() {
         State::seeded('c', "x", now - 60_000, 2),
         State::seeded('d', "w", now, 2),
         State::seeded('e', "v", now, usize::MAX),
-        State::doubtful('f', "u", now, None),
+        State::suspect('f', "u", now, None),
         push('g', "t", now - 1, None),
     ];
     for pair in ranked.windows(2) {

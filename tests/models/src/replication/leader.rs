@@ -6,7 +6,7 @@ use super::{Clients, Fault, Flaw, Replicating, Step};
 
 /// Tells the leader of a client's change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) struct Note {
+pub(super) struct PendingChange {
     pub(super) link: Link,
     pub(super) time: u64,
 }
@@ -83,8 +83,8 @@ impl Site {
         self.intention = None;
     }
 
-    /// Makes the record agree with a link of which no note tells.
-    fn agree(&mut self, model: &Replicating, now: u64) {
+    /// Updates the record after its link changed without a recorded push or deletion.
+    fn reconcile(&mut self, model: &Replicating, now: u64) {
         self.fulfil();
         let (earlier, writer) = (&self.record.state, &self.writer);
         let state = match self.link.image {
@@ -99,7 +99,7 @@ impl Site {
                     State::restored(image, writer, now)
                 }
                 Origin::Seed(_) if model.has(Flaw::FileTimesDecide) => {
-                    State::doubtful(image, writer, now, None)
+                    State::suspect(image, writer, now, None)
                 }
                 Origin::Seed(history) => State::seeded(image, writer, now, history),
             },
@@ -112,43 +112,45 @@ impl Site {
         self.save(state, self.link.shows, is_taken);
     }
 
-    /// A link that differs from its record is not compared while notes wait.
-    fn waits_for_notes(&self, model: &Replicating) -> bool {
-        !self.agrees() && !self.notes.is_empty() && !model.has(Flaw::SkipsNotes)
+    /// A link that differs from its record is not compared while changes are pending.
+    fn waits_for_pending(&self, model: &Replicating) -> bool {
+        !self.agrees() && !self.pending.is_empty() && !model.has(Flaw::SkipsPending)
     }
 
-    fn record_notes(&mut self, model: &Replicating, now: u64) {
-        self.recorded_notes = self.notes.len();
-        let mut notes = self.notes.iter().copied();
-        let explaining = notes.rfind(|note| note.link.image == self.link.image);
+    fn record_pending(&mut self, model: &Replicating, now: u64) {
+        self.recorded_pending = self.pending.len();
+        let mut pending = self.pending.iter().copied();
+        let explaining = pending.rfind(|change| change.link.image == self.link.image);
         self.fulfil();
         let is_copy = self.record.is_taken && self.agrees();
-        let Some(note) = explaining.filter(|note| !is_copy || Some(note) == self.notes.last())
+        let Some(change) =
+            explaining.filter(|change| !is_copy || Some(change) == self.pending.last())
         else {
-            self.agree(model, now);
+            self.reconcile(model, now);
             if self.record.is_taken && !model.has(Flaw::ForgetsOvertaken) {
-                let pushed = self.notes.iter().filter_map(|note| note.link.image);
+                let pushed = self.pending.iter().filter_map(|change| change.link.image);
                 let pushed = pushed.filter(|image| Some(*image) != self.link.image);
                 self.losers |= pushed.fold(0, |all, image| all | 1 << image);
             }
             return;
         };
-        let target = note.link.image.map_or(Target::Deleted, Target::Image);
+        let target = change.link.image.map_or(Target::Deleted, Target::Image);
         let earlier = &self.record.state;
-        let is_recorded =
-            earlier.time == note.time && !earlier.change.is_found && !model.has(Flaw::RepeatsNotes);
+        let is_recorded = earlier.time == change.time
+            && !earlier.change.is_found
+            && !model.has(Flaw::RepeatsPending);
         if earlier.target == target && (is_recorded || model.has(Flaw::ComparesDigests)) {
             return;
         }
         let earlier = (!model.has(Flaw::ClocksDecide)).then_some(earlier);
-        let state = State::new(target, &self.writer, note.time, earlier);
-        self.save(state, self.link.shows | note.link.shows, false);
+        let state = State::new(target, &self.writer, change.time, earlier);
+        self.save(state, self.link.shows | change.link.shows, false);
     }
 
     /// Decides, keeps the loser, and saves the intention.
     fn apply(&mut self, model: &Replicating, now: u64) {
         let offer = self.offer.take().expect("an offer");
-        self.agree(model, now);
+        self.reconcile(model, now);
         let state = match self.decide(model, &offer) {
             Decision::Win { .. } if model.has(Flaw::WinnerMerges) => {
                 self.record.state = self.record.state.over(Some(&offer.state));
@@ -229,15 +231,17 @@ impl World {
         let here = &self.sites[site];
         let is_free = here.write.is_none();
         match step {
-            Step::RecordNotes => is_free && here.recorded_notes == 0 && !here.notes.is_empty(),
-            Step::RemoveNotes => here.recorded_notes > 0,
-            Step::Compare => is_free && !here.agrees() && !here.waits_for_notes(model),
+            Step::RecordPending => {
+                is_free && here.recorded_pending == 0 && !here.pending.is_empty()
+            }
+            Step::RemovePending => here.recorded_pending > 0,
+            Step::Compare => is_free && !here.agrees() && !here.waits_for_pending(model),
             Step::Fetch(peer) => {
                 is_free
                     && here.offer.is_none()
                     && here.decide(model, &self.sites[peer].record) != Decision::Keep
             }
-            Step::Decide => is_free && here.offer.is_some() && !here.waits_for_notes(model),
+            Step::Decide => is_free && here.offer.is_some() && !here.waits_for_pending(model),
             Step::Write => here.write.is_some(),
             Step::WriteLate => here.late_write.is_some(),
         }
@@ -250,18 +254,19 @@ impl World {
         }
         let now = self.now(site);
         match step {
-            Step::RecordNotes => {
-                self.sites[site].record_notes(model, now);
+            Step::RecordPending => {
+                self.sites[site].record_pending(model, now);
                 // Only a crash between the two has an effect.
                 if model.fault != Some(Fault::Crash) {
-                    self.step(model, site, Step::RemoveNotes);
+                    self.step(model, site, Step::RemovePending);
                 }
             }
-            Step::RemoveNotes => {
+            Step::RemovePending => {
                 let here = &mut self.sites[site];
-                here.notes.drain(..std::mem::take(&mut here.recorded_notes));
+                here.pending
+                    .drain(..std::mem::take(&mut here.recorded_pending));
             }
-            Step::Compare => self.sites[site].agree(model, now),
+            Step::Compare => self.sites[site].reconcile(model, now),
             Step::Fetch(peer) => self.sites[site].offer = Some(self.sites[peer].record.clone()),
             Step::Decide => self.sites[site].apply(model, now),
             Step::Write | Step::WriteLate => {

@@ -143,8 +143,8 @@ fn each_flaw_of_replication_is_detected() {
         (Flaw::WinnerMerges, WHOLE_COPIES, KEPT),
         (Flaw::ForgetsLoser, WHOLE_COPIES, KEPT),
         (Flaw::NoIntention, with(Fault::Crash, STEPWISE), STAYS),
-        (Flaw::RepeatsNotes, with(Fault::Crash, STEPWISE), STAYS),
-        (Flaw::SkipsNotes, STEPWISE, STAYS),
+        (Flaw::RepeatsPending, with(Fault::Crash, STEPWISE), STAYS),
+        (Flaw::SkipsPending, STEPWISE, STAYS),
         (Flaw::ForgetsOvertaken, UNCONDITIONAL, KEPT),
         (
             Flaw::AbsenceIsDeletion,

@@ -1,6 +1,6 @@
 //! The sites, their clients and faults, and what the clients may expect.
 
-use super::leader::{Note, Record, Write};
+use super::leader::{PendingChange, Record, Write};
 use super::version::{Decision, State, Target};
 use super::{Clients, Fault, Flaw, Replicating, Step};
 
@@ -32,9 +32,9 @@ pub(super) enum Origin {
 pub(super) struct Site {
     pub(super) link: Link,
     pub(super) origin: Origin,
-    pub(super) notes: Vec<Note>,
+    pub(super) pending: Vec<PendingChange>,
     /// So many of them are recorded, and not removed yet.
-    pub(super) recorded_notes: usize,
+    pub(super) recorded_pending: usize,
     pub(super) record: Record,
     pub(super) intention: Option<Record>,
     /// Restorable images, one bit each.
@@ -95,8 +95,8 @@ impl World {
         let site = |number: usize| Site {
             link,
             origin: Origin::Unknown,
-            notes: Vec::new(),
-            recorded_notes: 0,
+            pending: Vec::new(),
+            recorded_pending: 0,
             record: record.clone(),
             intention: None,
             losers: 0,
@@ -140,19 +140,19 @@ impl World {
         let (shows, time) = (1 << self.changes.len(), self.now(site));
         let here = &self.sites[site];
         // A push that is not recorded yet is replaced, even if a copy has come between the two.
-        let unrecorded = here.notes.iter().skip(here.recorded_notes);
+        let unrecorded = here.pending.iter().skip(here.recorded_pending);
         // A copy has arrived when its record is saved: until then, a client's change is concurrent with it.
         let shown = if here.intention.is_some() {
             here.record.shows
         } else {
             here.link.shows
         };
-        let seen = unrecorded.fold(shown, |all, note| all | note.link.shows);
+        let seen = unrecorded.fold(shown, |all, change| all | change.link.shows);
         let follows = self.among(seen).fold(seen, |all, it| all | it.follows);
         self.changes.push(ClientChange { image, follows });
         let link = Link { image, shows };
         self.sites[site].set_link(link);
-        self.sites[site].notes.push(Note { link, time });
+        self.sites[site].pending.push(PendingChange { link, time });
     }
 
     fn among(&self, changes: Changes) -> impl Iterator<Item = &ClientChange> {
@@ -185,7 +185,7 @@ impl World {
         if !model.has(Flaw::SameWriter) {
             site.writer.push('+');
         }
-        (site.offer, site.recorded_notes) = (None, 0);
+        (site.offer, site.recorded_pending) = (None, 0);
         let write = site.write.take();
         match model.fault {
             None | Some(Fault::Crash) => {}
@@ -217,7 +217,7 @@ impl World {
     /// Whether no leader has anything to write.
     pub(super) fn is_at_rest(&self, model: &Replicating) -> bool {
         let has_work = |site: usize| {
-            !self.sites[site].notes.is_empty() || self.may_take(model, site, Step::Compare)
+            !self.sites[site].pending.is_empty() || self.may_take(model, site, Step::Compare)
         };
         let writes = |decision: Decision<u8>| match decision {
             Decision::Keep | Decision::Blocked => false,

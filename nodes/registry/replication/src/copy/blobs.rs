@@ -231,7 +231,7 @@ impl BlobSource for PeerBlob {
     fn observe(&self, digest: &Digest, event: DownloadEvent<'_>) {
         let PeerRepository { peer, local, .. } = &self.from;
         match event {
-            DownloadEvent::Stored(_) => peer.note_delivered(digest),
+            DownloadEvent::Stored(_) => peer.record_delivered(digest),
             // The client sees only that its response ends early.
             DownloadEvent::Wrong(error) if self.is_confirmed => {
                 tracing::warn!(peer = %peer.name, repository = %local, %digest, %error, "a peer sent a damaged blob; run `roadstead verify --content` there");

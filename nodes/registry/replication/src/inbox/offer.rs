@@ -22,7 +22,7 @@ pub(crate) enum Offered {
     Recorded(Box<Record>),
     /// From a listing.
     Listed(Digest),
-    /// A listed tag has this former image again, and the peer has no trace of the later one.
+    /// A listed tag has this former image again, and the peer has nothing left of the later one.
     Reverted(Digest),
     /// A listed manifest that belongs to the image with this digest.
     Referrer(Digest),
@@ -31,7 +31,7 @@ pub(crate) enum Offered {
     /// A complete listing lacks the tag, and the peer confirms that it is gone.
     Unlisted {
         /// The listing has signs of a restored backup.
-        is_doubtful: bool,
+        is_suspect: bool,
     },
 }
 
@@ -64,10 +64,10 @@ impl Offer {
     }
 
     /// Whether the change may be that of a restored backup.
-    pub(crate) fn is_doubtful(&self) -> bool {
+    pub(crate) fn is_suspect(&self) -> bool {
         matches!(
             self.change,
-            Offered::Reverted(_) | Offered::Unlisted { is_doubtful: true }
+            Offered::Reverted(_) | Offered::Unlisted { is_suspect: true }
         )
     }
 
@@ -102,7 +102,7 @@ impl Offer {
             };
         };
         let next = match self.key {
-            Key::Tag(_) => State::doubtful(digest.clone(), writer, now().0, Some(&local.state)),
+            Key::Tag(_) => State::suspect(digest.clone(), writer, now().0, Some(&local.state)),
             Key::Manifest(_) => State::unversioned(digest.clone(), now().0),
         };
         let is_from_peer = listed.is_some() || local.peer.as_ref() == Some(&peer.name);
@@ -126,7 +126,7 @@ impl Offer {
                     Decision::Keep
                 }
             }
-            Target::Image(_) if is_from_peer && (policy.immutable || self.is_doubtful()) => {
+            Target::Image(_) if is_from_peer && (policy.immutable || self.is_suspect()) => {
                 Decision::Blocked
             }
             Target::Image(_) if is_from_peer => Decision::Take(next),

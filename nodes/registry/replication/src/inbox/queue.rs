@@ -12,9 +12,9 @@ use tokio::time::Instant;
 use super::Offer;
 use crate::record::ImageKey;
 
-/// Copies at a time. The backlog leaves half of the places to new pushes.
-const PLACES: usize = 32;
-const BACKLOG_PLACES: usize = 16;
+/// Copies at a time. The backlog leaves half of the slots to new pushes.
+const SLOTS: usize = 32;
+const BACKLOG_SLOTS: usize = 16;
 
 /// A push counts as new for this long.
 const NEW_FOR: Duration = Duration::from_secs(10);
@@ -28,7 +28,7 @@ pub(crate) enum Stage {
     /// A tag waits for the referrers of its image.
     Waiting,
     Failed(Instant),
-    /// A deletion waits for the brake.
+    /// A deletion is held by the deletion limit.
     Deleting,
     /// A referrer outside the rules' `tags` waits for its image, which may never come.
     Parked,
@@ -124,7 +124,7 @@ impl Queue {
         };
         self.items.insert(image, item);
         // While no copy begins, each change of a tag leaves a key behind.
-        if self.order.len() > 2 * self.items.len() + PLACES {
+        if self.order.len() > 2 * self.items.len() + SLOTS {
             let (items, mut seen) = (&self.items, HashSet::new());
             self.order
                 .retain(|it| items.contains_key(it) && seen.insert(it.clone()));
@@ -204,7 +204,7 @@ impl Queue {
         is_awaited
     }
 
-    /// The next offer, if there is a place for it beside so many copies.
+    /// The next offer, if there is a slot for it beside so many copies.
     pub(crate) fn next(&mut self, running: usize) -> Option<Work> {
         loop {
             let image = self.order.pop_front()?;
@@ -217,7 +217,7 @@ impl Queue {
             };
             let (offer, new_until) = (Arc::clone(&item.offer), item.new_until);
             let is_new = new_until > Some(Instant::now());
-            if running >= if is_new { PLACES } else { BACKLOG_PLACES } {
+            if running >= if is_new { SLOTS } else { BACKLOG_SLOTS } {
                 self.order.push_front(image);
                 return None;
             }

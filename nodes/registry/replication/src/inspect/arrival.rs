@@ -11,7 +11,7 @@ use roadstead_storage_driver::Driver;
 use roadstead_upstream::PullError;
 use tokio::time::timeout;
 
-use super::wholeness::StoredImages;
+use super::completeness::StoredImages;
 use crate::listing::{ListedImage, Listing};
 use crate::peer::Peer;
 use crate::records::Records;

@@ -5,7 +5,7 @@ use roadstead_oci::{Digest, Name, Reference, Tag};
 use roadstead_upstream::PullError;
 use roadstead_util::system_clock;
 
-use super::traces::{Arrivals, Trace};
+use super::evidence::{Arrivals, Evidence};
 use super::{ListedImage, Listing, PRODUCT};
 use crate::inbox::{Inbox, Offer, Offered};
 use crate::record::{Key, Record};
@@ -49,12 +49,12 @@ pub(crate) async fn list(inbox: &Inbox) {
         }
     }
     if !listing.is_interrupted() {
-        let is_doubtful = losses.sign.is_some();
+        let is_suspect = losses.sign.is_some();
         for (remote, tag) in losses.tags {
             inbox.offer(Offer {
                 remote,
                 key: Key::Tag(tag),
-                change: Offered::Unlisted { is_doubtful },
+                change: Offered::Unlisted { is_suspect },
             });
         }
         let is_shown = |name: &Name| losses.empty.binary_search(name).is_err();
@@ -155,10 +155,10 @@ impl Comparison<'_> {
             && self.would_change(tag, &record, Offered::Listed(listed.clone()))
     }
 
-    async fn trace(&self, record: &Record) -> Result<Trace, PullError> {
+    async fn evidence(&self, record: &Record) -> Result<Evidence, PullError> {
         match record.digest() {
-            Some(image) => Box::pin(self.listing.trace(&self.selection.remote, image)).await,
-            None => Ok(Trace::Nothing),
+            Some(image) => Box::pin(self.listing.evidence(&self.selection.remote, image)).await,
+            None => Ok(Evidence::Nothing),
         }
     }
 
@@ -169,8 +169,8 @@ impl Comparison<'_> {
         former: Digest,
         losses: &mut Losses,
     ) -> Result<(), PullError> {
-        let change = if self.trace(&self.record(tag)).await? == Trace::Nothing {
-            self.note_sign(
+        let change = if self.evidence(&self.record(tag)).await? == Evidence::Nothing {
+            self.record_sign(
                 tag,
                 "has a former image again, and the later one is gone",
                 losses,
@@ -185,7 +185,7 @@ impl Comparison<'_> {
 
     async fn examine_absence(&self, tag: &Tag, losses: &mut Losses) -> Result<(), PullError> {
         let (name, record) = (&self.selection.remote, self.record(tag));
-        let unlisted = Offered::Unlisted { is_doubtful: true };
+        let unlisted = Offered::Unlisted { is_suspect: true };
         if !self.would_change(tag, &record, unlisted.clone()) {
             // This ends the wait of an earlier offer.
             self.offer(Key::Tag(tag.clone()), unlisted);
@@ -195,18 +195,18 @@ impl Comparison<'_> {
         if self.listing.resolve(name, &reference).await?.is_some() {
             return Ok(());
         }
-        match self.trace(&record).await? {
-            Trace::Nothing => self.note_sign(tag, "is gone with its layers", losses),
-            Trace::Manifest if self.arrivals.is_tagged_later(&record) => {
-                self.note_sign(tag, "is gone, and its image is older than the tag", losses);
+        match self.evidence(&record).await? {
+            Evidence::Nothing => self.record_sign(tag, "is gone with its layers", losses),
+            Evidence::Manifest if self.arrivals.is_tagged_later(&record) => {
+                self.record_sign(tag, "is gone, and its image is older than the tag", losses);
             }
-            Trace::Manifest | Trace::Blobs => {}
+            Evidence::Manifest | Evidence::Blobs => {}
         }
         losses.tags.push((name.clone(), tag.clone()));
         Ok(())
     }
 
-    fn note_sign(&self, tag: &Tag, sign: &str, losses: &mut Losses) {
+    fn record_sign(&self, tag: &Tag, sign: &str, losses: &mut Losses) {
         let name = &self.selection.remote;
         losses.sign.get_or_insert_with(|| {
             format!(

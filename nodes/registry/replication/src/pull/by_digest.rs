@@ -10,13 +10,13 @@ use roadstead_storage_driver::StorePath;
 use tokio::time::{Instant, sleep};
 
 use crate::inbox::{Inbox, Offer, Offered};
-use crate::keeper::Keeper;
 use crate::listing::{ListedImage, ListedRepository, Listing};
 use crate::record::ImageKey;
 use crate::rules::Selection;
 use crate::status::SourceKind;
 use crate::version::Target;
 use crate::wanted;
+use crate::writer::ReplicationWriter;
 
 /// Each look lists one directory of the storage.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -34,7 +34,7 @@ enum Wait {
 }
 
 /// Never returns.
-pub(super) async fn follow(keeper: &Keeper, inbox: &Inbox) {
+pub(super) async fn follow(writer: &ReplicationWriter, inbox: &Inbox) {
     let mut waits = HashMap::new();
     let mut added = inbox.site.read_through.wanted.added.subscribe();
     loop {
@@ -43,7 +43,7 @@ pub(super) async fn follow(keeper: &Keeper, inbox: &Inbox) {
             Wait::Copies(images) => images.iter().any(|it| inbox.queue.lock().is_copying(it)),
             Wait::Retry(at) => Instant::now() < *at,
         });
-        if let Err(error) = Box::pin(examine(keeper, inbox, &mut waits)).await {
+        if let Err(error) = Box::pin(examine(writer, inbox, &mut waits)).await {
             tracing::warn!(%error, "replication: could not read or remove the digests that were read through, and keeps trying");
             sleep(RETRY_PAUSE).await;
         } else if waits.is_empty() {
@@ -53,11 +53,11 @@ pub(super) async fn follow(keeper: &Keeper, inbox: &Inbox) {
 }
 
 async fn examine(
-    keeper: &Keeper,
+    writer: &ReplicationWriter,
     inbox: &Inbox,
     waits: &mut HashMap<StorePath, Wait>,
 ) -> Result<(), RegistryError> {
-    let (peer, store) = (&inbox.peer, &keeper.backend().store);
+    let (peer, store) = (&inbox.peer, &writer.backend().store);
     let mut paths = wanted::paths(&**store, &peer.name).await?;
     paths.retain(|it| !waits.contains_key(it));
     let mut settled: HashSet<StorePath> = paths.iter().cloned().collect();
@@ -69,7 +69,7 @@ async fn examine(
         let listed = listing.repository(&selection).await;
         for (path, digest) in digests {
             let copy = WantedCopy {
-                keeper,
+                writer,
                 inbox,
                 listing: &listing,
                 selection: &selection,
@@ -93,7 +93,7 @@ async fn examine(
 }
 
 struct WantedCopy<'a> {
-    keeper: &'a Keeper,
+    writer: &'a ReplicationWriter,
     inbox: &'a Inbox,
     listing: &'a Listing<'a>,
     selection: &'a Selection<'a>,
@@ -111,7 +111,7 @@ impl WantedCopy<'_> {
         }
         let (name, mut missing) = (&self.selection.local, Vec::new());
         if self
-            .keeper
+            .writer
             .backend()
             .linked_manifest(name, digest)
             .await?
@@ -130,7 +130,7 @@ impl WantedCopy<'_> {
         let (inbox, Selection { local, remote, .. }) = (self.inbox, self.selection);
         let key = listed.key();
         if self
-            .keeper
+            .writer
             .backend()
             .read_link(&key.link(local))
             .await?
@@ -145,7 +145,7 @@ impl WantedCopy<'_> {
             return Ok(None);
         }
         // A client may just have deleted the link.
-        Box::pin(self.keeper.record_notes()).await?;
+        Box::pin(self.writer.record_pending()).await?;
         let source = inbox
             .site
             .status

@@ -14,7 +14,7 @@ use std::ops::Bound;
 use roadstead_oci::Name;
 use serde::{Deserialize, Serialize};
 
-use crate::brake::Brake;
+use crate::deletion_limit::DeletionLimit;
 use crate::record::{ImageKey, Key, Record};
 
 const FORMAT: &str = "roadstead replication log ";
@@ -35,7 +35,7 @@ pub(crate) struct Head {
     /// Whether this leader has compared all links.
     pub(crate) is_compared: bool,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) brakes: BTreeMap<String, Brake>,
+    pub(crate) brakes: BTreeMap<String, DeletionLimit>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

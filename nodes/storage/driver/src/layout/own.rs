@@ -129,7 +129,7 @@ pub const MIRROR_REPLIES: StorePath = StorePath::literal("/roadstead/mirror/repl
 /// The records of tags and untagged manifests, with their versions.
 pub const REPLICATION_LOG: StorePath = StorePath::literal("/roadstead/replication/log");
 /// Pushes, deletions and commands that the leader has yet to record.
-pub const REPLICATION_NOTES: StorePath = StorePath::literal("/roadstead/replication/notes");
+pub const REPLICATION_PENDING: StorePath = StorePath::literal("/roadstead/replication/notes");
 /// The results of those commands.
 pub const REPLICATION_ANSWERS: StorePath = StorePath::literal("/roadstead/replication/answers");
 /// Digests that were read through from a peer, until their images are stored.

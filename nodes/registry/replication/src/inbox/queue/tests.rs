@@ -37,17 +37,17 @@ fn add_referrer(queue: &mut Queue, image: &str, needs_subject: bool) {
 }
 
 #[test]
-fn a_new_push_overtakes_a_backlog_that_has_all_its_places() {
+fn a_new_push_overtakes_a_backlog_that_has_all_its_slots() {
     let mut queue = Queue::default();
     add_tag(&mut queue, "old", "a");
     queue.offered_until = Some(Timestamp(5));
-    assert!(queue.next(BACKLOG_PLACES).is_none());
+    assert!(queue.next(BACKLOG_SLOTS).is_none());
     add_tag(&mut queue, "new", "b");
     assert_eq!(
-        queue.next(BACKLOG_PLACES).unwrap().image.1.to_string(),
+        queue.next(BACKLOG_SLOTS).unwrap().image.1.to_string(),
         "new"
     );
-    assert!(queue.next(BACKLOG_PLACES).is_none());
+    assert!(queue.next(BACKLOG_SLOTS).is_none());
     assert_eq!(queue.next(0).unwrap().image.1.to_string(), "old");
 }
 

@@ -1,4 +1,4 @@
-//! Turns notes into records. A note says why a link changed; the link says what holds.
+//! Turns pending changes into records. They say why a link changed; the link says what holds.
 
 use std::collections::BTreeMap;
 
@@ -6,8 +6,8 @@ use roadstead_content::RegistryError;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::Digest;
 
-use super::{Keeper, Step, report_loss};
-use crate::notes::{Action, Note, NoteFile, PAGE};
+use super::{ReplicationWriter, Step, report_loss};
+use crate::pending::{Action, PAGE, PendingChange, PendingFile};
 use crate::record::{ImageKey, Key, Record, now};
 use crate::version::{State, Target};
 
@@ -16,18 +16,18 @@ type Actions<'a> = Vec<(&'a Action, Timestamp)>;
 /// A peer, the digest that replication wrote, and that of the client.
 type Loss = (String, Option<Digest>, Digest);
 
-impl Keeper {
-    /// Records all waiting notes, and carries out the commands among them.
-    pub(crate) async fn record_notes(&self) -> Result<(), RegistryError> {
-        let _noting = self.noting.lock().await;
+impl ReplicationWriter {
+    /// Records all pending changes, and carries out the commands among them.
+    pub(crate) async fn record_pending(&self) -> Result<(), RegistryError> {
+        let _recording = self.recording.lock().await;
         loop {
-            let files = self.site.notes.waiting().await?;
+            let files = self.site.pending.waiting().await?;
             if files.is_empty() {
                 return Ok(());
             }
             self.record_changes(&files).await?;
-            for (file, notes) in &files {
-                let Some(notes) = notes else {
+            for (file, pending) in &files {
+                let Some(pending) = pending else {
                     tracing::warn!(
                         file,
                         "replication: could not read a note of pushes and deletions, and compares all tags instead"
@@ -35,30 +35,30 @@ impl Keeper {
                     self.compare_again.notify_one();
                     continue;
                 };
-                for note in notes.iter() {
-                    if let Note::Request(request) = note {
+                for change in pending.iter() {
+                    if let PendingChange::Request(request) = change {
                         Box::pin(self.answer(file, request)).await?;
                     }
                 }
             }
             let is_last = files.len() < PAGE;
-            self.site.notes.remove(files).await?;
+            self.site.pending.remove(files).await?;
             if is_last {
                 return Ok(());
             }
         }
     }
 
-    async fn record_changes(&self, files: &[NoteFile]) -> Result<(), RegistryError> {
-        let mut noted = by_image(files);
+    async fn record_changes(&self, files: &[PendingFile]) -> Result<(), RegistryError> {
+        let mut changed = by_image(files);
         let mut step = self.step().await;
-        let links = self.read_links(&noted.keys().collect::<Vec<_>>()).await?;
+        let links = self.read_links(&changed.keys().collect::<Vec<_>>()).await?;
         let mut losses = Vec::new();
-        for ((image, actions), link) in noted.iter().zip(links) {
+        for ((image, actions), link) in changed.iter().zip(links) {
             if step.record_change(image, actions, link.as_ref()) {
                 continue;
             }
-            step.agree(image, link.as_ref(), now());
+            step.reconcile(image, link.as_ref(), now());
             for (action, at) in actions {
                 if let Action::Pushed { digest, .. } = action
                     && link.as_ref() != Some(digest)
@@ -75,38 +75,38 @@ impl Keeper {
         for (inbox, image) in self
             .inboxes
             .iter()
-            .flat_map(|it| noted.keys().map(move |key| (it, key)))
+            .flat_map(|it| changed.keys().map(move |key| (it, key)))
         {
             inbox.reconsider(image);
         }
         drop(step);
-        noted.retain(|_, actions| actions.iter().any(|it| *it.0 == Action::Removed));
-        let names = noted.into_keys().map(|it| it.0).collect();
+        changed.retain(|_, actions| actions.iter().any(|it| *it.0 == Action::Removed));
+        let names = changed.into_keys().map(|it| it.0).collect();
         Box::pin(self.record_images_in_use(names)).await
     }
 }
 
-fn by_image(files: &[NoteFile]) -> BTreeMap<ImageKey, Actions<'_>> {
-    let mut noted: BTreeMap<ImageKey, Actions<'_>> = BTreeMap::new();
-    for note in files
+fn by_image(files: &[PendingFile]) -> BTreeMap<ImageKey, Actions<'_>> {
+    let mut changed: BTreeMap<ImageKey, Actions<'_>> = BTreeMap::new();
+    for change in files
         .iter()
         .flat_map(|file| &file.1)
         .flat_map(|it| it.iter())
     {
-        if let Note::Change {
+        if let PendingChange::Change {
             repository,
             keys,
             action,
             at,
-        } = note
+        } = change
         {
             for key in keys {
                 let image = (repository.clone(), key.clone());
-                noted.entry(image).or_default().push((action, *at));
+                changed.entry(image).or_default().push((action, *at));
             }
         }
     }
-    noted
+    changed
 }
 
 impl Step<'_> {
@@ -124,18 +124,18 @@ impl Step<'_> {
         let Some((action, at)) = explaining.max_by_key(|(_, at)| *at) else {
             return false;
         };
-        let (keeper, before) = (self.keeper, self.get(image).fulfilled(link));
+        let (writer, before) = (self.writer, self.get(image).fulfilled(link));
         let agrees = before.digest() == link;
         // Replication has written what an earlier action tells, and has overtaken the later one.
         if agrees && before.peer.is_some() && actions.iter().any(|(_, other)| other > at) {
             return false;
         }
-        // The former leader has recorded this note, and not removed it.
+        // The former leader has recorded this change, and not removed it.
         if agrees && before.state.time == at.0 && !before.state.change.is_found {
             return true;
         }
         let changed = |record: &Record, target| {
-            record.successor(State::new(target, &keeper.writer, at.0, [&record.state]))
+            record.successor(State::new(target, &writer.id, at.0, [&record.state]))
         };
         let manifest = |digest: &Digest| (image.0.clone(), Key::Manifest(digest.clone()));
         match action {
@@ -187,8 +187,8 @@ impl Step<'_> {
         digest: &Digest,
         at: Timestamp,
     ) -> Result<Option<Loss>, RegistryError> {
-        let (keeper, mut record) = (self.keeper, self.get(image));
-        if keeper
+        let (writer, mut record) = (self.writer, self.get(image));
+        if writer
             .backend()
             .linked_manifest(&image.0, digest)
             .await?
@@ -202,7 +202,7 @@ impl Step<'_> {
         };
         let (loser, time) = (
             State::unversioned(digest.clone(), at.0),
-            keeper.store_time().await?,
+            writer.store_time().await?,
         );
         self.add_loser(image, &mut record, &loser, time);
         let winner = record.digest().cloned();

@@ -1,4 +1,4 @@
-//! A listing shows that a tag is gone or has moved, but not why. A client's change leaves traces of the tag's image at the
+//! A listing shows that a tag is gone or has moved, but not why. A client's change leaves evidence of the tag's image at the
 //! peer; the restoration of an earlier backup leaves none.
 
 use std::collections::HashMap;
@@ -16,7 +16,7 @@ const PLATFORMS: usize = 16;
 
 /// What a peer still has of an image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Trace {
+pub(super) enum Evidence {
     Manifest,
     /// Registries keep them after a deletion, until their garbage collection.
     Blobs,
@@ -25,22 +25,26 @@ pub(super) enum Trace {
 
 impl Listing<'_> {
     /// `image` is stored at this site.
-    pub(super) async fn trace(&self, name: &Name, image: &Digest) -> Result<Trace, PullError> {
+    pub(super) async fn evidence(
+        &self,
+        name: &Name,
+        image: &Digest,
+    ) -> Result<Evidence, PullError> {
         let reference = Reference::Digest(image.clone());
         if self.resolve(name, &reference).await?.is_some() {
-            return Ok(Trace::Manifest);
+            return Ok(Evidence::Manifest);
         }
-        let mut trace = Trace::Nothing;
+        let mut evidence = Evidence::Nothing;
         for blob in Box::pin(self.own_blobs(image)).await {
             let registry = &self.peer.registry;
             let find = || registry.find_blob(PullIdentity::Configured, name, &blob);
             match self.ask(find).await {
-                Ok(_) => trace = Trace::Blobs,
-                Err(error) if error.is_answer() => return Ok(Trace::Nothing),
+                Ok(_) => evidence = Evidence::Blobs,
+                Err(error) if error.is_answer() => return Ok(Evidence::Nothing),
                 Err(error) => return Err(error),
             }
         }
-        Ok(trace)
+        Ok(evidence)
     }
 
     /// The blobs that an image is least likely to share with an older one: configurations and last layers.

@@ -4,7 +4,7 @@ mod apply;
 mod comparison;
 mod deletions;
 mod in_use;
-mod noted;
+mod recording;
 mod requests;
 mod signatures;
 
@@ -45,13 +45,14 @@ const LOSERS: usize = 100;
 const AT_ONCE: usize = 32;
 
 #[derive(Debug)]
-pub(crate) struct Keeper {
+pub(crate) struct ReplicationWriter {
     pub(crate) site: Arc<Replication>,
     pub(crate) inboxes: Vec<Arc<Inbox>>,
-    writer: String,
+    /// Its identity in versions.
+    id: String,
     turn: Mutex<()>,
-    /// Held while notes are recorded and removed, so that each command is carried out once.
-    noting: Mutex<()>,
+    /// Held while pending changes are recorded and removed, so that each command is carried out once.
+    recording: Mutex<()>,
     /// All links are to be compared with their records.
     pub(crate) compare_again: Notify,
     /// Cancelled when this leadership must end, with the reason in `failure`.
@@ -61,25 +62,25 @@ pub(crate) struct Keeper {
 
 /// Changes that are saved together. Only one exists at a time.
 struct Step<'a> {
-    keeper: &'a Keeper,
+    writer: &'a ReplicationWriter,
     head: Head,
     changes: BTreeMap<ImageKey, Record>,
     undo: Vec<RemovedTag>,
     _turn: MutexGuard<'a, ()>,
 }
 
-impl Keeper {
+impl ReplicationWriter {
     /// Call it once the log has the new writer.
     pub(crate) fn new(site: &Arc<Replication>) -> Self {
-        let writer = site.records.table().head.writer.clone();
+        let id = site.records.table().head.writer.clone();
         report_losers(site);
-        let inboxes = site.peers.iter().map(|it| Inbox::new(site, it, &writer));
+        let inboxes = site.peers.iter().map(|it| Inbox::new(site, it, &id));
         Self {
             site: Arc::clone(site),
             inboxes: inboxes.map(Arc::new).collect(),
-            writer,
+            id,
             turn: Mutex::default(),
-            noting: Mutex::default(),
+            recording: Mutex::default(),
             compare_again: Notify::new(),
             ended: CancellationToken::new(),
             failure: OnceLock::new(),
@@ -93,7 +94,7 @@ impl Keeper {
     async fn step(&self) -> Step<'_> {
         let turn = self.turn.lock().await;
         Step {
-            keeper: self,
+            writer: self,
             head: self.site.records.table().head.clone(),
             changes: BTreeMap::new(),
             undo: Vec::new(),
@@ -186,7 +187,7 @@ impl Keeper {
 impl Step<'_> {
     fn get(&self, image: &ImageKey) -> Record {
         let changed = self.changes.get(image).cloned();
-        changed.unwrap_or_else(|| self.keeper.site.records.get(&image.0, &image.1))
+        changed.unwrap_or_else(|| self.writer.site.records.get(&image.0, &image.1))
     }
 
     fn set(&mut self, image: &ImageKey, mut record: Record) {
@@ -218,12 +219,12 @@ impl Step<'_> {
         image.1.tag().is_some() && self.get(image).fulfilled(link).digest() != link
     }
 
-    /// Makes a record agree with its link, and returns it.
-    fn agree(&mut self, image: &ImageKey, link: Option<&Digest>, time: Timestamp) -> Record {
+    /// Reconciles a record with its link, and returns it.
+    fn reconcile(&mut self, image: &ImageKey, link: Option<&Digest>, time: Timestamp) -> Record {
         self.record_if_seeded(image, link, time, 0);
         let record = self
             .get(image)
-            .agreeing(&image.1, link, &self.keeper.writer, time.0);
+            .reconcile(&image.1, link, &self.writer.id, time.0);
         self.set(image, record.clone());
         record
     }
@@ -235,7 +236,7 @@ impl Step<'_> {
         state: &State,
         time: Timestamp,
     ) -> Timestamp {
-        let retention = self.keeper.backend().config.retention.as_ref();
+        let retention = self.writer.backend().config.retention.as_ref();
         let until = time.plus(retention.map_or(RetentionSettings::DEFAULT_UNDO, |it| it.undo));
         let (tag, released) = match key {
             Key::Tag(tag) => (Some(tag.clone()), Vec::new()),
@@ -268,8 +269,8 @@ impl Step<'_> {
 
     /// Writes the undo list, and then the records.
     async fn save(&mut self) -> Result<(), RegistryError> {
-        let (keeper, undo) = (self.keeper, std::mem::take(&mut self.undo));
-        record_removed_tags(&*keeper.backend().store, &undo).await?;
+        let (writer, undo) = (self.writer, std::mem::take(&mut self.undo));
+        record_removed_tags(&*writer.backend().store, &undo).await?;
         // Manifests come before tags, so that a peer learns of referrers before it writes their image's tag.
         let mut changes = std::mem::take(&mut self.changes).into_iter();
         loop {
@@ -278,10 +279,10 @@ impl Step<'_> {
                 self.head.serial += 1;
                 lines.push(Line::new(self.head.serial, image, &record));
             }
-            if keeper.site.records.table().head == self.head {
+            if writer.site.records.table().head == self.head {
                 return Ok(());
             }
-            keeper.append(self.head.clone(), lines).await?;
+            writer.append(self.head.clone(), lines).await?;
         }
     }
 }

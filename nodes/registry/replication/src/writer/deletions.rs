@@ -1,4 +1,4 @@
-//! Follows a peer's deletions: past the brake, and after the undo list has their images.
+//! Follows a peer's deletions: within the deletion limit, and after the undo list has their images.
 //!
 //! A tag is removed at once. A manifest is only released, and the garbage collection removes it after `undo`, unless a tag or
 //! an index of this site leads to it.
@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 
 use roadstead_content::{Cause, LinkChange, RegistryError, TagEdit, TagUpdate};
 
-use super::Keeper;
+use super::ReplicationWriter;
 use crate::inbox::{Inbox, Stage, Work};
 use crate::record::{ImageKey, Record, now};
 use crate::version::Decision;
@@ -15,8 +15,8 @@ use crate::version::Decision;
 /// Deletions of one step. Pushes of other peers wait for it.
 const BATCH: usize = 64;
 
-impl Keeper {
-    /// Follows all waiting deletions of the peer, or none. Returns the number that the brake holds.
+impl ReplicationWriter {
+    /// Follows all waiting deletions of the peer, or none. Returns the number that the deletion limit holds.
     pub(crate) async fn follow_deletions(&self, inbox: &Inbox) -> Result<usize, RegistryError> {
         let (peer, (mut all, counts)) = (&inbox.peer.name, {
             let queue = inbox.queue.lock();
@@ -27,16 +27,16 @@ impl Keeper {
         let is_confirmed = (1..=confirmed.saturating_mul(2)).contains(&(all.len() as u64));
         let tags = all.iter().filter(|it| it.image.1.tag().is_some()).count();
         let mut step = self.step().await;
-        let brake = step.head.brakes.entry(peer.clone()).or_default();
-        // A brake that holds nothing any more is released: the images were pushed again at the peer.
-        brake.is_engaged &= !all.is_empty();
-        let (was_engaged, limit) = (brake.is_engaged, brake.limit());
-        let is_doubtful = all.iter().any(|it| it.offer.is_doubtful());
-        let predates_rules = counts.has_earlier_deletion && brake.rules != inbox.rules;
-        brake.is_engaged |= is_doubtful || predates_rules;
-        let is_admitted = brake.admit((tags, all.len() - tags), is_confirmed, now());
+        let deletion_limit = step.head.brakes.entry(peer.clone()).or_default();
+        // A deletion limit that holds nothing any more is released: the images were pushed again at the peer.
+        deletion_limit.is_engaged &= !all.is_empty();
+        let (was_engaged, limit) = (deletion_limit.is_engaged, deletion_limit.limit());
+        let is_suspect = all.iter().any(|it| it.offer.is_suspect());
+        let predates_rules = counts.has_earlier_deletion && deletion_limit.rules != inbox.rules;
+        deletion_limit.is_engaged |= is_suspect || predates_rules;
+        let is_admitted = deletion_limit.admit((tags, all.len() - tags), is_confirmed, now());
         if is_admitted && (is_confirmed || counts.complete.is_some()) {
-            brake.rules.clone_from(&inbox.rules);
+            deletion_limit.rules.clone_from(&inbox.rules);
         }
         step.save().await?;
         drop(step);
@@ -48,7 +48,7 @@ impl Keeper {
         if !is_admitted {
             if !was_engaged && predates_rules {
                 tracing::warn!(%peer, waiting = all.len(), "replication: the pull rules have changed, and would remove images that the peer deleted before, so these stay here; `roadstead replication confirm {peer}` deletes them");
-            } else if !was_engaged && is_doubtful {
+            } else if !was_engaged && is_suspect {
                 tracing::warn!(%peer, waiting = all.len(), "replication: tags are gone at a peer that may have been restored from a backup, so they stay here; `roadstead replication confirm {peer}` deletes them");
             } else if !was_engaged {
                 tracing::warn!(%peer, waiting = all.len(), limit, "replication: a peer has deleted unusually many images today, so its further deletions wait; `roadstead replication confirm {peer}` follows them");
@@ -75,7 +75,7 @@ impl Keeper {
         let (name, time) = (&batch[0].image.0, self.store_time().await?);
         let (mut tags, mut released) = (Vec::new(), Vec::new());
         for (work, (seen, link)) in batch.iter().zip(links) {
-            let record = step.agree(&work.image, link.as_ref(), now());
+            let record = step.reconcile(&work.image, link.as_ref(), now());
             if let Decision::Delete(state) = inbox.decide(&work.image, &work.offer, &record) {
                 step.keep_restorable(&work.image, &record.state, time);
                 let next = Record {
@@ -106,7 +106,7 @@ impl Keeper {
         let removed = service.apply(update, vec![edit]).await;
         for (image, link) in images.iter().zip(self.read_links(&images).await?) {
             if !step.has_moved(image, link.as_ref()) {
-                step.agree(image, link.as_ref(), now());
+                step.reconcile(image, link.as_ref(), now());
             }
         }
         step.save().await?;

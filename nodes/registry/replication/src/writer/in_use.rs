@@ -6,11 +6,11 @@ use roadstead_content::RegistryError;
 use roadstead_garbage::{ManifestKey, PullTimes};
 use roadstead_oci::Name;
 
-use super::Keeper;
+use super::ReplicationWriter;
 use crate::record::{Record, now};
 use crate::version::{State, Target};
 
-impl Keeper {
+impl ReplicationWriter {
     pub(super) async fn record_images_in_use(
         &self,
         names: BTreeSet<Name>,

@@ -1,4 +1,4 @@
-//! The brake on unusual numbers of deletions. As for retention, usual is twice the largest of the last ten, and at least 100.
+//! The limit on unusual numbers of deletions. As for retention, usual is twice the largest of the last ten, and at least 100.
 
 use roadstead_config::{Deletions, PeerSettings};
 use roadstead_metadata_client::Timestamp;
@@ -11,7 +11,7 @@ const DAY_MILLIS: u64 = 24 * 60 * 60 * 1000;
 
 /// The followed deletions of one peer.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Brake {
+pub(crate) struct DeletionLimit {
     /// Days since 1970.
     day: u64,
     /// Counted apart, since the deletion of an image is that of a tag and of a manifest.
@@ -36,7 +36,7 @@ pub(crate) fn fingerprint(peer: &PeerSettings) -> String {
     hash.hex().chars().take(12).collect()
 }
 
-impl Brake {
+impl DeletionLimit {
     pub(crate) fn limit(&self) -> usize {
         let most = self.earlier.iter().max().copied().unwrap_or_default();
         USUAL.max(most.saturating_mul(2))
@@ -79,14 +79,14 @@ mod tests {
 
     #[test]
     fn deletions_add_up_over_a_day_and_stay_held_until_they_are_confirmed() {
-        let (mut brake, today) = (Brake::default(), Timestamp(9 * DAY_MILLIS));
+        let (mut deletion_limit, today) = (DeletionLimit::default(), Timestamp(9 * DAY_MILLIS));
         let tomorrow = Timestamp(10 * DAY_MILLIS);
-        assert!(brake.admit((60, 60), false, today));
-        assert!(brake.admit((40, 0), false, today));
-        assert!(!brake.admit((1, 0), false, today));
-        assert!(!brake.admit((1, 0), false, tomorrow));
-        assert!(brake.admit((500, 0), true, tomorrow));
-        assert!(brake.admit((1000, 0), false, tomorrow));
-        assert!(!brake.admit((0, 1001), false, tomorrow));
+        assert!(deletion_limit.admit((60, 60), false, today));
+        assert!(deletion_limit.admit((40, 0), false, today));
+        assert!(!deletion_limit.admit((1, 0), false, today));
+        assert!(!deletion_limit.admit((1, 0), false, tomorrow));
+        assert!(deletion_limit.admit((500, 0), true, tomorrow));
+        assert!(deletion_limit.admit((1000, 0), false, tomorrow));
+        assert!(!deletion_limit.admit((0, 1001), false, tomorrow));
     }
 }

@@ -11,7 +11,7 @@ use roadstead_metadata_client::Timestamp;
 use roadstead_oci::Digest;
 use roadstead_storage_driver::FileVersion;
 
-use super::{AT_ONCE, Keeper, Step, report_loss, signatures};
+use super::{AT_ONCE, ReplicationWriter, Step, report_loss, signatures};
 use crate::copy::CopiedImage;
 use crate::inbox::{Inbox, Stage, Work};
 use crate::record::{ImageKey, Key, Record, WRITE_TIME, now};
@@ -37,7 +37,7 @@ struct LinkWrite {
     loser: Option<Digest>,
 }
 
-impl Keeper {
+impl ReplicationWriter {
     pub(crate) async fn apply(&self, inbox: &Inbox, batch: Vec<Prepared>) {
         let all: Vec<Work> = batch.iter().map(|it| it.work.clone()).collect();
         if let Err(error) = Box::pin(self.apply_all(inbox, batch)).await {
@@ -47,7 +47,7 @@ impl Keeper {
         }
     }
 
-    /// Begins a step, and reads these links. If one has moved, the notes come first: without its note, a client's deletion
+    /// Begins a step, and reads these links. If one has moved, pending changes come first: otherwise a client's deletion
     /// would look like a lost link, and a push would be recorded twice.
     pub(super) async fn step_with_links(
         &self,
@@ -60,7 +60,7 @@ impl Keeper {
             return Ok((step, links));
         }
         drop(step);
-        Box::pin(self.record_notes()).await?;
+        Box::pin(self.record_pending()).await?;
         let mut step = self.step().await;
         let links = self.read_versions(images).await?;
         for (image, (_, link)) in images.iter().zip(&links) {
@@ -101,7 +101,7 @@ impl Keeper {
         let time = self.store_time().await?;
         let (mut finished, mut writes) = (Vec::new(), Vec::new());
         for (Prepared { work, image }, (seen, link)) in batch.into_iter().zip(links) {
-            let record = step.agree(&work.image, link.as_ref(), now());
+            let record = step.reconcile(&work.image, link.as_ref(), now());
             match step.plan(inbox, (&work, image), record, time).await? {
                 Plan::Finish(stage) => finished.push((work, stage)),
                 Plan::Write(write) => writes.push((work, write, (seen, link))),
@@ -193,7 +193,7 @@ impl Step<'_> {
         record: Record,
         time: Timestamp,
     ) -> Result<Plan, RegistryError> {
-        let (keeper, offer) = (self.keeper, &work.offer);
+        let (writer, offer) = (self.writer, &work.offer);
         let decision = inbox.decide(&work.image, offer, &record);
         let taken = |state| Record {
             written: Some(time),
@@ -204,7 +204,7 @@ impl Step<'_> {
         }
         let union = match (&image, record.digest()) {
             (Some(image), Some(own)) if work.may_merge(&decision) => {
-                let own = keeper.site.content.manifests.reader.peek(own).await?;
+                let own = writer.site.content.manifests.reader.peek(own).await?;
                 let own_wins = matches!(decision, Decision::Win { .. });
                 own.and_then(|own| signatures::merged(image, &own, own_wins))
             }
@@ -216,7 +216,7 @@ impl Step<'_> {
                 let target = Target::Image(union.digest.clone());
                 (
                     union,
-                    taken(State::new(target, &keeper.writer, now().0, both)),
+                    taken(State::new(target, &writer.id, now().0, both)),
                     None,
                 )
             }
@@ -282,7 +282,7 @@ fn report_kept(inbox: &Inbox, work: &Work, record: &Record, waits: bool) {
         format!("{name}:{tag}"),
         work.offer.digest(),
     );
-    let is_reverted = other.is_some() && work.offer.is_doubtful();
+    let is_reverted = other.is_some() && work.offer.is_suspect();
     inbox.report(|status| {
         let is_known = |it: &Conflict| {
             (&it.repository, &it.tag, &it.kept, it.other.as_ref(), it.waits) == (name, tag, kept, other, waits)

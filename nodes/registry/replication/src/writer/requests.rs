@@ -7,14 +7,14 @@ use roadstead_content::{Cause, Origin, RegistryError};
 use roadstead_oci::{Digest, Name, Reference, Tag};
 use roadstead_util::counted;
 
-use super::Keeper;
+use super::ReplicationWriter;
 use crate::inbox::{Inbox, Offer};
-use crate::notes::{Answer, Request, answer_to};
+use crate::pending::{Answer, Request, answer_to};
 use crate::record::{Key, now};
 
-impl Keeper {
+impl ReplicationWriter {
     pub(super) async fn answer(&self, file: &str, request: &Request) -> Result<(), RegistryError> {
-        // The note of a command is read again if its removal has failed. A second `restore` would undo the first.
+        // A command is read again if its removal has failed. A second `restore` would undo the first.
         let (store, saved) = (&*self.backend().store, answer_to(file)?);
         if saved.load_lenient(store).await?.is_some() {
             return Ok(());
@@ -88,7 +88,7 @@ impl Keeper {
                 .queue
                 .lock()
                 .offer(&image)
-                .is_some_and(Offer::is_doubtful);
+                .is_some_and(Offer::is_suspect);
             let mut accepted = inbox.accepted.lock();
             if (is_immutable || is_reverted) && inbox.reconsider(&image) {
                 accepted.insert(image);
@@ -112,7 +112,7 @@ impl Keeper {
         previous: &mut Option<String>,
     ) -> Result<Answer, RegistryError> {
         let (image, mut step) = ((name.clone(), Key::Tag(tag.clone())), self.step().await);
-        let mut record = step.agree(&image, self.read_link(&image).await?.as_ref(), now());
+        let mut record = step.reconcile(&image, self.read_link(&image).await?.as_ref(), now());
         let (present, time) = (record.state.clone(), self.store_time().await?);
         let loser = record.losers.iter().rfind(|it| {
             let is_meant = digest.is_none_or(|wanted| *wanted == it.digest);

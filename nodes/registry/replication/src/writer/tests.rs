@@ -9,7 +9,7 @@ use roadstead_garbage::removed_tags;
 use roadstead_logins::Logins;
 use roadstead_metadata_client::{LocalMetadata, LogLocation};
 use roadstead_oci::{Algorithm, Manifest, Reference};
-use roadstead_storage_driver::layout::own::{REPLICATION_LOG, REPLICATION_NOTES};
+use roadstead_storage_driver::layout::own::{REPLICATION_LOG, REPLICATION_PENDING};
 use roadstead_storage_driver::{Driver, MemoryDriver};
 use roadstead_util::system_clock;
 
@@ -17,8 +17,8 @@ use super::*;
 use crate::copy::CopiedImage;
 use crate::feed::{FeedChange, FeedPage};
 use crate::inbox::{Offer, Offered, Stage};
-use crate::notes::{Note, Request};
 use crate::peer::Peer;
+use crate::pending::{PendingChange, Request};
 use crate::records::{Leading, LogFile, Records};
 
 /// No test sends a request to the peer.
@@ -44,22 +44,22 @@ async fn site(store: &Arc<dyn Driver>, keys: &str) -> Arc<Replication> {
 }
 
 /// A new process on this store, after its first steps.
-async fn leader(store: &Arc<dyn Driver>) -> (Keeper, Leading) {
+async fn leader(store: &Arc<dyn Driver>) -> (ReplicationWriter, Leading) {
     leader_of(store, "").await
 }
 
 /// The same with further keys of the section.
-async fn leader_of(store: &Arc<dyn Driver>, keys: &str) -> (Keeper, Leading) {
+async fn leader_of(store: &Arc<dyn Driver>, keys: &str) -> (ReplicationWriter, Leading) {
     let site = site(store, keys).await;
     let leading = site
         .records
         .lead(&site.content.backend, &site.settings)
         .await
         .unwrap();
-    let keeper = Keeper::new(&site);
-    Box::pin(keeper.record_notes()).await.unwrap();
-    Box::pin(keeper.compare()).await.unwrap();
-    (keeper, leading)
+    let writer = ReplicationWriter::new(&site);
+    Box::pin(writer.record_pending()).await.unwrap();
+    Box::pin(writer.compare()).await.unwrap();
+    (writer, leading)
 }
 
 fn store() -> Arc<dyn Driver> {
@@ -84,7 +84,7 @@ fn image(text: &str) -> CopiedImage {
 }
 
 /// Writes the tag as a client, or as replication does.
-async fn write(keeper: &Keeper, text: &str, is_client: bool) {
+async fn write(writer: &ReplicationWriter, text: &str, is_client: bool) {
     let (name, key) = latest();
     let push = ManifestPush {
         name: &name,
@@ -93,7 +93,7 @@ async fn write(keeper: &Keeper, text: &str, is_client: bool) {
         content_type: None,
         bytes: image(text).bytes,
     };
-    let manifests = &keeper.site.content.manifests;
+    let manifests = &writer.site.content.manifests;
     if is_client {
         Box::pin(manifests.push_from(push, &Origin::of(Cause::Push), None))
             .await
@@ -105,22 +105,22 @@ async fn write(keeper: &Keeper, text: &str, is_client: bool) {
     }
 }
 
-fn record(keeper: &Keeper) -> Record {
-    keeper.site.records.get(&latest().0, &latest().1)
+fn record(writer: &ReplicationWriter) -> Record {
+    writer.site.records.get(&latest().0, &latest().1)
 }
 
 /// The peer's push over the state that this site has recorded.
-fn peers_push(keeper: &Keeper, text: &str) -> State {
+fn peers_push(writer: &ReplicationWriter, text: &str) -> State {
     State::new(
         Target::Image(image(text).digest),
         "us",
         1,
-        [&record(keeper).state],
+        [&record(writer).state],
     )
 }
 
-async fn take(keeper: &Keeper, state: State, text: &str) {
-    let (inbox, (remote, key)) = (&keeper.inboxes[0], latest());
+async fn take(writer: &ReplicationWriter, state: State, text: &str) {
+    let (inbox, (remote, key)) = (&writer.inboxes[0], latest());
     let change = Offered::Recorded(Box::new(Record::new(state)));
     inbox.offer(Offer {
         remote,
@@ -129,28 +129,28 @@ async fn take(keeper: &Keeper, state: State, text: &str) {
     });
     let work = inbox.queue.lock().next(0).unwrap();
     let image = Some(image(text));
-    keeper.apply(inbox, vec![Prepared { work, image }]).await;
+    writer.apply(inbox, vec![Prepared { work, image }]).await;
 }
 
-async fn link(keeper: &Keeper) -> Option<Digest> {
-    keeper.read_link(&latest()).await.unwrap()
+async fn link(writer: &ReplicationWriter) -> Option<Digest> {
+    writer.read_link(&latest()).await.unwrap()
 }
 
 #[tokio::test]
 async fn a_push_during_the_copy_is_not_replaced() {
-    let (keeper, _leading) = leader(&store()).await;
-    let state = peers_push(&keeper, "peer");
-    write(&keeper, "client", true).await;
-    take(&keeper, state, "peer").await;
-    assert_eq!(link(&keeper).await, Some(image("client").digest));
+    let (writer, _leading) = leader(&store()).await;
+    let state = peers_push(&writer, "peer");
+    write(&writer, "client", true).await;
+    take(&writer, state, "peer").await;
+    assert_eq!(link(&writer).await, Some(image("client").digest));
 }
 
 #[tokio::test]
 async fn a_replicated_write_keeps_a_tag_that_moved_after_it_was_read() {
-    let (keeper, _leading) = leader(&store()).await;
+    let (writer, _leading) = leader(&store()).await;
     let (name, key) = latest();
-    let (seen, _) = keeper.read_versions(&[&latest()]).await.unwrap().remove(0);
-    write(&keeper, "client", true).await;
+    let (seen, _) = writer.read_versions(&[&latest()]).await.unwrap().remove(0);
+    write(&writer, "client", true).await;
     let push = ManifestPush {
         name: &name,
         reference: &key.reference(),
@@ -158,30 +158,30 @@ async fn a_replicated_write_keeps_a_tag_that_moved_after_it_was_read() {
         content_type: None,
         bytes: image("peer").bytes,
     };
-    Box::pin(keeper.site.content.manifests.push_from(
+    Box::pin(writer.site.content.manifests.push_from(
         push,
         &Origin::of(Cause::Replica),
         Some(TagMoves::from_version(seen)),
     ))
     .await
     .unwrap();
-    assert_eq!(link(&keeper).await, Some(image("client").digest));
+    assert_eq!(link(&writer).await, Some(image("client").digest));
 }
 
 /// Saves the intention to take the peer's push, and writes its link; the record does not follow.
-async fn crash_after_link(keeper: &Keeper, between: Option<&str>) -> State {
-    let state = peers_push(keeper, "peer");
+async fn crash_after_link(writer: &ReplicationWriter, between: Option<&str>) -> State {
+    let state = peers_push(writer, "peer");
     let intended = Record {
         peer: Some("us".to_owned()),
         ..Record::new(state.clone())
     };
-    let mut step = keeper.step().await;
+    let mut step = writer.step().await;
     step.intend(&latest(), &intended);
     step.save().await.unwrap();
     if let Some(text) = between {
-        write(keeper, text, true).await;
+        write(writer, text, true).await;
     }
-    write(keeper, "peer", false).await;
+    write(writer, "peer", false).await;
     state
 }
 
@@ -189,22 +189,22 @@ async fn crash_after_link(keeper: &Keeper, between: Option<&str>) -> State {
 async fn a_copy_that_a_crash_interrupted_is_no_push_of_this_site() {
     let store = store();
     let state = crash_after_link(&leader(&store).await.0, None).await;
-    let (keeper, _leading) = leader(&store).await;
-    assert_eq!(record(&keeper).state, state);
+    let (writer, _leading) = leader(&store).await;
+    assert_eq!(record(&writer).state, state);
 }
 
 #[tokio::test]
 async fn a_push_that_replication_overwrote_is_restorable_also_after_a_crash() {
     let store = store();
     crash_after_link(&leader(&store).await.0, Some("client")).await;
-    let (keeper, _leading) = leader(&store).await;
+    let (writer, _leading) = leader(&store).await;
     let lost = image("client").digest;
-    assert_eq!(record(&keeper).losers[0].digest, lost);
+    assert_eq!(record(&writer).losers[0].digest, lost);
     assert_eq!(removed_tags(&*store).await.unwrap()[0].tags[0].digest, lost);
 
     // The status of a killed leader may lack the conflict.
-    let (keeper, _leading) = leader(&store).await;
-    let status = keeper.site.status.peer("us").unwrap();
+    let (writer, _leading) = leader(&store).await;
+    let status = writer.site.status.peer("us").unwrap();
     assert_eq!(status.conflicts[0].other, Some(lost));
 }
 
@@ -213,7 +213,7 @@ async fn a_former_leader_writes_neither_a_record_nor_a_tag() {
     let store = store();
     let (former, _leading) = leader(&store).await;
     let (present, _leading) = leader(&store).await;
-    assert_ne!(former.writer, present.writer);
+    assert_ne!(former.id, present.id);
     take(&former, peers_push(&former, "peer"), "peer").await;
     assert!(former.ended.is_cancelled());
     assert_eq!(link(&former).await, None);
@@ -224,16 +224,16 @@ async fn a_former_leader_writes_neither_a_record_nor_a_tag() {
 #[tokio::test]
 async fn only_a_clients_deletion_is_recorded_as_one() {
     let store = store();
-    let (keeper, _leading) = leader(&store).await;
+    let (writer, _leading) = leader(&store).await;
     let (name, key) = latest();
-    write(&keeper, "a", true).await;
-    Box::pin(keeper.record_notes()).await.unwrap();
+    write(&writer, "a", true).await;
+    Box::pin(writer.record_pending()).await.unwrap();
     store.remove(&key.link(&name)).await.unwrap();
-    Box::pin(keeper.compare()).await.unwrap();
-    assert_eq!(record(&keeper).state.target, Target::Lost);
+    Box::pin(writer.compare()).await.unwrap();
+    assert_eq!(record(&writer).state.target, Target::Lost);
 
-    write(&keeper, "a", true).await;
-    keeper
+    write(&writer, "a", true).await;
+    writer
         .site
         .content
         .tags
@@ -245,13 +245,13 @@ async fn only_a_clients_deletion_is_recorded_as_one() {
         )
         .await
         .unwrap();
-    let (keeper, _leading) = leader(&store).await;
-    assert_eq!(record(&keeper).state.target, Target::Deleted);
+    let (writer, _leading) = leader(&store).await;
+    assert_eq!(record(&writer).state.target, Target::Deleted);
 }
 
 /// Pushes a tag, and lets the peer's deletion of it wait.
-async fn offer_deletion(keeper: &Keeper, tag: &str) {
-    let (inbox, remote, key) = (&keeper.inboxes[0], latest().0, tag.parse::<Key>().unwrap());
+async fn offer_deletion(writer: &ReplicationWriter, tag: &str) {
+    let (inbox, remote, key) = (&writer.inboxes[0], latest().0, tag.parse::<Key>().unwrap());
     let push = ManifestPush {
         name: &remote,
         reference: &key.reference(),
@@ -259,12 +259,12 @@ async fn offer_deletion(keeper: &Keeper, tag: &str) {
         content_type: None,
         bytes: image(tag).bytes,
     };
-    let manifests = &keeper.site.content.manifests;
+    let manifests = &writer.site.content.manifests;
     Box::pin(manifests.push_from(push, &Origin::of(Cause::Push), None))
         .await
         .unwrap();
-    Box::pin(keeper.record_notes()).await.unwrap();
-    let pushed = keeper.site.records.get(&remote, &key).state;
+    Box::pin(writer.record_pending()).await.unwrap();
+    let pushed = writer.site.records.get(&remote, &key).state;
     let deleted = Record::new(State::new(Target::Deleted, "us", 1, [&pushed]));
     let change = Offered::Recorded(Box::new(deleted));
     inbox.offer(Offer {
@@ -273,15 +273,15 @@ async fn offer_deletion(keeper: &Keeper, tag: &str) {
         change,
     });
     let work = inbox.queue.lock().next(0).unwrap();
-    keeper
+    writer
         .apply(inbox, vec![Prepared { work, image: None }])
         .await;
 }
 
 #[tokio::test]
 async fn a_confirmation_holds_once_and_not_for_far_more_deletions() {
-    let (keeper, _leading) = leader(&store()).await;
-    let mut step = keeper.step().await;
+    let (writer, _leading) = leader(&store()).await;
+    let mut step = writer.step().await;
     step.head
         .brakes
         .entry("us".to_owned())
@@ -292,14 +292,14 @@ async fn a_confirmation_holds_once_and_not_for_far_more_deletions() {
     let confirm = Request::Confirm {
         peer: "us".to_owned(),
     };
-    let held = || Box::pin(keeper.follow_deletions(&keeper.inboxes[0]));
-    offer_deletion(&keeper, "a").await;
-    Box::pin(keeper.answer("first", &confirm)).await.unwrap();
-    offer_deletion(&keeper, "b").await;
-    offer_deletion(&keeper, "c").await;
+    let held = || Box::pin(writer.follow_deletions(&writer.inboxes[0]));
+    offer_deletion(&writer, "a").await;
+    Box::pin(writer.answer("first", &confirm)).await.unwrap();
+    offer_deletion(&writer, "b").await;
+    offer_deletion(&writer, "c").await;
     assert_eq!(held().await.unwrap(), 3);
     for (file, left) in [("first", 3), ("second", 0)] {
-        Box::pin(keeper.answer(file, &confirm)).await.unwrap();
+        Box::pin(writer.answer(file, &confirm)).await.unwrap();
         assert_eq!(held().await.unwrap(), left, "{file}");
     }
 }
@@ -325,11 +325,11 @@ fn a_change_that_would_swell_the_log_or_has_no_date_is_implausible() {
 #[tokio::test]
 async fn a_long_log_is_rewritten_and_other_nodes_follow() {
     let store = store();
-    let (keeper, _leading) = leader(&store).await;
+    let (writer, _leading) = leader(&store).await;
     let follower = Records::new(Arc::clone(&store));
     let (name, key) = latest();
     let old = |tag: &str| (name.clone(), tag.parse::<Key>().unwrap());
-    let mut step = keeper.step().await;
+    let mut step = writer.step().await;
     for tag in ["forgotten", "offered"] {
         let mut removed = Record::blank().without_link(Target::Removed);
         removed.written = Some(Timestamp(1));
@@ -337,22 +337,22 @@ async fn a_long_log_is_rewritten_and_other_nodes_follow() {
     }
     step.save().await.unwrap();
     drop(step);
-    keeper
+    writer
         .site
         .records
         .table_mut()
         .mark_offered(&name, &old("offered").1);
-    keeper.inboxes[0].reached_end(system_clock()());
+    writer.inboxes[0].reached_end(system_clock()());
     for round in 0..3 * SPARE_FILES {
-        let mut step = keeper.step().await;
+        let mut step = writer.step().await;
         let state = State::new(Target::Image(image("a").digest), "w", round + 1, []);
         step.set(&latest(), Record::new(state));
         step.save().await.unwrap();
         drop(step);
         if round % 50 == 0 {
-            keeper.maintain().await.unwrap();
+            writer.maintain().await.unwrap();
             follower.refresh().await.unwrap();
-            assert_eq!(follower.get(&name, &key), record(&keeper));
+            assert_eq!(follower.get(&name, &key), record(&writer));
         }
     }
     let files = store.list_paths(&REPLICATION_LOG).await.unwrap().len() as u64;
@@ -363,20 +363,20 @@ async fn a_long_log_is_rewritten_and_other_nodes_follow() {
 #[tokio::test]
 async fn a_damaged_log_begins_anew_and_that_of_a_later_release_stays() {
     let store = store();
-    let (keeper, _leading) = leader(&store).await;
-    write(&keeper, "a", true).await;
-    Box::pin(keeper.record_notes()).await.unwrap();
+    let (writer, _leading) = leader(&store).await;
+    write(&writer, "a", true).await;
+    Box::pin(writer.record_pending()).await.unwrap();
     let (files, id) = (
         store.list_paths(&REPLICATION_LOG).await.unwrap(),
-        keeper.site.records.table().head.id.clone(),
+        writer.site.records.table().head.id.clone(),
     );
     store.remove(&files[1]).await.unwrap();
-    keeper.maintain().await.unwrap();
-    assert!(keeper.ended.is_cancelled());
+    writer.maintain().await.unwrap();
+    assert!(writer.ended.is_cancelled());
 
-    let (keeper, _leading) = leader(&store).await;
-    assert_ne!(keeper.step().await.head.id, id);
-    assert_eq!(record(&keeper).digest(), Some(&image("a").digest));
+    let (writer, _leading) = leader(&store).await;
+    assert_ne!(writer.step().await.head.id, id);
+    assert_eq!(record(&writer).digest(), Some(&image("a").digest));
 
     let files = store.list_paths(&REPLICATION_LOG).await.unwrap();
     let later = Bytes::from_static(b"roadstead replication log 2\n");
@@ -393,21 +393,21 @@ async fn a_damaged_log_begins_anew_and_that_of_a_later_release_stays() {
 #[tokio::test]
 async fn a_read_at_another_node_knows_a_deletion_before_the_leader_does() {
     let store = store();
-    let (keeper, _leading) = leader(&store).await;
+    let (writer, _leading) = leader(&store).await;
     let (other, (name, key)) = (site(&store, "").await, latest());
     let deletions = crate::deleted::Deletions {
         records: other.records.clone(),
-        notes: Arc::clone(&other.notes),
+        pending: Arc::clone(&other.pending),
     };
     let reference: Reference = key.reference();
-    write(&keeper, "a", true).await;
+    write(&writer, "a", true).await;
     assert!(
         !deletions
             .are_deleted(&name, std::slice::from_ref(&reference))
             .await
             .unwrap()[0]
     );
-    keeper
+    writer
         .site
         .content
         .tags
@@ -425,7 +425,7 @@ async fn a_read_at_another_node_knows_a_deletion_before_the_leader_does() {
             .await
             .unwrap()[0]
     );
-    Box::pin(keeper.record_notes()).await.unwrap();
+    Box::pin(writer.record_pending()).await.unwrap();
     assert!(
         deletions
             .are_deleted(&name, std::slice::from_ref(&reference))
@@ -435,7 +435,7 @@ async fn a_read_at_another_node_knows_a_deletion_before_the_leader_does() {
 }
 
 #[test]
-fn the_log_the_notes_and_the_feed_have_frozen_formats() {
+fn the_log_the_pending_changes_and_the_feed_have_frozen_formats() {
     let golden = include_str!("../../tests/golden/replication-log-1.txt");
     let mut file = LogFile::decode(golden.as_bytes()).unwrap();
     for line in &mut file.lines {
@@ -449,8 +449,8 @@ fn the_log_the_notes_and_the_feed_have_frozen_formats() {
     assert_eq!(serde_json::to_string(&listed).unwrap(), golden.trim_end());
 
     let golden = include_str!("../../tests/golden/replication-notes-1.json");
-    let notes: Vec<Note> = serde_json::from_str(golden).unwrap();
-    assert_eq!(serde_json::to_string(&notes).unwrap(), golden.trim_end());
+    let pending: Vec<PendingChange> = serde_json::from_str(golden).unwrap();
+    assert_eq!(serde_json::to_string(&pending).unwrap(), golden.trim_end());
 
     let golden = include_str!("../../tests/golden/replication-feed-1.json");
     let page: FeedPage = serde_json::from_str(golden).unwrap();

@@ -1,7 +1,7 @@
-//! Notes for the leader: a node saves what a client has changed before it responds. Commands of operators take the same way.
+//! Changes that wait for the leader: a node saves what a client has changed before it responds. Commands of operators take the same way.
 //!
 //! ```text
-//! /roadstead/replication/notes/<milliseconds in 16 digits>-<id>      notes in JSON, until the leader has recorded them
+//! /roadstead/replication/notes/<milliseconds in 16 digits>-<id>      changes in JSON, until the leader has recorded them
 //! /roadstead/replication/answers/<the same name>                     the result of a command, until its client has read it
 //! ```
 
@@ -16,7 +16,7 @@ use roadstead_content::{Backend, Cause, ChangeListener, ContentChange, LinkChang
 use roadstead_garbage::MirrorScope;
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Tag};
-use roadstead_storage_driver::layout::own::{REPLICATION_ANSWERS, REPLICATION_NOTES};
+use roadstead_storage_driver::layout::own::{REPLICATION_ANSWERS, REPLICATION_PENDING};
 use roadstead_storage_driver::{Driver, JsonRecord, Optional as _, StoreError};
 use roadstead_util::FailureStreak;
 use serde::{Deserialize, Serialize};
@@ -34,7 +34,7 @@ const MOST_KEYS: usize = 100_000;
 pub(crate) const PAGE: usize = 1000;
 const AT_ONCE: usize = 16;
 
-/// A client waits this long for its note. Its change is stored, so it succeeds without one.
+/// A client waits this long for its pending change to be saved. The link is stored, so it succeeds anyway.
 const SAVED_WITHIN: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
@@ -44,7 +44,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Note {
+pub(crate) enum PendingChange {
     Change {
         repository: Name,
         keys: Vec<Key>,
@@ -110,16 +110,16 @@ pub(crate) fn answer_to(file: &str) -> Result<JsonRecord<Answer>, StoreError> {
     Ok(JsonRecord::new(REPLICATION_ANSWERS.join(file)?, LIMIT))
 }
 
-async fn save(store: &dyn Driver, notes: &[Note]) -> Result<String, StoreError> {
+async fn save(store: &dyn Driver, changes: &[PendingChange]) -> Result<String, StoreError> {
     let name = format!("{:016}-{}", now().0, uuid::Uuid::new_v4().simple());
-    let record = JsonRecord::new(REPLICATION_NOTES.join(&name)?, LIMIT);
-    record.save(store, &notes).await?;
+    let record = JsonRecord::new(REPLICATION_PENDING.join(&name)?, LIMIT);
+    record.save(store, &changes).await?;
     Ok(name)
 }
 
 /// Has the leading node carry out a command, and returns its answer.
 pub async fn request(store: &dyn Driver, request: Request) -> Result<String, RequestError> {
-    let name = save(store, &[Note::Request(request)]).await?;
+    let name = save(store, &[PendingChange::Request(request)]).await?;
     let record = answer_to(&name)?;
     let waiting = async {
         loop {
@@ -131,36 +131,36 @@ pub async fn request(store: &dyn Driver, request: Request) -> Result<String, Req
     };
     let answer = timeout(ANSWERED_WITHIN, waiting).await;
     // A registry that starts much later must not act on it.
-    let note = REPLICATION_NOTES.join(&name).map_err(StoreError::from)?;
-    store.remove_if_exists(&note).await?;
+    let path = REPLICATION_PENDING.join(&name).map_err(StoreError::from)?;
+    store.remove_if_exists(&path).await?;
     let answer = answer.map_err(|_late| RequestError::Unanswered)??;
     store.remove_if_exists(&record.path).await?;
     answer.map_err(RequestError::Refused)
 }
 
-/// The name of a file, and its notes; `None` if this release cannot read them.
-pub(crate) type NoteFile = (String, Option<Arc<Vec<Note>>>);
+/// The name of a file, and its changes; `None` if this release cannot read them.
+pub(crate) type PendingFile = (String, Option<Arc<Vec<PendingChange>>>);
 
 #[derive(Debug)]
-pub(crate) struct Notes {
+pub(crate) struct PendingChanges {
     store: Arc<dyn Driver>,
     mirrored: Arc<MirrorScope>,
     unsaved: Mutex<Unsaved>,
-    /// The number of notes that this process has saved.
+    /// The number of pending changes that this process has saved.
     saved: watch::Sender<u64>,
     /// The files of the last reading. They never change.
-    known: Mutex<HashMap<String, Option<Arc<Vec<Note>>>>>,
+    known: Mutex<HashMap<String, Option<Arc<Vec<PendingChange>>>>>,
 }
 
 #[derive(Debug, Default)]
 struct Unsaved {
-    notes: Vec<Note>,
+    changes: Vec<PendingChange>,
     keys: usize,
     added: u64,
     is_saving: bool,
 }
 
-impl Notes {
+impl PendingChanges {
     pub(crate) fn new(backend: &Backend) -> Arc<Self> {
         Arc::new(Self {
             store: Arc::clone(&backend.store),
@@ -171,7 +171,7 @@ impl Notes {
         })
     }
 
-    /// Notes that come during a write share the next file.
+    /// Changes that come during a write share the next file.
     fn add(
         self: &Arc<Self>,
         name: &Name,
@@ -181,7 +181,7 @@ impl Notes {
         let mut unsaved = self.unsaved.lock();
         if unsaved.keys < MOST_KEYS {
             unsaved.keys += keys.len();
-            unsaved.notes.push(Note::Change {
+            unsaved.changes.push(PendingChange::Change {
                 repository: name.clone(),
                 keys,
                 action,
@@ -201,16 +201,16 @@ impl Notes {
 
     async fn keep_saving(self: Arc<Self>) {
         loop {
-            let (notes, added) = {
+            let (changes, added) = {
                 let mut unsaved = self.unsaved.lock();
-                (unsaved.is_saving, unsaved.keys) = (!unsaved.notes.is_empty(), 0);
-                (std::mem::take(&mut unsaved.notes), unsaved.added)
+                (unsaved.is_saving, unsaved.keys) = (!unsaved.changes.is_empty(), 0);
+                (std::mem::take(&mut unsaved.changes), unsaved.added)
             };
-            if notes.is_empty() {
+            if changes.is_empty() {
                 return;
             }
             let failures = FailureStreak::default();
-            while let Err(error) = save(&*self.store, &notes).await {
+            while let Err(error) = save(&*self.store, &changes).await {
                 if failures.begin() {
                     tracing::warn!(%error, "replication: could not note pushes and deletions, and keeps trying; peers get them late");
                 }
@@ -220,13 +220,13 @@ impl Notes {
         }
     }
 
-    /// Reports the notes that this process saves.
+    /// Reports the pending changes that this process saves.
     pub(crate) fn watch(&self) -> watch::Receiver<u64> {
         self.saved.subscribe()
     }
 
     async fn names(&self, limit: usize) -> Result<Vec<String>, StoreError> {
-        let entries = self.store.list(&REPLICATION_NOTES, None, limit).await;
+        let entries = self.store.list(&REPLICATION_PENDING, None, limit).await;
         let entries = entries.optional()?.unwrap_or_default();
         Ok(entries.into_iter().map(|it| it.name).collect())
     }
@@ -239,41 +239,41 @@ impl Notes {
     }
 
     /// The oldest [`PAGE`] files. A file that is missing by the time it is read has been recorded.
-    pub(crate) async fn waiting(&self) -> Result<Vec<NoteFile>, StoreError> {
+    pub(crate) async fn waiting(&self) -> Result<Vec<PendingFile>, StoreError> {
         let files = stream::iter(self.names(PAGE).await?).map(|name| self.read(name));
-        let files: Vec<Option<NoteFile>> = files.buffered(AT_ONCE).try_collect().await?;
-        let files: Vec<NoteFile> = files.into_iter().flatten().collect();
+        let files: Vec<Option<PendingFile>> = files.buffered(AT_ONCE).try_collect().await?;
+        let files: Vec<PendingFile> = files.into_iter().flatten().collect();
         *self.known.lock() = files.iter().cloned().collect();
         Ok(files)
     }
 
-    async fn read(&self, name: String) -> Result<Option<NoteFile>, StoreError> {
+    async fn read(&self, name: String) -> Result<Option<PendingFile>, StoreError> {
         let known = self.known.lock().get(&name).cloned();
-        if let Some(notes) = known {
-            return Ok(Some((name, notes)));
+        if let Some(changes) = known {
+            return Ok(Some((name, changes)));
         }
-        let Ok(path) = REPLICATION_NOTES.join(&name) else {
+        let Ok(path) = REPLICATION_PENDING.join(&name) else {
             return Ok(None);
         };
-        let notes = match self.store.get(&path, LIMIT).await {
+        let changes = match self.store.get(&path, LIMIT).await {
             Err(StoreError::NotFound(_)) => return Ok(None),
             Err(StoreError::TooLarge { .. }) => None,
             content => serde_json::from_slice(&content?).ok().map(Arc::new),
         };
-        Ok(Some((name, notes)))
+        Ok(Some((name, changes)))
     }
 
-    pub(crate) async fn remove(&self, files: Vec<NoteFile>) -> Result<(), StoreError> {
+    pub(crate) async fn remove(&self, files: Vec<PendingFile>) -> Result<(), StoreError> {
         let removals = stream::iter(files.into_iter().map(|file| file.0).collect::<Vec<_>>());
         let removals = removals.map(|name| async move {
-            let path = REPLICATION_NOTES.join(&name)?;
+            let path = REPLICATION_PENDING.join(&name)?;
             self.store.remove_if_exists(&path).await
         });
         removals.buffer_unordered(AT_ONCE).try_collect().await
     }
 }
 
-impl ChangeListener for Notes {
+impl ChangeListener for PendingChanges {
     fn changed(self: Arc<Self>, change: ContentChange<'_>) -> BoxFuture<'_, ()> {
         if let ContentChange::Tags(update, changes) = change
             && !self.mirrored.contains(update.name)

@@ -1,4 +1,4 @@
-//! Compares all links with their records. It finds what no note tells: images from before the section `replication`, pushes
+//! Compares all links with their records. It finds what no node has reported: images from before the section `replication`, pushes
 //! that a crash interrupted, and the work of the garbage collection and of other programs.
 //!
 //! A bucket lists the checksum of each link, so unchanged tags cost only listings.
@@ -14,7 +14,7 @@ use roadstead_oci::{Algorithm, Digest, Name};
 use roadstead_repository::{TagEntry, read_revisions, read_tags};
 use roadstead_storage_driver::{Optional as _, StoreError, layout};
 
-use super::{AT_ONCE, Keeper, LINES, Step};
+use super::{AT_ONCE, LINES, ReplicationWriter, Step};
 use crate::record::{ImageKey, Key, Record, now};
 use crate::version::{LONGEST_HISTORY, State, Target};
 
@@ -30,7 +30,7 @@ struct Difference {
     link: Option<Digest>,
     time: Timestamp,
     subject: Option<Digest>,
-    /// See [`Keeper::seeded_history`].
+    /// See [`ReplicationWriter::seeded_history`].
     history: usize,
     /// The records had this serial before the link was listed.
     serial: u64,
@@ -39,7 +39,7 @@ struct Difference {
 /// A link with its digest and its time.
 type ListedLink = (Key, Option<Digest>, Option<SystemTime>);
 
-impl Keeper {
+impl ReplicationWriter {
     /// A repository that fails does not keep the others from being compared.
     pub(crate) async fn compare(&self) -> Result<(), RegistryError> {
         let backend = self.backend();
@@ -107,7 +107,7 @@ impl Keeper {
                 time.map_or_else(now, Timestamp::from),
             );
             let is_equal = record.intention.is_none() && record.digest() == link.as_ref();
-            if !is_equal && record.clone().agreeing(&key, link.as_ref(), "", 0) != record {
+            if !is_equal && record.clone().reconcile(&key, link.as_ref(), "", 0) != record {
                 differences.push(Difference {
                     image: (name.clone(), key),
                     link,
@@ -171,9 +171,9 @@ impl Keeper {
     }
 
     async fn record_differences(&self, differences: &[Difference]) -> Result<(), RegistryError> {
-        // A note tells a client's deletion from a lost link.
+        // A pending change tells a client's deletion from a lost link.
         if !differences.is_empty() {
-            Box::pin(self.record_notes()).await?;
+            Box::pin(self.record_pending()).await?;
         }
         let mut has_lost = false;
         for together in differences.chunks(LINES) {
@@ -187,7 +187,7 @@ impl Keeper {
                 let (link, time) = (difference.link.as_ref(), difference.time);
                 has_lost |= step.record_if_restored(image, link, time).await?;
                 step.record_if_seeded(image, link, time, difference.history);
-                let mut record = step.agree(image, link, time);
+                let mut record = step.reconcile(image, link, time);
                 has_lost |= record.state.target == Target::Lost;
                 if difference.subject.is_some() {
                     record.subject.clone_from(&difference.subject);
@@ -213,9 +213,9 @@ impl Step<'_> {
     ) {
         if let Some(digest) = link
             && !self.changes.contains_key(image)
-            && self.keeper.may_be_seeded(image)
+            && self.writer.may_be_seeded(image)
         {
-            let state = State::seeded(digest.clone(), &self.keeper.writer, time.0, history);
+            let state = State::seeded(digest.clone(), &self.writer.id, time.0, history);
             self.set(image, Record::new(state));
         }
     }
@@ -228,7 +228,7 @@ impl Step<'_> {
         link: Option<&Digest>,
         time: Timestamp,
     ) -> Result<bool, RegistryError> {
-        let (keeper, record) = (self.keeper, self.get(image).fulfilled(link));
+        let (writer, record) = (self.writer, self.get(image).fulfilled(link));
         let (Key::Tag(_), Some(found), Some(recorded)) = (&image.1, link, record.digest()) else {
             return Ok(false);
         };
@@ -240,10 +240,10 @@ impl Step<'_> {
         let was_here = self.get(&manifest(found)).state.target != Target::Lost;
         // A push leaves the tag's former image in the repository.
         let is_restored = time.plus(CLOCK_ERROR) < changed
-            || (was_here && keeper.read_link(&manifest(recorded)).await?.is_none());
+            || (was_here && writer.read_link(&manifest(recorded)).await?.is_none());
         if is_restored {
             tracing::warn!(image = %image.1.in_repository(&image.0), %found, %recorded, "replication: the storage has an earlier image of this tag, as after the restoration of a backup; peers keep the later one");
-            let state = State::restored(found.clone(), &keeper.writer, time.0);
+            let state = State::restored(found.clone(), &writer.id, time.0);
             self.set(image, record.successor(state));
         }
         Ok(is_restored)
