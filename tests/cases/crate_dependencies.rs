@@ -46,10 +46,9 @@ const ALLOWED: &str = "
     jobs: archive config content events garbage metadata-client mirror oci replication repository storage-driver tag-rules telemetry verify
     ui: content garbage oci replication repository storage-driver tag-rules
     api: admission auth config content events garbage http-server jobs last-known logins metadata-client mirror oci replication sharing repository storage-driver telemetry ui
-    wiring: acme cache clouds config listen metadata-client objects pem s3 storage-driver
-    startup: acme auth config content metadata-client objects pem storage-driver telemetry wiring
-    check: auth cache config gateway http-client metadata-client objects pem redirects replication storage-driver telemetry upstream wiring
-    roadstead: acme api archive auth cache check config content disk-cache events garbage gateway http-client http-server jobs last-known listen logins metadata-client metadata-server mirror objects oci pem redirects replication sharing startup repository storage-driver tag-rules telemetry verify wiring
+    server: acme api auth cache clouds config content disk-cache events gateway http-client http-server jobs listen logins metadata-client metadata-server mirror objects oci pem redirects replication s3 sharing storage-driver telemetry verify
+    check: auth cache config gateway http-client metadata-client objects pem redirects replication server storage-driver telemetry upstream
+    roadstead: api archive auth check config content garbage http-client jobs last-known listen logins metadata-client mirror objects oci replication repository server storage-driver tag-rules telemetry verify
     gateway: admission config http-server metadata-client oci pem telemetry
     powercut:
     bench: mock-http
@@ -83,8 +82,8 @@ const ONLY_IN: &str = "
     jsonwebtoken: auth
     ureq:
     rustls-native-certs: http-client
-    rustix: check disk-cache http-server jobs listen metadata-client pem roadstead startup storage-driver telemetry
-    rustls: acme auth check gateway http-client listen metadata-client pem wiring
+    rustix: check disk-cache http-server jobs listen metadata-client pem roadstead server storage-driver telemetry
+    rustls: acme auth check gateway http-client listen metadata-client pem server
     tokio-rustls: gateway listen metadata-client
     hickory-resolver: gateway
     ppp: gateway http-server
@@ -98,7 +97,7 @@ const ONLY_IN: &str = "
     saphyr-parser: config
     stateright: models
     clap: roadstead
-    anyhow: check roadstead startup wiring
+    anyhow: check roadstead server
 ";
 
 /// Pure crates: no runtime, no clock, no network.

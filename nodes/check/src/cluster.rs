@@ -6,7 +6,7 @@ use futures::future::join_all;
 use roadstead_config::{Config, ExpectedStatus, GatewaySettings};
 use roadstead_gateway::{ClusterNodes, ConfiguredNodes, NodeInfo, UpstreamConnector, try_node};
 use roadstead_metadata_client::{ClusterView, MemberAnswer, Metadata as _, NO_AUTH};
-use roadstead_wiring::metadata::{self, is_cluster};
+use roadstead_server::wiring::metadata::{self, is_cluster};
 
 use crate::finding::Finding;
 use crate::within;

@@ -31,7 +31,7 @@ fn all(config: &Config) -> Vec<Finding> {
         ("gateway.tls", gateway),
     ] {
         if let Some(CertificateSource::LetsEncrypt(acme)) = tls.map(|it| &it.identity)
-            && !roadstead_wiring::metadata::is_cluster(config)
+            && !roadstead_server::wiring::metadata::is_cluster(config)
             && let Some(path) = &acme.cache
         {
             let name = format!("{setting}: ACME cache");

@@ -58,7 +58,7 @@ pub(crate) async fn redis(config: &Config, limit: Duration) -> Vec<Finding> {
             "not used: storage.cache.blobdescriptor is not redis",
         )];
     }
-    let mut options = match roadstead_wiring::redis::options(settings) {
+    let mut options = match roadstead_server::wiring::redis::options(settings) {
         Ok(options) => options,
         Err(error) => {
             return vec![Finding::failed(

@@ -4,8 +4,9 @@
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use roadstead_config::{AuthSettings, Config, DriverKind, HostPort, HttpUrl, Jwks, ListenAddr};
 use roadstead_http_client::ServerUrl;
-use roadstead_wiring::metadata::{credentials, is_cluster, members};
-use roadstead_wiring::{acme, bucket};
+use roadstead_server::ServerRole;
+use roadstead_server::wiring::metadata::{credentials, is_cluster, members};
+use roadstead_server::wiring::{acme, bucket};
 
 /// The kind of a server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -14,6 +15,15 @@ pub enum Role {
     Node,
     Member,
     Gateway,
+}
+
+impl From<ServerRole> for Role {
+    fn from(role: ServerRole) -> Self {
+        match role {
+            ServerRole::Alone => Self::Registry,
+            ServerRole::Node => Self::Node,
+        }
+    }
 }
 
 impl Role {

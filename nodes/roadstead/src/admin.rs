@@ -6,10 +6,9 @@ use std::path::Path;
 use anyhow::{Context as _, Result, bail};
 use roadstead_config::{Config, DriverKind};
 use roadstead_jobs::AdminClient;
+use roadstead_server::storage::{self, OpenStorage};
 use roadstead_storage_driver::claim::Claim;
 use roadstead_storage_driver::layout;
-
-use crate::wiring::storage::{self, OpenStorage};
 
 pub(crate) enum Executor {
     Server(AdminClient),

@@ -8,12 +8,12 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow};
 use roadstead_check::{Finding, InForce, Report, Role};
 use roadstead_config::{Config, LoadedConfig, parse_period};
+use roadstead_server::serve::storage_location;
 use tokio::runtime::Runtime;
 
 use crate::configuration::load_to_check;
 use crate::output::{self, Output};
 use crate::progress;
-use crate::serve::storage_location;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct CheckArguments {

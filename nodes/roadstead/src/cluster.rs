@@ -20,13 +20,14 @@ use roadstead_metadata_client::{
     Outcome, RemoteMetadata,
 };
 use roadstead_mirror::{MirrorSpaceStatus, read_mirror_space};
+use roadstead_server::storage;
+use roadstead_server::wiring::metadata;
 use roadstead_storage_driver::Driver;
 use serde_json::json;
 use tokio::time::Instant;
 
 use crate::output::{self, Output};
-use crate::wiring::storage;
-use crate::{configuration, metadata, process, progress};
+use crate::{configuration, process, progress};
 use view::{ClusterReport, MemberAnswers};
 
 /// Time limit of a call of `status`. Members that are down cost time, and an operator waits for the answer.

@@ -9,11 +9,12 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::{ArgAction, Command, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use roadstead_server::ServerRole;
 
 use crate::command_line::options::{self, CommonOptions};
 use crate::garbage_collect::CollectArguments;
 use crate::output::{self, Output};
-use crate::{configuration, garbage_collect, log, serve};
+use crate::{configuration, garbage_collect, log, servers};
 
 /// A container registry (Roadstead, with the command line of the CNCF registry).
 #[derive(Debug, Parser)]
@@ -83,7 +84,7 @@ pub(crate) fn run() -> Result<ExitCode> {
             if let Some(failure) = misconfigured("serve", config.as_ref())? {
                 return Ok(failure);
             }
-            serve::run(config, serve::ServerRole::Alone)
+            servers::registry(config, ServerRole::Alone)
         }
         Some(RegistryCommand::GarbageCollect {
             dry_run,

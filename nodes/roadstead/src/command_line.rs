@@ -18,12 +18,12 @@ use anyhow::{Result, bail};
 use clap::{
     ArgMatches, Command, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueHint,
 };
+use roadstead_server::ServerRole;
 
 use crate::output::Output;
-use crate::serve::ServerRole;
 use crate::{
-    archive, check, cluster, garbage_collect, gateway, htpasswd, log, metadata, mirror, probe,
-    replication, retention, serve, token, usage, verify,
+    archive, check, cluster, garbage_collect, htpasswd, log, mirror, probe, replication, retention,
+    servers, token, usage, verify,
 };
 use options::{CommonOptions, UsageError, config, json};
 use sections::PROGRAM;
@@ -298,7 +298,7 @@ fn configuration_file(
 fn execute(command: RoadsteadCommand, path: Option<PathBuf>, output: &Output) -> Result<ExitCode> {
     use RoadsteadCommand as C;
     match command {
-        C::Serve => serve::run(path, ServerRole::Alone),
+        C::Serve => servers::registry(path, ServerRole::Alone),
         C::Check(arguments) => check::run(&arguments, path, output),
         C::Htpasswd { arguments } => htpasswd::run(arguments, true),
         C::Token { command } => token::run(command, path, output),
@@ -311,9 +311,9 @@ fn execute(command: RoadsteadCommand, path: Option<PathBuf>, output: &Output) ->
         C::TagReferrers { dry_run } => archive::tag_referrers::run(dry_run, path, output),
         C::Mirror { command } => mirror::run(command, path, output),
         C::Replication(arguments) => replication::run(arguments, path, output),
-        C::Registry => serve::run(path, ServerRole::Node),
-        C::Metadata { import } => metadata::run(import, path),
-        C::Gateway => gateway::run(path),
+        C::Registry => servers::registry(path, ServerRole::Node),
+        C::Metadata { import } => servers::member(import, path),
+        C::Gateway => servers::gateway(path),
         C::Cluster { command } => cluster::run(command, path, output),
         C::Probe { url } => probe::run(&url, output),
         C::Completions { shell } => completions::run(shell),

@@ -1,17 +1,15 @@
 //! Finds and reads the configuration of the process.
 
-mod read_file;
-
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
 use roadstead_config::{
     Config, LoadedConfig, Mistakes, ProgramName, ShippedConfig, config_path, registry_variables,
 };
-use roadstead_startup::DEFAULT_ROOT;
-pub(crate) use roadstead_startup::program_name;
+use roadstead_server::configuration::read_text;
+use roadstead_server::{DEFAULT_ROOT, program_name, serve};
 
-use crate::{log, serve};
+use crate::log;
 
 /// The beginning of the variables that name a storage.
 const STORAGE: &str = "REGISTRY_STORAGE";
@@ -100,17 +98,6 @@ fn read_with(
     let loaded = read(&text, environment)
         .with_context(|| format!("the configuration {}", path.display()))?;
     Ok((loaded, Some(path)))
-}
-
-/// The text of a configuration file.
-pub(crate) fn read_text(path: &Path) -> Result<String> {
-    read_file::read(path).with_context(|| format!("the configuration {}", path.display()))
-}
-
-/// The configuration that a process would have that starts now with this text in its file.
-pub(crate) fn load_text(path: &Path, text: &str) -> Result<LoadedConfig> {
-    let loaded = Config::load(text, registry_variables()?);
-    loaded.with_context(|| format!("the configuration {}", path.display()))
 }
 
 /// Compares a configuration file of an image with the original.

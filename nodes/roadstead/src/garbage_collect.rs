@@ -15,13 +15,13 @@ use roadstead_content::mirror_scope;
 use roadstead_jobs::{AdminClient, AdminCommand, AdminError, AdminReply};
 use roadstead_oci::Digest;
 use roadstead_repository::{CollectEvent, CollectOptions};
+use roadstead_server::storage::{self, OpenStorage};
 use roadstead_storage_driver::layout;
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::admin::{self, Executor};
 use crate::output::{self, Output};
-use crate::wiring::storage::{self, OpenStorage};
 use crate::{configuration, log, process, progress, untagged};
 
 /// Requests to the storage at a time.

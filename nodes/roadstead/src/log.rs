@@ -2,21 +2,17 @@
 //! one.
 
 use std::io::IsTerminal as _;
-use std::time::Duration;
 
 use anyhow::{Context as _, Error, Result};
 use roadstead_config::{LogSettings, MailHook, ProxyVariables, proxy_variables, trace_collector};
 use roadstead_http_client::{Proxies, Variables};
-use roadstead_telemetry::access::AccessLog;
+use roadstead_server::LAST_LINES_WITHIN;
 use roadstead_telemetry::log::{LogHandle, LogOptions, ProcessIdentity, start as start_log};
 use roadstead_telemetry::mail::LogMailer;
 use roadstead_telemetry::traces::Traces;
 use roadstead_util::error_chain;
 
 use crate::output;
-
-/// Time limit for the last lines, mails and traces when the process ends.
-const LAST_LINES_WITHIN: Duration = Duration::from_secs(5);
 
 /// The running logs, mails and traces.
 pub(crate) struct Logging {
@@ -79,19 +75,6 @@ pub(crate) fn start(log: &LogSettings, hooks: &[MailHook], instance: &str) -> Re
         );
     }
     Ok(Logging { lines, traces })
-}
-
-/// Starts the access log on standard output, unless it is disabled.
-pub(crate) fn start_access_log(log: &LogSettings) -> Result<Option<AccessLog>> {
-    let started = (!log.access_log_disabled).then(AccessLog::to_standard_output);
-    started.transpose().context("log.accesslog")
-}
-
-/// Waits for its last lines, or until the time limit is over.
-pub(crate) async fn finish_access_log(log: Option<AccessLog>) {
-    if let Some(log) = log {
-        let _written = tokio::task::spawn_blocking(move || log.finish(LAST_LINES_WITHIN)).await;
-    }
 }
 
 /// To be called before the first HTTP client is built.

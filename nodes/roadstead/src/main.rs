@@ -7,29 +7,22 @@ mod cluster;
 mod cncf_registry;
 mod command_line;
 mod configuration;
-mod debug;
 mod garbage_collect;
-mod gateway;
 mod htpasswd;
 mod log;
-mod memory;
-mod metadata;
 mod mirror;
-mod open_files;
 mod output;
 mod probe;
 mod process;
 mod progress;
 mod replication;
 mod retention;
-mod serve;
-mod signals;
+mod servers;
 mod table;
 mod token;
 mod untagged;
 mod usage;
 mod verify;
-mod wiring;
 
 use std::process::ExitCode;
 
@@ -42,9 +35,9 @@ fn main() -> ExitCode {
     if roadstead_config::wants_short_times() {
         roadstead_util::shorten_times();
     }
-    memory::configure_allocator();
+    roadstead_server::memory::configure_allocator();
     log::use_proxies_of_the_environment();
-    let outcome = match configuration::program_name() {
+    let outcome = match roadstead_server::program_name() {
         ProgramName::Roadstead => Ok(command_line::run()),
         ProgramName::Registry => cncf_registry::run(),
         ProgramName::Htpasswd => htpasswd::run(std::env::args_os().skip(1), false),

@@ -3,11 +3,13 @@
 use anyhow::Result;
 use roadstead_check::Role;
 use roadstead_config::{Config, LoadedConfig};
+use roadstead_server::configuration::log_findings;
+use roadstead_server::open_files;
 use roadstead_telemetry::log::LogHandle;
 use tokio::runtime::Runtime;
 use uuid::Uuid;
 
-use crate::{log, open_files};
+use crate::log;
 
 /// Runs a command that needs no log.
 pub(crate) fn block_on<T>(command: impl Future<Output = Result<T>>) -> Result<T> {
@@ -41,14 +43,4 @@ pub(crate) fn run_server<T>(
     let ended = verdict.and_then(|()| server(loaded.config, instance, logging.lines.clone()));
     logging.finish(ended.as_ref().err());
     ended
-}
-
-/// Logs the warnings and the doubtful settings, at a start and at a reload.
-pub(crate) fn log_findings(loaded: &LoadedConfig) {
-    for warning in &loaded.warnings {
-        tracing::warn!("{warning}");
-    }
-    for doubt in loaded.config.doubts.all() {
-        tracing::error!(section = doubt.section(), "{doubt}");
-    }
 }

@@ -14,13 +14,13 @@ use roadstead_config::{Config, ReplicationSettings, parse_period};
 use roadstead_metadata_client::Timestamp;
 use roadstead_oci::{Digest, Name, Tag};
 use roadstead_replication::{Request, SiteReport, SiteStatus, WantedImage};
+use roadstead_server::storage;
 use roadstead_storage_driver::Driver;
 use roadstead_util::system_clock;
 use serde_json::{Value, json};
 
 use crate::command_line::options;
 use crate::output::{self, Output};
-use crate::wiring::storage;
 use crate::{admin, configuration, process, progress};
 
 /// As for `roadstead verify`.

@@ -16,6 +16,7 @@ use roadstead_jobs::{
     ImageReference, RepositoryDecisions, Retention, RetentionCommand, RetentionPlanner,
     TagSelection, retention_fingerprint,
 };
+use roadstead_server::storage;
 use roadstead_tag_rules::Decision;
 use roadstead_telemetry::metrics::RetentionMetrics;
 use serde_json::{Value, json};
@@ -23,7 +24,6 @@ use serde_json::{Value, json};
 use crate::log::warn;
 use crate::output::{self, Output};
 use crate::table::columns;
-use crate::wiring::storage;
 use crate::{admin, configuration, process, progress, untagged};
 
 /// Hex digits of a digest in the table.

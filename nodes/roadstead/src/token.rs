@@ -22,7 +22,7 @@ use serde_json::json;
 
 use crate::log::warn;
 use crate::output::{self, Output};
-use crate::{configuration, process, wiring};
+use crate::{configuration, process};
 use log::TokenLog;
 
 const NEEDS_STORAGE: &str =
@@ -250,7 +250,7 @@ fn warn_unless_stored(config: &Config, is_stored: bool) {
     if is_stored {
         return;
     }
-    if crate::metadata::is_cluster(config) {
+    if roadstead_server::wiring::metadata::is_cluster(config) {
         warn(
             "the change is not in the storage yet: this command does not reach it, and no registry has confirmed a copy. \
             The next registry of this release that runs makes one. Until then, a node that starts without a quorum learns \
@@ -274,7 +274,7 @@ fn expiry(lifetime: Lifetime, now: SystemTime) -> Result<Option<SystemTime>> {
 
 /// For the audit log.
 fn operator() -> String {
-    format!("command line on {}", wiring::host_name())
+    format!("command line on {}", roadstead_server::host_name())
 }
 
 async fn renew(

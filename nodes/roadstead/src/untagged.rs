@@ -6,10 +6,10 @@ use roadstead_content::{UntaggedImage, UsageCounter, mirror_scope};
 use roadstead_jobs::UntaggedDecision;
 use roadstead_oci::Name;
 use roadstead_repository::Hold;
+use roadstead_server::storage;
 use roadstead_util::{Age, system_clock};
 use serde_json::{Value, json};
 
-use crate::wiring::storage;
 use crate::{output, progress};
 
 async fn list(config: &Config) -> Result<Vec<(Name, UntaggedImage)>> {

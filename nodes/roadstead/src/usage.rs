@@ -11,11 +11,11 @@ use roadstead_config::{Config, QuotaSettings};
 use roadstead_content::{
     SpaceUsage, UntaggedBytes, UntaggedReport, UsageCounter, UsageReport, mirror_scope,
 };
+use roadstead_server::storage;
 use serde_json::{Value, json};
 
 use crate::output::{self, Output};
 use crate::table::{columns, size};
-use crate::wiring::storage;
 use crate::{admin, configuration, process, progress, untagged};
 
 #[derive(Debug, Args)]

@@ -14,6 +14,7 @@ use roadstead_config::{Config, DriverKind};
 use roadstead_content::mirror_scope;
 use roadstead_oci::Name;
 use roadstead_replication::offer_repairs;
+use roadstead_server::storage;
 use roadstead_storage_driver::Driver;
 use roadstead_verify::{
     ContentCheck, Finding, KNOWN_WITHIN, StoreVerifier, VerifyError, VerifyReport,
@@ -22,7 +23,6 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
 use crate::output::Output;
-use crate::wiring::storage;
 use crate::{admin, configuration, log, process, progress};
 use output::HashProgressPrinter;
 

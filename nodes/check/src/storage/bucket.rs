@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use roadstead_config::Config;
 use roadstead_objects::{Failure, ObjectDriver, list};
+use roadstead_server::wiring::bucket::{self, BucketLocation, Writers};
 use roadstead_storage_driver::budget::{BudgetOptions, RequestBudget};
-use roadstead_wiring::bucket::{self, BucketLocation, Writers};
 
 use super::operation::{Operation, Refusal, RefusalKind};
 use super::trial::{self, BucketTrial, OF_PUSHES};
@@ -26,7 +26,7 @@ pub(super) async fn check(config: &Config, limit: Duration) -> Vec<Finding> {
 
 async fn all(config: &Config, limit: Duration) -> Vec<Finding> {
     let kind = &config.storage.driver;
-    let is_node = roadstead_wiring::metadata::is_cluster(config);
+    let is_node = roadstead_server::wiring::metadata::is_cluster(config);
     let writers = if is_node {
         Writers::Several
     } else {

@@ -9,11 +9,11 @@ use anyhow::{Context as _, Result};
 use clap::Args;
 use roadstead_archive::{ExportOptions, Layout, export};
 use roadstead_replication::{Records, followed_deletions};
+use roadstead_server::storage;
 
 use super::CommonArguments;
 use super::output::{Action, Printer};
 use crate::output::Output;
-use crate::wiring::storage;
 use crate::{admin, process};
 
 #[derive(Debug, Args)]

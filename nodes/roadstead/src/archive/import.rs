@@ -15,6 +15,7 @@ use roadstead_config::{Config, DriverKind};
 use roadstead_jobs::{AdminClient, AdminCommand, AdminError, AdminReply};
 use roadstead_oci::{Name, Tag};
 use roadstead_replication::ReadThrough;
+use roadstead_server::storage;
 use roadstead_storage_driver::Driver;
 
 use super::CommonArguments;
@@ -22,7 +23,6 @@ use super::output::{Action, Printer};
 use crate::admin::{self, Executor};
 use crate::output::Output;
 use crate::token::store::check_user;
-use crate::wiring::storage;
 use crate::{log, process, verify};
 
 #[derive(Debug, Args)]

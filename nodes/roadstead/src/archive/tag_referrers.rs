@@ -7,11 +7,11 @@ use std::sync::Arc;
 use anyhow::Result;
 use roadstead_archive::tag_referrers;
 use roadstead_replication::{Records, followed_deletions};
+use roadstead_server::storage;
 
 use super::import::with_registry;
 use super::output::{Action, Printer};
 use crate::output::Output;
-use crate::wiring::storage;
 use crate::{admin, configuration};
 
 pub(crate) fn run(dry_run: bool, file: Option<PathBuf>, output: &Output) -> Result<ExitCode> {

@@ -38,7 +38,7 @@ pub(super) async fn preview(config: &Config, only: Option<&str>) -> Result<Outco
     let peers = peers(config, only)?;
     let store: Arc<dyn Driver> = match (&config.storage.driver, admin::check_storage(config)) {
         (DriverKind::Filesystem { .. } | DriverKind::InMemory, Err(_no_content)) => {
-            let location = crate::serve::storage_location(&config.storage);
+            let location = roadstead_server::serve::storage_location(&config.storage);
             log::warn(&format!(
                 "{location} has no images yet, so all count as missing"
             ));

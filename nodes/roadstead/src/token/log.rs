@@ -9,13 +9,14 @@ use roadstead_auth::HtpasswdFile;
 use roadstead_config::{AuthSettings, Config, OIDC_PREFIX};
 use roadstead_jobs::AdminClient;
 use roadstead_logins::{AccessTokenAdmin, AccessTokenLog, TokenFiles};
-use roadstead_metadata_client::{BUDGET, LocalMetadata, LogLocation, Metadata};
+use roadstead_metadata_client::{BUDGET, LogLocation, Metadata};
+use roadstead_server::storage;
+use roadstead_server::storage::log_copy::{self, UNREAD, at};
+use roadstead_server::wiring::metadata;
 use roadstead_util::{Clock, system_clock};
 
 use super::socket::SocketLog;
 use crate::log::warn;
-use crate::metadata;
-use crate::wiring::storage;
 
 /// The tokens, as far as this process reaches them.
 pub(super) struct TokenLog {
@@ -23,9 +24,6 @@ pub(super) struct TokenLog {
     /// Why no registry follows this log. Tokens can then be listed and revoked in the storage, but not created.
     pub(super) detached: Option<String>,
 }
-
-pub(crate) const UNREAD: &str = "could not read sessions.redb, so only the access tokens and revocations in roadstead/tokens count; \
-    if an earlier release changed tokens last, start the registry once without read-only mode";
 
 const NEEDS_USERS: &str =
     "access tokens need auth.htpasswd, which identifies users; the file may be empty";
@@ -136,7 +134,7 @@ async fn of_registry(
             ..TokenLog::new(log, files, false)
         });
     }
-    let (copy, failure) = copy(config).await?;
+    let (copy, failure) = log_copy::read(config).await?;
     if let Some(error) = failure {
         warn(&format!("{UNREAD} ({error})"));
     }
@@ -149,25 +147,6 @@ async fn of_registry(
 async fn of_file(file: PathBuf) -> Result<Arc<dyn Metadata>> {
     let opened = at(LogLocation::File(file)).await;
     opened.context("the registry runs, but does not answer at its socket")
-}
-
-async fn at(location: LogLocation) -> Result<Arc<dyn Metadata>> {
-    let opened = tokio::task::spawn_blocking(move || LocalMetadata::open(location, system_clock()));
-    Ok(Arc::new(opened.await??))
-}
-
-/// A copy in memory of the log of a single registry. It is empty without a log, and beside the reason why that cannot be
-/// read.
-pub(crate) async fn copy(config: &Config) -> Result<(Arc<dyn Metadata>, Option<anyhow::Error>)> {
-    let file = storage::log_directory(config).map(|directory| directory.join(storage::SESSIONS));
-    let failure = match file.filter(|file| file.try_exists().unwrap_or(true)) {
-        None => None,
-        Some(file) => match at(LogLocation::CopyOf(file)).await {
-            Ok(copy) => return Ok((copy, None)),
-            Err(error) => Some(error),
-        },
-    };
-    Ok((at(LogLocation::Memory).await?, failure))
 }
 
 /// Refuses an owner who is not a user, if this machine has the file of users.

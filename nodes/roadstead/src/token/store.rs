@@ -7,11 +7,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use roadstead_config::{Config, DriverKind};
+use roadstead_server::storage;
+use roadstead_server::wiring::metadata::is_cluster;
 use roadstead_storage_driver::Driver;
 use roadstead_storage_driver::layout::own;
-
-use crate::metadata::is_cluster;
-use crate::wiring::storage;
 
 /// A machine that runs the command may have no way to the bucket.
 const CONNECT_WITHIN: Duration = Duration::from_secs(10);

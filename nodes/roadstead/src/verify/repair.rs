@@ -5,12 +5,12 @@ use anyhow::{Context as _, Result};
 use roadstead_config::Config;
 use roadstead_jobs::{AdminCommand, AdminReply, Repairer};
 use roadstead_mirror::{Mirrors, Upstreams};
+use roadstead_server::storage::OpenStorage;
 use roadstead_telemetry::metrics::Metrics;
 use roadstead_util::system_clock;
 use roadstead_verify::Repair;
 
 use crate::admin::{self, Executor};
-use crate::wiring::storage::OpenStorage;
 use crate::{output, progress};
 
 pub(super) async fn carry_out(config: &Config, instance: &str, repairs: Vec<Repair>) -> Result<()> {

@@ -1,0 +1,76 @@
+//! `roadstead serve`, `registry`, `gateway` and `metadata`: gives each server its configuration, its log and its checks.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use anyhow::{Context as _, Result};
+use roadstead_api::Health;
+use roadstead_check::{PushTrial, Role};
+use roadstead_config::systemd_variables;
+use roadstead_content::Backend;
+use roadstead_listen::SystemdSockets;
+use roadstead_metadata_client::read_state;
+use roadstead_objects::ObjectDriver;
+use roadstead_server::serve::{self, ServerProcess};
+use roadstead_server::wiring::metadata::identity;
+use roadstead_server::{ServerRole, gateway, member};
+use roadstead_util::Supervisor;
+
+use crate::{configuration, process};
+
+pub(crate) fn registry(path: Option<PathBuf>, role: ServerRole) -> Result<ExitCode> {
+    // This changes the environment, so it precedes the first thread.
+    let inherited = SystemdSockets::take(&systemd_variables())?;
+    let (loaded, file) = configuration::load_with_path(path)?;
+    process::run_server(loaded, role.into(), |config, instance, log| {
+        let process = ServerProcess {
+            instance,
+            inherited,
+            file,
+            role,
+            accepts: |role, config| Role::from(role).accepts(config),
+            watch_pushes,
+        };
+        serve::run(config, process, log)
+    })
+}
+
+fn watch_pushes(
+    backend: &Backend,
+    bucket: Option<ObjectDriver>,
+    health: &Health,
+    workers: &Supervisor,
+) {
+    let Some(trial) = PushTrial::of(&backend.config.storage, bucket) else {
+        return;
+    };
+    let (server, health) = (backend.clone(), health.clone());
+    let may_write = move || {
+        server.lease.is_held() && !server.is_read_only() && !server.store.health().is_degraded()
+    };
+    let report = move |refusal| health.set_push_refusal(refusal);
+    // The process waits for it at its end, so that the trial removes its objects.
+    let workers = workers.clone().tracked_by(backend.background.clone());
+    let trying = trial.watch(may_write, report, workers.stop.clone());
+    workers.spawn_graceful("push trial", trying);
+}
+
+pub(crate) fn gateway(path: Option<PathBuf>) -> Result<ExitCode> {
+    let loaded = configuration::load_for_gateway(path)?;
+    process::run_server(loaded, Role::Gateway, |config, _instance, log| {
+        let settings = config.gateway.clone().unwrap_or_default();
+        process::block_on(gateway::serve(&config, &settings, log))
+    })
+}
+
+pub(crate) fn member(import: Option<PathBuf>, path: Option<PathBuf>) -> Result<ExitCode> {
+    let loaded = configuration::load(path)?;
+    process::run_server(loaded, Role::Member, |config, _instance, log| {
+        let identity = identity(config.cluster.as_ref())?;
+        let member = config.metadata.context(
+            "metadata is missing from the configuration; write id, dir and peers (see docs/configuration.md)",
+        )?;
+        let import = import.map(|path| read_state(&path)).transpose()?;
+        process::block_on(member::serve(member, identity, import, log))
+    })
+}

@@ -1,0 +1,304 @@
+//! A node of a cluster: opens the shared storage, and joins the metadata service.
+//!
+//! ```text
+//! open ──▶ identify the cluster ──▶ claim the storage ──▶ join ──▶ confirm the storage ──▶ lease: pushes
+//!   └──▶ no quorum at any of these steps: cold start ──▶ pulls, while the steps go on
+//! ```
+//! Until the storage is claimed, the registry can neither write to it nor call the metadata service: either may turn out to
+//! be another cluster's. While its bucket fails, a node that has served this cluster before joins first, under the ids of
+//! its last start, and claims later: without a lease, gateways would not find it, and it would miss deletions.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+use roadstead_config::{AuthSettings, Config, DriverKind, PreviousHttpSecret, Secret};
+use roadstead_content::{Backend, SigningKeys};
+use roadstead_metadata_client::{
+    BUDGET, ChangeHooks, ClusterId, ConfigFingerprint, JoinError, Lease, LeaseHooks, LeaseKeeper,
+    Metadata, NodeDescription, PreviousSecret, RemoteMetadata, SecretId, SecretsHook, boot_clock,
+};
+use roadstead_storage_driver::Driver;
+use roadstead_storage_driver::claim::{Claim, ClaimLease, ClaimedDriver};
+use roadstead_telemetry::metrics::LeaseStatus;
+use roadstead_util::spawn_worker;
+use tokio::sync::oneshot;
+use uuid::Uuid;
+
+use super::storage::{self, BucketStart, OpenStorage, SharedStorage};
+use crate::wiring::metadata;
+use claiming::StorageClaiming;
+pub use cold_start::{ColdNode, ColdStart};
+use record_writer::RecordWriter;
+use start_records::SecretsCopy;
+use storage_proof::StorageProof;
+use user_comparison::UserComparison;
+
+mod claiming;
+mod cold_start;
+mod node_id;
+mod record_writer;
+mod start_records;
+mod storage_marks;
+mod storage_proof;
+mod user_comparison;
+
+/// The limit for the ids of the storage and of the cluster.
+const MARK_BYTES: usize = 64;
+
+/// The interval of attempts while the metadata service is not available. It may start after its nodes.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Reads the state of a node's lease.
+pub type LeaseReader = Box<dyn Fn() -> LeaseStatus + Send + Sync>;
+
+/// A node that has opened the storage.
+#[derive(derive_more::Debug)]
+#[debug("StartingNode")]
+pub struct StartingNode {
+    pub id: Uuid,
+    /// Ends when the storage is claimed.
+    pub claiming: Pin<Box<dyn Future<Output = Result<JoiningNode>> + Send>>,
+    /// Receives the claim, for its renewal.
+    pub claim: Option<oneshot::Receiver<Claim>>,
+    pub cold_start: ColdStart,
+    pub remote: Arc<RemoteMetadata>,
+}
+
+/// A node before it joins.
+#[derive(derive_more::Debug)]
+#[debug("JoiningNode")]
+pub struct JoiningNode {
+    metadata: Arc<dyn Metadata>,
+    pub cluster: ClusterId,
+    /// The storage driver, and the id of the storage.
+    store: String,
+    driver: Arc<dyn Driver>,
+    proof: StorageProof,
+    secrets: SecretsCopy,
+    start: Option<BucketStart>,
+    /// The claim, if it has to wait for the end of an outage.
+    postponed: Option<Box<(StorageClaiming, oneshot::Sender<Claim>)>>,
+}
+
+/// Opens the storage that the nodes share. Waits without a time limit until it is claimed, or a cold start is possible.
+pub async fn open(config: &Config) -> Result<OpenStorage> {
+    if matches!(config.storage.driver, DriverKind::Unnamed) {
+        bail!(storage::NO_DRIVER);
+    }
+    let remote = Arc::new(metadata::client(config, BUDGET)?);
+    // At once, so that the time to open the storage does not add to the time for the answer.
+    let first_check = tokio::spawn(cold_start::has_quorum(Arc::clone(&remote)));
+    let SharedStorage {
+        driver,
+        lock,
+        start,
+        events,
+    } = storage::shared(config).await?;
+    let bucket = start.as_ref().map(|start| start.driver.clone());
+    let (claim_lease, (claimed, claim)) = (ClaimLease::pending(), oneshot::channel());
+    let gate = Arc::new(remote.closed());
+    let mut cold_start = ColdStart::watch(config, &remote, &driver, first_check);
+    let id = node_id::new()?;
+    let claiming = StorageClaiming {
+        node: id,
+        config: config.clone(),
+        remote: Arc::clone(&remote),
+        driver: Arc::clone(&driver),
+        gate: Arc::clone(&gate),
+        lease: claim_lease.clone(),
+        secrets: cold_start.secrets.clone(),
+        start,
+    };
+    let mut node_when_claimed: Pin<Box<dyn Future<Output = _> + Send>> =
+        Box::pin(claiming.run(claimed));
+    // No port is open meanwhile, so that load balancers pass this node over.
+    let node = tokio::select! {
+        biased;
+        node = &mut node_when_claimed => Some(node?),
+        () = cold_start.is_due() => None,
+    };
+    if let Some(node) = node {
+        node_when_claimed = Box::pin(std::future::ready(Ok(node)));
+    }
+    Ok(OpenStorage {
+        driver: Arc::new(ClaimedDriver::new(driver, claim_lease.clone())),
+        bucket,
+        metadata: gate,
+        local_log: None,
+        claim: None,
+        claim_lease: Some(claim_lease),
+        postponed: None,
+        lock,
+        events,
+        node: Some(StartingNode {
+            id: Uuid::from_bytes(id.0),
+            claiming: node_when_claimed,
+            claim: Some(claim),
+            cold_start,
+            remote,
+        }),
+    })
+}
+
+impl StartingNode {
+    /// The metadata service, also before the storage is claimed.
+    pub fn metadata(&self) -> Arc<dyn Metadata> {
+        Arc::<RemoteMetadata>::clone(&self.remote)
+    }
+
+    /// Reads the state of the lease, for metrics.
+    pub fn lease_reader(&self, lease: Lease) -> LeaseReader {
+        let remote = Arc::clone(&self.remote);
+        Box::new(move || {
+            let (stats, last) = (remote.stats(), lease.last_renewal());
+            LeaseStatus {
+                is_held: lease.is_held(),
+                epoch: last.map_or(0, |(epoch, _)| epoch),
+                renewed: last.map(|(_, since)| since),
+                is_draining: lease.is_draining(),
+                retries: stats.retries,
+                leader_changes: stats.leader_changes,
+                clock_offset: remote.clock_offset(),
+            }
+        })
+    }
+}
+
+impl JoiningNode {
+    /// Joins the cluster. Waits for the metadata service without a time limit; fails if the configuration differs
+    /// from that of the other nodes.
+    pub async fn join(&self, backend: &Backend, address: &str) -> Result<LeaseKeeper> {
+        let config = &*backend.config;
+        backend.collection.set_cluster_id(self.cluster.0);
+        let id = self.proof.node;
+        let (keys, copy) = (backend.keys.clone(), self.secrets.clone());
+        let update_keys: SecretsHook = Arc::new(move |secrets| copy.update(secrets, &keys));
+        let hooks = LeaseHooks {
+            has_ended: Some(Arc::new(node_id::has_ended)),
+            secrets: SigningKeys::fixed_secret(&config.http)
+                .is_none()
+                .then_some(update_keys),
+            changes: ChangeHooks {
+                previous_secret: self.previous_secret(&backend.keys, config),
+                auth: backend.auth_status.clone(),
+            },
+            epochs: Some(Arc::new(backend.collection.clone())),
+        };
+        loop {
+            let joining = async {
+                if hooks.secrets.is_some() {
+                    // The first node of a cluster creates the secret.
+                    SigningKeys::adopt(&*self.metadata).await?;
+                }
+                let description = self.description(backend, config, address).await;
+                let (lease, metadata) = (&backend.lease, Arc::clone(&self.metadata));
+                LeaseKeeper::join_for(
+                    lease,
+                    metadata,
+                    id,
+                    description,
+                    boot_clock(),
+                    hooks.clone(),
+                )
+                .await
+            };
+            match joining.await {
+                Err(JoinError::Unavailable(error)) => {
+                    tracing::warn!(%error, "waiting for the metadata service");
+                    tokio::time::sleep(RETRY_INTERVAL).await;
+                }
+                joined => {
+                    let member = joined?;
+                    self.compare_users(backend, address.to_owned());
+                    return Ok(member);
+                }
+            }
+        }
+    }
+
+    /// Whether the node joins before it has claimed the storage.
+    pub fn is_claim_postponed(&self) -> bool {
+        self.postponed.is_some()
+    }
+
+    /// To be called while the lease is renewed. From then on, the node writes under it, answers joining nodes, and keeps the
+    /// records for cold starts.
+    pub async fn confirm_storage(mut self, backend: &Backend) -> Result<()> {
+        if let Some((claiming, claimed)) = self.postponed.take().map(|boxed| *boxed) {
+            let joined_as = Some(self.store.as_str());
+            (_, self.proof) = Box::pin(claiming.claim(self.cluster, joined_as, claimed)).await?;
+        }
+        self.proof.after_joining().await?;
+        spawn_worker("storage proofs", self.proof.answer(backend.wakeup.clone()));
+        backend.lease.confirm();
+        if let Some(start) = &self.start {
+            start.complete(&self.cluster.to_string(), &self.store);
+        }
+        let writer = RecordWriter::new(backend.clone(), self.cluster.to_string(), &self.secrets);
+        writer.start().await;
+        Ok(())
+    }
+
+    fn compare_users(&self, backend: &Backend, address: String) {
+        if let AuthSettings::Htpasswd { path, .. } = &backend.config.auth {
+            let users = UserComparison {
+                file: path.clone(),
+                address,
+                cluster: self.cluster.to_string(),
+                store: Arc::clone(&self.driver),
+                metadata: Arc::clone(&self.metadata),
+            };
+            spawn_worker("user comparison", users.compare(backend.is_on_bucket()));
+        }
+    }
+
+    /// Identifies a configured secret without revealing it.
+    fn secret_fingerprint(&self, secret: &Secret) -> [u8; 32] {
+        SigningKeys::key_of(secret, &format!("node of cluster {}", self.cluster))
+    }
+
+    fn previous_secret(&self, keys: &SigningKeys, config: &Config) -> Option<PreviousSecret> {
+        let id = match config.http.previous_secret.as_ref()? {
+            PreviousHttpSecret::Generated => SecretId::Generated,
+            PreviousHttpSecret::Configured(it) => SecretId::Configured(self.secret_fingerprint(it)),
+        };
+        let keys = keys.clone();
+        let signs = Arc::new(move |is_previous| keys.sign_with_previous(is_previous));
+        Some(PreviousSecret { id, signs })
+    }
+
+    async fn description(
+        &self,
+        backend: &Backend,
+        config: &Config,
+        address: &str,
+    ) -> NodeDescription {
+        let proposed = Uuid::new_v4().simple().to_string();
+        let redis = backend.cache.redis_mark(&proposed).await;
+        NodeDescription {
+            address: address.to_owned(),
+            version: roadstead_telemetry::program_version().to_owned(),
+            fingerprint: ConfigFingerprint {
+                store: self.store.clone(),
+                secret: config
+                    .http
+                    .secret
+                    .as_ref()
+                    .map(|it| self.secret_fingerprint(it)),
+                authentication: kind(&config.auth).to_owned(),
+                redis,
+            },
+        }
+    }
+}
+
+pub(crate) fn kind(auth: &AuthSettings) -> &'static str {
+    match auth {
+        AuthSettings::None => "none",
+        AuthSettings::Silly { .. } => "silly",
+        AuthSettings::Htpasswd { .. } => "htpasswd",
+        AuthSettings::Token(_) => "token",
+    }
+}

@@ -1,0 +1,29 @@
+//! Reads a configuration file, at a start and at a reload.
+
+mod read_file;
+
+use std::path::Path;
+
+use anyhow::{Context as _, Result};
+use roadstead_config::{Config, LoadedConfig, registry_variables};
+
+/// The text of a configuration file.
+pub fn read_text(path: &Path) -> Result<String> {
+    read_file::read(path).with_context(|| format!("the configuration {}", path.display()))
+}
+
+/// The configuration that a process would have that starts now with this text in its file.
+pub(crate) fn load_text(path: &Path, text: &str) -> Result<LoadedConfig> {
+    let loaded = Config::load(text, registry_variables()?);
+    loaded.with_context(|| format!("the configuration {}", path.display()))
+}
+
+/// Logs the warnings and the doubtful settings, at a start and at a reload.
+pub fn log_findings(loaded: &LoadedConfig) {
+    for warning in &loaded.warnings {
+        tracing::warn!("{warning}");
+    }
+    for doubt in loaded.config.doubts.all() {
+        tracing::error!(section = doubt.section(), "{doubt}");
+    }
+}

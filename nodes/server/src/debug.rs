@@ -1,0 +1,150 @@
+//! The debug servers of registries and members of the metadata service: health, metrics, read-only mode.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use anyhow::Result;
+use parking_lot::Mutex;
+use roadstead_api::{Debug, Health, Registry};
+use roadstead_config::{DebugServer, HostPort};
+use roadstead_events::{EndpointStats, Events};
+use roadstead_listen::Listener;
+use roadstead_metadata_server::MemberMonitor;
+use roadstead_mirror::MirrorAdmin;
+use roadstead_telemetry::metrics::{Metrics, MirrorSpace};
+use roadstead_telemetry::startup;
+use tokio_util::sync::CancellationToken;
+
+use crate::cluster::LeaseReader;
+use crate::wiring::{listeners, side_server};
+
+/// The sources of the debug server.
+pub(crate) struct DebugSources {
+    pub(crate) registry: Arc<Registry>,
+    pub(crate) health: Health,
+    pub(crate) metrics: Metrics,
+    pub(crate) events: Events,
+    /// The lease of the node, in a cluster.
+    pub(crate) lease_reader: Option<LeaseReader>,
+}
+
+/// Serves `http.debug` in the background until the drain.
+pub(crate) async fn serve(
+    debug: Option<&DebugServer>,
+    sources: DebugSources,
+    drain: CancellationToken,
+) -> Result<()> {
+    let Some(debug) = debug else {
+        return Ok(());
+    };
+    let listeners = listen("http.debug.addr", &debug.addr).await?;
+    let (registry, health) = (Arc::clone(&sources.registry), sources.health.clone());
+    let reported = sources.events.clone();
+    let metrics = debug.metrics_path.clone().map(|path| {
+        startup::metrics_on(&path);
+        (path, exposition(sources))
+    });
+    let service = roadstead_api::debug_router(Debug {
+        registry,
+        health,
+        metrics,
+        vars: Arc::new(move || vars(&reported)),
+    });
+    side_server::spawn(listeners, service, drain);
+    Ok(())
+}
+
+/// Serves health and metrics of a member of the metadata service, in the background until it ends.
+pub(crate) async fn serve_member(
+    addr: &HostPort,
+    monitor: MemberMonitor,
+    ended: CancellationToken,
+) -> Result<()> {
+    let listeners = listen("metadata.debug.addr", addr).await?;
+    let health = monitor.clone();
+    let metrics = Arc::new(move || monitor.metrics());
+    let service = roadstead_api::status_router(metrics, move || health.problem());
+    side_server::spawn(listeners, service, ended);
+    Ok(())
+}
+
+async fn listen(setting: &'static str, addr: &HostPort) -> Result<Vec<Listener>> {
+    let listeners = listeners::bind_setting(setting, addr).await?;
+    for listener in &listeners {
+        startup::debug_listening(listener);
+    }
+    Ok(listeners)
+}
+
+/// The document under `/debug/vars`, in the CNCF registry's format.
+fn vars(events: &Events) -> serde_json::Value {
+    let endpoints = serde_json::to_value(events.stats()).unwrap_or_default();
+    serde_json::json!({ "registry": { "notifications": { "endpoints": endpoints } } })
+}
+
+/// Renders the metrics. Counters of other components are updated before.
+fn exposition(sources: DebugSources) -> roadstead_api::MetricsText {
+    let (metrics, events, health) = (sources.metrics, sources.events, sources.health);
+    let (registry, lease_reader) = (sources.registry, sources.lease_reader);
+    let reported: Mutex<HashMap<String, EndpointStats>> = Mutex::default();
+    Arc::new(move || {
+        let mut reported = reported.lock();
+        for now in events.stats() {
+            let before = reported.get(&now.name);
+            count(&metrics, before, &now);
+            reported.insert(now.name.clone(), now);
+        }
+        metrics.set_degraded(health.is_degraded());
+        metrics.set_refuses_pushes(health.push_refusal().is_some());
+        metrics.set_orphaned_events(events.orphaned());
+        if let Some(lease_reader) = &lease_reader {
+            metrics.set_lease_status(lease_reader());
+        }
+        drop(reported);
+        let mirrors = MirrorAdmin::new(&registry.mirrors).space();
+        let unmanaged = mirrors.iter().flat_map(|mirror| &mirror.unmanaged);
+        let unmanaged = unmanaged.map(|it| (it.repository.as_str(), it.images));
+        metrics.set_unmanaged_images(&unmanaged.collect::<Vec<_>>());
+        for mirror in mirrors {
+            let space = MirrorSpace {
+                images: mirror.images,
+                bytes: mirror.bytes,
+                limit: mirror.limit,
+                evicted_images: mirror.evicted_images,
+                evicted_bytes: mirror.evicted_bytes,
+            };
+            metrics.set_mirror_space(&mirror.mirror, &mirror.upstream, space);
+        }
+        let stats = registry.content.backend.cache.stats();
+        metrics.set_cache_size(stats.bytes, stats.evictions);
+        metrics.render()
+    })
+}
+
+/// Adds the difference to the last reading.
+fn count(metrics: &Metrics, before: Option<&EndpointStats>, now: &EndpointStats) {
+    let endpoint = metrics.endpoint(&now.name);
+    let since = |of: fn(&EndpointStats) -> u64| {
+        let before = before.map(of).unwrap_or_default();
+        of(now).saturating_sub(before)
+    };
+    for _ in 0..since(|stats| stats.metrics.events) {
+        endpoint.event();
+    }
+    for _ in 0..since(|stats| stats.metrics.errors) {
+        endpoint.failed();
+    }
+    for (status, count) in &now.metrics.statuses {
+        let before = before.and_then(|stats| stats.metrics.statuses.get(status));
+        let code = status.split(' ').next().and_then(|code| code.parse().ok());
+        for _ in 0..count.saturating_sub(before.copied().unwrap_or_default()) {
+            if let Some(code) = code {
+                endpoint.answered(code);
+            }
+        }
+    }
+    endpoint.dropped(since(|stats| stats.metrics.dropped + stats.metrics.lost));
+    endpoint.unconfirmed(since(|stats| stats.metrics.unconfirmed));
+    endpoint.set_aside(now.metrics.set_aside);
+    endpoint.pending(usize::try_from(now.metrics.pending).unwrap_or(usize::MAX));
+}

@@ -1,0 +1,208 @@
+//! `roadstead gateway`.
+
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use roadstead_acme::CopySource;
+use roadstead_config::{CertificateSource, Config, GatewaySettings};
+use roadstead_gateway::{
+    ClusterNodes, Gateway, GatewayOptions, GatewayTelemetry, StateFile, UpstreamConnector,
+    debug_router,
+};
+use roadstead_http_server::{self as http_server, DrainOutcome, Readiness, Router, Workers};
+use roadstead_listen::Listener;
+use roadstead_metadata_client::{BUDGET, RemoteMetadata};
+use roadstead_telemetry::log::LogHandle;
+use roadstead_telemetry::metrics::GatewayMetrics;
+use roadstead_telemetry::startup;
+use roadstead_util::{BUFFERS, Supervisor};
+use tokio_util::sync::CancellationToken;
+
+use crate::serve::certificates::{RELOAD_EVERY, reload_periodically};
+use crate::wiring::acme;
+use crate::wiring::acme_copies::{KeptCopy, MemberCopies, NodeCopies};
+use crate::wiring::{self, listeners, metadata, side_server};
+use crate::{access_log, host_name, memory, open_files, signals};
+
+const ACME: &str = "gateway.tls.letsencrypt";
+
+/// Files in `metadata.dir`, which a node on the same machine may use, too.
+const NODES_FILE: &str = "gateway-nodes.json";
+const ACME_FILE: &str = "gateway-certificates";
+
+/// By default a fifth more connections than requests, and at least those of the default `limits.requests`: each takes
+/// memory, and idle ones are closed at the limit.
+const CONNECTIONS: usize = 6500;
+
+/// Serves until the drain.
+pub async fn serve(
+    config: &Config,
+    settings: &GatewaySettings,
+    log: LogHandle,
+) -> Result<ExitCode> {
+    BUFFERS.set_limit(settings.limits.memory);
+    memory::return_periodically();
+    let signals = signals::listen(log)?;
+    let (drain, workers) = (signals.drain.clone(), signals.workers.clone());
+    let tls = listeners::gateway_tls(settings)?;
+    let listeners = listeners::bind_setting("gateway.addr", &settings.addr).await?;
+    let telemetry = GatewayTelemetry {
+        metrics: GatewayMetrics::new(
+            roadstead_telemetry::program_version(),
+            roadstead_util::system_clock()(),
+        ),
+        access_log: access_log::start(&config.log)?,
+    };
+    let remote = cluster_client(config).await?;
+    let nodes = nodes(config, settings, remote.as_ref());
+    let connector = UpstreamConnector::load(config, settings).context("gateway.upstreamtls")?;
+    if let Some(client_tls) = connector.tls.clone() {
+        workers.spawn("upstream certificates", client_tls.watch(RELOAD_EVERY));
+    }
+    let (access_log, metrics) = (telemetry.access_log.clone(), telemetry.metrics.clone());
+    let readiness = signals.readiness(settings.timeouts.lame_duck);
+    let gateway = Gateway::build(
+        GatewayOptions {
+            name: name(settings, &listeners),
+            config: config.clone(),
+            settings: settings.clone(),
+            receipts: wiring::receipts(config),
+            readiness: readiness.clone(),
+        },
+        connector,
+        nodes,
+        telemetry,
+        &drain,
+    );
+    let cluster = remote.and_then(|remote| acme_cluster(config, remote, &gateway, &workers));
+    let identity = settings.tls.as_ref().zip(tls.as_ref());
+    let challenges = acme::start(ACME, identity, cluster, metrics.certificates(), &workers).await?;
+    for listener in &listeners {
+        startup::listening(listener, tls.is_some());
+    }
+    start_side_servers(settings, &gateway, &listeners, challenges, &drain).await?;
+    reload_periodically(tls.as_ref(), signals);
+    let options = server_options(config, settings, readiness)?;
+    let drained = http_server::serve(listeners, tls, gateway.service(), options, drain).await;
+    let _or_left = tokio::time::timeout(acme::LEAVE_WITHIN, workers.end()).await;
+    access_log::finish(access_log).await;
+    if drained == DrainOutcome::Complete {
+        tracing::info!("stopped: nothing was cut off");
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn cluster_client(config: &Config) -> Result<Option<Arc<RemoteMetadata>>> {
+    /// Members that hang delay a start without a quorum by this time.
+    const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+    if !metadata::is_cluster(config) {
+        return Ok(None);
+    }
+    let remote = metadata::client(config, BUDGET)?;
+    remote.check_releases(ANSWER_WITHIN).await?;
+    Ok(Some(Arc::new(remote)))
+}
+
+/// Serves metrics at `gateway.debug.addr`, and redirects to HTTPS at `gateway.redirect.addr`.
+async fn start_side_servers(
+    settings: &GatewaySettings,
+    gateway: &Arc<Gateway>,
+    listeners: &[Listener],
+    challenges: Option<Router>,
+    drain: &CancellationToken,
+) -> Result<()> {
+    if let Some(address) = &settings.debug {
+        let router = debug_router(Arc::clone(gateway));
+        side_server::serve("gateway.debug.addr", address, router, drain).await?;
+    }
+    if let Some(address) = &settings.redirect {
+        let port = settings
+            .redirect_port
+            .or_else(|| listeners::port(listeners));
+        let port = port.unwrap_or(settings.addr.port);
+        let mut router = roadstead_gateway::redirect_router(Arc::clone(gateway), port);
+        if let Some(challenges) = challenges {
+            router = router.merge(challenges);
+        }
+        side_server::serve("gateway.redirect.addr", address, router, drain).await?;
+    }
+    Ok(())
+}
+
+/// The host and the port of this gateway.
+fn name(settings: &GatewaySettings, listeners: &[Listener]) -> String {
+    match listeners.iter().find_map(Listener::local_addr) {
+        Some(bound) if !bound.ip().is_unspecified() => format!("{} ({bound})", host_name()),
+        bound => {
+            let port = bound.map_or(settings.addr.port, |bound| bound.port());
+            format!("{}:{port}", host_name())
+        }
+    }
+}
+
+fn nodes(
+    config: &Config,
+    settings: &GatewaySettings,
+    remote: Option<&Arc<RemoteMetadata>>,
+) -> Option<ClusterNodes> {
+    let members = config.cluster.as_ref()?.metadata.clone();
+    let (remote, file) = (Arc::clone(remote?), state_file(config, NODES_FILE));
+    Some(ClusterNodes::new(remote, members, settings, file))
+}
+
+/// The cluster of a gateway with ACME. Keeps the copy of its state in `metadata.dir` up to date.
+fn acme_cluster<'a>(
+    config: &'a Config,
+    remote: Arc<RemoteMetadata>,
+    gateway: &Arc<Gateway>,
+    workers: &Supervisor,
+) -> Option<acme::Cluster<'a>> {
+    let tls = config.gateway.as_ref()?.tls.as_ref()?;
+    if !matches!(tls.identity, CertificateSource::LetsEncrypt(_)) {
+        return None;
+    }
+    let mut copies: Vec<Arc<dyn CopySource>> = vec![
+        Arc::new(MemberCopies(Arc::clone(&remote))),
+        Arc::new(NodeCopies(Arc::clone(gateway))),
+    ];
+    if let Some(file) = state_file(config, ACME_FILE).map(KeptCopy::File) {
+        workers.spawn("ACME copy", file.clone().follow(Arc::clone(&remote)));
+        copies.push(Arc::new(file));
+    }
+    Some(acme::Cluster {
+        settings: config.cluster.as_ref()?,
+        metadata: remote,
+        copies,
+    })
+}
+
+fn state_file(config: &Config, name: &str) -> Option<StateFile> {
+    Some(StateFile::new(config.metadata_dir.as_ref()?, name))
+}
+
+fn server_options(
+    config: &Config,
+    settings: &GatewaySettings,
+    readiness: Readiness,
+) -> Result<http_server::ServerOptions> {
+    let threads = std::thread::available_parallelism()?.get();
+    let (limits, bound) = (settings.limits, open_files::connections());
+    let default = CONNECTIONS.max(limits.requests.saturating_add(limits.requests / 5));
+    Ok(http_server::ServerOptions {
+        stalled_after: config.limits.body_idle,
+        keep_alive: settings.timeouts.keep_alive,
+        readiness,
+        drain_within: settings.timeouts.drain,
+        http2: true,
+        connections: limits.connections.unwrap_or(default).min(bound),
+        proxy_protocol: settings
+            .proxy_protocol
+            .accept
+            .then(|| config.proxies.trusted.clone()),
+        metrics: None,
+        node: None,
+        workers: Some(Workers::start(threads)?),
+    })
+}

@@ -1,0 +1,48 @@
+//! The servers, from the configuration to their end: a registry ([`serve`]), a [`gateway`] and a [`member`].
+//!
+//! Servers and commands share [`storage`] and [`cluster`], so that a command never writes where a server would be refused.
+
+mod access_log;
+pub mod cluster;
+pub mod configuration;
+mod debug;
+pub mod gateway;
+pub mod member;
+pub mod memory;
+pub mod open_files;
+pub mod serve;
+mod signals;
+pub mod storage;
+pub mod wiring;
+
+use std::path::Path;
+use std::time::Duration;
+
+use roadstead_config::ProgramName;
+
+/// The default storage root, in the working directory.
+pub const DEFAULT_ROOT: &str = "data";
+
+/// Time limit for the last lines, mails and traces when the process ends.
+pub const LAST_LINES_WITHIN: Duration = Duration::from_secs(5);
+
+/// The role of the registry.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ServerRole {
+    /// The only server of its storage.
+    Alone,
+    /// A node of a cluster, which shares storage and metadata service with others.
+    Node,
+}
+
+/// The name of this machine.
+pub fn host_name() -> String {
+    let system = rustix::system::uname();
+    system.nodename().to_string_lossy().into_owned()
+}
+
+/// The name by which the program was started.
+pub fn program_name() -> ProgramName {
+    let program = std::env::args_os().next().unwrap_or_default();
+    ProgramName::of(Path::new(&program))
+}

@@ -1,0 +1,152 @@
+//! Applies changes of the section `access` in the configuration file without a restart.
+//!
+//! Editors and copies may write a file in several steps. So a change is applied when two reads in a row return the same
+//! text, and on SIGHUP at once. If the new rules cannot be used, or have more doubtful settings, the previous ones
+//! stay in effect. A doubt that is in effect already does not stop a reload, which may withdraw a right.
+
+use std::path::PathBuf;
+
+use anyhow::{Context as _, Result, anyhow, bail};
+use roadstead_auth::AccessRules;
+use roadstead_config::{AccessSettings, Config};
+use roadstead_telemetry::metrics::Metrics;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+use super::ServerRole;
+use super::certificates::RELOAD_EVERY;
+use crate::configuration;
+use crate::signals::Signals;
+
+/// The text of the file, or the error of reading it.
+type FileRead = Result<String, String>;
+
+/// The state of the reload.
+struct AccessReload {
+    file: PathBuf,
+    rules: AccessRules,
+    /// The configuration in effect.
+    current: Config,
+    /// The number of doubtful settings in its access rules.
+    doubts: usize,
+    role: ServerRole,
+    accepts: fn(ServerRole, &Config) -> Result<()>,
+    metrics: Metrics,
+    /// The last read that was applied or refused.
+    tried: Option<FileRead>,
+    /// The last read, if it returned something else.
+    unsettled: Option<FileRead>,
+}
+
+/// Watches the file until the drain. Without access rules, or without a file that can be read again, it does nothing.
+pub(super) fn start(
+    watched: Option<(&PathBuf, AccessRules)>,
+    config: &Config,
+    role: ServerRole,
+    accepts: fn(ServerRole, &Config) -> Result<()>,
+    metrics: &Metrics,
+    signals: &mut Signals,
+) -> Result<()> {
+    let Some((file, rules)) = watched.filter(|(file, _)| file.is_file()) else {
+        return Ok(());
+    };
+    let hangup = signal(SignalKind::hangup()).context("SIGHUP")?;
+    signals.reloads_rules = true;
+    let reload = AccessReload {
+        file: file.clone(),
+        rules,
+        current: config.clone(),
+        doubts: config.doubts.of_access().count(),
+        role,
+        accepts,
+        metrics: metrics.clone(),
+        tried: None,
+        unsettled: None,
+    };
+    signals.workers.spawn("access rules", reload.watch(hangup));
+    Ok(())
+}
+
+impl AccessReload {
+    async fn watch(mut self, mut hangup: Signal) {
+        loop {
+            let is_signalled = tokio::select! {
+                () = tokio::time::sleep(RELOAD_EVERY) => false,
+                Some(()) = hangup.recv() => true,
+            };
+            if is_signalled {
+                tracing::info!("SIGHUP: reading the access rules again");
+            }
+            let file = self.file.clone();
+            let read = tokio::task::spawn_blocking(move || configuration::read_text(&file));
+            let Ok(read) = read.await else { return };
+            self.on_read(read.map_err(|error| format!("{error:#}")), is_signalled);
+        }
+    }
+
+    fn on_read(&mut self, read: FileRead, at_once: bool) {
+        if self.tried.as_ref() == Some(&read) {
+            self.unsettled = None;
+            return;
+        }
+        let is_settled = at_once || self.unsettled.as_ref() == Some(&read);
+        if !is_settled {
+            self.unsettled = Some(read);
+            return;
+        }
+        let applied = match &read {
+            Ok(text) => self.apply(text),
+            Err(error) => Err(anyhow!("{error}")),
+        };
+        if let Err(error) = applied {
+            tracing::error!(
+                file = %self.file.display(), error = format!("{error:#}"),
+                "could not reload the access rules; the previous ones stay in effect"
+            );
+        }
+        (self.tried, self.unsettled) = (Some(read), None);
+    }
+
+    fn apply(&mut self, text: &str) -> Result<()> {
+        let loaded = configuration::load_text(&self.file, text)?;
+        let mut new = loaded.config.clone();
+        (self.accepts)(self.role, &new)?;
+        let doubts: Vec<String> = new.doubts.of_access().map(ToString::to_string).collect();
+        if doubts.len() > self.doubts {
+            bail!("with the new ones, {}", doubts.join("; also "));
+        }
+        new.doubts.clone_from(&self.current.doubts);
+        let access = std::mem::replace(&mut new.access, self.current.access.clone());
+        if new != self.current {
+            tracing::warn!(
+                file = %self.file.display(),
+                "the configuration has changed: access rules are reloaded, other settings take effect after a restart"
+            );
+        }
+        if access != self.current.access {
+            self.replace(access)?;
+            configuration::log_findings(&loaded);
+        }
+        self.doubts = doubts.len();
+        if doubts.is_empty() {
+            self.rules.mark_corrected();
+        }
+        self.metrics.doubtful_settings("access", self.doubts);
+        Ok(())
+    }
+
+    fn replace(&mut self, access: Option<AccessSettings>) -> Result<()> {
+        let Some(access) = access else {
+            // An unfinished file may lack the section, and then every user could do everything.
+            bail!("the section access is missing; to allow everything to all users, restart");
+        };
+        self.rules
+            .replace(&access)
+            .map_err(roadstead_auth::AuthBuildError::Rules)?;
+        tracing::info!(
+            file = %self.file.display(), rules = access.rules.len(), groups = access.groups.len(),
+            "access rules reloaded"
+        );
+        self.current.access = Some(access);
+        Ok(())
+    }
+}

@@ -1,0 +1,157 @@
+//! The membership of a node in its cluster. It joins in the background, so that it can serve pulls without a quorum.
+
+use std::sync::Arc;
+
+use anyhow::{Context as _, Result};
+use roadstead_content::Backend;
+use roadstead_gateway::proof_key;
+use roadstead_http_server::NodeIdentity;
+use roadstead_listen::Listener;
+use roadstead_util::Supervisor;
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+
+use crate::cluster::{ColdNode, JoiningNode, LeaseReader, StartingNode};
+use crate::wiring::listeners;
+
+/// The tasks of a membership. A single registry has none.
+#[derive(Default)]
+pub(super) struct ClusterMembership {
+    /// Cancelled when the node has a lease, and its storage is confirmed.
+    joined: CancellationToken,
+    ended: CancellationToken,
+    tasks: Vec<JoinHandle<Result<()>>>,
+    /// The node was refused or stopped before it could serve.
+    pub(super) has_failed_to_start: bool,
+    /// Set if the node serves before it has joined.
+    pub(super) cold: Option<ColdNode>,
+    /// For the metrics of the debug server.
+    pub(super) lease_reader: Option<LeaseReader>,
+    /// Proves the membership to gateways.
+    pub(super) identity: Option<Arc<NodeIdentity>>,
+}
+
+/// The state of the task that joins.
+struct MembershipTask {
+    backend: Backend,
+    /// The node's address for gateways.
+    address: String,
+    identity: Arc<NodeIdentity>,
+    joined: CancellationToken,
+    drain: CancellationToken,
+    /// Releases the lease.
+    ended: CancellationToken,
+}
+
+impl ClusterMembership {
+    /// Waits until the node has joined, or may serve pulls without a quorum. A later refusal begins the drain.
+    pub(super) async fn start(
+        node: Option<StartingNode>,
+        backend: &Backend,
+        listeners: &[Listener],
+        drain: &CancellationToken,
+    ) -> Self {
+        let mut membership = Self::default();
+        let Some(node) = node else {
+            return membership;
+        };
+        membership.lease_reader = Some(node.lease_reader(backend.lease.clone()));
+        let cluster = backend.config.cluster.as_ref();
+        let advertised = cluster.and_then(|cluster| cluster.advertise.clone());
+        let address = advertised.unwrap_or_else(|| listeners::address(listeners));
+        let identity = NodeIdentity::new(proof_key(&backend.config), address.clone());
+        membership.identity = Some(Arc::clone(&identity));
+        let (joined, mut cold_start) = (membership.joined.clone(), node.cold_start);
+        let task = MembershipTask {
+            backend: backend.clone(),
+            address,
+            identity: Arc::clone(&identity),
+            joined: joined.clone(),
+            drain: drain.clone(),
+            ended: membership.ended.clone(),
+        };
+        let clocks = node.remote.follow_clocks(task.address.clone());
+        membership.tasks.push(tokio::spawn(task.run(node.claiming)));
+        Supervisor::until(&membership.ended).spawn("clock comparison", clocks.await);
+        tokio::select! {
+            biased;
+            () = drain.cancelled() => membership.has_failed_to_start = true,
+            () = joined.cancelled() => {}
+            () = cold_start.is_due() => membership.cold = cold_start.begin(&backend.keys),
+        }
+        if let Some(cold) = membership.cold.clone() {
+            identity.add_cluster(cold.cluster.clone());
+            let watching = watch_storage(cold, joined, drain.clone());
+            membership.tasks.push(tokio::spawn(watching));
+        }
+        membership
+    }
+
+    /// To be called when the node serves. Its `auth` supersedes that of others only once the join cannot fail any more.
+    pub(super) fn begin_serving(&self, backend: &Backend) {
+        let (joined, status) = (self.joined.clone(), backend.auth_status.clone());
+        tokio::spawn(async move {
+            joined.cancelled().await;
+            status.begin_serving();
+        });
+    }
+
+    /// To be called when no request is served any more. Fails if the node was refused.
+    pub(super) async fn leave(self) -> Result<()> {
+        self.ended.cancel();
+        for task in self.tasks {
+            task.await.context("could not leave the cluster")??;
+        }
+        Ok(())
+    }
+}
+
+impl MembershipTask {
+    /// Joins, and renews the lease until the end.
+    async fn run(self, claiming: impl Future<Output = Result<JoiningNode>>) -> Result<()> {
+        let _no_node_without_this_task = self.drain.clone().drop_guard();
+        let joining = Box::pin(async {
+            let node = claiming.await?;
+            self.identity.add_cluster(node.cluster.to_string());
+            let keeper = node.join(&self.backend, &self.address).await?;
+            anyhow::Ok((node, keeper))
+        });
+        let Some(joined) = self.drain.run_until_cancelled(joining).await else {
+            return Ok(());
+        };
+        let (node, keeper) = joined?;
+        if node.is_claim_postponed() {
+            // The missing claim keeps it from writing. With its lease, it acknowledges the deletions of other nodes.
+            self.backend.lease.confirm();
+            self.joined.cancel();
+        }
+        let confirming = Box::pin(async {
+            let confirming = Box::pin(node.confirm_storage(&self.backend));
+            let confirmed = self.drain.run_until_cancelled(confirming).await;
+            match &confirmed {
+                Some(Ok(())) => self.joined.cancel(),
+                Some(Err(_)) => self.ended.cancel(),
+                None => {}
+            }
+            confirmed.unwrap_or(Ok(()))
+        });
+        let (confirmed, ()) = tokio::join!(confirming, keeper.keep(self.ended.clone()));
+        confirmed
+    }
+}
+
+/// Begins the drain if another server takes over the storage before this node has joined.
+async fn watch_storage(
+    cold: ColdNode,
+    joined: CancellationToken,
+    drain: CancellationToken,
+) -> Result<()> {
+    tokio::select! {
+        () = joined.cancelled() => Ok(()),
+        () = drain.cancelled() => Ok(()),
+        taken = cold.until_storage_is_taken() => {
+            drain.cancel();
+            Err(taken)
+        }
+    }
+}

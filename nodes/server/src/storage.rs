@@ -1,0 +1,339 @@
+//! `storage`: the driver, the log of upload sessions, and the protection against a second server.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::{Context as _, Result, bail};
+use roadstead_config::{Config, DriverKind, ProgramName};
+use roadstead_content::Content;
+use roadstead_metadata_client::{LocalMetadata, LogLocation, Metadata};
+use roadstead_objects::ObjectDriver;
+use roadstead_storage_driver::claim::{
+    Claim, ClaimError, ClaimLease, Claimant, ClaimedDriver, Liveness,
+};
+use roadstead_storage_driver::{Driver, FilesystemDriver, MemoryDriver};
+use roadstead_util::system_clock;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::cluster::StartingNode;
+use crate::wiring::bucket::{self, Writers};
+pub use crate::wiring::bucket::{BucketLocation, NO_DRIVER};
+use crate::{DEFAULT_ROOT, program_name};
+pub(crate) use bucket_start::{BucketStart, store_error};
+pub use root_lock::RootLock;
+use session_directory::SessionDirectory;
+
+mod bucket_start;
+mod event_file;
+pub mod log_copy;
+mod root_lock;
+mod session_directory;
+
+/// In the storage root, outside the CNCF registry's layout, or in `metadata.dir`.
+pub const SESSIONS: &str = "sessions.redb";
+const EVENTS: &str = "events.redb";
+
+/// Ends with the claim, unless the registry is read-only.
+pub type PostponedClaim = AbortOnDropHandle<Result<Option<Claim>>>;
+
+/// Open storage.
+#[derive(Debug)]
+pub struct OpenStorage {
+    pub driver: Arc<dyn Driver>,
+    /// The same without its guards, if it is a bucket: for the trial of a push.
+    pub bucket: Option<ObjectDriver>,
+    pub metadata: Arc<dyn Metadata>,
+    /// The log of upload sessions, if it is in this process: to be closed at the end.
+    pub local_log: Option<Arc<LocalMetadata>>,
+    /// The node, which has yet to join its cluster.
+    pub node: Option<StartingNode>,
+    /// A claim on storage without locks: to be renewed while the registry serves, and released after that.
+    pub claim: Option<Claim>,
+    /// Its lease, also while the claim is postponed.
+    pub claim_lease: Option<ClaimLease>,
+    /// The rest of a single registry's start during an outage of its bucket.
+    pub postponed: Option<PostponedClaim>,
+    /// The lock on a storage root: to be held while the registry serves.
+    pub lock: Option<RootLock>,
+    /// The file for notifications; `None` keeps them in memory.
+    pub events: Option<PathBuf>,
+}
+
+/// Opens the storage and the log of upload sessions for a command. Blocks.
+pub async fn open(config: &Config, instance: &str) -> Result<OpenStorage> {
+    open_for(Writers::Command, config, instance).await
+}
+
+/// The same for a single registry.
+pub async fn open_to_serve(config: &Config, instance: &str) -> Result<OpenStorage> {
+    open_for(Writers::One, config, instance).await
+}
+
+async fn open_for(writers: Writers, config: &Config, instance: &str) -> Result<OpenStorage> {
+    let storage = &config.storage;
+    match &storage.driver {
+        DriverKind::InMemory => Ok(with_sessions_in_memory(Arc::new(MemoryDriver::new()))?),
+        DriverKind::Filesystem { root, .. } if storage.read_only => Ok(with_sessions_in_memory(
+            Arc::new(FilesystemDriver::open_read_only(root)?),
+        )?),
+        DriverKind::Filesystem { root, .. } => in_directory(writers, root, instance).await,
+        DriverKind::S3(_) | DriverKind::Azure(_) | DriverKind::Gcs(_) => {
+            in_bucket(writers, config, instance).await
+        }
+        DriverKind::Unnamed => bail!(NO_DRIVER),
+    }
+}
+
+impl OpenStorage {
+    fn with_local_log(
+        driver: Arc<dyn Driver>,
+        metadata: LocalMetadata,
+        events: Option<PathBuf>,
+    ) -> Self {
+        let log = Arc::new(metadata);
+        let metadata: Arc<dyn Metadata> = Arc::<LocalMetadata>::clone(&log);
+        Self {
+            driver,
+            bucket: None,
+            metadata,
+            local_log: Some(log),
+            node: None,
+            claim: None,
+            claim_lease: None,
+            postponed: None,
+            lock: None,
+            events,
+        }
+    }
+
+    /// The content, for a command that has the storage to itself.
+    pub async fn content(&self, config: &Config) -> Result<Arc<Content>> {
+        let (driver, metadata) = (Arc::clone(&self.driver), Arc::clone(&self.metadata));
+        let content = Content::open(driver, metadata, config.clone()).await?;
+        content.backend.collection.begin_alone().await?;
+        Ok(content)
+    }
+
+    /// Renews the claim during a command's work, and releases it. Stops if another registry takes over the storage.
+    pub async fn while_claimed<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
+        let Some(claim) = &self.claim else {
+            return work.await;
+        };
+        let ended = tokio::select! {
+            ended = work => ended,
+            lost = claim.keep() => Err(lost).context("the storage"),
+        };
+        release(claim.clone()).await;
+        ended
+    }
+}
+
+/// Releases a claim after the last write.
+pub async fn release(claim: Claim) {
+    if let Err(error) = claim.release().await {
+        tracing::warn!(%error, "could not release the claim on the storage: the next start may wait until it expires");
+    }
+}
+
+/// The directory with the log of a registry that is alone on its storage. `None` for storage in memory.
+pub fn log_directory(config: &Config) -> Option<PathBuf> {
+    match &config.storage.driver {
+        DriverKind::InMemory | DriverKind::Unnamed => None,
+        DriverKind::Filesystem { root, .. } => Some(roadstead_storage_driver::home(root)),
+        DriverKind::S3(_) | DriverKind::Azure(_) | DriverKind::Gcs(_) => {
+            let named = config.metadata_dir.clone();
+            Some(named.unwrap_or_else(default_directory))
+        }
+    }
+}
+
+/// Opens the storage without lock or claim: a registry may serve it.
+pub async fn open_unclaimed(config: &Config) -> Result<Arc<dyn Driver>> {
+    match &config.storage.driver {
+        DriverKind::Filesystem { root, .. } => Ok(Arc::new(FilesystemDriver::open(root)?)),
+        other => bucket::connect(other).await?.context(NO_DRIVER),
+    }
+}
+
+/// Opens the storage to read what the registries that serve it have written. `None` for content in memory.
+pub async fn open_to_read(config: &Config) -> Result<Option<Arc<dyn Driver>>> {
+    Ok(match &config.storage.driver {
+        DriverKind::Filesystem { root, .. } => {
+            Some(Arc::new(FilesystemDriver::open_read_only(root)?))
+        }
+        other => bucket::connect(other).await?,
+    })
+}
+
+/// The content, for a command that reads it beside a registry that may be running.
+pub async fn content_to_read(config: &Config) -> Result<Arc<Content>> {
+    let driver = open_to_read(config).await?.context(NO_DRIVER)?;
+    let (storage, mut config) = (with_sessions_in_memory(driver)?, config.clone());
+    config.storage.read_only = true;
+    Ok(Content::open(storage.driver, storage.metadata, config).await?)
+}
+
+/// Storage that the nodes of a cluster share.
+pub(crate) struct SharedStorage {
+    pub(crate) driver: Arc<dyn Driver>,
+    pub(crate) lock: Option<RootLock>,
+    pub(crate) start: Option<BucketStart>,
+    /// The file for this node's notifications.
+    pub(crate) events: Option<PathBuf>,
+}
+
+pub(crate) async fn shared(config: &Config) -> Result<SharedStorage> {
+    let (mut lock, mut start) = (None, None);
+    let driver: Arc<dyn Driver> = match &config.storage.driver {
+        DriverKind::InMemory => bail!(bucket::NOT_SHARED),
+        DriverKind::Filesystem { root, .. } => {
+            let driver = FilesystemDriver::open(root)?;
+            lock = Some(RootLock::shared(root)?);
+            Arc::new(driver)
+        }
+        DriverKind::S3(_) | DriverKind::Azure(_) | DriverKind::Gcs(_) | DriverKind::Unnamed => {
+            let (driver, begun) = BucketStart::connect(config, Writers::Several).await?;
+            start = Some(begun);
+            driver
+        }
+    };
+    Ok(SharedStorage {
+        driver,
+        lock,
+        start,
+        events: event_file::of_node(config)?,
+    })
+}
+
+/// With a log of upload sessions in memory.
+fn with_sessions_in_memory(driver: Arc<dyn Driver>) -> Result<OpenStorage> {
+    let metadata = LocalMetadata::open(LogLocation::Memory, system_clock())?;
+    Ok(OpenStorage::with_local_log(driver, metadata, None))
+}
+
+async fn in_directory(writers: Writers, root: &Path, instance: &str) -> Result<OpenStorage> {
+    let driver: Arc<dyn Driver> = Arc::new(FilesystemDriver::open(root)?);
+    let lock = RootLock::alone(root)?;
+    let home = roadstead_storage_driver::home(root);
+    let metadata = match LocalMetadata::open(LogLocation::File(home.join(SESSIONS)), system_clock())
+    {
+        Ok(metadata) => metadata,
+        Err(error) if error.is_in_use() => bail!(
+            "storage.filesystem.rootdirectory: {} is in use by another roadstead; give each its own root",
+            root.display()
+        ),
+        Err(error) => return Err(error.into()),
+    };
+    let claim = claim_after_cluster(writers, &driver, instance).await;
+    let claim =
+        claim.with_context(|| format!("storage.filesystem.rootdirectory: {}", root.display()))?;
+    let driver = match &claim {
+        Some(claim) => Arc::new(ClaimedDriver::new(driver, claim.lease())),
+        None => driver,
+    };
+    let events = home.join(EVENTS);
+    Ok(OpenStorage {
+        claim_lease: claim.as_ref().map(Claim::lease),
+        claim,
+        lock: Some(lock),
+        ..OpenStorage::with_local_log(driver, metadata, Some(events))
+    })
+}
+
+/// A cluster may serve the root from machines that do not see the lock, but it renews a claim. This waits until the
+/// claim expires, and then takes it. A node that was only paused finds the new claim, and ends.
+async fn claim_after_cluster(
+    writers: Writers,
+    driver: &Arc<dyn Driver>,
+    instance: &str,
+) -> Result<Option<Claim>, ClaimError> {
+    if !Claim::is_made(&**driver).await? {
+        return Ok(None);
+    }
+    let claimant = Claimant {
+        owner: None,
+        instance: instance.to_owned(),
+        host: super::host_name(),
+        liveness: Liveness::Renews,
+        is_command: writers == Writers::Command,
+    };
+    Claim::take(Arc::clone(driver), claimant).await.map(Some)
+}
+
+async fn in_bucket(writers: Writers, config: &Config, instance: &str) -> Result<OpenStorage> {
+    let (driver, start) = BucketStart::connect(config, writers).await?;
+    let bucket = Some(start.driver.clone());
+    let (is_postponed, may_write) = (start.postponed().is_some(), !config.storage.read_only);
+    let (named, is_command) = (config.metadata_dir.as_deref(), writers == Writers::Command);
+    // A command leaves no directory behind in the place where it is run.
+    let has_directory =
+        may_write && (!is_command || named.is_some() || default_directory().is_dir());
+    let directory = has_directory.then(|| SessionDirectory::open(named));
+    let directory = directory.transpose()?.flatten();
+    let claimant = may_write.then(|| Claimant {
+        owner: directory.as_ref().map(|it| it.owner.clone()),
+        instance: instance.to_owned(),
+        host: super::host_name(),
+        liveness: Liveness::Answers,
+        is_command,
+    });
+    let (lease, kind) = (ClaimLease::pending(), config.storage.driver.clone());
+    let claiming = claim_bucket(start, kind, Arc::clone(&driver), claimant, lease.clone());
+    let (claim, postponed) = if is_postponed {
+        (None, Some(AbortOnDropHandle::new(tokio::spawn(claiming))))
+    } else {
+        (Box::pin(claiming).await?, None)
+    };
+    let claim_lease = may_write.then_some(lease);
+    let driver: Arc<dyn Driver> = match &claim_lease {
+        Some(lease) => Arc::new(ClaimedDriver::new(driver, lease.clone())),
+        None => driver,
+    };
+    let store = match directory {
+        None => with_sessions_in_memory(driver)?,
+        Some(it) => OpenStorage::with_local_log(driver, it.metadata, Some(it.path.join(EVENTS))),
+    };
+    Ok(OpenStorage {
+        bucket,
+        claim,
+        claim_lease,
+        postponed,
+        ..store
+    })
+}
+
+/// Completes the start of a single registry. A read-only one has no claimant.
+async fn claim_bucket(
+    start: BucketStart,
+    kind: DriverKind,
+    driver: Arc<dyn Driver>,
+    claimant: Option<Claimant>,
+    lease: ClaimLease,
+) -> Result<Option<Claim>> {
+    let take = || async {
+        anyhow::Ok(match claimant.clone() {
+            Some(claimant) => Some(Claim::take(Arc::clone(&driver), claimant).await?),
+            None => None,
+        })
+    };
+    let claim = start.claim(take).await.map_err(|error| {
+        let Some(bucket) = BucketLocation::of(&kind) else {
+            return error;
+        };
+        let of_claim = error.downcast::<ClaimError>();
+        of_claim.map_or_else(|other| other, |error| bucket.refused(error))
+    })?;
+    let claim = claim.map(|claim| claim.with_lease(lease));
+    start.complete("", "");
+    Ok(claim)
+}
+
+/// In the volume of the CNCF registry's images, or beside the default storage root.
+fn default_directory() -> PathBuf {
+    match program_name() {
+        ProgramName::Roadstead | ProgramName::Htpasswd => {
+            [DEFAULT_ROOT, "roadstead"].iter().collect()
+        }
+        ProgramName::Registry => PathBuf::from("/var/lib/registry/roadstead"),
+    }
+}

@@ -1,0 +1,71 @@
+//! The sections `storage.cache` and `redis`.
+
+use anyhow::Result;
+use roadstead_cache::{
+    Cache, CacheOptions, Descriptors, GenerationSource, LeaseOptions, TrustedWhile,
+};
+use roadstead_config::{CacheKind, Config, DriverKind};
+use roadstead_metadata_client::{TAG_LEASE, boot_clock};
+use roadstead_storage_driver::claim::ClaimLease;
+use roadstead_telemetry::metrics::Metrics;
+use roadstead_telemetry::startup;
+
+use crate::ServerRole;
+
+/// Builds the configured cache of descriptors, and the caches of manifests and of a bucket's hot tags, which need no
+/// setting. With a claim on the storage, tags and descriptors are used only while its lease is held: otherwise another
+/// registry may change them.
+pub(crate) async fn build(
+    config: &Config,
+    metrics: Metrics,
+    lease: Option<ClaimLease>,
+    role: ServerRole,
+) -> Result<Cache> {
+    let mut options = options(config)?;
+    // The source of the epoch under which entries in Redis prove that content exists.
+    options.generation = match role {
+        ServerRole::Alone => GenerationSource::Random,
+        ServerRole::Node => GenerationSource::Caller,
+    };
+    if let DriverKind::S3(_) | DriverKind::Azure(_) | DriverKind::Gcs(_) = config.storage.driver {
+        options.leases = Some(LeaseOptions {
+            clock: boot_clock(),
+            tag_lease: TAG_LEASE,
+            is_alone: role == ServerRole::Alone,
+        });
+    }
+    if config.storage.read_only {
+        // A read-only registry does not keep others from deleting.
+        options.trusted_while = TrustedWhile::new(|| false);
+    } else if let Some(lease) = lease {
+        options.trusted_while = TrustedWhile::new(move || lease.is_held());
+    }
+    match config.storage.cache {
+        Some(CacheKind::InMemory { .. }) => startup::descriptor_cache("inmemory"),
+        Some(CacheKind::Redis) => startup::descriptor_cache("redis"),
+        None => {}
+    }
+    Ok(Cache::build(options, Some(metrics)).await)
+}
+
+fn options(config: &Config) -> Result<CacheOptions> {
+    let default = CacheOptions::default();
+    Ok(match (config.storage.cache, &config.redis) {
+        (None, _) => default,
+        (Some(CacheKind::InMemory { size }), _) => CacheOptions {
+            descriptors: Some(Descriptors {
+                count: size,
+                ..Descriptors::default()
+            }),
+            ..default
+        },
+        (Some(CacheKind::Redis), redis) => CacheOptions {
+            descriptors: Some(Descriptors::default()),
+            redis: redis
+                .as_ref()
+                .map(crate::wiring::redis::options)
+                .transpose()?,
+            ..default
+        },
+    })
+}
