@@ -1,7 +1,7 @@
 //! Texts that are never printed.
 
 /// A text that is never printed.
-#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug, derive_more::From)]
 #[debug("Secret")]
 pub struct Secret(String);
 
@@ -9,11 +9,5 @@ impl Secret {
     /// The text itself.
     pub fn expose(&self) -> &str {
         &self.0
-    }
-}
-
-impl From<String> for Secret {
-    fn from(text: String) -> Self {
-        Self(text)
     }
 }

@@ -55,7 +55,9 @@ impl FromStr for Algorithm {
 }
 
 /// A digest of a supported algorithm with the right number of lower-case hex digits.
-#[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord, derive_more::Display, derive_more::Debug)]
+#[display("{text}")]
+#[debug("{text}")]
 pub struct Digest {
     algorithm: Algorithm,
     /// `algorithm:hex`. Shared, since a request names a digest in many places.
@@ -140,18 +142,6 @@ impl FromStr for Digest {
         }
         let text = text.into();
         Ok(Self { algorithm, text })
-    }
-}
-
-impl fmt::Display for Digest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
-    }
-}
-
-impl fmt::Debug for Digest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
     }
 }
 

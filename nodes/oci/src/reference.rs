@@ -1,12 +1,11 @@
 //! Tags, and references to manifests by tag or digest.
 
-use std::fmt;
 use std::str::FromStr;
 
 use crate::{Digest, DigestError};
 
 /// A tag: `[a-zA-Z0-9_][a-zA-Z0-9._-]{0,127}`.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, derive_more::Display)]
 pub struct Tag(Box<str>);
 
 /// A text that is not a tag.
@@ -58,14 +57,8 @@ impl FromStr for Tag {
     }
 }
 
-impl fmt::Display for Tag {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
 /// The tag or digest in a request for a manifest.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, derive_more::Display)]
 pub enum Reference {
     Tag(Tag),
     Digest(Digest),
@@ -89,15 +82,6 @@ impl FromStr for Reference {
             Ok(Self::Digest(text.parse()?))
         } else {
             Ok(Self::Tag(text.parse()?))
-        }
-    }
-}
-
-impl fmt::Display for Reference {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Tag(tag) => tag.fmt(f),
-            Self::Digest(digest) => digest.fmt(f),
         }
     }
 }

@@ -9,26 +9,18 @@ use std::str::FromStr;
 const DEFAULT_PORT: u16 = 5000;
 
 /// The address of a server.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, derive_more::Display)]
 pub enum ListenAddr {
     /// `http.net: tcp`: addresses of this machine.
     Tcp(HostPort),
     /// `http.net: unix`: a socket in the file system.
+    #[display("{}", _0.display())]
     Unix(PathBuf),
 }
 
 impl Default for ListenAddr {
     fn default() -> Self {
         Self::Tcp(HostPort::default())
-    }
-}
-
-impl fmt::Display for ListenAddr {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Tcp(addr) => write!(f, "{addr}"),
-            Self::Unix(path) => write!(f, "{}", path.display()),
-        }
     }
 }
 

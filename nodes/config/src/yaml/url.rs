@@ -7,7 +7,8 @@ use crate::yaml::address::HostPort;
 use crate::yaml::scalar::InvalidValue;
 
 /// An `http` or `https` URL. It may hold a password: the printed form has no user, password or query.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("{self}")]
 pub struct HttpUrl(String);
 
 impl HttpUrl {
@@ -30,12 +31,6 @@ impl fmt::Display for HttpUrl {
         let (user, location) = without_user(rest);
         let mark = if user.is_some() { "...@" } else { "" };
         write!(f, "{scheme}://{mark}{location}")
-    }
-}
-
-impl fmt::Debug for HttpUrl {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{self}")
     }
 }
 

@@ -3,7 +3,6 @@
 //! The rules are those of Go's `http.ProxyFromEnvironment`. This module adds what the library's matcher lacks: ports and `*.`
 //! wildcards in `NO_PROXY`, and direct connections to this machine.
 
-use std::fmt;
 use std::net::IpAddr;
 
 use http::header::PROXY_AUTHORIZATION;
@@ -30,8 +29,9 @@ pub struct Variables {
 pub struct Proxies(Variables);
 
 /// A proxy with its credentials.
-#[derive(Clone, derive_more::Debug)]
+#[derive(Clone, derive_more::Debug, derive_more::Display)]
 #[debug("{self}")]
+#[display("{}", shown(intercept))]
 pub struct OutgoingProxy {
     pub(crate) intercept: Intercept,
 }
@@ -146,12 +146,6 @@ fn address(text: &str) -> String {
 }
 
 /// Without user and password.
-impl fmt::Display for OutgoingProxy {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&shown(&self.intercept))
-    }
-}
-
 fn shown(proxy: &Intercept) -> String {
     proxy.uri().to_string().trim_end_matches('/').to_owned()
 }

@@ -8,7 +8,6 @@
 mod epochs;
 
 use std::collections::{BTreeSet, HashSet};
-use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -72,7 +71,8 @@ impl CollectionView {
 }
 
 /// Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("CollectionTracker({:?})", self.view().stamp)]
 pub struct CollectionTracker(Arc<CollectionTrackerState>);
 
 struct CollectionTrackerState {
@@ -319,13 +319,5 @@ impl EpochHook for CollectionTracker {
             Ok(())
         });
         beginning.await.map_err(Unavailable::because)?
-    }
-}
-
-impl fmt::Debug for CollectionTracker {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("CollectionTracker")
-            .field(&self.view().stamp)
-            .finish()
     }
 }

@@ -1,17 +1,20 @@
 //! The small files of a repository that a pull depends on.
 
-use std::fmt;
-
 use roadstead_oci::{Child, Digest, Manifest, Name, Tag};
 use roadstead_storage_driver::{PathError, StorePath, layout};
 
 /// The subject of an entry, within a repository.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
+/// It prints as the file of known links spells it.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, derive_more::Display)]
 pub(crate) enum Link {
+    #[display("tag {_0}")]
     Tag(Tag),
+    #[display("manifest {_0}")]
     Manifest(Digest),
+    #[display("blob {_0}")]
     Blob(Digest),
     /// Clients without a login may pull this repository of a mirror.
+    #[display("public")]
     Public,
 }
 
@@ -58,17 +61,5 @@ impl Link {
             None if text == "public" => Self::Public,
             _ => return None,
         })
-    }
-}
-
-/// The spelling in the file of known links.
-impl fmt::Display for Link {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Tag(tag) => write!(f, "tag {tag}"),
-            Self::Manifest(digest) => write!(f, "manifest {digest}"),
-            Self::Blob(digest) => write!(f, "blob {digest}"),
-            Self::Public => f.write_str("public"),
-        }
     }
 }

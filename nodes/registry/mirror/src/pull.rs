@@ -143,6 +143,8 @@ struct SharedByMirrors {
 }
 
 /// The mirror of one registry.
+#[derive(derive_more::Debug)]
+#[debug("Mirror({:?})", settings.remote_url)]
 struct Mirror {
     settings: MirrorSettings,
     upstream: Arc<dyn Upstream>,
@@ -195,14 +197,6 @@ impl Mirror {
             public: PublicRepositories::default(),
             has_referrers: ExpiringMap::default(),
         }
-    }
-}
-
-impl fmt::Debug for Mirror {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Mirror")
-            .field(&self.settings.remote_url)
-            .finish()
     }
 }
 

@@ -1,6 +1,5 @@
 //! What this site knows about one tag or untagged manifest.
 
-use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -16,7 +15,7 @@ use crate::version::{State, Target};
 pub(crate) const WRITE_TIME: Duration = Duration::from_mins(1);
 
 /// The subject of a record in its repository.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, derive_more::Display)]
 pub(crate) enum Key {
     Manifest(Digest),
     Tag(Tag),
@@ -77,15 +76,6 @@ impl FromStr for Key {
 
     fn from_str(text: &str) -> Result<Self, ReferenceError> {
         text.parse::<Reference>().map(Self::from)
-    }
-}
-
-impl fmt::Display for Key {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Tag(tag) => tag.fmt(f),
-            Self::Manifest(digest) => digest.fmt(f),
-        }
     }
 }
 

@@ -4,7 +4,6 @@
 //! request for a recorded digest asks the store, so that a replacement by any process shows at once.
 
 use std::collections::{HashMap, HashSet};
-use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -43,6 +42,8 @@ pub enum ContentState {
 }
 
 /// The records of a store.
+#[derive(derive_more::Debug)]
+#[debug("DamageRecords({:?})", self.count())]
 pub struct DamageRecords {
     store: Arc<dyn Driver>,
     may_write: bool,
@@ -343,11 +344,5 @@ impl DamageRecords {
             tracing::warn!(%error, "could not tell other processes about damaged content; `roadstead verify` repeats that");
         }
         saved.is_ok()
-    }
-}
-
-impl fmt::Debug for DamageRecords {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("DamageRecords").field(&self.count()).finish()
     }
 }

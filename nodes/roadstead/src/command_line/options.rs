@@ -2,7 +2,6 @@
 //!
 //! They are no global options of the parser, which would let the last of two files win without a word.
 
-use std::fmt;
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
@@ -82,14 +81,8 @@ impl CommonOptions {
 }
 
 /// A mistake in the command line that the parser cannot see. It has the parser's exit status.
-#[derive(Debug)]
+#[derive(Debug, derive_more::Display)]
 pub(super) struct UsageError(pub(super) String);
-
-impl fmt::Display for UsageError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
 
 impl std::error::Error for UsageError {}
 

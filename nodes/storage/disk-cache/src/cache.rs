@@ -47,6 +47,8 @@ pub trait Origin: Send + Sync + fmt::Debug {
 #[derive(Debug, Clone, Default)]
 pub struct DiskCache(pub(crate) Option<Arc<SharedCache>>);
 
+#[derive(derive_more::Debug)]
+#[debug("SharedCache({:?})", volume.directory)]
 pub(crate) struct SharedCache {
     pub(crate) volume: Arc<Volume>,
     pub(crate) disk: Disk,
@@ -109,12 +111,6 @@ impl SharedCache {
             progress: Some(progress),
         };
         blob.into_open()
-    }
-}
-
-impl fmt::Debug for SharedCache {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.volume.directory.fmt(f)
     }
 }
 

@@ -5,7 +5,8 @@ use std::fmt;
 use std::str::FromStr;
 
 /// A path from the store's root: `/`-led components of `[A-Za-z0-9._-]+`, none of them `.` or `..`; or `/` alone.
-#[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord, derive_more::Display, derive_more::Debug)]
+#[debug("{_0}")]
 pub struct StorePath(Cow<'static, str>);
 
 /// A text that is not a valid path.
@@ -78,18 +79,6 @@ impl FromStr for StorePath {
             Some(rest) if rest.split('/').all(component) => Ok(Self(text.to_owned().into())),
             _ => Err(PathError(text.to_owned())),
         }
-    }
-}
-
-impl fmt::Display for StorePath {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl fmt::Debug for StorePath {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
     }
 }
 

@@ -1,6 +1,5 @@
 //! A bucket or container, and this process's state for it.
 
-use std::fmt;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -39,6 +38,8 @@ pub struct ServiceProfile {
 }
 
 /// The state that the driver shares with its service.
+#[derive(derive_more::Debug)]
+#[debug("Bucket({keys:?})")]
 pub struct Bucket {
     pub profile: ServiceProfile,
     pub keys: ObjectKeys,
@@ -84,12 +85,6 @@ impl Bucket {
 
 fn units(bytes: u64) -> u32 {
     u32::try_from(bytes.div_ceil(UNIT)).unwrap_or(u32::MAX >> 4)
-}
-
-impl fmt::Debug for Bucket {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Bucket").field(&self.keys).finish()
-    }
 }
 
 /// Runs requests, [`AT_ONCE`] at a time, until one fails. The results have the order of the requests.

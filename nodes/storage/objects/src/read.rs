@@ -21,6 +21,8 @@ use crate::{Failure, ObjectInfo, ObjectService};
 const STALLED: Duration = Duration::from_secs(10);
 
 /// The body of a response.
+#[derive(derive_more::Debug)]
+#[debug("ObjectBody({what:?})")]
 pub struct ObjectBody {
     what: String,
     /// Bytes, if the response tells.
@@ -86,12 +88,6 @@ impl ObjectBody {
 
     fn invalid(&self, message: &str) -> Failure {
         Failure::invalid(&self.what, message)
-    }
-}
-
-impl fmt::Debug for ObjectBody {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("ObjectBody").field(&self.what).finish()
     }
 }
 

@@ -1,7 +1,7 @@
 //! A log line before it is formatted.
 
 use std::borrow::Cow;
-use std::fmt::{self, Display};
+use std::fmt::Display;
 use std::time::SystemTime;
 
 use tracing::Metadata;
@@ -44,23 +44,12 @@ impl Severity {
 }
 
 /// The value of a field.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, derive_more::Display)]
 pub(crate) enum Value<'a> {
     Text(&'a str),
     Unsigned(u64),
     Signed(i64),
     Truth(bool),
-}
-
-impl Display for Value<'_> {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Text(text) => out.write_str(text),
-            Self::Unsigned(number) => number.fmt(out),
-            Self::Signed(number) => number.fmt(out),
-            Self::Truth(truth) => truth.fmt(out),
-        }
-    }
 }
 
 /// A line to be formatted.

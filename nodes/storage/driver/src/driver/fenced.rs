@@ -4,7 +4,6 @@
 //! the epoch's directory is gone, a bucket because the signed request expired.
 
 use std::any::Any;
-use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -96,19 +95,14 @@ pub trait FencedWrites: FileStore {
 }
 
 /// The right to write links and tags.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, derive_more::Debug)]
+#[debug("FencingToken({epoch:?})")]
 pub struct FencingToken<'a> {
     /// Never given twice.
     pub epoch: u64,
     /// Whether the lease of that epoch is held, by a monotonic clock. Where a store fences by expiry, it is asked after the
     /// request was signed.
     pub is_held: &'a (dyn Fn() -> bool + Send + Sync),
-}
-
-impl fmt::Debug for FencingToken<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Under").field(&self.epoch).finish()
-    }
 }
 
 /// Asks whether the caller may still remove. An unknown answer counts as no.
@@ -170,7 +164,8 @@ pub enum Expected<'a> {
 }
 
 /// The version of a file at the beginning of a request: an entity tag, or an open file. Each driver reads its own.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("FileVersion(exists: {})", version.is_some())]
 pub struct FileVersion {
     version: Option<Arc<dyn Any + Send + Sync>>,
     at: SystemTime,
@@ -200,15 +195,5 @@ impl FileVersion {
 
     pub fn at(&self) -> SystemTime {
         self.at
-    }
-}
-
-impl fmt::Debug for FileVersion {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if self.version.is_some() {
-            "a file"
-        } else {
-            "nothing"
-        })
     }
 }
