@@ -1,17 +1,15 @@
 //! The debug servers of registries and members of the metadata service: health, metrics, read-only mode.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use anyhow::Result;
-use parking_lot::Mutex;
 use roadstead_api::{Debug, Health, Registry};
 use roadstead_config::{DebugServer, HostPort};
 use roadstead_events::{EndpointStats, Events};
 use roadstead_listen::Listener;
 use roadstead_metadata_server::MemberMonitor;
 use roadstead_mirror::MirrorAdmin;
-use roadstead_telemetry::metrics::{Metrics, MirrorSpace};
+use roadstead_telemetry::metrics::{EndpointFigures, Metrics, MirrorSpace};
 use roadstead_telemetry::startup;
 use tokio_util::sync::CancellationToken;
 
@@ -39,7 +37,6 @@ pub(crate) async fn serve(
     };
     let listeners = listen("http.debug.addr", &debug.addr).await?;
     let (registry, health) = (Arc::clone(&sources.registry), sources.health.clone());
-    let reported = sources.events.clone();
     let metrics = debug.metrics_path.clone().map(|path| {
         startup::metrics_on(&path);
         (path, exposition(sources))
@@ -48,7 +45,6 @@ pub(crate) async fn serve(
         registry,
         health,
         metrics,
-        vars: Arc::new(move || vars(&reported)),
     });
     side_server::spawn(listeners, service, drain);
     Ok(())
@@ -86,13 +82,9 @@ fn vars(events: &Events) -> serde_json::Value {
 fn exposition(sources: DebugSources) -> roadstead_api::MetricsText {
     let (metrics, events, health) = (sources.metrics, sources.events, sources.health);
     let (registry, lease_reader) = (sources.registry, sources.lease_reader);
-    let reported: Mutex<HashMap<String, EndpointStats>> = Mutex::default();
     Arc::new(move || {
-        let mut reported = reported.lock();
         for now in events.stats() {
-            let before = reported.get(&now.name);
-            count(&metrics, before, &now);
-            reported.insert(now.name.clone(), now);
+            metrics.set_endpoint(&now.name, figures(&now));
         }
         metrics.set_degraded(health.is_degraded());
         metrics.set_refuses_pushes(health.push_refusal().is_some());
@@ -100,7 +92,6 @@ fn exposition(sources: DebugSources) -> roadstead_api::MetricsText {
         if let Some(lease_reader) = &lease_reader {
             metrics.set_lease_status(lease_reader());
         }
-        drop(reported);
         let mirrors = MirrorAdmin::new(&registry.mirrors).space();
         let unmanaged = mirrors.iter().flat_map(|mirror| &mirror.unmanaged);
         let unmanaged = unmanaged.map(|it| (it.repository.as_str(), it.images));
@@ -121,30 +112,20 @@ fn exposition(sources: DebugSources) -> roadstead_api::MetricsText {
     })
 }
 
-/// Adds the difference to the last reading.
-fn count(metrics: &Metrics, before: Option<&EndpointStats>, now: &EndpointStats) {
-    let endpoint = metrics.endpoint(&now.name);
-    let since = |of: fn(&EndpointStats) -> u64| {
-        let before = before.map(of).unwrap_or_default();
-        of(now).saturating_sub(before)
-    };
-    for _ in 0..since(|stats| stats.metrics.events) {
-        endpoint.event();
+fn figures(stats: &EndpointStats) -> EndpointFigures {
+    let counts = &stats.metrics;
+    let code = |status: &str| status.split(' ').next()?.parse().ok();
+    let statuses = counts.statuses.iter();
+    let statuses = statuses.filter_map(|(status, count)| Some((code(status)?, *count)));
+    EndpointFigures {
+        events: counts.events,
+        successes: counts.successes,
+        failures: counts.failures,
+        errors: counts.errors,
+        pending: counts.pending,
+        set_aside: counts.set_aside,
+        dropped: counts.dropped + counts.lost,
+        unconfirmed: counts.unconfirmed,
+        statuses: statuses.collect(),
     }
-    for _ in 0..since(|stats| stats.metrics.errors) {
-        endpoint.failed();
-    }
-    for (status, count) in &now.metrics.statuses {
-        let before = before.and_then(|stats| stats.metrics.statuses.get(status));
-        let code = status.split(' ').next().and_then(|code| code.parse().ok());
-        for _ in 0..count.saturating_sub(before.copied().unwrap_or_default()) {
-            if let Some(code) = code {
-                endpoint.answered(code);
-            }
-        }
-    }
-    endpoint.dropped(since(|stats| stats.metrics.dropped + stats.metrics.lost));
-    endpoint.unconfirmed(since(|stats| stats.metrics.unconfirmed));
-    endpoint.set_aside(now.metrics.set_aside);
-    endpoint.pending(usize::try_from(now.metrics.pending).unwrap_or(usize::MAX));
 }

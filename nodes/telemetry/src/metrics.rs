@@ -48,7 +48,7 @@ pub use gateway::GatewayMetrics;
 pub use labels::{CacheBackend, CacheEvent, Handler, ProxiedContent, UpstreamResult};
 pub use last_known::LastKnownMetrics;
 pub use member::{MemberMetrics, RaftRole, RaftStatus};
-pub use notifications::EndpointMetrics;
+pub use notifications::EndpointFigures;
 pub use replication::PeerFigures;
 pub use retention::RetentionMetrics;
 pub use upstream::{MirrorSpace, UpstreamMetrics};

@@ -1,5 +1,7 @@
 //! `registry_notifications_*`: events for each endpoint.
 
+use std::sync::atomic::Ordering;
+
 use ::http::StatusCode;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -29,64 +31,18 @@ metric_group! {
     }
 }
 
-/// The metrics of one endpoint. Cheap to clone.
-#[derive(Clone, Debug)]
-pub struct EndpointMetrics {
-    events: Counter,
-    successes: Counter,
-    failures: Counter,
-    errors: Counter,
-    pending: Gauge,
-    set_aside: Gauge,
-    dropped: Counter,
-    unconfirmed: Counter,
-    statuses: Family<Labels, Counter>,
-    name: String,
-}
-
-impl EndpointMetrics {
-    /// Counts a new event.
-    pub fn event(&self) {
-        self.events.inc();
-    }
-
-    /// The number of queued events. Set, not counted, since some are older than the process.
-    pub fn pending(&self, count: usize) {
-        self.pending.set(gauge_value(count));
-    }
-
-    /// The number of events that wait beside the queue.
-    pub fn set_aside(&self, count: u64) {
-        self.set_aside.set(gauge_value(count));
-    }
-
-    /// Counts events that will never be delivered.
-    pub fn dropped(&self, count: u64) {
-        self.dropped.inc_by(count);
-    }
-
-    /// Counts events that count as delivered after a redirect that did not carry them.
-    pub fn unconfirmed(&self, count: u64) {
-        self.unconfirmed.inc_by(count);
-    }
-
-    /// Counts a response of the endpoint. A 2xx or 3xx status means that it accepted the event.
-    pub fn answered(&self, status: StatusCode) {
-        let reason = status.canonical_reason().unwrap_or_default();
-        let code = format!("{} {reason}", status.as_u16());
-        let labels = labels(&[("code", &code), ("endpoint", &self.name)]);
-        self.statuses.get_or_create(&labels).inc();
-        if status.is_success() || status.is_redirection() {
-            self.successes.inc();
-        } else {
-            self.failures.inc();
-        }
-    }
-
-    /// Counts a failed connection or a missing response.
-    pub fn failed(&self) {
-        self.errors.inc();
-    }
+/// What the delivery to one endpoint has counted since the start.
+#[derive(Debug, Default)]
+pub struct EndpointFigures {
+    pub events: u64,
+    pub successes: u64,
+    pub failures: u64,
+    pub errors: u64,
+    pub pending: u64,
+    pub set_aside: u64,
+    pub dropped: u64,
+    pub unconfirmed: u64,
+    pub statuses: Vec<(StatusCode, u64)>,
 }
 
 impl Metrics {
@@ -96,24 +52,29 @@ impl Metrics {
     }
 
     /// The metrics of a notification endpoint, by its configured name.
-    pub fn endpoint(&self, name: &str) -> EndpointMetrics {
-        let all = &self.0.notifications;
-        let events = |kind| {
-            let labels = labels(&[("endpoint", name), ("type", kind)]);
-            all.events.get_or_create_owned(&labels)
+    pub fn set_endpoint(&self, name: &str, figures: EndpointFigures) {
+        let (all, endpoint) = (&self.0.notifications, ("endpoint", name));
+        let raise = |family: &Family<Labels, Counter>, labels: Labels, count| {
+            let counter = family.get_or_create(&labels);
+            counter.inner().fetch_max(count, Ordering::Relaxed);
         };
-        let endpoint = labels(&[("endpoint", name)]);
-        EndpointMetrics {
-            events: events("Events"),
-            successes: events("Successes"),
-            failures: events("Failures"),
-            errors: events("Errors"),
-            pending: all.pending.get_or_create_owned(&endpoint),
-            set_aside: all.set_aside.get_or_create_owned(&endpoint),
-            dropped: all.dropped.get_or_create_owned(&endpoint),
-            unconfirmed: all.unconfirmed.get_or_create_owned(&endpoint),
-            statuses: all.statuses.clone(),
-            name: name.to_owned(),
+        for (kind, count) in [
+            ("Events", figures.events),
+            ("Successes", figures.successes),
+            ("Failures", figures.failures),
+            ("Errors", figures.errors),
+        ] {
+            raise(&all.events, labels(&[endpoint, ("type", kind)]), count);
         }
+        for (status, count) in figures.statuses {
+            let reason = status.canonical_reason().unwrap_or_default();
+            let code = format!("{} {reason}", status.as_u16());
+            raise(&all.statuses, labels(&[("code", &code), endpoint]), count);
+        }
+        raise(&all.dropped, labels(&[endpoint]), figures.dropped);
+        raise(&all.unconfirmed, labels(&[endpoint]), figures.unconfirmed);
+        let gauge = |of: &Family<Labels, Gauge>| of.get_or_create_owned(&labels(&[endpoint]));
+        gauge(&all.pending).set(gauge_value(figures.pending));
+        gauge(&all.set_aside).set(gauge_value(figures.set_aside));
     }
 }

@@ -39,11 +39,7 @@ fn all_observed() -> Metrics {
     }
     metrics.observe_cache_operation(CacheBackend::Redis, "Stat", Duration::from_micros(300));
     metrics.observe_cache_operation(CacheBackend::Memory, "Stat", Duration::from_micros(1));
-    let endpoint = metrics.endpoint("alice");
-    endpoint.event();
-    endpoint.pending(3);
-    endpoint.answered(StatusCode::OK);
-    endpoint.failed();
+    metrics.set_endpoint("alice", answered_once(StatusCode::OK));
     metrics.proxy_pulled(ProxiedContent::Blob, 10);
     metrics.proxy_pushed(ProxiedContent::Blob, 10, true);
     let upstream = metrics.upstream("https://registry.example");
@@ -249,11 +245,22 @@ fn unknown_methods_share_one_series() {
     );
 }
 
+fn answered_once(status: StatusCode) -> EndpointFigures {
+    EndpointFigures {
+        events: 1,
+        successes: 1,
+        errors: 1,
+        pending: 3,
+        statuses: vec![(status, 1)],
+        ..EndpointFigures::default()
+    }
+}
+
 proptest! {
     #[test]
     fn any_configured_name_is_one_label(name in prop_oneof![any::<String>(), "(\"|\\\\|\n|,le=\"1|\\}| ){0,8}"]) {
         let metrics = metrics();
-        metrics.endpoint(&name).answered(StatusCode::IM_A_TEAPOT);
+        metrics.set_endpoint(&name, answered_once(StatusCode::IM_A_TEAPOT));
         metrics.certificates().expires(&name, UNIX_EPOCH);
         // A carriage return does not end a line in this format, but `lines` would remove one before a newline.
         let exposition = Exposition::read(&metrics.render().replace('\r', "\u{1}"));
